@@ -1,6 +1,7 @@
 /**
- * Checks the layers and public files of layers.js, the size of folders, and that file names are
- * unique in their package. `make lint` runs it in the project's root. oxlint finds import cycles.
+ * Checks the layers and public files of layers.js, the size of folders, that file names are unique
+ * in their package, and that public functions and classes have a docstring. `make lint` runs it in
+ * the project's root. oxlint finds import cycles.
  */
 import { existsSync, globSync, readFileSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
@@ -14,6 +15,17 @@ const FILES_MAX = 25;
 const SHARED_NAMES = new Set(["index.ts", "main.ts"]);
 /** Matches `from "./x"`, `import "./x"` and `import("./x")`, also with `type`. */
 const IMPORT = /(?:^(?:import|export)\b[^;"=]*?|\bimport\(\s*)"(\.\.?\/[^"]+\.[jt]s)"/gm;
+/** In these files and folders, each exported function and class needs a docstring. */
+const DOCUMENTED = [
+  "api",
+  "operator/src/controller",
+  ...Object.entries(publicFiles).flatMap(([module, names]) =>
+    names.map((name) => join(MODULES, module, name)),
+  ),
+];
+/** Matches an exported function, class or arrow constant, unless a docstring ends above it. */
+const UNDOCUMENTED =
+  /(?<!\*\/\n(?:\/\/.*\n)*)^export (?:(?:async |abstract )?(?:function\*?|class)|const(?= \w+(?::.*)? =\s+(?:async )?[(<][^;]*=>)) (\w+)/gm;
 
 /** @param {string} path */
 const isTestCode = (path) => /\.test\.ts$|\/testing\/|^sidecar\/sim\//.test(path);
@@ -68,6 +80,17 @@ function importErrors(file) {
   });
 }
 
+/** @param {string} file */
+function missingDocstrings(file) {
+  const path = file.replace(/\.ts$/, "");
+  if (isTestCode(file) || !DOCUMENTED.some((part) => isIn(path, part))) return [];
+  const text = readFileSync(file, "utf8");
+  return [...text.matchAll(UNDOCUMENTED)].map(
+    ({ 1: name, index }) =>
+      `${file}:${text.slice(0, index).split("\n").length}: ${name} has no docstring. Add one that first says what it is for.`,
+  );
+}
+
 function unusedRows() {
   return Object.entries(layers)
     .flatMap(([folder, { rows }]) => Object.keys(rows).map((row) => join(folder, row)))
@@ -105,6 +128,7 @@ const errors = [
   ...[...unused].map(
     (name) => `scripts/layers.js: no other module imports ${name}. Remove it from \`publicFiles\`.`,
   ),
+  ...programs.flatMap(missingDocstrings),
   ...largeFolders(programs),
   ...repeatedNames([...programs, ...sourcesOf("e2e,bench")]),
 ];

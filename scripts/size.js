@@ -14,8 +14,7 @@ const PROTOCOL = "docs/protocol.md";
 const ROUND_LINES = 100;
 
 /** @param {string[]} files */
-const linesOf = (files) =>
-  files.reduce((sum, file) => sum + readFileSync(file, "utf8").split("\n").length - 1, 0);
+const linesOf = (files) => files.reduce((sum, file) => sum + codeLinesOf(file), 0);
 
 const productFiles = globSync(
   ["{sidecar,operator,kubectl,crds,api}/**/*.{ts,js,c,sh,html}", "sidecar/bin/*"],
@@ -33,8 +32,8 @@ const settingsOf = ({ children, element }) =>
 const protocol = readFileSync(PROTOCOL, "utf8");
 const linked = [...protocol.matchAll(/\]\(([^)]+\.ts)\)/g)].map(([, path]) => join("docs", path));
 const lines = {
-  "lines of product code": productFiles.reduce((sum, file) => sum + codeLinesOf(file), 0),
-  "lines of the core": linesOf([PROTOCOL, ...new Set(linked)]),
+  "lines of product code": linesOf(productFiles),
+  "lines of the core": linesOf([...new Set(linked)]),
   "words of the protocol": protocol.split(/\s+/).filter((word) => /\w/.test(word)).length,
 };
 const counts = {

@@ -15,7 +15,10 @@ const canarySettings = z.object({
 /** The operator writes them to a canary's pod as JSON, and its sidecar enforces them. */
 export type CanarySettings = z.output<typeof canarySettings>;
 
-/** Undefined: the pod is no canary, or its annotation is invalid. */
+/**
+ * Reads a canary's settings from the annotations of its pod. Undefined: the pod is no canary, or
+ * its annotation is invalid.
+ */
 export function canarySettingsIn(
   annotations: Readonly<Record<string, unknown>> | undefined,
 ): CanarySettings | undefined {

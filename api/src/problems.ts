@@ -42,7 +42,7 @@ export interface Problem {
   readonly since: string;
 }
 
-/** The first problem of one of these sources. */
+/** Finds the first problem that comes from one of these sources. */
 export function problemOf(
   problems: readonly Problem[] | undefined,
   ...sources: readonly ProblemSource[]
@@ -50,12 +50,15 @@ export function problemOf(
   return problems?.find(({ source }) => sources.includes(source));
 }
 
-/** The error that explains most. */
+/** Picks the error to show for a member: the first one in its list, which explains most. */
 export function firstError(problems: readonly Problem[] | undefined): Problem | undefined {
   return problems?.find(({ severity }) => severity === "Error");
 }
 
-/** Without those that may be effects of an error: these two sources need the disk and the bucket. */
+/**
+ * Lists a member's warnings, without those that may only be effects of an error. Retention and
+ * verification need the disk and the bucket, so their warnings are left out during an error.
+ */
 export function ownWarnings(problems: readonly Problem[] = []): readonly Problem[] {
   const effects: readonly ProblemSource[] =
     firstError(problems) === undefined ? [] : ["Retention", "Verification"];
@@ -64,12 +67,15 @@ export function ownWarnings(problems: readonly Problem[] = []): readonly Problem
   );
 }
 
-/** The member's requests to the bucket fail now. */
+/** Finds the problem that shows that the member's requests to the bucket fail now. */
 export function bucketFailure(problems: readonly Problem[] | undefined): Problem | undefined {
   return problemOf(problems, "Log", "Bucket");
 }
 
-/** Its cause is the store, the way to it, or the credentials. A full disk, for example, is not. */
+/**
+ * Whether a problem is caused by the bucket: by the store, the way to it, or the credentials. A
+ * full disk, for example, is not.
+ */
 export function isOfBucket({ source, severity, code }: Problem): boolean {
   if (source === "Log" || source === "Bucket") return true;
   return severity === "Error" && code.startsWith("Bucket");

@@ -43,6 +43,7 @@ export type Action =
 
 export const nothing: Action = { type: "Nothing" };
 
+/** Builds the action that changes nothing, and says in the status what the operator waits for. */
 export function wait(reason: ProgressReason, message: string): Action {
   return { type: "Wait", reason, message };
 }

@@ -34,7 +34,10 @@ export async function applyObjects(
   return changed;
 }
 
-/** As they were applied: without the fields that the API server has added. */
+/**
+ * Returns a StatefulSet's claim templates as they were applied, without the fields that the API
+ * server has added.
+ */
 export function volumeClaimTemplatesOf(
   set: V1StatefulSet,
 ): readonly V1PersistentVolumeClaim[] | undefined {
@@ -44,7 +47,10 @@ export function volumeClaimTemplatesOf(
   });
 }
 
-/** Only of pods from the StatefulSet's template: any pod can take the cluster's label. */
+/**
+ * Lists the ServiceAccounts that the members' pods use. Only pods from the StatefulSet's template
+ * count, because any pod can take the cluster's label.
+ */
 export function accountsOf(members: readonly Member[]): readonly string[] {
   return members.flatMap(({ pod: { metadata, spec } }) =>
     metadata?.annotations?.[TEMPLATE_ANNOTATION] === undefined

@@ -20,7 +20,8 @@ export interface DeletionDeps {
 }
 
 /**
- * Takes the next step of a deletion. Returns what it waits for, or undefined when it is done.
+ * Takes the next step in the deletion of a cluster. Returns what it waits for, or undefined when it
+ * is done.
  *
  * The members stop first, so that their last writes reach the bucket. The operator then deletes
  * what has no owner, and Kubernetes deletes the rest with the cluster. The bucket is never
@@ -74,7 +75,10 @@ export async function continueDeletion(
   return undefined;
 }
 
-/** For a cluster without pods. A primary frees the Lease only after its release is in the log. */
+/**
+ * Whether the log of a cluster without pods may still name tails. A primary frees the Lease only
+ * after its release is in the log.
+ */
 async function mayNameTails(
   cluster: MetaMasterCluster,
   lookup: DeletionDeps["lookup"],

@@ -84,8 +84,9 @@ export class EssentialObjects {
 }
 
 /**
- * A new primary may have other ports. Undefined: the Service stays as it is, because it selects the
- * primary and the spec would let clients bypass the sidecar.
+ * Builds the primary's Service while the rest of the spec can't be applied. A new primary may have
+ * other ports. Undefined: the Service stays as it is, because it selects the primary and the spec
+ * would let clients bypass the sidecar.
  */
 export function essentialService(
   cluster: MetaMasterCluster,
@@ -114,7 +115,10 @@ function withoutCanary(cluster: MetaMasterCluster, set: V1StatefulSet): Manifest
   });
 }
 
-/** Those of the primary's pod. Without a primary, the Service keeps its ports if a pod has them. */
+/**
+ * Finds the ports that the Service should lead to now: those of the primary's pod. Without a
+ * primary, the Service keeps its ports if a pod has them.
+ */
 export function currentPorts(
   cluster: MetaMasterCluster,
   members: readonly Member[],

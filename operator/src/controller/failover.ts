@@ -13,15 +13,19 @@ const causes: Readonly<Record<string, { readonly text: string; readonly unplanne
   PrimarySilent: { text: "the previous primary no longer pinged its successor", unplanned: true },
 };
 
-/** False for a new cluster. */
+/** Whether the status shows that any member has ever been primary. False for a new cluster. */
 export function hasHadPrimary(status: Status | undefined): boolean {
   return (status?.epoch ?? status?.lastFailover) !== undefined;
 }
 
+/** Whether the primary changed because the previous one was lost. False for an unknown cause. */
 export function isUnplanned({ cause }: Failover): boolean {
   return causes[cause]?.unplanned === true;
 }
 
+/**
+ * Says why the primary changed, in words that follow "because". An unknown cause stays as it is.
+ */
 export function causeText({ cause }: Failover): string {
   return causes[cause]?.text ?? cause;
 }

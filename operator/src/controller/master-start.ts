@@ -16,7 +16,10 @@ export const START_STEP_SECONDS = 10;
 /** A pod may report any number, and the API server would refuse a status with it. */
 const SECONDS_MAX = 86_400;
 
-/** The start that runs, and the last one. The status keeps that while no primary answers. */
+/**
+ * Builds `status.masterStart`: which master is starting, and how long the last start took. The
+ * status keeps the latter while no primary answers.
+ */
 export function masterStartOf({
   cluster,
   members,
@@ -39,7 +42,7 @@ function secondsIn(ms: number): number {
   return Math.min(SECONDS_MAX, Math.max(0, ms / 1000));
 }
 
-/** Sentences without their full stop. */
+/** Describes the master's current and last start, as sentences without their full stop. */
 export function startTexts({ member, elapsedSeconds, lastSeconds }: MasterStart = {}): string[] {
   const time = elapsedSeconds === 0 ? "is starting" : `has been starting for ${elapsedSeconds} s`;
   return [
@@ -48,7 +51,10 @@ export function startTexts({ member, elapsedSeconds, lastSeconds }: MasterStart 
   ];
 }
 
-/** Holds back a step that would end a start. The member itself ends one that makes no progress. */
+/**
+ * Holds back a step that would interrupt the start of the primary's master. The member itself ends
+ * one that makes no progress.
+ */
 export function guardStart(members: readonly Member[], action: Action): Action {
   const affected =
     action.type === "Switchover"

@@ -26,6 +26,7 @@ export function newVolume(members: readonly Member[]): Action {
   return { type: "DeletePod", pod: member.name, withVolume: true, graceSeconds, message };
 }
 
+/** Whether the user has annotated the member's pod to request a new volume. */
 export function isRequested({ pod }: Member): boolean {
   return pod.metadata?.annotations?.[NEW_VOLUME_ANNOTATION] === "true";
 }

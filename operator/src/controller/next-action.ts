@@ -30,7 +30,7 @@ export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
   readonly switchover: { readonly target: string; readonly maxLagSeconds: number } | undefined;
 }
 
-/** What the spec asks for. */
+/** Turns the spec and the rollout's plan into the goal that `nextAction` works towards. */
 export function goalOf(cluster: MetaMasterCluster, set: V1StatefulSet, plan: RolloutPlan): Goal {
   const { spec } = cluster;
   const switchover = pendingSwitchover(cluster);
@@ -51,8 +51,9 @@ export function goalOf(cluster: MetaMasterCluster, set: V1StatefulSet, plan: Rol
 }
 
 /**
- * What to do while the spec can't be applied: keep the members that the StatefulSet has. The
- * primary still leaves a node that is being drained, and broken pods are replaced.
+ * Builds the goal for `nextAction` while the spec can't be applied: keep the members that the
+ * StatefulSet has. The primary still leaves a node that is being drained, and broken pods are
+ * replaced.
  */
 export function maintenanceGoalOf(
   cluster: MetaMasterCluster,
@@ -76,9 +77,10 @@ export function maintenanceGoalOf(
 }
 
 /**
- * The next step towards the goal. The order is: canaries, stale tokens, the requested switchover,
- * nodes that the primary must leave, requested volumes, the number of members, the pod template. A
- * step that waits lets the later ones continue, as long as they don't change the primary.
+ * Chooses the operator's next step towards the goal. The order is: canaries, stale tokens, the
+ * requested switchover, nodes that the primary must leave, requested volumes, the number of
+ * members, the pod template. A step that waits lets the later ones continue, as long as they don't
+ * change the primary.
  */
 export function nextAction(
   members: readonly Member[],

@@ -11,9 +11,9 @@ export interface ScaleGoal {
 }
 
 /**
- * A StatefulSet removes the pods with the highest ordinals. The primary must not be among them, so
- * another member takes over first. Scaling to zero is different: the primary uploads its last
- * writes when it stops.
+ * Chooses the next step towards the desired number of members. A StatefulSet removes the pods with
+ * the highest ordinals. The primary must not be among them, so another member takes over first.
+ * Scaling to zero is different: the primary uploads its last writes when it stops.
  */
 export function scale(
   members: readonly Member[],

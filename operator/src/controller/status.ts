@@ -45,7 +45,10 @@ const conditions: {
   BackupsHealthy: backupsHealthy,
 };
 
-/** The complete status. What no member reports at the moment is kept from the previous status. */
+/**
+ * Builds a cluster's complete status from what the operator has observed. What no member reports at
+ * the moment is kept from the previous status.
+ */
 export function statusOf(observed: ClusterState): Status {
   const state = withoutLostHistory(observed);
   const { cluster, members, nowMs } = state;
@@ -180,7 +183,7 @@ function lagText(seconds: number): string {
   return seconds < 60 ? `${Math.round(seconds / 5) * 5 || 1}s` : `${Math.round(seconds / 60)}m`;
 }
 
-/** Kubernetes uses whole seconds. */
+/** Formats a time for a condition. Kubernetes uses whole seconds. */
 function conditionTime(ms: number): string {
   return new Date(ms).toISOString().replace(/\.\d+Z$/, "Z");
 }

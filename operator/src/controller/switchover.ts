@@ -17,7 +17,10 @@ export const CAUGHT_UP_SECONDS = 2;
 
 const lag = ({ lagSeconds = Infinity }: Member): number => lagSeconds;
 
-/** The node keeps its pods, and Services lead to them. */
+/**
+ * Whether the member's node is Ready and not being drained. Such a node keeps its pods, and
+ * Services lead to them.
+ */
 export function isOnGoodNode({ nodeDrained, nodeNotReady }: Member): boolean {
   return nodeDrained === undefined && !nodeNotReady;
 }
@@ -50,7 +53,10 @@ function needsConsent(member: Member): boolean {
   return isCanary(member) && (member.report?.excludedFiles ?? []).length > 0;
 }
 
-/** The switchover that a user has requested in the spec. */
+/**
+ * Chooses the action for the switchover that a user has requested in the spec: start it, or say why
+ * it must wait.
+ */
 export function requestedSwitchover(
   members: readonly Member[],
   request: { readonly target: string; readonly maxLagSeconds: number } | undefined,
@@ -112,8 +118,9 @@ export function pendingSwitchover({
 }
 
 /**
- * What the status records, so that a switchover is made once: after a later failover the operator
- * must not switch back. `primary`: the member whose master serves.
+ * Builds the status's record of a requested switchover that has ended, so that it is made once:
+ * after a later failover the operator must not switch back. `primary`: the member whose master
+ * serves.
  */
 export function completedSwitchover(
   requested: Requested | undefined,

@@ -13,8 +13,8 @@ import { overlap, sourceStore } from "../objects/stores/store-access.ts";
 import { isTcp, userPodSpec } from "../objects/user-pod.ts";
 
 /**
- * Finds errors that the rules of the CustomResourceDefinition can't find, or didn't find in an
- * older version. Returns a message that names the field and the remedy.
+ * Finds errors in a spec that the rules of the CustomResourceDefinition can't find, or didn't find
+ * in an older version. Returns a message that names the field and the remedy.
  *
  * It never compares resources: they may belong to other tenants. The bucket decides who owns a
  * prefix (docs/decisions/0039).

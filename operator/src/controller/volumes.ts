@@ -129,8 +129,9 @@ function missingFrom(
 }
 
 /**
- * The state of accepted requests, as Kubernetes reports it on the claims. Volumes that no pod uses
- * are left out: their file system can only grow once a pod uses them.
+ * Describes the progress and the errors of accepted requests to grow volumes, as Kubernetes reports
+ * them on the claims. Volumes that no pod uses are left out: their file system can only grow once a
+ * pod uses them.
  */
 export function resizeStateOf(
   claims: readonly V1PersistentVolumeClaim[],

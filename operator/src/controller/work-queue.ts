@@ -20,8 +20,9 @@ export interface WorkQueueDeps {
 }
 
 /**
- * A queue of keys. A key that is added several times is processed once. A key that is added while
- * it is being processed is processed once more afterwards, never twice at the same time.
+ * Schedules the reconciliations of clusters, as a queue of their keys. A key that is added several
+ * times is processed once. A key that is added while it is being processed is processed once more
+ * afterwards, never twice at the same time.
  *
  * Keys have the form `namespace/name`. Namespaces take turns, so that many slow keys in one don't
  * delay the others.

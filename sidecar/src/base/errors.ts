@@ -14,7 +14,10 @@ export interface ErrorOptions {
   readonly details?: Readonly<Record<string, string | number | bigint | boolean | undefined>>;
 }
 
-/** Every error of MetaMaster. Its kind and its remedy come from the catalog, `error-codes/`. */
+/**
+ * The class of all of MetaMaster's errors, which callers tell apart by their code. Its kind and its
+ * remedy come from the catalog, `error-codes/`.
+ */
 export class MetaMasterError extends Error {
   readonly code: ErrorCode;
   readonly kind: ErrorKind;
@@ -32,15 +35,17 @@ export class MetaMasterError extends Error {
   }
 }
 
+/** Whether a thrown value is a `MetaMasterError` of this kind, such as `transient`. */
 export function isKind(error: unknown, kind: ErrorKind): error is MetaMasterError {
   return error instanceof MetaMasterError && error.kind === kind;
 }
 
+/** Whether a thrown value is a `MetaMasterError` with one of these codes. */
 export function hasCode(error: unknown, ...codes: ErrorCode[]): error is MetaMasterError {
   return error instanceof MetaMasterError && codes.includes(error.code);
 }
 
-/** What happened and what to do, in one line. */
+/** Formats an error for the user: what happened and what to do, in one line. */
 export function messageWithHint(error: unknown): string {
   if (!(error instanceof MetaMasterError)) return messageOf(error);
   const { message, hint } = error;
@@ -53,11 +58,12 @@ export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
+/** Returns the error code of anything thrown: `Unexpected` unless it is a `MetaMasterError`. */
 export function codeOf(error: unknown): ErrorCode {
   return error instanceof MetaMasterError ? error.code : "Unexpected";
 }
 
-/** The same error, whose message begins with its consequence. */
+/** Wraps an error so that its message begins with its consequence, `what`. Code and hint stay. */
 export function explained(what: string, cause: unknown): MetaMasterError {
   const hint = cause instanceof MetaMasterError ? cause.hint : "";
   return new MetaMasterError(codeOf(cause), `${what}: ${messageOf(cause)}`, { cause, hint });

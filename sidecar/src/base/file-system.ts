@@ -49,7 +49,7 @@ export interface FileSystem {
   removeTree(path: string): Promise<void>;
   /** Makes new, renamed and removed names in the directory survive a power failure. */
   syncDirectory(path: string): Promise<void>;
-  /** Of the file system that has `path`. */
+  /** Measures the space of the file system that has `path`. */
   space(path: string): Promise<DiskSpace>;
   /**
    * Calls `onChange` soon after a change directly in one of the directories. It may call without a

@@ -17,7 +17,10 @@ export const FORMAT_VERSIONS = {
 
 export type Format = keyof typeof FORMAT_VERSIONS;
 
-/** `what` names the object, such as its key or its path. */
+/**
+ * Builds the error for data in a format version that only a later MetaMaster can read. `what` names
+ * the object, such as its key or its path.
+ */
 export function formatTooNew(format: Format, version: number, what: string): MetaMasterError {
   const supported = FORMAT_VERSIONS[format];
   return new MetaMasterError(
@@ -28,8 +31,9 @@ export function formatTooNew(format: Format, version: number, what: string): Met
 }
 
 /**
- * Throws `FormatTooNew` (invalid). Call it after the checksum, because a flipped bit is damage, and
- * before any other field, because a later version may have changed them all.
+ * Rejects data in a format version that only a later MetaMaster can read. Throws `FormatTooNew`
+ * (invalid). Call it after the checksum, because a flipped bit is damage, and before any other
+ * field, because a later version may have changed them all.
  */
 export function checkVersion(format: Format, version: number, what: string): void {
   if (version > FORMAT_VERSIONS[format]) throw formatTooNew(format, version, what);

@@ -33,7 +33,7 @@ export function excludedBy(patterns: readonly string[]): (path: string) => boole
   };
 }
 
-/** Undefined if the pattern is valid. */
+/** Says why a pattern of `exclude` is invalid. Undefined if the pattern is valid. */
 export function globFault(pattern: string): string | undefined {
   if (pattern.includes("\0")) return "it contains a zero byte";
   if (pattern.length > LENGTH_MAX) return `it has more than ${LENGTH_MAX} characters`;

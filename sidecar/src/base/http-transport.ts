@@ -30,14 +30,18 @@ export interface ConnectionOptions {
 }
 
 /**
- * Few idle connections are kept. A firewall that fails over forgets all of them without a word, and
- * a repeated request must soon get a new one.
+ * Returns the options with which an HTTP agent reuses its connections. Few idle connections are
+ * kept. A firewall that fails over forgets all of them without a word, and a repeated request must
+ * soon get a new one.
  */
 export function connectionOptions(maxSockets: number): ConnectionOptions {
   return { keepAlive: true, maxSockets, maxFreeSockets: 2, scheduling: "lifo" };
 }
 
-/** Node's own agent leaves the connection to a proxy open after the proxy has refused a tunnel. */
+/**
+ * An HTTPS agent that closes each connection that it failed to set up. Node's own agent leaves the
+ * connection to a proxy open after the proxy has refused a tunnel.
+ */
 export class SecureAgent extends HttpsAgent {
   override createConnection(
     ...[options, callback]: Parameters<HttpsAgent["createConnection"]>
@@ -49,7 +53,10 @@ export class SecureAgent extends HttpsAgent {
   }
 }
 
-/** HTTP over keep-alive connections: no retries, no redirects, can be aborted at any time. */
+/**
+ * Sends HTTP requests over keep-alive connections. It neither retries nor follows redirects, and a
+ * request can be aborted at any time.
+ */
 export class HttpTransport {
   readonly #http: Agent;
   readonly #https: HttpsAgent;

@@ -18,8 +18,9 @@ export interface LastGoodDeps<T> {
 }
 
 /**
- * A value from files that others can change, such as a mounted Secret. Once it was read, files that
- * are missing, invalid or hung never replace it, and never fail or stall a caller.
+ * Keeps the last good value from files that others can change, such as a mounted Secret. Once it
+ * was read, files that are missing, invalid or hung never replace it, and never fail or stall a
+ * caller.
  */
 export class LastGood<T> {
   readonly #deps: LastGoodDeps<T>;
@@ -86,7 +87,10 @@ export class LastGood<T> {
   }
 }
 
-/** Throws if the file is larger than `bytesMax`. */
+/**
+ * Reads a whole text file with a limit on the memory that it takes. Throws if the file is larger
+ * than `bytesMax`.
+ */
 export async function readSmallFile(path: string, bytesMax: number): Promise<string> {
   const file = await open(path, "r");
   try {

@@ -3,8 +3,8 @@ export const ONLY_COPY =
   "The data directory may hold the only copy of writes that the bucket lacks, and without it they are lost.";
 
 /**
- * The only way in which a hint advises an empty data directory: it first says what that loses.
- * `purpose`: the start of a sentence, such as "To join that cluster".
+ * Writes the advice to use an empty data directory, which first says what that loses. No hint gives
+ * this advice in another way. `purpose`: the start of a sentence, such as "To join that cluster".
  */
 export function startEmpty(purpose: string): string {
   return `${ONLY_COPY} ${purpose}, keep a copy of the old directory and use an empty data directory.`;

@@ -2,7 +2,10 @@ import { constants, fstatSync, openSync, write } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errnoOf } from "./system/node-file-errors.ts";
 
-/** For a reader that pauses. The master may fill only half of it, so that our own lines still fit. */
+/**
+ * How much output is kept for a reader that pauses. The master may fill only half of it, so that
+ * our own lines still fit.
+ */
 const BUFFERED_BYTES_MAX = { sidecar: 2 << 20, master: 1 << 20 } as const;
 /** A text counts as at least so many bytes, because it takes memory beside them. */
 const TEXT_BYTES_MIN = 128;
@@ -19,8 +22,8 @@ interface Text {
 }
 
 /**
- * Standard output or standard error of this process. It never blocks and never throws: lines that
- * the reader doesn't take are dropped and counted.
+ * Writes lines to standard output or standard error of this process. It never blocks and never
+ * throws: lines that the reader doesn't take are dropped and counted.
  */
 export class Output {
   /** Lines so far. */

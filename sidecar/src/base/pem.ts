@@ -1,6 +1,9 @@
 import { X509Certificate } from "node:crypto";
 
-/** Throws unless the text has certificates and all are whole. Node's TLS ignores the others. */
+/**
+ * Validates the certificates in a PEM text. Throws unless the text has certificates and all are
+ * whole. Node's TLS ignores the others.
+ */
 export function checkCertificates(pem: string, name = "it"): void {
   const found = pem.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
   if (!pem.includes("-----BEGIN CERTIFICATE-----"))

@@ -15,9 +15,10 @@ export interface ProblemsDeps {
 }
 
 /**
- * Everything that is wrong with one member at the moment (docs/decisions/0054). The status lists it
- * all, and each change is logged once. A registry has one problem for each source, so a part that
- * shares its source or ends before the member takes a registry of its own with `until`.
+ * The registry of everything that is wrong with one member at the moment (docs/decisions/0054). The
+ * status lists it all, and each change is logged once. A registry has one problem for each source,
+ * so a part that shares its source or ends before the member takes a registry of its own with
+ * `until`.
  */
 export class Problems {
   readonly #deps: ProblemsDeps;

@@ -1,6 +1,8 @@
 const PERIOD_MS = 60_000;
 
-/** The greatest value of this minute and the one before, so that no reader misses a peak. */
+/**
+ * Remembers the greatest value of this minute and the one before, so that no reader misses a peak.
+ */
 export class RecentMaximum {
   readonly #byPeriod = new Map<number, number>();
 

@@ -13,8 +13,9 @@ const NAME = der(0x30);
 const VALIDITY = der(0x30, utcTime("000101000000Z"), utcTime("491231235959Z"));
 
 /**
- * A certificate that no client trusts, for callers that check none, such as the kubelet. Node.js
- * can't create certificates, so this writes the few fields of X.509 version 1 (RFC 5280, 4.1).
+ * Creates a certificate that no client trusts, for callers that check none, such as the kubelet.
+ * Node.js can't create certificates, so this writes the few fields of X.509 version 1 (RFC 5280,
+ * 4.1).
  */
 export function selfSigned(): SelfSigned {
   const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });

@@ -4,8 +4,9 @@ import { Readable } from "node:stream";
 export const SLICE_BYTES = 256 * 1024;
 
 /**
- * The body of a request, without a copy. Node reports only the end of a write, so this stream has
- * many. It calls `onProgress` whenever the connection has taken one.
+ * Streams the body of a request without a copy, so that the caller sees the upload's progress. Node
+ * reports only the end of a write, so this stream has many. It calls `onProgress` whenever the
+ * connection has taken one.
  */
 export function slicedBody(parts: readonly Uint8Array[], onProgress: () => void): Readable {
   function* slices(): Generator<Uint8Array> {

@@ -1,7 +1,10 @@
 /** One for all calls: a new decoder takes as long as decoding a log entry's header. */
 const UTF8 = new TextDecoder("utf-8", { fatal: true });
 
-/** Throws a TypeError if the bytes aren't UTF-8. */
+/**
+ * Decodes text strictly, without replacement characters. Throws a TypeError if the bytes aren't
+ * UTF-8.
+ */
 export function decodeUtf8(bytes: Uint8Array): string {
   return UTF8.decode(bytes);
 }

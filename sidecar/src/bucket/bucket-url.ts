@@ -44,6 +44,7 @@ function isDecodable(url: URL): boolean {
   }
 }
 
+/** Parses and validates a bucket's URL, without asking a store. Throws `BucketUrlInvalid`. */
 export function parseBucketUrl(text: string): URL {
   const why = bucketUrlFault(text);
   if (why === undefined) return new URL(text);
@@ -53,12 +54,18 @@ export function parseBucketUrl(text: string): URL {
   );
 }
 
-/** Without everything before an @ or after a ?: an invalid URL may have a password anywhere there. */
+/**
+ * Makes a URL safe to show in a message. It hides everything before an @ or after a ?: an invalid
+ * URL may have a password anywhere there.
+ */
 export function redactedUrl(text: string): string {
   return redact(text.replace(/[?#].*$/s, "?***").replace(/^.*@/s, "***@"));
 }
 
-/** A directory bucket is one in S3 Express One Zone. `name`: without the scheme. */
+/**
+ * Whether a bucket is a directory bucket, which is one in S3 Express One Zone. `name`: without the
+ * scheme.
+ */
 export function isDirectoryBucket(name: string): boolean {
   return name.endsWith("--x-s3");
 }

@@ -2,7 +2,10 @@ import type { ByteSource } from "./bucket.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { freeMemory } from "../base/system/free-memory.ts";
 
-/** Bytes in memory. `read` returns views, so the bytes must not change during a put. */
+/**
+ * Makes bytes in memory the source of an upload. `read` returns views, so the bytes must not change
+ * during a put.
+ */
 export function bytesSource(bytes: Uint8Array): ByteSource {
   return {
     size: bytes.length,
@@ -11,8 +14,8 @@ export function bytesSource(bytes: Uint8Array): ByteSource {
 }
 
 /**
- * Throws if the source returns a different number of bytes: a file that shrank must not be
- * uploaded.
+ * Reads a range of an upload's source. Throws if the source returns a different number of bytes: a
+ * file that shrank must not be uploaded.
  */
 export async function readExactly(
   source: ByteSource,

@@ -11,6 +11,7 @@ const maxSegmentLength = 220;
  */
 const segmentPattern = /^[A-Za-z0-9_][A-Za-z0-9!_.*'()=+,@-]*$/;
 
+/** Whether the text is allowed between two slashes of an object's key. */
 export function isKeySegment(segment: string): boolean {
   return segment.length <= maxSegmentLength && segmentPattern.test(segment);
 }
@@ -41,13 +42,19 @@ export function checkKey(key: string): void {
   }
 }
 
-/** The prefix of a listing is "" or the beginning of a key. It may end anywhere. */
+/**
+ * Validates the prefix of a listing, which is "" or the beginning of a key. It may end anywhere.
+ * Throws `BucketKeyInvalid`.
+ */
 export function checkKeyPrefix(prefix: string): void {
   if (prefix === "") return;
   checkKey(prefix.endsWith("/") ? prefix.slice(0, -1) : prefix);
 }
 
-/** Returns "", or the folder with one slash at its end. Accepts `/a/b` and `a/b/`. */
+/**
+ * Brings a bucket's prefix into the form to which keys are appended. Returns "", or the folder with
+ * one slash at its end. Accepts `/a/b` and `a/b/`.
+ */
 export function normalizePrefix(prefix: string): string {
   const trimmed = prefix.replace(/^\/+/, "").replace(/\/+$/, "");
   if (trimmed === "") return "";
@@ -55,7 +62,10 @@ export function normalizePrefix(prefix: string): string {
   return `${trimmed}/`;
 }
 
-/** Checks the key and adds the prefix. */
+/**
+ * Builds an object's key in the store: checks `key`, and adds the prefix. Throws
+ * `BucketKeyInvalid`.
+ */
 export function fullKey(normalizedPrefix: string, key: string): string {
   checkKey(key);
   const full = normalizedPrefix + key;

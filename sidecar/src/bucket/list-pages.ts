@@ -1,8 +1,8 @@
 import type { Bucket, ListedObject } from "./bucket.ts";
 
 /**
- * All objects with a prefix, in byte order. Requests a page only when the caller needs it. The
- * caller may delete objects between two pages.
+ * Lists all objects with a prefix, in byte order. Requests a page only when the caller needs it.
+ * The caller may delete objects between two pages.
  */
 export async function* pagesOf(
   bucket: Bucket,

@@ -44,7 +44,7 @@ export interface ProbeReport {
   readonly leftovers: readonly string[];
 }
 
-/** The store breaks a guarantee that MetaMaster needs. */
+/** The error of `probeBucket` for a store that breaks a guarantee that MetaMaster needs. */
 export class BucketUnsafe extends MetaMasterError {
   readonly report: ProbeReport;
 

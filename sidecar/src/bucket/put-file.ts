@@ -9,7 +9,7 @@ interface FileUpload {
   readonly onRead?: (end: number) => void;
 }
 
-/** Puts a file. Throws the errors of `FileSystem.open` and `Bucket.put`. */
+/** Uploads a local file to the bucket. Throws the errors of `FileSystem.open` and `Bucket.put`. */
 export async function putFile(
   { fs, bucket }: { readonly fs: FileSystem; readonly bucket: Pick<Bucket, "put"> },
   { key, path, size, onRead }: FileUpload,

@@ -23,8 +23,8 @@ export class StoreRejection extends Error {
 }
 
 /**
- * A successful status without the rest of the store's confirmation. A proxy may have sent it, so
- * the effect of the request is unknown, as without a response.
+ * The error for a successful status without the rest of the store's confirmation. A proxy may have
+ * sent it, so the effect of the request is unknown, as without a response.
  */
 export class UnexpectedResponse extends Error {
   constructor(problem: string) {
@@ -42,12 +42,15 @@ function oneLine(text: string): string {
   return text.trim().replaceAll(/\s+/g, " ");
 }
 
-/** Removes secrets, and shortens long text. */
+/** Makes a text safe for messages: removes secrets, and shortens long text. */
 export function redact(text: string): string {
   return withoutSecrets(text).slice(0, textMax);
 }
 
-/** Clients put tokens and signatures into messages and URLs. */
+/**
+ * Replaces the secrets in a text with `***`. Clients put tokens and signatures into messages and
+ * URLs.
+ */
 export function withoutSecrets(text: string): string {
   return text
     .replaceAll(/(Bearer\s+)\S+/gi, "$1***")
@@ -164,6 +167,10 @@ const nodeCodePattern =
 
 const retried = "MetaMaster retries.";
 
+/**
+ * Turns a store's failed request into a `MetaMasterError`, whose code says what the failure means
+ * for us. Secrets are removed from the store's message.
+ */
 export function storeError(failure: StoreFailure, context: ErrorContext): MetaMasterError {
   const { status, code, message, requestId } = failure;
   const why = `${status === undefined ? "" : `${status} `}${code}: ${redact(oneLine(message))}`;
@@ -287,7 +294,7 @@ function withAnswer(
   ];
 }
 
-/** The store no longer has the upload, so the whole put must be repeated. */
+/** Whether the store no longer has the upload, so the whole put must be repeated. */
 export function isUploadLost(error: MetaMasterError): boolean {
   return error.details["storeCode"] === "NoSuchUpload";
 }

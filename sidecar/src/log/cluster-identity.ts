@@ -73,8 +73,9 @@ function foreign(url: string, found: string, expected: string): MetaMasterError 
 }
 
 /**
- * Undefined if there is none. Throws `ForeignCluster` (invalid) if its uid is not the expected one,
- * and `BackupPrefixRefused` (invalid) if the prefix has backups.
+ * Reads the cluster's identity from the bucket, and never creates it. Undefined if there is none.
+ * Throws `ForeignCluster` (invalid) if its uid is not the expected one, and `BackupPrefixRefused`
+ * (invalid) if the prefix has backups.
  */
 export async function readCluster(
   bucket: Bucket,
@@ -96,7 +97,10 @@ export async function readCluster(
   return found;
 }
 
-/** Of a cluster or of its backups. A corrupt file is fetched a second time. */
+/**
+ * Reads `cluster.json` from the prefix of a cluster or of its backups. Undefined if it is missing.
+ * A corrupt file is fetched a second time.
+ */
 export async function readIdentity(
   bucket: Bucket,
   signal: AbortSignal,
@@ -115,7 +119,10 @@ export async function readIdentity(
   }
 }
 
-/** `isNew`: false if another process was faster. */
+/**
+ * Founds a cluster in an empty prefix, by storing a new identity as `cluster.json`. `isNew`: false
+ * if another process was faster.
+ */
 export async function createCluster(
   { bucket, clock, random, beforeCreation, saveFounder }: ClusterDeps,
   { name, uid: expected, location }: ClusterExpectation,
@@ -230,9 +237,9 @@ export async function checkNotDeleted(
 }
 
 /**
- * `cluster.json` is missing, although this cluster has used the prefix. A member can't tell a
- * deletion from a store that lost everything. `details.hasLog`: the first claim is still there, so
- * the prefix is not emptied yet.
+ * Builds the error `ClusterDeleted`: `cluster.json` is missing, although this cluster has used the
+ * prefix. A member can't tell a deletion from a store that lost everything. `details.hasLog`: the
+ * first claim is still there, so the prefix is not emptied yet.
  */
 export async function clusterGone(bucket: Bucket, signal: AbortSignal): Promise<MetaMasterError> {
   const hasLog = (await bucket.head(logKey(0), { signal })) !== undefined;
@@ -249,6 +256,7 @@ export async function clusterGone(bucket: Bucket, signal: AbortSignal): Promise<
   );
 }
 
+/** Encodes a cluster's identity as the content of `cluster.json`, with a checksum. */
 export function encodeCluster(identity: ClusterIdentity): Uint8Array {
   const { formatVersion, name, uid, createdAt, url, hasFounder, hasBackups, continues } = identity;
   return sealJson({
@@ -265,7 +273,10 @@ export function encodeCluster(identity: ClusterIdentity): Uint8Array {
   });
 }
 
-/** Refuses unknown formats. `url` names the bucket in errors. */
+/**
+ * Parses and verifies the content of `cluster.json`. Refuses unknown formats. `url` names the
+ * bucket in errors.
+ */
 export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   const fail = (reason: string): MetaMasterError =>
     new MetaMasterError("ClusterFileCorrupt", `${CLUSTER_KEY} in ${url} is damaged: ${reason}.`);

@@ -12,7 +12,9 @@ export interface ClusterLocation {
   readonly originalUrl?: string | undefined;
 }
 
-/** The same for all spellings of a prefix. */
+/**
+ * Normalizes a bucket's URL for comparisons. The result is the same for all spellings of a prefix.
+ */
 export function canonicalUrl(text: string): string {
   const { protocol, host, pathname } = new URL(text);
   const segments = pathname.split("/").filter((segment) => segment !== "");
@@ -21,7 +23,8 @@ export function canonicalUrl(text: string): string {
 }
 
 /**
- * Throws `ClusterCopied` (invalid) if the cluster was created at another URL. `location`: undefined
+ * Refuses an encrypted cluster whose objects were copied from another prefix. Throws
+ * `ClusterCopied` (invalid) if the cluster was created at another URL. `location`: undefined
  * without encryption, because anyone who can copy the objects can then change them too.
  */
 export function checkLocation(

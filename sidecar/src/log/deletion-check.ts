@@ -139,6 +139,10 @@ export class DeletionCheck {
   }
 }
 
+/**
+ * Whether the error means that this member's cluster is gone from the prefix: it was deleted or
+ * replaced, or its format is now too new.
+ */
 export function isClusterGone(error: unknown): error is MetaMasterError {
   return error instanceof MetaMasterError && GONE.includes(error.code);
 }

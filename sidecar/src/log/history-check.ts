@@ -16,9 +16,10 @@ export interface HistoryCheckDeps {
 }
 
 /**
- * The reader of all commands. An empty slot looks the same at the end of the log and in a prefix
- * that was emptied, so it counts as the end only while the bucket still has this log. Otherwise
- * every method throws `HistoryReplaced` (invalid). Members have `DeletionCheck` instead.
+ * Reads the log for all commands, and notices if it is deleted or replaced. An empty slot looks the
+ * same at the end of the log and in a prefix that was emptied, so it counts as the end only while
+ * the bucket still has this log. Otherwise every method throws `HistoryReplaced` (invalid). Members
+ * have `DeletionCheck` instead.
  */
 export class HistoryCheck implements LogReader {
   readonly cluster: ClusterIdentity;

@@ -2,12 +2,12 @@ import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
 import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, logKey, snapshotKey } from "./format/entry.ts";
 
-/** In the order of their keys. */
+/** The folders that `listObjects` lists, in the order of their keys. */
 const PREFIXES = [LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX] as const;
 
 /**
- * All log entries from `fromSlot` on, all snapshots and all tables, by key. One request if they fit
- * one page.
+ * Lists all log entries from `fromSlot` on, all snapshots and all tables, by key. One request if
+ * they fit one page.
  */
 export async function listObjects(
   bucket: Bucket,
@@ -30,8 +30,9 @@ export async function listObjects(
 }
 
 /**
- * The first listed entry and the first snapshot in slots that a primary at `slot` has not reached.
- * None if the next slot is taken: the primary itself or its successor may have written it.
+ * Finds objects that are ahead of the log: the first listed entry and the first snapshot in slots
+ * that a primary at `slot` has not reached. None if the next slot is taken: the primary itself or
+ * its successor may have written it.
  */
 export function findObjectsAhead(keys: readonly string[], slot: number): readonly string[] {
   const entry = keys.find((key) => key.startsWith(LOG_PREFIX) && key > logKey(slot));

@@ -26,7 +26,10 @@ export async function findPosition(
   throw historyMismatch(position.slot, "the log ends before it, or the slot holds another entry");
 }
 
-/** Like `findPosition`. `lost`: the slot is empty or holds another entry. */
+/**
+ * Checks whether the log still has a position, like `findPosition` but without its error. `lost`:
+ * the slot is empty or holds another entry.
+ */
 export async function comparePosition(
   reader: LogReader,
   { slot, chain }: Position,
@@ -40,7 +43,10 @@ export async function comparePosition(
   return (await reader.findGap(slot, signal)) ?? "lost";
 }
 
-/** For an entry whose operations are not needed. */
+/**
+ * Reads a slot, and returns `damaged` instead of throwing if the entry is corrupt. Use it for an
+ * entry whose operations are not needed.
+ */
 export async function readUnlessDamaged(
   reader: LogReader,
   slot: number,
@@ -66,6 +72,7 @@ export async function wallTimeOf(
   return found?.wallTimeMs;
 }
 
+/** Builds the error for a disk whose data comes from a log that the bucket no longer holds. */
 export function historyMismatch(slot: number, why: string): MetaMasterError {
   return new MetaMasterError(
     "HistoryMismatch",
@@ -83,9 +90,10 @@ export interface Fork {
 }
 
 /**
- * The first claim of another member after this member's own, if any. An image lists all claims, and
- * they are never deleted. If the bucket has lost one, the next entry names its writer. Without that
- * entry it counts as another member's, so that this disk's own data goes to quarantine.
+ * Finds where the log has left this disk's history: the first claim of another member after this
+ * member's own, if any. An image lists all claims, and they are never deleted. If the bucket has
+ * lost one, the next entry names its writer. Without that entry it counts as another member's, so
+ * that this disk's own data goes to quarantine.
  */
 export async function findFork(
   reader: LogReader,

@@ -50,7 +50,10 @@ export interface LogReaderDeps {
   readonly strays?: Strays | undefined;
 }
 
-/** Fetches each slot once per call. The caller retries transient errors. */
+/**
+ * Reads and verifies log entries from the bucket. It fetches each slot once per call. The caller
+ * retries transient errors.
+ */
 export class BucketLogReader implements LogReader {
   readonly cluster: ClusterIdentity;
   readonly #config: LogReaderConfig;
@@ -289,7 +292,7 @@ function chainBroken(entry: ReadEntry, position: Position): MetaMasterError {
   );
 }
 
-/** Throws `LogKeyInvalid` (corrupt). */
+/** Reads the slot from the key of a log entry. Throws `LogKeyInvalid` (corrupt). */
 export function slotOfLogKey(key: string, url: string): number {
   const slot = slotIn(key);
   if (slot !== undefined) return slot;

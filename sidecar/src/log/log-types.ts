@@ -88,7 +88,7 @@ export interface SnapshotReader {
 export interface NewestSnapshot {
   readonly slot: number;
   readonly oldestSlotNeeded: number;
-  /** Of its bases. */
+  /** The objects that hold the bases of the snapshot's files. */
   readonly parts: readonly StoredPart[];
 }
 

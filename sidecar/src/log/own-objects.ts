@@ -32,6 +32,7 @@ const NAMES: Readonly<Record<string, RegExp>> = {
   [LOG_PREFIX]: ENTRY_NAME,
 };
 
+/** Whether MetaMaster could have created an object with this key below a cluster's prefix. */
 export function isOurs(key: string): boolean {
   if (key === CLUSTER_KEY || key === END_HINT_KEY) return true;
   if (key.startsWith(LOG_PREFIX) || key.startsWith(SNAPSHOT_PREFIX))

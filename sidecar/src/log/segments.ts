@@ -42,7 +42,10 @@ interface Segment {
   readonly entries: readonly Uint8Array[];
 }
 
-/** Makes segments of the entries that this process writes, so it reads nothing. */
+/**
+ * Bundles copies of consecutive log entries into segments, so that readers catch up with fewer
+ * requests. It takes the entries that this process writes, so it reads nothing.
+ */
 export class SegmentWriter {
   readonly #slots: number;
   readonly #completed = new Notify();
@@ -121,8 +124,9 @@ export interface SegmentReaderDeps {
 }
 
 /**
- * Takes the entries of `next` from segments while it catches up. Only the log itself decides on an
- * error or on its end, and answers `read`. So a check of the bucket sees no copy.
+ * Reads the log with fewer requests: it takes the entries of `next` from segments while it catches
+ * up. Only the log itself decides on an error or on its end, and answers `read`. So a check of the
+ * bucket sees no copy.
  */
 export class SegmentReader implements LogReader {
   readonly cluster: ClusterIdentity;
@@ -130,7 +134,7 @@ export class SegmentReader implements LogReader {
   readonly #slots: number;
   /** The entries by first slot. Empty: no usable segment. Undefined: reading ahead has failed. */
   readonly #fetched = new Map<number, Promise<readonly Uint8Array[] | undefined>>();
-  /** Of the entry that `next` has returned last. */
+  /** The chain digest of the entry that `next` has returned last. */
   #chain: string | undefined;
   #returnedMs = -Infinity;
   #inARow = 0;

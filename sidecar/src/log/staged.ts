@@ -10,11 +10,15 @@ export const STAGED_PREFIX = `${TABLE_PREFIX}staged/`;
 /** Counts from the newest object of a folder, so a copy may take any time. */
 export const STAGED_KEPT_MS = 7 * 86_400_000;
 
+/** Whether the key is in the folder to which backups are copied for an undo. */
 export function isStaged(key: string): boolean {
   return key.startsWith(STAGED_PREFIX);
 }
 
-/** The keys in the folders that no command has written to for `STAGED_KEPT_MS`. */
+/**
+ * Selects the staged copies of backups that have expired: the keys in the folders that no command
+ * has written to for `STAGED_KEPT_MS`.
+ */
 export function expiredStaged(objects: readonly ListedObject[], nowMs: number): string[] {
   const folders = Map.groupBy(objects, ({ key }) => key.slice(0, key.lastIndexOf("/")));
   return [...folders.values()]

@@ -3,7 +3,7 @@ import { STANDBY_PREFIX, standbyFolder } from "./format/entry.ts";
 
 export interface Refusal {
   readonly member: string;
-  /** Of the error that says why it can't take over. */
+  /** The code of the error that says why the member can't take over. */
   readonly code: string;
 }
 
@@ -18,7 +18,9 @@ export interface StandbyAnswers {
   present(slot: number, signal: AbortSignal): Promise<readonly string[]>;
   /** Records that a member can't take over. That also withdraws its answer. */
   refuse(slot: number, refusal: Refusal, signal: AbortSignal): Promise<void>;
-  /** Those of the entry in `slot`, or of the newest entry that any member has answered. */
+  /**
+   * Lists the refusals of the entry in `slot`, or of the newest entry that any member has answered.
+   */
   refusals(slot: number | "Newest", signal: AbortSignal): Promise<readonly Refusal[]>;
   /** Removes the answers to entries before `slot`. */
   clearBefore(slot: number, signal: AbortSignal): Promise<void>;
@@ -34,8 +36,8 @@ const REFUSAL = /^_no\.(\w+)\.(.+)$/;
 const ANSWER_KEY = /^\d{20}\/[^/]+$/;
 
 /**
- * An answer is an empty object `standbys/<slot>/<member>`. The answers since the last handover fit
- * one page of a listing.
+ * Lets standbys answer a primary's handover through the bucket. An answer is an empty object
+ * `standbys/<slot>/<member>`. The answers since the last handover fit one page of a listing.
  */
 export class BucketStandbyAnswers implements StandbyAnswers {
   readonly #bucket: Bucket;

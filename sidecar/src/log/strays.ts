@@ -12,14 +12,14 @@ const LOCKED: ReadonlySet<string> = new Set([
   "BucketRequestInvalid",
 ]);
 
-/** An error that may concern only one object, so that others are worth reading. */
+/** Whether an error may concern only one object, so that others are worth reading. */
 export function isUnusableObject(error: unknown): error is MetaMasterError {
   return isKind(error, "corrupt") || (isKind(error, "invalid") && LOCKED.has(error.code));
 }
 
 /**
- * The object is intact, and belongs to another cluster or under another name. Any other object that
- * can't be read may be one of ours.
+ * Whether the error says that an object is intact, and belongs to another cluster or under another
+ * name. Any other object that can't be read may be one of ours.
  */
 export function isMisplaced(error: unknown): boolean {
   return error instanceof MetaMasterError && error.details["isMisplaced"] === true;
@@ -29,8 +29,8 @@ export function isMisplaced(error: unknown): boolean {
 export type Inspected = "ours" | "gone" | MetaMasterError;
 
 /**
- * The objects below the prefix that are not part of this cluster's history (docs/decisions/0027).
- * Each is reported once, and is not read again while it stays the same.
+ * Keeps track of the objects below the prefix that are not part of this cluster's history
+ * (docs/decisions/0027). Each is reported once, and is not read again while it stays the same.
  */
 export class Strays {
   readonly #onStray: (key: string, why: string) => void;

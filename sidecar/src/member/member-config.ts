@@ -1,7 +1,7 @@
 import { ENTRY_BODY_BYTES_MAX, type PrimarySettings } from "../log/format/entry.ts";
 import type { SuccessorConfig } from "./successor/successor-config.ts";
 
-/** All times in milliseconds. */
+/** The settings of one member. All times are in milliseconds. */
 export interface MemberConfig {
   /** Unique within the cluster. */
   readonly member: string;
@@ -79,6 +79,7 @@ interface HealthConfig {
   readonly hasNoCheck?: boolean;
 }
 
+/** Builds a member's configuration from the defaults. Some of its times follow from the lease. */
 export function defaultMemberConfig(
   identity: Pick<MemberConfig, "member" | "nonce">,
   leaseMs = 15_000,

@@ -135,7 +135,7 @@ export class Member {
     return statusOf(this.#shared);
   }
 
-  /** Of all parts that share this member's registry. */
+  /** The problems of all parts that share this member's registry. */
   get problems(): readonly Problem[] {
     return this.#deps.problems.list();
   }

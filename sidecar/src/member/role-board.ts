@@ -97,7 +97,7 @@ export class RoleBoard {
   }
 }
 
-/** For the logger: a change of role, or a new reason for the same role. */
+/** Describes for the logger a change of role, or a new reason for the same role. */
 export function roleText({ role, reason }: RoleState, previous: RoleState): string {
   // A halt logs its reason itself, as an error.
   if (role === "Halted") return `${previous.role} -> ${role}`;

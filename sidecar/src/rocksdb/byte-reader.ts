@@ -103,6 +103,7 @@ export class ByteReader {
   }
 }
 
+/** Reads an unsigned little-endian integer of 32 bits. The caller checks the bounds. */
 export function readUint32(bytes: Uint8Array, at: number): number {
   return (
     (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0

@@ -49,6 +49,10 @@ export interface ClassifyContext {
 
 const DEFERRABLE: Classification = { kind: "deferrable" };
 
+/**
+ * Decides whether later WAL data can be shipped before a MANIFEST unit. `Classification` has the
+ * rules and their sources.
+ */
 export function classify(unit: ManifestUnit, context: ClassifyContext): Classification {
   for (const edit of unit.edits) {
     const reason = alwaysDependent(edit, context) ?? dependentFiles(edit, context);

@@ -60,14 +60,15 @@ export function crc32c(
     : nativeCrc32c(bytes.subarray(start, end), before) >>> 0;
 }
 
-/** The CRC32C of some bytes followed by `bytes`, from that of the first part. It begins at 0. */
+/** Continues a CRC32C with more bytes. `crc` is that of the first part, and begins at 0. */
 export function extendCrc(crc: number, bytes: Uint8Array): number {
   return crc32c(bytes, 0, bytes.length, crc);
 }
 
 /**
- * Like `extendCrc`, if only the CRC32C and the length of the second part are known. Appending n
- * bytes multiplies the first CRC by x^(8n), modulo the polynomial.
+ * Computes the CRC32C of two joined parts like `extendCrc`, if only the CRC32C and the length of
+ * the second part are known. Appending n bytes multiplies the first CRC by x^(8n), modulo the
+ * polynomial.
  */
 export function combineCrc(first: number, second: number, secondBytes: number): number {
   let product = first;
@@ -90,7 +91,10 @@ function multiply(left: number, right: number): number {
   return product;
 }
 
-/** RocksDB stores checksums masked, because the data may contain other checksums (util/crc32c.h). */
+/**
+ * Converts a CRC32C to the form that it has in RocksDB's files. RocksDB stores checksums masked,
+ * because the data may contain other checksums (util/crc32c.h).
+ */
 export function maskCrc(crc: number): number {
   return (((crc >>> 15) | (crc << 17)) + MASK_DELTA) >>> 0;
 }

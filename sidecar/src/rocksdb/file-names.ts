@@ -32,7 +32,10 @@ const fixedNames: Readonly<Record<string, FileName>> = {
   LOG: { type: "infoLog" },
 };
 
-/** `name` is relative to the database's directory. Undefined if RocksDB does not use such names. */
+/**
+ * Recognizes the type and the number of a RocksDB file by its name. `name` is relative to the
+ * database's directory. Undefined if RocksDB does not use such names.
+ */
 export function parseFileName(name: string): FileName | undefined {
   // Nearly all files are tables.
   const table = /^\d{1,15}\.sst$/.test(name) ? Number.parseInt(name, 10) : undefined;
@@ -71,7 +74,10 @@ function parseNumber(digits: string): number | undefined {
   return number <= FILE_NUMBER_MAX ? number : undefined;
 }
 
-/** Undefined for a number that JavaScript can't represent. */
+/**
+ * Converts RocksDB's 64-bit file number to a `number`. Undefined for a number that JavaScript can't
+ * represent.
+ */
 export function safeFileNumber(value: bigint): number | undefined {
   return value <= BigInt(FILE_NUMBER_MAX) ? Number(value) : undefined;
 }
@@ -80,10 +86,12 @@ function padded(number: number): string {
   return String(number).padStart(6, "0");
 }
 
+/** RocksDB's name for the WAL with this number, such as `000012.log`. */
 export function walFileName(number: number): string {
   return `${padded(number)}.log`;
 }
 
+/** RocksDB's name for the table with this number, such as `000012.sst`. */
 export function tableFileName(number: number): string {
   return `${padded(number)}.sst`;
 }
@@ -93,14 +101,17 @@ export function oldTableFileName(number: number): string {
   return `${padded(number)}.ldb`;
 }
 
+/** RocksDB's name for the blob file with this number, such as `000012.blob`. */
 export function blobFileName(number: number): string {
   return `${padded(number)}.blob`;
 }
 
+/** RocksDB's name for the MANIFEST with this number, such as `MANIFEST-000012`. */
 export function manifestFileName(number: number): string {
   return `MANIFEST-${padded(number)}`;
 }
 
+/** RocksDB's name for the OPTIONS file with this number, such as `OPTIONS-000012`. */
 export function optionsFileName(number: number): string {
   return `OPTIONS-${padded(number)}`;
 }
@@ -128,6 +139,7 @@ export function parseCurrent(
   return { name, number: parsed.number };
 }
 
+/** Builds the content of a CURRENT file, which tells RocksDB which MANIFEST to open. */
 export function formatCurrent(manifestNumber: number): Uint8Array {
   return Buffer.from(`${manifestFileName(manifestNumber)}\n`, "latin1");
 }

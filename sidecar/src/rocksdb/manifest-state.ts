@@ -15,7 +15,7 @@ interface FirstNumbers {
 const BLOB_FRAME_BYTES = 30 + 32;
 
 interface LiveBlob {
-  /** Of the file, in bytes. */
+  /** The size of the file, in bytes. */
   readonly size: number;
   readonly blobs: bigint;
   readonly garbage: bigint;

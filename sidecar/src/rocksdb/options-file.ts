@@ -53,7 +53,10 @@ function isDefault(was: string, ownDirectory: string, wanted: string): boolean {
   return wanted === ownDirectory && (was === "" || was === "{}");
 }
 
-/** See options/options_helper.cc, EscapeOptionString. Returns UTF-8 bytes in a latin1 string. */
+/**
+ * Escapes a value for an OPTIONS file. See options/options_helper.cc, EscapeOptionString. Returns
+ * UTF-8 bytes in a latin1 string.
+ */
 function escapeValue(value: string): string {
   const escaped = value
     .replaceAll(/[\\:;#]/g, (character) => `\\${character}`)
@@ -76,13 +79,19 @@ export function checkOptions(bytes: Uint8Array, path: string): void {
   );
 }
 
-/** `wal_dir` as the master has set it; "" if the WALs are in the database's directory. */
+/**
+ * Reads from an OPTIONS file where the WALs are: `wal_dir` as the master has set it; "" if the WALs
+ * are in the database's directory.
+ */
 export function walDirectoryOf(bytes: Uint8Array): string {
   const value = /^[ \t]*wal_dir[ \t]*=[ \t]*(.*?)[ \t\r]*$/m.exec(textOf(bytes))?.[1] ?? "";
   return Buffer.from(value.replaceAll(/\\(.)/g, "$1"), "latin1").toString();
 }
 
-/** RocksDB writes new WAL to the file only when the master asks for it (`FlushWAL`). */
+/**
+ * Whether the OPTIONS file makes RocksDB write new WAL to the file only when the master asks for it
+ * (`FlushWAL`).
+ */
 export function flushesWalManually(bytes: Uint8Array): boolean {
   return isOn(bytes, "manual_wal_flush");
 }
@@ -100,17 +109,26 @@ export function filteredMergeFamilies(bytes: Uint8Array): string[] {
     });
 }
 
-/** `TransactionDB` sets this option. */
+/**
+ * Whether the OPTIONS file allows prepared transactions in the WAL (`allow_2pc`). `TransactionDB`
+ * sets this option.
+ */
 export function allowsTwoPhaseCommit(bytes: Uint8Array): boolean {
   return isOn(bytes, "allow_2pc");
 }
 
-/** Since RocksDB 9.11. */
+/**
+ * Whether the OPTIONS file makes RocksDB check each WAL against the one before it
+ * (`track_and_verify_wals`, since RocksDB 9.11).
+ */
 export function verifiesWals(bytes: Uint8Array): boolean {
   return isOn(bytes, "track_and_verify_wals");
 }
 
-/** A `Put` may overwrite a row in the memtable, which then keeps its sequence number. */
+/**
+ * Whether the OPTIONS file lets a `Put` overwrite a row in the memtable, which then keeps its
+ * sequence number.
+ */
 export function updatesInPlace(bytes: Uint8Array): boolean {
   return isOn(bytes, "inplace_update_support");
 }

@@ -36,8 +36,8 @@ export const recordType = {
 export const IGNORABLE_TYPE_BIT = 0x80;
 
 /**
- * Recyclable types have a header of 11 bytes. From 10 on, the lowest bit marks them
- * (db/log_format.h).
+ * Whether a record type belongs to the format for WAL files that RocksDB reuses. Recyclable types
+ * have a header of 11 bytes. From 10 on, the lowest bit marks them (db/log_format.h).
  */
 export function isRecyclableType(type: number): boolean {
   return (
@@ -46,10 +46,14 @@ export function isRecyclableType(type: number): boolean {
   );
 }
 
+/**
+ * Whether a record of this type carries data, whole or as a fragment, and not facts about the file.
+ */
 export function isDataType(type: number): boolean {
   return type >= recordType.full && type <= recordType.recyclableLast;
 }
 
+/** The size of the header that a WAL or MANIFEST record of this type has. */
 export function headerBytes(type: number): number {
   return isRecyclableType(type) ? RECYCLABLE_HEADER_BYTES : HEADER_BYTES;
 }

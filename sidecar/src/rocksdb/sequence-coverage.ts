@@ -6,8 +6,8 @@ interface Range {
 }
 
 /**
- * The sequence numbers of WAL records, by WAL. With too many separate ranges in a WAL it forgets
- * the oldest.
+ * Remembers the sequence numbers of each WAL's records, to tell whether the WALs have all rows of a
+ * table. With too many separate ranges in a WAL it forgets the oldest.
  */
 export class SequenceCoverage {
   /** By the WAL's number. Ranges ascend, with gaps between them. */

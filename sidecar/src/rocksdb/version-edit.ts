@@ -62,7 +62,10 @@ const PATH_ID_MAX = 3;
 /** Internal keys end with 8 bytes of sequence and type (db/dbformat.h). */
 const INTERNAL_KEY_BYTES_MIN = 8;
 
-/** `where` names file and offset. Throws `ManifestCorrupt` or `ManifestUnsupported`. */
+/**
+ * Parses one record of a MANIFEST, which describes a change of the database's files. `where` names
+ * file and offset. Throws `ManifestCorrupt` or `ManifestUnsupported`.
+ */
 export function decodeVersionEdit(payload: Uint8Array, where: string): VersionEdit {
   return new EditDecoder(payload, where).decode();
 }

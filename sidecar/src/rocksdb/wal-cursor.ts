@@ -14,7 +14,10 @@ const SEQUENCE_HIGH_MAX = 0x00ffffff;
 const COLUMN_FAMILIES_WITH_TIMESTAMPS_MAX = 100_000;
 
 export type WalCompression = "none" | "zstd";
-/** See include/rocksdb/compression_type.h. RocksDB supports only zstd for WALs. */
+/**
+ * The compressions of a WAL, by RocksDB's number. See include/rocksdb/compression_type.h. RocksDB
+ * supports only zstd for WALs.
+ */
 const compressionTypes: ReadonlyMap<number, WalCompression> = new Map([
   [0, "none"],
   [7, "zstd"],

@@ -6,8 +6,8 @@ const noFloats = new Float64Array(0);
 const noIntegers = new Uint32Array(0);
 
 /**
- * The records of one feed, stored in columns. An object per record would be too slow for two
- * million records a second.
+ * Describes the WAL records that one `WalCursor.feed` has read, in columns. An object per record
+ * would be too slow for two million records a second.
  */
 export class WalRecords {
   #length = 0;

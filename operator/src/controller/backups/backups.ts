@@ -57,7 +57,10 @@ export interface BackupsDeps {
   readonly logger: Logger;
 }
 
-/** Keeps the CronJobs of one cluster, and finds out what their Jobs have done. */
+/**
+ * Maintains the CronJobs for one cluster's backups and drills, and finds out what their Jobs have
+ * done.
+ */
 export class Backups {
   readonly #image: string;
   readonly #deps: BackupsDeps;
@@ -340,6 +343,11 @@ function newEnd(
     .toSorted((a, b) => Date.parse(b.end.time) - Date.parse(a.end.time))[0];
 }
 
+/**
+ * Computes the time by which the next backup or drill must succeed, or else it counts as missed.
+ * That is its scheduled start, plus the duration of the last success, plus a grace period.
+ * Undefined: the schedule has no next start.
+ */
 export function dueBy(
   schedule: string,
   since: string,
@@ -356,7 +364,7 @@ export function dueBy(
   return timeAt(nextMs + endMs - startMs + lateMs);
 }
 
-/** Kubernetes uses whole seconds. */
+/** Formats a time for the status. Kubernetes uses whole seconds. */
 function timeAt(ms: number): string {
   return new Date(ms).toISOString().replace(/\.\d+Z$/, "Z");
 }

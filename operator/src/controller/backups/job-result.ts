@@ -20,7 +20,10 @@ export interface JobEnd {
   readonly reason: string | undefined;
 }
 
-/** Undefined: the Job has not ended. */
+/**
+ * Reads from a Job's conditions when it ended, and whether it succeeded. Undefined: the Job has not
+ * ended.
+ */
 export function endOf({ status }: V1Job): JobEnd | undefined {
   const found = status?.conditions?.find(
     (each) => each.status === "True" && ["Complete", "Failed"].includes(each.type),
@@ -36,7 +39,10 @@ function failure(reason: string, message: string): Cause {
   return { reason, message: message.slice(0, MESSAGE_CHARS_MAX) };
 }
 
-/** `problem`: what was seen while the Job ran. Kubernetes deletes the pod at the deadline. */
+/**
+ * Explains why the Job of a backup or a drill has failed. `problem`: what was seen while the Job
+ * ran. Kubernetes deletes the pod at the deadline.
+ */
 export function failureOf(
   kind: RunKind,
   end: JobEnd,

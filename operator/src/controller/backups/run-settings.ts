@@ -8,7 +8,10 @@ import { overlap } from "../../objects/stores/store-access.ts";
 const SCHEDULE =
   /^(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|([\w*?,/-]+ +){4}[\w*?,/-]+)$/;
 
-/** The first start after a time, in ms. Undefined: the schedule is invalid or has none. */
+/**
+ * Computes when a cron schedule next starts after `afterMs`, in ms of Unix time. Undefined: the
+ * schedule is invalid or has no further start.
+ */
 export function nextStartMs(schedule: string, afterMs: number): number | undefined {
   if (!SCHEDULE.test(schedule)) return undefined;
   // For Kubernetes `?` is `*`, and `5/10` is the range from 5 to the end.
@@ -20,7 +23,10 @@ export function nextStartMs(schedule: string, afterMs: number): number | undefin
   }
 }
 
-/** Why a run can't work with these settings. Like `specError`, it never compares resources. */
+/**
+ * Why a backup or a drill can't work with these settings. Like `specError`, it never compares
+ * resources.
+ */
 export function settingsError(
   cluster: MetaMasterCluster,
   { kind, backup, settings, field }: Run,

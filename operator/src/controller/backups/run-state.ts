@@ -3,7 +3,10 @@ import type { RecordedEvent } from "../../kube/event-recorder.ts";
 
 export type RunFacts = Omit<RunStatus, "state" | "message">;
 
-/** The state that follows from the facts, the worst first. Only a completed Job is a success. */
+/**
+ * Decides which state the status shows for the backups or the drills. The worst one that applies
+ * wins. Only a completed Job is a success.
+ */
 export function stateOf(
   kind: RunKind,
   { active, lastSuccess, lastFailure, dueBy }: RunFacts,
@@ -28,12 +31,17 @@ export function stateOf(
   return { state: lastSuccess === undefined ? "Pending" : "Succeeded" };
 }
 
-/** Such as `BackupFailed` or `DrillMissed`. */
+/**
+ * Builds the reason of an event about a backup or a drill, such as `BackupFailed` or `DrillMissed`.
+ */
 export function runReason(kind: RunKind, state: string): string {
   return `${kind === "backup" ? "Backup" : "Drill"}${state}`;
 }
 
-/** One warning for each new problem, and none for each further Job that has it. */
+/**
+ * Lists the events to record about backups and drills when the status changes. Each new problem
+ * gets one warning, and a further Job with the same problem gets none.
+ */
 export function runEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   return runKinds.flatMap((kind) => {
     const [was, is] = [before?.[kind], after[kind]];

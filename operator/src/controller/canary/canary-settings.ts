@@ -19,9 +19,10 @@ interface Starts {
 }
 
 /**
- * The settings that the canary should have now. `proven`: the revision of the good members.
- * `startMs`: how long their master took until it served. `lastSeconds`: the same for any earlier
- * master. Undefined: there is no member to go back to.
+ * Computes what the canary must achieve as primary, and which member takes over if it fails.
+ * `proven`: the revision of the good members. `startMs`: how long their master took until it
+ * served. `lastSeconds`: the same for any earlier master. Undefined: there is no member to go back
+ * to.
  */
 export function canarySettings(
   spec: Spec,
@@ -75,8 +76,9 @@ function requiredPorts(spec: Spec, canary: Member, primary: Member | undefined):
 }
 
 /**
- * How long the canary must serve. The sidecar runs the probes that it can. For the others, the
- * proof lasts until the kubelet would have acted on their failure.
+ * How long the canary must serve as primary before its template counts as proven. The sidecar runs
+ * the probes that it can. For the others, the proof lasts until the kubelet would have acted on
+ * their failure.
  */
 export function proofSeconds(spec: Spec): number {
   const { startupProbe, livenessProbe, readinessProbe } = masterContainerOf(spec) ?? {};
@@ -99,6 +101,7 @@ function secondsToFail(probe: V1Probe | undefined): number {
   return (initialDelaySeconds ?? 0) + ((failureThreshold ?? 3) + 1) * period;
 }
 
+/** Whether the member's pod counts as ready. It does unless its condition `Ready` is False. */
 export function isPodReady({ pod }: Member): boolean {
   return pod.status?.conditions?.find(({ type }) => type === "Ready")?.status !== "False";
 }

@@ -37,7 +37,10 @@ export function markCanaries(
   return nothing;
 }
 
-/** The primary's template has failed or was withdrawn. Usually its sidecar has gone back already. */
+/**
+ * Switches over from a canary that is primary, if its template has failed or was withdrawn. Usually
+ * its sidecar has gone back already.
+ */
 export function leaveCanary(members: readonly Member[], goal: CanaryStepGoal): Action {
   const primary = primaryOf(members);
   if (primary === undefined || !isCanary(primary)) return nothing;

@@ -34,7 +34,10 @@ export interface RolloutPlan {
   readonly status: RolloutStatus | undefined;
 }
 
-/** Decides which template is the good one. All that it remembers is in the API. */
+/**
+ * Decides which pod template is the good one, and whether a canary must try a new one. All that it
+ * remembers is in the API.
+ */
 export function planRollout(facts: RolloutFacts): RolloutPlan {
   const { cluster, members, stored, candidate, nowMs } = facts;
   if (stored === undefined) return settled(facts, candidate);
@@ -102,7 +105,11 @@ function settled(
   };
 }
 
-/** More time for the master's start is a correction too, and so are other ports of the Service. */
+/**
+ * Computes the digest that identifies a change of the spec, so that a failed rollout is only tried
+ * again after a correction. More time for the master's start is a correction too, and so are other
+ * ports of the Service.
+ */
 export function changeOf({ spec }: MetaMasterCluster, { inputs }: Rendering): string {
   return digestOf([inputs, spec.update.startTimeout, spec.primaryService.spec["ports"]]);
 }

@@ -5,6 +5,7 @@ import type { ClusterState } from "../cluster-state.ts";
 const LINES_CHARS_MAX = 400;
 const REASON_CHARS_MAX = 250;
 
+/** Returns the rollout's status from this reconciliation, or the stored one if it made no plan. */
 export function rolloutStatusOf({ rollout, cluster }: ClusterState): RolloutStatus | undefined {
   return rollout === undefined ? cluster.status?.rollout : rollout.status;
 }

@@ -21,6 +21,10 @@ export interface SafeChange extends RolloutPlan {
   readonly ports: SafePorts;
 }
 
+/**
+ * Plans how a changed spec reaches the cluster: which pod template and which ports of the Service
+ * are safe to apply now.
+ */
 export function safeChange(observed: Observed, candidate: Rendering, nowMs: number): SafeChange {
   const { cluster, members, set } = observed;
   const stored = storedRendering(set);
@@ -33,13 +37,20 @@ export function safeChange(observed: Observed, candidate: Rendering, nowMs: numb
   return { ...plan, proven: { ...plan.proven, servicePorts }, candidate, ports };
 }
 
+/**
+ * Holds back new ports of the Service until the primary listens on them. The last good ports come
+ * from the StatefulSet. Without its record, or without members, the spec applies as it is.
+ */
 export function currentSafePorts({ cluster, members, set }: Observed): SafePorts {
   const stored = storedRendering(set);
   if (stored === undefined || members.length === 0) return { cluster, problem: undefined };
   return safePorts(cluster, members, stored.servicePorts);
 }
 
-/** The rendering that new pods get instead of the proven one while `action` is carried out. */
+/**
+ * Chooses the unproven pod template that new pods get instead of the proven one while `action` is
+ * carried out.
+ */
 export function offeredCanary(
   { cluster, members, set }: Observed,
   change: SafeChange,
@@ -55,7 +66,7 @@ export function offeredCanary(
   return offersCanary({ members, goal, action, isOffered }) ? change.candidate : undefined;
 }
 
-/** The change needs a canary, and the status doesn't have it yet. */
+/** Whether a change of the spec needs a canary, and the status doesn't have it yet. */
 export function isNewChange({ status }: MetaMasterCluster, change: SafeChange): boolean {
   return change.status !== undefined && status?.rollout?.change !== change.status.change;
 }
@@ -67,7 +78,10 @@ export function withCandidate({ cluster, set }: Observed, change: SafeChange): O
   return { ...set, spec: { ...set.spec, template } };
 }
 
-/** Without its StatefulSet, the operator knows no template but that of the spec. */
+/**
+ * Explains why no pod can be created if the StatefulSet was deleted after a failed rollout. Without
+ * its StatefulSet, the operator knows no template but that of the spec.
+ */
 export function lostTemplateError(
   { cluster, members, set }: Observed,
   candidate: () => Rendering,

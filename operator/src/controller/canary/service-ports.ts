@@ -13,7 +13,10 @@ export interface SafePorts {
   readonly problem: string | undefined;
 }
 
-/** Keeps `good`, the last ports that worked, until the primary listens on each new target. */
+/**
+ * Protects the Service from a spec whose ports would lead nowhere. It keeps `good`, the last ports
+ * that worked, until the primary listens on each new target.
+ */
 export function safePorts(
   cluster: MetaMasterCluster,
   members: readonly Member[],

@@ -30,7 +30,10 @@ export interface VerdictFacts {
   readonly nowMs: number;
 }
 
-/** What has been observed of the new template so far. A failure is final. */
+/**
+ * Derives the rollout's status from what has been observed of the new pod template so far. A
+ * failure is final.
+ */
 export function judge(facts: VerdictFacts): RolloutStatus {
   const { members, revision, change, before, nowMs } = facts;
   if (before?.state === "Failed") return withLastLines(before, facts);
@@ -135,11 +138,15 @@ function isServing(member: Member): boolean {
   return isHealthy(member) && member.serving && isPodReady(member);
 }
 
-/** Its sidecar finds nothing wrong, but Kubernetes does. */
+/** Whether the member's sidecar finds nothing wrong, but Kubernetes does. */
 function isUnreached(member: Member): boolean {
   return isHealthy(member) && !isServing(member);
 }
 
+/**
+ * Whether a failed canary's pod must stay a little longer, so that the status can get the last
+ * lines of its master's output.
+ */
 export function isCollectingLines({ failedAt, lastLines }: RolloutStatus, nowMs: number): boolean {
   return lastLines === undefined && nowMs - Date.parse(failedAt ?? "") < LINES_MS;
 }

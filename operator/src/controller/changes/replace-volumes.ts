@@ -99,7 +99,10 @@ function isFit(member: Member): boolean {
   return canTakeOver(member) && !member.hasError && member.podFailure === undefined;
 }
 
-/** A halted member keeps its data until a user has decided, and a silent one may be healthy. */
+/**
+ * Whether a member fails to start or to sync, so that its outdated volume may be replaced first. A
+ * halted member keeps its data until a user has decided, and a silent one may be healthy.
+ */
 export function isBroken(member: Member): boolean {
   const { role, hasError, maybePrimary, maybeStandby, nodeNotReady, nodeFailure } = member;
   if (role === "Syncing") return hasError;
@@ -130,7 +133,7 @@ function waitForNew(member: Member, nowMs: number): Action {
     : wait("Updating", message);
 }
 
-/** Only the primary has an outdated volume. */
+/** Moves the primary to another member once only the primary has an outdated volume. */
 function leaveVolume(members: readonly Member[], { name }: Member, goal: Goal): Action {
   if (goal.failedTarget !== undefined) {
     const state = `The switchover to ${goal.failedTarget}, which has a new volume, went back to ${name} twice`;
@@ -149,7 +152,10 @@ function leaveVolume(members: readonly Member[], { name }: Member, goal: Goal): 
   return { type: "Switchover", target: target.name, message };
 }
 
-/** A cluster of one gets a second member, so that its only volume is not the one that goes. */
+/**
+ * Returns the number of members that the cluster needs while its volumes are replaced. A cluster of
+ * one gets a second member, so that its only volume is not the one that goes.
+ */
 export function replicasForVolumes(
   [first]: readonly Member[],
   goal: Goal & { readonly replicas: number },

@@ -12,15 +12,15 @@ export interface StatefulSetReplacerDeps {
   readonly lookup: Pick<ApiLookup, "dryRunCreate">;
 }
 
-/** Whether new claims get the size and class of the spec. */
+/** Whether the StatefulSet's new volume claims get the size and class of the spec. */
 export function offersVolumes(cluster: MetaMasterCluster, set: V1StatefulSet): boolean {
   return recordOf(set.spec?.volumeClaimTemplates?.[0]) === recordOf(claimTemplate(cluster));
 }
 
 /**
- * Kubernetes doesn't allow changing a StatefulSet's claim template. So the StatefulSet is deleted
- * without its pods, and a copy adopts them. If the operator restarts in between, it creates the
- * StatefulSet from the spec.
+ * Gives a StatefulSet a new claim template while its pods continue to run. Kubernetes doesn't allow
+ * changing a StatefulSet's claim template. So the StatefulSet is deleted without its pods, and a
+ * copy adopts them. If the operator restarts in between, it creates the StatefulSet from the spec.
  */
 export class StatefulSetReplacer {
   readonly #deps: StatefulSetReplacerDeps;

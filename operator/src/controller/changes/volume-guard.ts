@@ -16,9 +16,9 @@ import { isRequested } from "../new-volume.ts";
 import { podNameOf } from "../volumes.ts";
 
 /**
- * Every step passes this check: no volume is deleted that may have the only copy of any data. The
- * deletion of a claim can't be taken back if the primary is lost before it has dropped that
- * successor. Without a primary, no step deletes a volume that has data.
+ * Holds back the deletion of a volume that may have the only copy of any data. Every step passes
+ * this check. The deletion of a claim can't be taken back if the primary is lost before it has
+ * dropped that successor. Without a primary, no step deletes a volume that has data.
  */
 export function guardVolume(
   members: readonly Member[],
@@ -76,7 +76,10 @@ function hasNeverServed(
   return createdMs + 1000 > Date.parse(primary?.report?.since ?? "");
 }
 
-/** What the member reports, or else what it reported last. */
+/**
+ * Names the newest quarantine on a member's volume. It uses the member's report, or else the last
+ * report, which is noted on the claim. Undefined: none is known.
+ */
 export function quarantineOf(
   member: Member | undefined,
   claim: V1PersistentVolumeClaim | undefined,

@@ -42,7 +42,11 @@ function withAsync(name: string, reason: string, text: string): Value {
   };
 }
 
-/** Depends on what the primary reports, not on what the spec says. */
+/**
+ * Computes the condition `AcknowledgedWritesDurable`: whether every write that the master has
+ * acknowledged survives a failover. It depends on what the primary reports, not on what the spec
+ * says.
+ */
 export function acknowledgedWritesDurable(state: ClusterState): Value {
   const { cluster, members } = state;
   const primary = primaryOf(members);

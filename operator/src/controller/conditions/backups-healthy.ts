@@ -6,7 +6,10 @@ import { sentences } from "./member-text.ts";
 /** Leaves room for the command that follows. */
 const CAUSE_CHARS_MAX = 900;
 
-/** True only if a backup of this cluster's history has succeeded. No step waits for it. */
+/**
+ * Computes the condition `BackupsHealthy`: whether backups and drills succeed on schedule. It is
+ * True only if a backup of this cluster's history has succeeded. No step waits for it.
+ */
 export function backupsHealthy({ cluster, runs }: ClusterState): ConditionValue<"BackupsHealthy"> {
   const known = runs ?? cluster.status ?? {};
   const { founding, backup, drill } = known;

@@ -21,8 +21,9 @@ type BucketError = Pick<Problem, "code" | "message"> & Partial<Pick<Problem, "si
 type Value = ConditionValue<"BucketReachable">;
 
 /**
- * Uses the primary's report. If an idle primary has not noticed an outage yet, the standbys'
- * reports count. Without a primary, any member's report counts.
+ * Computes the condition `BucketReachable`: whether requests to the bucket succeed. It uses the
+ * primary's report. If an idle primary has not noticed an outage yet, the standbys' reports count.
+ * Without a primary, any member's report counts.
  */
 export function bucketReachable(state: ClusterState): Value {
   const value = reported(state);
@@ -104,11 +105,15 @@ function canRead({ role, report }: Member): boolean {
   return role === "Standby" && firstError(report?.problems) === undefined;
 }
 
+/** The seconds since the member last read the log. Infinity: it reports no read. */
 export function logReadSeconds({ report }: Member): number {
   return report?.logReadSecondsAgo ?? Infinity;
 }
 
-/** A standby reports an error only after several timeouts, so only a recent read counts. */
+/**
+ * Whether a member is known to reach the log in the bucket now. A standby reports an error only
+ * after several timeouts, so only a recent read counts.
+ */
 export function readsLog(member: Member, { spec }: MetaMasterCluster): boolean {
   return logReadSeconds(member) <= secondsOf(spec.failover.leaseDuration) * READ_OF_LEASE;
 }
@@ -146,7 +151,10 @@ function unreachable(
   };
 }
 
-/** With its usual grace period, a primary without the bucket keeps its Lease and tries to upload. */
+/**
+ * Tells the user how to force a failover, and what that costs. With its usual grace period, a
+ * primary without the bucket keeps its Lease and tries to upload.
+ */
 export function forcedFailoverText({ name }: Member): string {
   return `A failover moves the writes that the bucket lacks to quarantine on the volume of ${name}. To fail over, run: kubectl delete pod ${name} --grace-period=1`;
 }

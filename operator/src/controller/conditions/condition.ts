@@ -13,7 +13,10 @@ export interface ConditionValue<T extends ConditionType> {
   readonly explains?: readonly number[];
 }
 
-/** For a condition that a failure affects, but doesn't belong to. The status stays true to fact. */
+/**
+ * Builds the value of a condition that a failure only affects. Its message points to `owner`, the
+ * condition that reports the failure. The status stays true to fact.
+ */
 export function consequence(
   status: "True" | "False" | "Unknown",
   fact: string,
@@ -25,7 +28,7 @@ export function consequence(
   return { status, reason: "Consequence", message, owner };
 }
 
-/** The part of a value that the status has. */
+/** Reduces a condition's value to the fields that are stored in the cluster's status. */
 export function fieldsOf({ status, reason, message }: Fields): Fields {
   return { status, reason, message };
 }

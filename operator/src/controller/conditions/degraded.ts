@@ -17,10 +17,15 @@ import { ready } from "./ready.ts";
 type Value = ConditionValue<"Degraded">;
 
 const FAILOVER_RECENT_MS = 5 * 60_000;
-/** Longer than MetaMasterNotReady waits until it fires. */
+/**
+ * How long `Degraded` reports that a container ran out of memory: longer than MetaMasterNotReady
+ * waits until it fires.
+ */
 const OUT_OF_MEMORY_RECENT_MS = 60 * 60_000;
 
-/** The most important problem that no other condition reports. */
+/**
+ * Computes the condition `Degraded`: the most important problem that no other condition reports.
+ */
 export function degraded(state: ClusterState, owners = otherOwners(state)): Value {
   const { members, specProblem, podCreationError, resize } = state;
   if (specProblem !== undefined) {

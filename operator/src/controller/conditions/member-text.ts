@@ -5,7 +5,10 @@ import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-fa
 /** The first upload of a new database ends at once, and is no reason for an alarm. */
 const FIRST_UPLOAD_BYTES_MIN = 4 << 20;
 
-/** Only while the member uploads adopted databases, so that the bucket has no write yet. */
+/**
+ * Describes the progress of the upload of adopted databases, during which the bucket has no write
+ * yet. Undefined: no such upload runs, or it is small.
+ */
 export function firstUploadText({ report }: Member): string | undefined {
   const { firstUpload, tableSecondsLeft } = report?.ship ?? {};
   if (firstUpload === undefined || firstUpload.totalBytes < FIRST_UPLOAD_BYTES_MIN)
@@ -16,7 +19,7 @@ export function firstUploadText({ report }: Member): string | undefined {
   return `The first upload has to end first: ${percent} %${left}.`;
 }
 
-/** `meta-1 is Syncing: ...` */
+/** Describes a member's state and its cause for a message, such as `meta-1 is Syncing: ...`. */
 export function describeMember(member: Member): string {
   const { name, role } = member;
   if (isFollowing(member) && !canTakeOver(member) && !reportsError(member))
@@ -37,7 +40,7 @@ export function whyNotReady({ report }: Member): string {
   return `follows, but can't take over before ${step}`;
 }
 
-/** `is Syncing` */
+/** Puts a role into the words that follow a member's name, such as `is Syncing`. */
 export function roleText(role: Member["role"]): string {
   return role === "Unknown" ? "doesn't answer" : `is ${role}`;
 }
@@ -53,7 +56,7 @@ export function describeUnreachablePrimary(member: Member): string {
   ]);
 }
 
-/** The member has run, and doesn't answer although its pod shows no reason. */
+/** Whether the member has run, and doesn't answer although its pod shows no reason. */
 export function isUnreachable(member: Member): boolean {
   const { report, pod, deleting, maybePrimary, maybeStandby, tlsError } = member;
   if (maybePrimary || maybeStandby || tlsError !== undefined) return true;
@@ -87,6 +90,9 @@ function errorText(problems: readonly Problem[] = []): string | undefined {
   return sentences([other.message, first.message]);
 }
 
+/**
+ * Whether a member is known to fail: it has halted or reports an error, or its pod or node fails.
+ */
 export function reportsError({ pod, report, podFailure, nodeFailure }: Member): boolean {
   if ((report?.halt ?? reportedError(report) ?? podFailure ?? nodeFailure) !== undefined)
     return true;

@@ -5,7 +5,10 @@ import type { ClusterState } from "../cluster-state.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
 import { describeMember, explain, reportsError, roleText, sentences } from "./member-text.ts";
 
-/** For a condition that needs a primary. `status`: its status if there is known to be none. */
+/**
+ * Builds the value of a condition that needs a primary, while none answers. `status`: its status if
+ * there is known to be none.
+ */
 export function lacksPrimary(
   state: ClusterState,
   status: "False" | "Unknown",
@@ -27,7 +30,10 @@ export function foundingOutage({
   return { status: "False", reason: state === "HistoryLost" ? state : "NoPrimary", message };
 }
 
-/** Explains one member only: what keeps all from becoming primary is often the same long error. */
+/**
+ * Explains why the cluster has no primary. It details one member only: what keeps all from becoming
+ * primary is often the same long error.
+ */
 export function explainNoPrimary(state: ClusterState): string {
   const { cluster, members } = state;
   const follower = members.find(isLedElsewhere);
@@ -51,6 +57,7 @@ export function explainNoPrimary(state: ClusterState): string {
   ]);
 }
 
+/** Says why Kubernetes can't create pods, as a sentence for a message. Empty: no error is known. */
 export function creationError({ podCreationError }: ClusterState): string[] {
   return podCreationError === undefined
     ? []
@@ -63,11 +70,16 @@ export function missingOrdinals({ members, replicas }: ClusterState): number[] {
   return desired.filter((ordinal) => !members.some((each) => each.ordinal === ordinal));
 }
 
+/** Whether the member follows a primary outside of this MetaMasterCluster. */
 export function isLedElsewhere({ report }: Member): boolean {
   return report?.ineligibleReason === "LedElsewhere";
 }
 
-/** Undefined: no member reports that it must wait. */
+/**
+ * Computes the condition `Ready` while no member may take over, because the last acknowledged
+ * writes may only be in the tails of missing members. Undefined: no member reports that it must
+ * wait.
+ */
 export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | undefined {
   const { cluster, members, replicas } = state;
   const { waitsFor } = tailsOf(members, cluster.status?.successor);
@@ -87,7 +99,10 @@ export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | 
   return { status: "False", reason: "WaitingForTails", message };
 }
 
-/** While there is no primary. Empty: the bucket has all durable writes. */
+/**
+ * Tells the user which volumes to keep while there is no primary. Empty: the bucket has all durable
+ * writes.
+ */
 export function keepVolumes({ cluster, members }: ClusterState): string[] {
   const { tails } = tailsOf(members, cluster.status?.successor);
   if (tails === undefined) return [];

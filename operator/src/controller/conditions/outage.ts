@@ -89,7 +89,7 @@ function silentPrimary(members: readonly Member[]): Member | undefined {
   );
 }
 
-/** The last primary doesn't answer, and its node has failed. */
+/** Whether the last primary doesn't answer, and its node has failed. */
 export function isPrimaryLost(members: readonly Member[]): boolean {
   return silentPrimary(members)?.nodeFailure !== undefined;
 }

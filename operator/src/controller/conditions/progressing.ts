@@ -18,6 +18,7 @@ const reasons = {
   MarkVolume: "Updating",
 } as const;
 
+/** Computes the condition `Progressing`: which change the operator makes or waits for. */
 export function progressing(state: ClusterState): Value {
   const { cluster, members, action, replicas, specProblem, resize, deletion } = state;
   const planned = plannedBefore(cluster);

@@ -7,18 +7,24 @@ import { describeMember, isUnreachable, reportsError, sentences } from "./member
 import { keepVolumes, lacksPrimary, waitingForTails } from "./no-primary.ts";
 import { closedPorts, outageOf } from "./outage.ts";
 
-/** A standby is ready when it can take over. */
+/**
+ * Whether a member counts as ready: a primary that is not being deleted, or a standby that can take
+ * over.
+ */
 export function isReady(member: Member): boolean {
   return (member.role === "Primary" && !member.deleting) || canTakeOver(member);
 }
 
-/** Not ready, but without a known problem. */
+/** Whether a member is not ready yet, but has no known problem. */
 export function isStarting(member: Member): boolean {
   const hasProblem = member.role === "Halted" || isUnreachable(member) || reportsError(member);
   return !isReady(member) && !hasProblem;
 }
 
-/** True if a client can write through the Service. Missing standbys only change the message. */
+/**
+ * Computes the condition `Ready`, which is True if a client can write through the Service. Missing
+ * standbys only change the message.
+ */
 export function ready(state: ClusterState): ConditionValue<"Ready"> {
   const { members, replicas } = state;
   const outage = replicas === 0 ? scaledToZero(state) : outageOf(state);
@@ -35,6 +41,7 @@ export function ready(state: ClusterState): ConditionValue<"Ready"> {
 
 export const NO_HEALTH_CHECK = "Without spec.health, a hang of the master may go unnoticed";
 
+/** Whether `spec.health` has an HTTP, TCP or command check for the master. */
 export function hasHealthCheck({ health }: Spec): boolean {
   return (health?.http ?? health?.tcp ?? health?.exec) !== undefined;
 }
@@ -62,6 +69,10 @@ function scaledToZero(state: ClusterState): ConditionValue<"Ready"> {
   return waitingForTails(state) ?? { status: "False", reason: "ScaledToZero", message };
 }
 
+/**
+ * Computes the condition `PrimaryElected`: whether a member is primary, even if its master is still
+ * starting.
+ */
 export function primaryElected(state: ClusterState): ConditionValue<"PrimaryElected"> {
   const primary = primaryOf(state.members);
   if (primary === undefined) return lacksPrimary(state, "False");
@@ -70,7 +81,7 @@ export function primaryElected(state: ClusterState): ConditionValue<"PrimaryElec
   return { status: "True", reason: "AsExpected", message };
 }
 
-/** `2 standbys follow` */
+/** Says in words how many standbys follow, such as `2 standbys follow`. */
 export function standbyCount(count: number): string {
   if (count === 0) return "No standby follows";
   return count === 1 ? "1 standby follows" : `${count} standbys follow`;

@@ -25,6 +25,10 @@ import { isReady, ready, standbyCount } from "./ready.ts";
 
 type Value = ConditionValue<"Replicating">;
 
+/**
+ * Computes the condition `Replicating`: whether the primary uploads its writes and the standbys
+ * follow.
+ */
 export function replicating(state: ClusterState): Value {
   const primary = primaryOf(state.members);
   if (primary === undefined) return lacksPrimary(state, "False");

@@ -2,6 +2,10 @@ import type { ClusterState } from "../cluster-state.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
 import { successorReady } from "./successor-ready.ts";
 
+/**
+ * Computes the condition `Spread`: whether each member has a node of its own, and one is in the
+ * preferred zone if the spec names one.
+ */
 export function spread(state: ClusterState): ConditionValue<"Spread"> {
   const { cluster, members } = state;
   const placed = members.filter(({ pod, deleting }) => pod.spec?.nodeName && !deleting);

@@ -15,7 +15,10 @@ import { replicating } from "./replicating.ts";
 
 type Value = ConditionValue<"SuccessorReady">;
 
-/** Depends on what the members report. The spec only says what they should report. */
+/**
+ * Computes the condition `SuccessorReady`: whether a standby can take over without waiting for the
+ * lease. It depends on what the members report. The spec only says what they should report.
+ */
 export function successorReady(state: ClusterState): Value {
   const { cluster, members, replicas } = state;
   const { detection, leaseDuration } = cluster.spec.failover;
@@ -91,6 +94,7 @@ function blockedText(members: readonly Member[], primary: Member): string | unde
   return `${names.join(", ")} can't connect to port ${PEER_PORT} of ${primary.name}. Allow that in NetworkPolicies and service meshes. The log of ${names[0]} has the error.`;
 }
 
+/** Builds `status.successor`: which standby is the successor, and which members have tails. */
 export function successorStatus(
   { cluster, members }: ClusterState,
   conditions: Condition[],

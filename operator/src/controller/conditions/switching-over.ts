@@ -10,8 +10,8 @@ import type { ClusterState } from "../cluster-state.ts";
 export const HANDOVER_MS_MAX = 30_000;
 
 /**
- * An interruption now is part of a planned change of the primary: it began when the primary was
- * asked to hand over, and it is still short.
+ * Whether an interruption now is part of a planned change of the primary: it began when the primary
+ * was asked to hand over, and it is still short.
  */
 export function isSwitchingOver({ cluster, members, replicas, nowMs }: ClusterState): boolean {
   if (replicas === 0 || cluster.metadata.deletionTimestamp !== undefined) return false;

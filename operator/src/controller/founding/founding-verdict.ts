@@ -33,11 +33,18 @@ export interface FoundingFacts {
   readonly nowMs: number;
 }
 
-/** `Adopt` never starts empty: only a member with data founds a cluster. */
+/**
+ * Whether the spec requires a check before a cluster is founded, because its backups may hold an
+ * earlier history. `Adopt` never starts empty: only a member with data founds a cluster.
+ */
 export function isHeldBack({ backup, bootstrap }: Spec): boolean {
   return backup !== undefined && (bootstrap.type === "New" || bootstrap.from !== undefined);
 }
 
+/**
+ * Decides whether the members may found a cluster in their empty prefix, so that a new cluster
+ * never hides a lost history. If they may not, the result usually says why and what to do.
+ */
 export function foundingVerdict(facts: FoundingFacts): FoundingStatus {
   const { cluster, hasHadCluster, check, withData, silent, isUpToDate } = facts;
   const { spec } = cluster;

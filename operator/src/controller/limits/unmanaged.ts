@@ -18,7 +18,9 @@ export interface UnmanagedDeps {
   readonly clock: Pick<Clock, "wallMs">;
 }
 
-/** Clusters whose objects don't fit into the operator's memory. Their status must say so. */
+/**
+ * Handles clusters whose objects don't fit into the operator's memory, and says so in their status.
+ */
 export class Unmanaged {
   readonly #deps: UnmanagedDeps;
 

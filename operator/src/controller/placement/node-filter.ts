@@ -21,6 +21,7 @@ export interface PendingPod {
   readonly peerNodes: readonly V1Node[];
 }
 
+/** Whether a pod on this node could use its volume, according to the volume's node affinity. */
 export function reachesVolume(node: V1Node, { volume }: PendingPod): boolean {
   return selects(volume?.spec?.nodeAffinity?.required, node);
 }
@@ -44,7 +45,10 @@ export function whyUnfit(node: V1Node, pending: PendingPod): string | undefined 
   return whyFull(node, pending.pod, []);
 }
 
-/** `others`: the pods on the node. Those with a lower priority would be preempted. */
+/**
+ * Says which resource the node lacks for the pod, or returns undefined if the pod fits. `others`:
+ * the pods on the node. Those with a lower priority would be preempted.
+ */
 export function whyFull(node: V1Node, pod: V1Pod, others: readonly V1Pod[]): string | undefined {
   const { priority = 0, preemptionPolicy } = pod.spec ?? {};
   const staying = others.filter(

@@ -5,7 +5,9 @@ import { keyOf, nameOf } from "../../base/object.ts";
 import { zoneOf } from "../../kube/node-state.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";
 
-/** More primaries than a zone has. */
+/**
+ * Lets each criterion of a rank outweigh the next, because it is more primaries than a zone has.
+ */
 const WEIGHT = 1_000_000;
 
 export type PlacementStore = Pick<ObjectStore, "get" | "list" | "listOf" | "tooLarge">;

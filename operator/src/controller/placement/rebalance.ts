@@ -14,7 +14,10 @@ const SETBACK_MS = 24 * 60 * 60_000;
 /** A recorded move is requested within this time, or not at all. */
 const REQUEST_MS = 30_000;
 
-/** The move that the status should record now. `members` have their `placementRank`. */
+/**
+ * Proposes a switchover to a better placed member, once the cluster has settled. The status should
+ * record this move now. `members` have their `placementRank`.
+ */
 export function dueRebalance(
   cluster: MetaMasterCluster,
   members: readonly Member[],
@@ -40,7 +43,10 @@ export function dueRebalance(
   return { target: target.name, time, epoch: report.epoch, generation };
 }
 
-/** Only a move that the status has is made, so that a restarted operator doesn't repeat it. */
+/**
+ * Turns the move in `status.lastRebalance` into a switchover, if it still applies. Only a move that
+ * the status has is made, so that a restarted operator doesn't repeat it.
+ */
 export function recordedRebalance(
   cluster: MetaMasterCluster,
   members: readonly Member[],

@@ -26,7 +26,10 @@ interface Check {
   endedMs: number;
 }
 
-/** Every deletion of a member's pod passes this check: no pod is deleted unless it can come back. */
+/**
+ * Holds back the deletion of a member's pod that could not come back. Every deletion of a member's
+ * pod passes this check.
+ */
 export class ReplacementCheck {
   readonly #deps: Deps;
   #checks = new Map<string, Check>();

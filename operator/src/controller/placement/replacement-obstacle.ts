@@ -15,7 +15,10 @@ import { resourceRemedy } from "../../objects/resource-remedy.ts";
 import { reachesVolume, whyFull, whyUnfit, type PendingPod } from "./node-filter.ts";
 import { claimUsage, fitsAfterDeletion, podUsage } from "./resource-usage.ts";
 
-/** Each costs a request. If there are more nodes, one of the others is assumed to have room. */
+/**
+ * The most nodes that are checked for room. Each costs a request. If there are more nodes, one of
+ * the others is assumed to have room.
+ */
 const NODES_MEASURED_MAX = 20;
 
 export interface ReplacementDeps {

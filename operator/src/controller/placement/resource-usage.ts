@@ -4,6 +4,7 @@ import { amountOf } from "../../base/quantity.ts";
 /** Sums of fractions such as `100m` aren't exact. */
 const ROUNDING = 1e-6;
 
+/** Whether an amount of a resource is above its limit by more than a rounding error. */
 export function exceeds(amount: number, limit: number): boolean {
   return amount > limit + ROUNDING;
 }
@@ -22,13 +23,17 @@ export function podAmount({ spec }: V1Pod, kind: "requests" | "limits", resource
   return Math.max(running, peak, of(spec ?? {})) + amountOf(spec?.overhead?.[resource] ?? 0);
 }
 
-/** `name`: an entry of a ResourceQuota, such as `limits.cpu`. */
+/** How much of a quota a pod uses. `name`: an entry of a ResourceQuota, such as `limits.cpu`. */
 export function podUsage(pod: V1Pod, name: string): number {
   if (name === "pods" || name === "count/pods") return 1;
   const kind = name.startsWith("limits.") ? "limits" : "requests";
   return podAmount(pod, kind, name.replace(/^(limits|requests)\./, ""));
 }
 
+/**
+ * How much of a quota a volume claim uses, in bytes or as a count. `name`: an entry of a
+ * ResourceQuota, such as `requests.storage`.
+ */
 export function claimUsage({ spec }: V1PersistentVolumeClaim, name: string): number {
   const [, storageClass] = /^(.*)\.storageclass\.storage\.k8s\.io\//.exec(name) ?? [];
   if (storageClass !== undefined && storageClass !== spec?.storageClassName) return 0;

@@ -58,7 +58,10 @@ export interface StallStep {
   readonly replacement?: Status["replacement"];
 }
 
-/** Call it once in each reconciliation, with the timer of the previous step. */
+/**
+ * Decides when to replace a primary that keeps its lease but can't serve, while a standby could.
+ * Call it once in each reconciliation, with the timer of the previous step.
+ */
 export function replaceStalledPrimary(facts: StallFacts, before?: StallTimer): StallStep {
   const { cluster, members, requested, nowMs } = facts;
   const primary = presumedPrimary(members) ?? members.find(startsAsPrimary);

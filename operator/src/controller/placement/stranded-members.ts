@@ -5,6 +5,7 @@ import { podNameOf } from "../volumes.ts";
 /** The scheduler sets it on a claim whose volume is created for a node. */
 const SELECTED_NODE_ANNOTATION = "volume.kubernetes.io/selected-node";
 
+/** Whether the scheduler reports that it can't place the member's pod on a node. */
 export function isUnschedulable({ pod }: Member): boolean {
   const scheduled = pod.status?.conditions?.find(({ type }) => type === "PodScheduled");
   return scheduled?.status === "False";

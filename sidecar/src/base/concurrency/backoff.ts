@@ -8,7 +8,10 @@ export interface BackoffPolicy {
   readonly jitter?: number;
 }
 
-/** The pause after the n-th failed attempt, from 1. Without `random` there is no jitter. */
+/**
+ * Returns a function that computes growing pauses between retries. It gives the pause in ms after
+ * the n-th failed attempt, from 1. Without `random` there is no jitter.
+ */
 export function exponentialBackoff(
   { minMs, maxMs, jitter = 0.5 }: BackoffPolicy,
   random?: Random,

@@ -66,7 +66,10 @@ export interface Grace {
   readonly graceMs: number;
 }
 
-/** Runs `work` with a signal that aborts with `signal`, or `graceMs` after `stop`. */
+/**
+ * Gives `work` time to finish after a request to stop. Its signal aborts with `signal`, or
+ * `graceMs` after `stop`.
+ */
 export async function withGrace<T>(
   { clock, signal, stop, graceMs }: Grace,
   work: (signal: AbortSignal) => Promise<T>,

@@ -1,8 +1,8 @@
 import type { Clock } from "../clock.ts";
 
 /**
- * Wakes every waiter. To miss nothing, read `count` before you check a condition, and pass it as
- * `since` when you wait for the condition to change.
+ * Lets tasks wait for a change: `notify` wakes every waiter. To miss nothing, read `count` before
+ * you check a condition, and pass it as `since` when you wait for the condition to change.
  */
 export class Notify {
   #waiters = new Set<() => void>();

@@ -76,10 +76,12 @@ export class SharedFlush<T> {
   }
 }
 
+/** Gives every caller in the batch the result of their shared flush. */
 export function resolveAll<T>(batch: Batch<T>, value: T): void {
   for (const waiter of batch) waiter.resolve(value);
 }
 
+/** Fails every caller in the batch with the error of their shared flush. */
 export function rejectAll<T>(batch: Batch<T>, error: unknown): void {
   for (const waiter of batch) waiter.reject(error);
 }

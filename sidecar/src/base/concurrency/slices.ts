@@ -4,9 +4,10 @@ import { setImmediate } from "node:timers/promises";
 const SLICE_ITEMS = 1000;
 
 /**
- * For synchronous work on many items. The event loop runs between two slices, because a primary
- * that sends no ping for 2/3 of `failover.detection` loses its leadership. A single slice needs no
- * turn of the event loop, so the simulator's order of events stays fixed.
+ * Splits synchronous work on many items into slices, so that it doesn't block the process. The
+ * event loop runs between two slices, because a primary that sends no ping for 2/3 of
+ * `failover.detection` loses its leadership. A single slice needs no turn of the event loop, so the
+ * simulator's order of events stays fixed.
  */
 export async function inSlices<T>(
   items: readonly T[],

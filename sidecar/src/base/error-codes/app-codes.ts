@@ -1,6 +1,6 @@
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of the process, its settings and its commands, in alphabetical order. */
 export const appErrorCodes = {
   AddressInUse: {
     kind: "invalid",

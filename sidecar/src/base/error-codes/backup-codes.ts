@@ -1,6 +1,6 @@
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of backups, in alphabetical order. */
 export const backupErrorCodes = {
   BackupDamaged: {
     kind: "corrupt",

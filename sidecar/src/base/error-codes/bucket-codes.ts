@@ -1,6 +1,6 @@
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of requests to the bucket, in alphabetical order. */
 export const bucketErrorCodes = {
   BucketAccessDenied: {
     kind: "invalid",

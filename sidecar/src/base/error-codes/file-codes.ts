@@ -1,6 +1,6 @@
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of the file system, in alphabetical order. */
 export const fileErrorCodes = {
   CrossDevice: {
     kind: "invalid",

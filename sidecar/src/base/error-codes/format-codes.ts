@@ -1,6 +1,6 @@
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors about RocksDB's formats and our own, in alphabetical order. */
 export const formatErrorCodes = {
   BlobReferencesInWal: {
     kind: "invalid",

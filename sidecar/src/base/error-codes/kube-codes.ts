@@ -1,6 +1,6 @@
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of requests to Kubernetes, in alphabetical order. */
 export const kubeErrorCodes = {
   KubeAccessDenied: {
     kind: "invalid",

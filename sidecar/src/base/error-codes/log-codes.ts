@@ -1,7 +1,7 @@
 import { startEmpty } from "../only-copy.ts";
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of the log and of the cluster's identity, in alphabetical order. */
 export const logErrorCodes = {
   ChainBroken: {
     kind: "corrupt",

@@ -1,6 +1,6 @@
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of a member's roles and elections, in alphabetical order. */
 export const memberErrorCodes = {
   AcceptLossRefused: {
     kind: "conflict",

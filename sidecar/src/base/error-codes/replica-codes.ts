@@ -1,7 +1,7 @@
 import { startEmpty } from "../only-copy.ts";
 import type { Catalog } from "./catalog.ts";
 
-/** Alphabetical. */
+/** The errors of the replication between a disk and the log, in alphabetical order. */
 export const replicaErrorCodes = {
   AdoptionDamaged: {
     kind: "corrupt",

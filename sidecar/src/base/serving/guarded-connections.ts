@@ -5,7 +5,7 @@ import { ConnectionLimit, type ConnectionLimitConfig } from "./connection-limit.
 import { FairQueue } from "./fair-queue.ts";
 import { PacedConnection } from "./paced-connection.ts";
 
-/** For every HTTP server. */
+/** The limits for every HTTP server. */
 export const SERVER_OPTIONS: ServerOptions = {
   maxHeaderSize: 8 * 1024,
   headersTimeout: 10_000,

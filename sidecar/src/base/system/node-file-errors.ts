@@ -29,14 +29,20 @@ const meanings: Readonly<Record<string, Meaning>> = {
   EEXIST: { code: "FileExists", what: "it already exists" },
 };
 
-/** Doesn't use `instanceof`: under a test runner, Node's errors are not instances of `Error`. */
+/**
+ * Returns the code of a Node.js error, such as `ENOENT`. It doesn't use `instanceof`: under a test
+ * runner, Node's errors are not instances of `Error`.
+ */
 export function errnoOf(error: unknown): string | undefined {
   const code: unknown =
     typeof error === "object" && error !== null && "code" in error ? error.code : undefined;
   return typeof code === "string" ? code : undefined;
 }
 
-/** `doing` completes the message "Could not ...": "read", "link to /b". */
+/**
+ * Turns the error of a file operation into a `MetaMasterError` that names the path. `doing`
+ * completes the message "Could not ...": "read", "link to /b".
+ */
 export function fileError(error: unknown, doing: string, path: string): MetaMasterError {
   if (error instanceof MetaMasterError) return error;
   const errno = errnoOf(error) ?? "";
@@ -51,6 +57,7 @@ export function fileError(error: unknown, doing: string, path: string): MetaMast
   });
 }
 
+/** Builds the error for a path that should be a regular file, but is something else. */
 export function notAFile(path: string, doing: string): MetaMasterError {
   return new MetaMasterError(
     "FileSystemFailure",
@@ -62,6 +69,7 @@ export function notAFile(path: string, doing: string): MetaMasterError {
   );
 }
 
+/** Builds the error for a file that is larger than its reader allows. */
 export function fileTooLarge(path: string, maxBytes: number): MetaMasterError {
   return new MetaMasterError(
     "FileTooLarge",

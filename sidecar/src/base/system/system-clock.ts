@@ -16,6 +16,10 @@ const runningClock: RunningClock = {
 /** Only Linux has it, and members run only on Linux. */
 const hasUptime = existsSync("/proc/uptime");
 
+/**
+ * The real clock of this machine. Its monotonic time includes the time for which the machine was
+ * suspended.
+ */
 export class SystemClock extends BootTimeClock {
   constructor() {
     super(runningClock, uptimeMs);

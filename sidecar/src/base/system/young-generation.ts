@@ -21,10 +21,11 @@ function isCollect(value: unknown): value is Collect {
 }
 
 /**
- * Call it with the number of bytes read from a connection. Node reads every 64 KiB into a new
- * buffer outside V8's heap, and V8 marks the whole heap after every 64 MiB of them (a fifth of the
- * processor time of a restore). Collecting only the young generation takes half a millisecond and
- * frees the same memory.
+ * Keeps garbage collection cheap during downloads, by freeing received buffers early. Call it with
+ * the number of bytes read from a connection. Node reads every 64 KiB into a new buffer outside
+ * V8's heap, and V8 marks the whole heap after every 64 MiB of them (a fifth of the processor time
+ * of a restore). Collecting only the young generation takes half a millisecond and frees the same
+ * memory.
  */
 export function countReceivedBytes(bytes: number): void {
   bytesSince += bytes;

@@ -11,7 +11,10 @@ const triesMax = 5;
 /** The trimmed content of the files by name, without missing files. */
 export type CredentialFiles = Readonly<Record<string, string>>;
 
-/** Has the name of the AWS SDK's error, which store-errors.ts recognizes. */
+/**
+ * The error for credentials that are missing or can't be read. It has the name of the AWS SDK's
+ * error, which store-errors.ts recognizes.
+ */
 export class NoCredentials extends Error {
   constructor(message: string) {
     super(message);
@@ -20,8 +23,8 @@ export class NoCredentials extends Error {
 }
 
 /**
- * The files of a directory, such as a mounted Secret. Kubernetes replaces all files of a Secret at
- * once, by its link `..data`, and they are read as one version, too.
+ * Reads credentials from the files of a directory, such as a mounted Secret. Kubernetes replaces
+ * all files of a Secret at once, by its link `..data`, and they are read as one version, too.
  */
 export class CredentialsDirectory {
   readonly path: string;

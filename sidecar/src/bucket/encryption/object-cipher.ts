@@ -44,20 +44,27 @@ export interface EncryptionKey {
   readonly secret: KeyObject;
 }
 
-/** Bytes of the object for `size` bytes of content. An empty one has one empty chunk. */
+/**
+ * Computes the size of the encrypted object for `size` bytes of content. An empty one has one empty
+ * chunk.
+ */
 export function sealedSize(size: number): number {
   return HEADER_BYTES + size + TAG_BYTES * Math.max(1, Math.ceil(size / CHUNK_BYTES));
 }
 
-/** The reverse of `sealedSize`; 0 for objects that are too small. */
+/**
+ * Computes the size of an encrypted object's content, the reverse of `sealedSize`. It is 0 for
+ * objects that are too small.
+ */
 export function openedSize(size: number): number {
   const chunks = Math.ceil((size - HEADER_BYTES) / SEALED_CHUNK_BYTES);
   return Math.max(0, size - HEADER_BYTES - TAG_BYTES * chunks);
 }
 
 /**
- * The id of the key in the header of `object`. Undefined: it is not encrypted, or the header is
- * damaged, which must not look like a missing key or a later version. Throws `FormatTooNew`.
+ * Reads from the header of `object` which key it is encrypted with. Undefined: it is not encrypted,
+ * or the header is damaged, which must not look like a missing key or a later version. Throws
+ * `FormatTooNew`.
  */
 export function keyIdOf(header: Uint8Array, object: string): Uint8Array | undefined {
   if (header.length < HEADER_BYTES) return undefined;
@@ -86,7 +93,7 @@ interface Range {
 export class ObjectCipher {
   readonly header: Uint8Array;
   readonly #key: KeyObject;
-  /** Of the chunks that were encrypted, by number. */
+  /** The authentication tags of the chunks that were encrypted, by number. */
   readonly #tags = new Map<number, string>();
 
   private constructor(header: Uint8Array, { secret }: EncryptionKey, name: string) {

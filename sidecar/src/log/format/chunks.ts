@@ -12,7 +12,10 @@ const JOINED_BYTES_MAX = 16 * 1024;
 
 const ZEROS = new Uint8Array(CHUNK_BYTES_MAX / CHUNK_BLOCKS);
 
-/** The digests of the blocks of one chunk. At first all blocks are zeros. */
+/**
+ * Holds a digest for each block in one chunk of an extra file, to find the blocks that changed. At
+ * first all blocks are zeros.
+ */
 export class BlockDigests {
   readonly #digests = Buffer.alloc(CHUNK_BLOCKS * DIGEST_BYTES);
 
@@ -51,6 +54,7 @@ export const NO_BLOCKS = new BlockDigests();
 /** A chunk of zeros. A file doesn't list it. */
 export const HOLE: Chunk = { digest: NO_BLOCKS.digest, patches: [] };
 
+/** Whether all bytes are zero, as in a hole of a sparse file. */
 export function isZeros(bytes: Uint8Array): boolean {
   for (let at = 0; at < bytes.length; at += ZEROS.length) {
     const part = bytes.subarray(at, at + ZEROS.length);
@@ -61,6 +65,7 @@ export function isZeros(bytes: Uint8Array): boolean {
 
 type Extent = Pick<ChunkedFile, "size" | "chunkBytes">;
 
+/** The number of chunks that a file is divided into, including a partial one at its end. */
 export function chunkCount({ size, chunkBytes }: Extent): number {
   return Math.ceil(size / chunkBytes);
 }
@@ -70,6 +75,7 @@ export function chunkLength({ size, chunkBytes }: Extent, index: number): number
   return Math.max(0, Math.min(chunkBytes, size - index * chunkBytes));
 }
 
+/** The total size in bytes of a chunk's patches, which are the changes that its object lacks. */
 export function patchBytes({ patches }: Pick<Chunk, "patches">): number {
   return patches.reduce((sum, { bytes }) => sum + bytes.length, 0);
 }
@@ -91,7 +97,10 @@ export function chunksFault(
   return undefined;
 }
 
-/** The chunks of a file after the operation. They share no memory with the operation. */
+/**
+ * Applies a patch operation to a file's chunks, and returns the new ones. They share no memory with
+ * the operation.
+ */
 export function patchedChunks(
   known: Pick<ChunkedFile, "size" | "chunks"> | undefined,
   operation: PatchOperation,

@@ -11,15 +11,19 @@ const WAL_ROOT = "@wal:";
 const DATA_DIRECTORY = "%2E";
 
 /**
- * A database is named after its directory, so an image says where each file belongs. `path` is
- * relative to the data directory, and "" for that itself. `shards/7` has the name `shards:7`.
+ * Returns the name that a database has in the log. A database is named after its directory, so an
+ * image says where each file belongs. `path` is relative to the data directory, and "" for that
+ * itself. `shards/7` has the name `shards:7`.
  */
 export function databaseName(path: string): string {
   if (path === "") return DATA_DIRECTORY;
   return path.replaceAll(/[%:@]/g, encodeURIComponent).replaceAll("/", ":");
 }
 
-/** Undefined if `databaseName` gives no such name. */
+/**
+ * Turns a database's name back into its path, relative to the data directory. Undefined if
+ * `databaseName` gives no such name.
+ */
 export function databasePath(name: string): string | undefined {
   if (name === DATA_DIRECTORY) return "";
   const path = name.replaceAll(":", "/").replaceAll(/%(25|3A|40)/g, decodeURIComponent);

@@ -34,7 +34,7 @@ const UINT64_MAX = (1n << 64n) - 1n;
 
 type Fail = (reason: string) => MetaMasterError;
 
-/** Encodes the header as JSON, with the fields in this order. */
+/** Encodes a log entry's header as JSON, with the fields in this order. */
 export function encodeHeader(header: EntryHeader): Uint8Array {
   const { version, cluster, slot, epoch, kind, previous, writer, wallTimeMs, more, sequences } =
     header;
@@ -192,6 +192,10 @@ function parseLoss(value: unknown, fail: Fail): AcceptedLoss {
 
 const isSequence = (text: string): boolean => DECIMAL.test(text) && BigInt(text) <= UINT64_MAX;
 
+/**
+ * Validates the part of an entry's header that has each database's range of sequence numbers.
+ * `fail` creates the error.
+ */
 export function parseSequences(value: unknown, fail: Fail): SequenceRange[] {
   if (!Array.isArray(value) || value.length > DATABASES_MAX)
     throw fail("header.sequences is not a list");
@@ -222,7 +226,10 @@ const FIELDS = [
   "acceptedLoss?",
 ];
 
-/** Rejects unknown and missing fields, wrong types and values out of range. */
+/**
+ * Parses the header of a log entry. Rejects unknown and missing fields, wrong types and values out
+ * of range.
+ */
 export function decodeHeader(bytes: Uint8Array, fail: Fail): EntryHeader {
   const fields = new Fields(parseJson(bytes, "its header", fail), FIELDS, "header", fail);
   if (fields.count("version") !== 1) throw fail("its header has an unknown version");

@@ -40,7 +40,7 @@ export interface PrimarySettings {
   readonly durability: string;
   /** Where standbys offer themselves as its successor. Undefined: it names none. */
   readonly peer?: PeerEndpoint | undefined;
-  /** Of the Lease that has elected it (docs/decisions/0050). */
+  /** The namespace of the Lease that has elected the primary (docs/decisions/0050). */
   readonly namespace?: Namespace | undefined;
   /** Only while it is without that Lease: the `renewTime` of its last renewal, in ms since 1970. */
   readonly leaseRenewedWallMs?: number | undefined;
@@ -138,7 +138,7 @@ export interface SequenceRange {
   readonly last: string;
 }
 
-/** The smallest range that covers both. */
+/** Joins two ranges of sequence numbers into the smallest range that covers both. */
 export function widened(known: SequenceRange | undefined, range: SequenceRange): SequenceRange {
   if (known === undefined) return range;
   return {
@@ -170,13 +170,19 @@ export interface Patch {
 
 /** A part of an extra file: zeros, overwritten by `object` and then by each patch. */
 export interface Chunk {
-  /** Of the content, see `BlockDigests`. So a disk is compared without reading the object. */
+  /**
+   * The digest of the content, see `BlockDigests`. So a disk is compared without reading the
+   * object.
+   */
   readonly digest: Digest;
   readonly object?: StoredPart | undefined;
   readonly patches: readonly Patch[];
 }
 
-/** With `replaces` it is the new chunk. Otherwise it has no object, and its patches are added. */
+/**
+ * A change of one chunk. With `replaces` it is the new chunk. Otherwise it has no object, and its
+ * patches are added.
+ */
 export interface ChunkChange extends Chunk {
   readonly index: number;
   readonly replaces: boolean;
@@ -203,7 +209,7 @@ export interface UndoneTo {
 }
 
 export interface RestoredBackup {
-  /** Of the entry in its slot. It tells the backups of different logs apart. */
+  /** The digest of the entry in the backup's slot. It tells the backups of different logs apart. */
   readonly chain: Digest;
   readonly wallTimeMs: number;
   readonly name?: string | undefined;
@@ -323,14 +329,17 @@ export const SNAPSHOT_PREFIX = "snapshots/";
 export const TABLE_PREFIX = "tables/";
 export const STANDBY_PREFIX = "standbys/";
 
+/** The key in the bucket of the log entry in this slot. */
 export function logKey(slot: number): string {
   return `${LOG_PREFIX}${slotText(slot)}`;
 }
 
+/** The key of the segment that begins at this slot. A segment has copies of consecutive entries. */
 export function segmentKey(firstSlot: number): string {
   return `${SEGMENT_PREFIX}${slotText(firstSlot)}`;
 }
 
+/** The key in the bucket of the snapshot that lists all files at this slot. */
 export function snapshotKey(slot: number): string {
   return `${SNAPSHOT_PREFIX}${slotText(slot)}.json`;
 }

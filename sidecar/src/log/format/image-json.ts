@@ -31,8 +31,8 @@ const byName = ([a]: readonly [string, unknown], [b]: readonly [string, unknown]
   a < b ? -1 : 1;
 
 /**
- * The JSON of snapshots and of the member's state file. It is sorted, so equal images are equal
- * text.
+ * Converts an image to the JSON of snapshots and of the member's state file. It is sorted, so equal
+ * images are equal text.
  */
 export function imageToJson(image: ImageState): object {
   const files = [...image.files].toSorted(byName);
@@ -50,7 +50,10 @@ export function imageToJson(image: ImageState): object {
   };
 }
 
-/** The text of `imageToJson`. A large image takes several turns of the event loop. */
+/**
+ * Encodes an image as the JSON text of `imageToJson`. A large image takes several turns of the
+ * event loop.
+ */
 export async function encodeImage(image: ImageState): Promise<Buffer> {
   const end = "]}";
   const start = JSON.stringify(imageToJson({ ...image, files: new Map() })).slice(0, -end.length);
@@ -60,7 +63,7 @@ export async function encodeImage(image: ImageState): Promise<Buffer> {
   return Buffer.concat([Buffer.from(start), ...files, Buffer.from(end)]);
 }
 
-/** The texts of all items, with commas between them. */
+/** Joins the texts of many items with commas, without blocking the event loop for long. */
 export async function joinInSlices<T>(
   items: readonly T[],
   toText: (item: T) => string,
@@ -126,7 +129,10 @@ function partToJson({ key, size, sha256 }: StoredPart): object {
   return { key, size, sha256 };
 }
 
-/** Checks every field strictly, but ignores unknown ones. `fail` creates the error. */
+/**
+ * Reads an image back from the JSON of `imageToJson`. Checks every field strictly, but ignores
+ * unknown ones. `fail` creates the error.
+ */
 export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageState> {
   const check = new Check(fail);
   const raw = check.object(value, "the image");
@@ -322,7 +328,7 @@ function baseFromJson(value: unknown, path: string, check: Check, sizeMax: numbe
   return { size, parts };
 }
 
-/** Checks values from `JSON.parse`. */
+/** Checks the types and ranges of values from `JSON.parse`, and throws the error of `fail`. */
 export class Check {
   readonly fail: Fail;
 
@@ -373,6 +379,10 @@ export class Check {
   }
 }
 
+/**
+ * Parses stored bytes as JSON in UTF-8. Otherwise it throws the error of `fail`, which names
+ * `what`.
+ */
 export function parseJson(bytes: Uint8Array, what: string, fail: Fail): unknown {
   try {
     return JSON.parse(decodeUtf8(bytes));

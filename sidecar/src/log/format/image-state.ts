@@ -5,7 +5,7 @@ import type { Undo } from "./undos.ts";
 
 /** The first bytes of a file: the objects `parts`, one after the other. */
 export interface Base {
-  /** Of all parts. */
+  /** The total bytes of all parts. */
   readonly size: number;
   readonly parts: readonly StoredPart[];
 }
@@ -21,7 +21,10 @@ export type ImageFile =
       readonly permissions?: number | undefined;
       readonly owner?: Owner | undefined;
       readonly size: number;
-      /** Of all `size` bytes. So a disk is compared with the log without reading the log. */
+      /**
+       * The checksum of all `size` bytes. So a disk is compared with the log without reading the
+       * log.
+       */
       readonly crc32c: number;
       readonly firstSlot: number;
       readonly base?: Base;
@@ -114,12 +117,16 @@ export const EMPTY_IMAGE: ImageState = {
   trims: [],
 };
 
-/** The name of the database that an image has if it has this file; undefined for other files. */
+/**
+ * Recognizes a database in an image by its `CURRENT` file, and returns the database's name.
+ * Undefined for other files.
+ */
 export function databaseWith(file: ImagePath): string | undefined {
   const database = databaseOf(file);
   return file === `${database}/CURRENT` ? database : undefined;
 }
 
+/** Lists the names of an image's databases, sorted. */
 export function databaseNames({ files }: Pick<ImageState, "files">): string[] {
   return [...files.keys()].flatMap((file) => databaseWith(file) ?? []).toSorted();
 }

@@ -320,18 +320,24 @@ export class Image {
   }
 }
 
-/** Such an entry changes the image, but none of its files. */
+/**
+ * Whether entries of this kind only keep track of objects in the bucket. Such an entry changes the
+ * image, but none of its files.
+ */
 export function isAboutObjects(kind: EntryKind): boolean {
   return kind === "trim" || kind === "upload";
 }
 
-/** An image can apply the result after the memory of its bytes was used again. */
+/**
+ * Adds the CRC32C of its bytes to an append operation, and leaves other operations as they are. An
+ * image can apply the result after the memory of its bytes was used again.
+ */
 export function withChecksum(operation: Operation): Operation {
   if (operation.type !== "append") return operation;
   return { ...operation, crc32c: extendCrc(0, operation.bytes) };
 }
 
-/** What an operation sets. */
+/** Picks the permissions and the owner that an operation sets for a file. */
 export function accessOf({ permissions, owner }: Access): Access {
   return {
     ...(permissions === undefined ? {} : { permissions }),
@@ -344,7 +350,10 @@ function fullAccessOf<T extends Access>(access: T): Pick<T, "permissions" | "own
   return owner === undefined ? { permissions } : { permissions, owner };
 }
 
-/** Collects the entries of a group (see `EntryHeader.more` and docs/decisions/0005). */
+/**
+ * Collects the entries of a group, which take effect together with its last one (see
+ * `EntryHeader.more` and docs/decisions/0005).
+ */
 export class GroupAssembler {
   #pending: ReadEntry[] = [];
 

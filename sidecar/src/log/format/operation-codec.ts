@@ -32,7 +32,7 @@ const TAG = {
   discard: 12,
 } as const;
 const STRING_BYTES_MAX = 0xffff;
-/** In one `trim` operation. */
+/** The most keys in one `trim` operation. */
 export const TRIM_KEYS_MAX = 10_000;
 /**
  * Operations, chunks, patches and trimmed keys of one entry. The shipper counts 256 bytes for each,
@@ -42,7 +42,7 @@ const ITEMS_MAX = 65_536;
 /** What a change of a chunk starts from. */
 const START = { kept: 0, zeros: 1, object: 2 } as const;
 const PERMISSIONS_MAX = 0o7777;
-/** As in chown(2): not given. */
+/** Encodes a value that is not given, as in chown(2). */
 const NO_PERMISSIONS = 0xffff;
 const NO_ID = 0xffff_ffff;
 
@@ -209,7 +209,9 @@ function encodeChange(writer: Writer, change: ChunkChange): void {
     writer.number(offset, 4).number(bytes.length, 4).raw(bytes);
 }
 
-/** The parts of an entry's body. Larger ones are the operations' own bytes. */
+/**
+ * Encodes operations as the parts of an entry's body. Larger ones are the operations' own bytes.
+ */
 export function encodeOperations(operations: readonly Operation[]): readonly Uint8Array[] {
   const writer = new Writer();
   for (const operation of operations) encodeOne(writer, operation);
@@ -415,7 +417,10 @@ const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
   trim: new Set(["trim"]),
 };
 
-/** Rejects trailing bytes, and operations that don't belong in an entry of this kind. */
+/**
+ * Parses an entry's body into its operations. Rejects trailing bytes, and operations that don't
+ * belong in an entry of this kind.
+ */
 export function decodeOperations(kind: EntryKind, body: Uint8Array, fail: Fail): Operation[] {
   const reader = new Reader(body, fail);
   const operations: Operation[] = [];

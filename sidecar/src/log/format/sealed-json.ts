@@ -9,15 +9,20 @@ function checksumField(before: Uint8Array): string {
   return `,"sha256":"${sha256Hex(before)}"}\n`;
 }
 
-/** `open`: a JSON object without its closing brace. */
+/**
+ * Ends a JSON object with a checksum field, so that a reader notices damage. `open`: a JSON object
+ * without its closing brace.
+ */
 export function seal(open: Uint8Array): Uint8Array {
   return Buffer.concat([open, Buffer.from(checksumField(open))]);
 }
 
+/** Encodes an object as JSON with a checksum as its last field. `isSealed` verifies it. */
 export function sealJson(value: object): Uint8Array {
   return seal(Buffer.from(JSON.stringify(value).slice(0, -1)));
 }
 
+/** Whether the JSON ends with a matching checksum from `seal`, and so is undamaged. */
 export function isSealed(bytes: Uint8Array): boolean {
   const field = Buffer.from(bytes.subarray(-FIELD_BYTES)).toString("latin1");
   return field === checksumField(bytes.subarray(0, -FIELD_BYTES));

@@ -31,8 +31,9 @@ export interface Snapshot extends ImageState {
 }
 
 /**
- * The object has a first line with the version, then the JSON, plain or as a zstd frame, and a last
- * line with the sha256 of everything before it.
+ * Encodes a snapshot as the object that is stored in the bucket. The object has a first line with
+ * the version, then the JSON, plain or as a zstd frame, and a last line with the sha256 of
+ * everything before it.
  */
 export async function encodeSnapshot(
   snapshot: Snapshot,
@@ -68,7 +69,10 @@ export async function encodeSnapshot(
   return Buffer.concat([all, Buffer.from(`\n${sha256Hex(all)}\n`)]);
 }
 
-/** Verifies the whole object first. */
+/**
+ * Parses a snapshot from the bucket. Verifies the whole object first. Throws `SnapshotCorrupt` and
+ * `FormatTooNew`.
+ */
 export async function decodeSnapshot(
   bytes: Uint8Array,
   key: string,

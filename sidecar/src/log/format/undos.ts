@@ -10,6 +10,7 @@ export interface Undo extends UndoneTo {
   readonly wallTimeMs: number;
 }
 
+/** Returns the undo that this log entry completes, or undefined for any other entry. */
 export function undoIn({ header, operations }: Entry): Undo | undefined {
   const last = operations.at(-1);
   if (last?.type !== "undo" || header.more) return undefined;
@@ -18,12 +19,15 @@ export function undoIn({ header, operations }: Entry): Undo | undefined {
   return { slot, replaced, at: header.slot, epoch, wallTimeMs, ...(backup && { backup }) };
 }
 
-/** A slot of this log never equals a backup, whatever its number. */
+/**
+ * Whether two undos go back to the same slot or backup. A slot of this log never equals a backup,
+ * whatever its number.
+ */
 export function isSameTarget(one: UndoneTo, other: UndoneTo): boolean {
   return one.slot === other.slot && one.backup?.chain === other.backup?.chain;
 }
 
-/** Like "slot 717" or "the backup before-upgrade". */
+/** Names the target of an undo for a message, like "slot 717" or "the backup before-upgrade". */
 export function targetText({ slot, backup }: UndoneTo): string {
   if (backup === undefined) return `slot ${slot}`;
   return `the backup ${backup.name ?? `of ${new Date(backup.wallTimeMs).toISOString()}`}`;

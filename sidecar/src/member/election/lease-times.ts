@@ -3,12 +3,15 @@ import { retryPeriodMs, stopAfterMs } from "./deadlines.ts";
 /** No member accepts a longer one in its configuration, so a longer promise was edited by hand. */
 export const leaseMsMax = 10 * 60_000;
 
-/** For a call to the API server. Short enough for several calls before leadership ends. */
+/**
+ * The timeout of a call to the API server. It is short enough for several calls before leadership
+ * ends.
+ */
 export function callTimeoutMs(leaseMs: number): number {
   return Math.min(5000, stopAfterMs(leaseMs) / 3);
 }
 
-/** After a call to the API server has failed. */
+/** The pause before the next try after a call to the API server has failed. */
 export function retryDelayMs(leaseMs: number): number {
   return retryPeriodMs(leaseMs) / 2;
 }

@@ -101,14 +101,15 @@ export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   MasterWillNotDie: { reason: "MasterWillNotDie", clearedByRestart: true },
 };
 
-/** Unknown codes are not cleared. */
+/** Whether restarting the member ends this halt. Unknown codes are not cleared. */
 export function isClearedByRestart({ code }: Halt): boolean {
   return code !== undefined && haltCodes[code]?.clearedByRestart === true;
 }
 
 /**
- * Something is missing or damaged in the bucket, and nothing was changed. The primary re-creates
- * it, or a person restores it.
+ * Whether a halted member should keep trying to continue. That is so if something is missing or
+ * damaged in the bucket, and nothing was changed. The primary re-creates it, or a person restores
+ * it.
  */
 export function mayEndByItself({ code, details }: Halt): boolean {
   if (code === undefined) return false;
@@ -118,7 +119,10 @@ export function mayEndByItself({ code, details }: Halt): boolean {
   return code === "LogGap" || code === "HistoryMismatch" || unreadableObjectCodes.has(code);
 }
 
-/** Errors of the kind `corrupt` without a code of their own mean damage in the history. */
+/**
+ * Decides for which reason an error halts the member, or returns undefined if it doesn't. Errors of
+ * the kind `corrupt` without a code of their own mean damage in the history.
+ */
 export function haltReasonFor(error: unknown): HaltReason | undefined {
   if (!(error instanceof MetaMasterError)) return undefined;
   const named = haltCodes[error.code];
@@ -126,6 +130,7 @@ export function haltReasonFor(error: unknown): HaltReason | undefined {
   return error.kind === "corrupt" ? "CorruptHistory" : undefined;
 }
 
+/** Builds the record of a halt from the error that has caused it. */
 export function haltFor(error: unknown, reason: HaltReason, atWallMs: number): Halt {
   const known = error instanceof MetaMasterError ? error : undefined;
   const details: Record<string, string | number | boolean> = {};
@@ -143,8 +148,8 @@ export function haltFor(error: unknown, reason: HaltReason, atWallMs: number): H
 }
 
 /**
- * The one remedy to print. The error's hint wins if it says more than the reason's remedy: it has
- * facts of this case, or the reason has several causes.
+ * Chooses the one remedy to print for a halt. The error's hint wins if it says more than the
+ * reason's remedy: it has facts of this case, or the reason has several causes.
  */
 export function haltAdvice(halt: Halt): string {
   const { reason, code, hint } = halt;
@@ -156,7 +161,7 @@ export function haltAdvice(halt: Halt): string {
   return `${hint} Then ${isClearedByRestart(halt) ? "restart this member" : "resume"}.`;
 }
 
-/** Adds what is on the disk, if the advice is one that loses it. */
+/** Adds to a halt's message what is on the disk, if the advice is one that loses it. */
 export async function withDataAtRisk(
   halt: Halt,
   describeData: (() => Promise<string>) | undefined,
@@ -166,6 +171,7 @@ export async function withDataAtRisk(
   return { ...halt, message: `${halt.message} ${await describeData()}` };
 }
 
+/** Whether the text is a reason for a halt that this version knows. */
 export function isHaltReason(text: string): text is HaltReason {
   return Object.hasOwn(haltReasons, text);
 }

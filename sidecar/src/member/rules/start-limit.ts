@@ -11,7 +11,10 @@ const SAMPLE_MS = 250;
 /** Each moment until the next health check adds to a failover. */
 const CHECK_MS_MIN = 50;
 
-/** Tells a start that works from one that is stuck. Times are monotonic milliseconds. */
+/**
+ * Tells a master's start that makes progress from one that is stuck. Times are monotonic
+ * milliseconds.
+ */
 export class StartLimit {
   readonly #usage: () => MasterUsage;
   readonly #startMs: number;

@@ -9,7 +9,7 @@ import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { RoleBoard } from "../role-board.ts";
 import type { Standby } from "./standby-state.ts";
 
-/** Only reads this member's memory. */
+/** How often `acceptLoss` checks for a result. A check only reads this member's memory. */
 const CHECK_EVERY_MS = 20;
 
 /** What `accept-loss` would do. */
@@ -17,7 +17,7 @@ export interface LossPlan {
   /** The log's last entry, and its epoch. */
   readonly slot: number;
   readonly epoch: number;
-  /** Of that entry, ISO 8601. Undefined: it is damaged. */
+  /** The time of that entry, ISO 8601. Undefined: it is damaged. */
   readonly time?: string | undefined;
   /** The other members with a named tail. */
   readonly waitsFor: readonly string[];
@@ -41,6 +41,10 @@ interface Context {
   };
 }
 
+/**
+ * Describes what `accept-loss` would give up: where the log ends, and whose tails the cluster waits
+ * for. Throws unless this member is a standby that waits for them.
+ */
 export function planLoss(context: Context): LossPlan {
   const { standby } = context.memory;
   const { waitsFor, tailOf } = standby?.successor?.() ?? {};
@@ -50,7 +54,11 @@ export function planLoss(context: Context): LossPlan {
   return { slot: tracker.end.slot, epoch: tracker.epoch, time, waitsFor, tailOf };
 }
 
-/** The standby's loop does the work (standby-duties.ts). This reports what the log shows. */
+/**
+ * Gives up the writes after `slot` at a person's request, so that a member can take over without
+ * the missing tails. The standby's loop does the work (standby-duties.ts). This reports what the
+ * log shows.
+ */
 export async function acceptLoss(
   context: Context,
   slot: number,
@@ -91,13 +99,16 @@ function isUndecided({ board, memory, terms }: Context, { slot, epoch }: LossPla
   return memory.standby?.tracker.end.slot === slot && (terms.lastPrimary?.epoch ?? 0) <= epoch;
 }
 
-/** What the claim after the tracker's end must record. */
+/**
+ * Returns the accepted loss of writes, if any, that the claim after the tracker's end must record.
+ */
 export function lossBeforeClaim({ last, isLossAccepted }: Standby): AcceptedLoss | undefined {
   if (last !== undefined) return last.kind === "release" ? last.acceptedLoss : undefined;
   return isLossAccepted ? {} : undefined;
 }
 
 /**
+ * Moves the writes in this member's tail to quarantine if a person has accepted their loss.
  * `claims`: the slots of all claims. Resolves with the error if it fails. That must not keep a
  * member from taking over, because the log has all that is still promised.
  */

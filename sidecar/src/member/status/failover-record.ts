@@ -38,7 +38,7 @@ const kinds: Readonly<Record<Candidacy["reason"], FailoverRecord["kind"]>> = {
   OwnEpoch: "Resumed",
 };
 
-/** Measures one failover. */
+/** Measures how long each phase of one failover takes. */
 export class FailoverTimer {
   readonly #clock: Clock;
   readonly #candidacy: Candidacy;

@@ -70,6 +70,7 @@ interface Shown {
   };
 }
 
+/** Collects a member's current status from its parts. */
 export function statusOf(shown: Shown): MemberStatus {
   const { config, deps, board, terms, memory, status } = shown;
   const { term, halt, standby } = memory;

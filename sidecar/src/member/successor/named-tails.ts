@@ -9,13 +9,16 @@ export function tailOwners({ writer, successor }: EntryHeader): readonly string[
   return successor?.tails === undefined ? [] : [writer.member, successor.member];
 }
 
-/** The owner whose tail has this ID. */
+/** Finds the member whose tail has this ID, among those that the entry names. */
 export function ownerOf(id: string | undefined, header: EntryHeader): string | undefined {
   const { primary, successor } = header.successor?.tails ?? {};
   return tailOwners(header).find((_, index) => [primary, successor][index] === id);
 }
 
-/** For one of the `tailOwners`. Throws `TailDamaged` (corrupt). */
+/**
+ * Checks that this volume has the tail that the log names for `member`, one of the `tailOwners`.
+ * Throws `TailDamaged` (corrupt).
+ */
 export async function checkTailId(tail: Tail, member: string, header: EntryHeader): Promise<void> {
   const { primary, successor } = header.successor?.tails ?? {};
   if ((await tail.id()) !== (header.writer.member === member ? primary : successor))
@@ -23,9 +26,10 @@ export async function checkTailId(tail: Tail, member: string, header: EntryHeade
 }
 
 /**
- * The entry with the pieces that the log lacks, if `header` is of its last entry and names a tail
- * of `member`. Undefined: it lacks none. Throws `TailDamaged` (corrupt) unless the tail is known to
- * have every acknowledged piece. Call it only when this member confirms no more pieces.
+ * Recovers from this member's tail the writes that have not reached the log. The entry with the
+ * pieces that the log lacks, if `header` is of its last entry and names a tail of `member`.
+ * Undefined: it lacks none. Throws `TailDamaged` (corrupt) unless the tail is known to have every
+ * acknowledged piece. Call it only when this member confirms no more pieces.
  */
 export async function unloggedPieces(
   tail: Tail,

@@ -10,9 +10,10 @@ import type { PrimaryTask } from "./primary-task.ts";
 export type AdoptionPhase = "Uploading" | "CatchingUp";
 
 /**
- * The first upload of databases from before the cluster can take hours, and the master serves in
- * the meantime. So its syncs or replies wait only once a barrier can succeed. The first checkpoint
- * isn't enough for that: the master started after its cut, which requires another checkpoint.
+ * Tracks when the writes to adopted databases become protected. The first upload of databases from
+ * before the cluster can take hours, and the master serves in the meantime. So its syncs or replies
+ * wait only once a barrier can succeed. The first checkpoint isn't enough for that: the master
+ * started after its cut, which requires another checkpoint.
  */
 export class Adoption implements PrimaryTask {
   readonly #clock: Clock;

@@ -12,7 +12,7 @@ import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 
 const STATE_FORMAT = FORMAT_VERSIONS.state;
-/** About two million files. */
+/** The largest state file that is read, enough for about two million files. */
 const STATE_BYTES_MAX = 512 * 1024 * 1024;
 
 /**
@@ -31,7 +31,7 @@ export interface FileIdentity {
   readonly modifiedNs: bigint;
 }
 
-/** `<data>/.metamaster/state.json`. */
+/** What a member remembers about its files over a restart, in `<data>/.metamaster/state.json`. */
 export interface LocalState {
   readonly cluster: string;
   readonly member: string;
@@ -61,7 +61,10 @@ export interface LocalState {
   readonly device?: string;
 }
 
-/** The identities of a state that are valid for another image: those of the same tables. */
+/**
+ * Selects the saved file identities that are also valid for another image: those of the same
+ * tables.
+ */
 export function identitiesIn(
   { files }: Pick<ImageState, "files">,
   state: Pick<LocalState, "image" | "identities"> | undefined,
@@ -80,6 +83,10 @@ export type StateFound =
   /** The file exists, but is damaged. */
   | { readonly found: "unreadable"; readonly error: MetaMasterError };
 
+/**
+ * Reads and writes `.metamaster/state.json`, which tells a member after a restart which cluster,
+ * role and slot its files belong to.
+ */
 export class StateStore {
   readonly #fs: FileSystem;
   readonly #folders: LocalFolders;
@@ -165,6 +172,7 @@ export class StateStore {
   }
 }
 
+/** Encodes a member's local state as the content of its state file: JSON with a checksum. */
 export async function encodeState(state: LocalState): Promise<Uint8Array> {
   const { image, identities, ...rest } = state;
   // JSON has no Infinity.
@@ -190,14 +198,17 @@ export async function encodeState(state: LocalState): Promise<Uint8Array> {
 
 const ALL_SHIPPED = { shippedThroughMs: Number.MAX_SAFE_INTEGER };
 
-/** The first field. 0 if it is missing. */
+/** Reads the state's format version from the first field. 0 if it is missing. */
 function versionOf(bytes: Uint8Array): number {
   return Number(
     /^\{"format":(\d{1,9}),/.exec(Buffer.from(bytes.subarray(0, 32)).toString())?.[1] ?? 0,
   );
 }
 
-/** Throws `StateUnreadable` (corrupt) and `FormatTooNew` (invalid). */
+/**
+ * Parses and verifies the content of a member's state file. Throws `StateUnreadable` (corrupt) and
+ * `FormatTooNew` (invalid).
+ */
 export async function decodeState(bytes: Uint8Array, path: string): Promise<LocalState> {
   const fail = (reason: string): MetaMasterError =>
     new MetaMasterError("StateUnreadable", `${path} is damaged: ${reason}.`, { details: { path } });

@@ -60,7 +60,7 @@ export class TableFetcher {
   readonly #config: FetchConfig;
   readonly #pool: RangePool;
   readonly #running = new Map<Digest, Promise<string>>();
-  /** Those of `#running` for which `rangesMax` doesn't apply. */
+  /** The downloads in `#running` for which `rangesMax` doesn't apply. */
   readonly #unlimited = new Set<Digest>();
   /** The identities of the files that this object has verified. */
   readonly #downloaded = new Map<Digest, string>();

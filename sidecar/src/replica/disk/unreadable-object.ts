@@ -9,12 +9,18 @@ export const unreadableObjectCodes: ReadonlySet<ErrorCode> = new Set([
   "ObjectTooLarge",
 ]);
 
-/** An object of the history is damaged, missing or archived. A primary stores its data again. */
+/**
+ * Whether the error says that an object of the history is damaged, missing or archived. A primary
+ * stores its data again.
+ */
 export function isUnreadableObject(error: unknown): error is MetaMasterError {
   return error instanceof MetaMasterError && unreadableObjectCodes.has(error.code);
 }
 
-/** The remedies for a cluster's bucket don't apply to a backup: no primary repairs it. */
+/**
+ * Turns the error about an unreadable object into `BackupDamaged`, and returns others as they are.
+ * The remedies for a cluster's bucket don't apply to a backup: no primary repairs it.
+ */
 export function asBackupError({ url }: { readonly url: string }, error: unknown): unknown {
   if (!isUnreadableObject(error)) return error;
   const message = `A backup in ${url} is damaged. ${error.message}`;

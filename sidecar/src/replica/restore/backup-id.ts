@@ -12,13 +12,16 @@ export function backupId({ timeline, slot }: BackupPosition): string {
   return `${timeline}-${slot}`;
 }
 
+/**
+ * Reads the timeline and the slot from a backup's ID, such as `1-1034`. Undefined if it is no ID.
+ */
 export function parseBackupId(text: string | undefined): BackupPosition | undefined {
   const [, timeline, slot] = (/^(\d+)-(\d+)$/.exec(text ?? "") ?? []).map(Number);
   const isValid = Number.isSafeInteger(timeline) && Number.isSafeInteger(slot);
   return isValid ? { timeline: timeline!, slot: slot! } : undefined;
 }
 
-/** Older first. Undefined is older than any backup. */
+/** Orders backups by timeline and slot, older first. Undefined is older than any backup. */
 export function compareBackups(
   left: BackupPosition | undefined,
   right: BackupPosition | undefined,
@@ -26,10 +29,12 @@ export function compareBackups(
   return (left?.timeline ?? 0) - (right?.timeline ?? 0) || (left?.slot ?? 0) - (right?.slot ?? 0);
 }
 
+/** The key of a backup's snapshot in the prefix of the backups. */
 export function backupKey({ timeline, slot }: BackupPosition): string {
   return `${SNAPSHOT_PREFIX}${timeline}-${String(slot).padStart(20, "0")}.json`;
 }
 
+/** Reads a backup's timeline and slot from a `backupKey`. Undefined for any other key. */
 export function positionInKey(key: string): BackupPosition | undefined {
   const position = parseBackupId(key.slice(SNAPSHOT_PREFIX.length, -".json".length));
   return position !== undefined && backupKey(position) === key ? position : undefined;

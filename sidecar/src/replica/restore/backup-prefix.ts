@@ -121,6 +121,7 @@ function withBackupSettings(error: unknown, { url }: Bucket): unknown {
   return change(hint, error, hasKeys ? error.message : `The backups in ${url} are encrypted.`);
 }
 
+/** Builds the error for a prefix that can't be used for these backups. `why` follows its URL. */
 export function prefixRefused({ url }: Bucket, why: string, hint?: string): MetaMasterError {
   return new MetaMasterError("BackupPrefixRefused", `${url} ${why}.`, { hint, details: { url } });
 }

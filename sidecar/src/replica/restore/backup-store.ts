@@ -38,7 +38,7 @@ export interface BackupSummary {
   /** Selects the backup. Undefined for a name that can't be read, and so is `slot`. */
   readonly id: string | undefined;
   readonly slot: number | undefined;
-  /** Of the slot, ISO 8601. */
+  /** The time of the slot, ISO 8601. */
   readonly time?: string;
   readonly names: string[];
   readonly bytes?: number;
@@ -62,8 +62,8 @@ export interface BackupStoreDeps {
 }
 
 /**
- * A prefix with the backups of one cluster, and of those that were recovered from them
- * (docs/reference/formats.md#backups).
+ * Gives access to a prefix with the backups of one cluster, and of those that were recovered from
+ * them (docs/reference/formats.md#backups).
  */
 export class BackupStore {
   readonly bucket: Bucket;
@@ -306,6 +306,7 @@ function isNamed({ name }: ListedBackup): boolean {
   return name !== undefined;
 }
 
+/** The total size of an image's files, in bytes. */
 export function bytesIn({ files }: Pick<ImageState, "files">): number {
   let bytes = 0;
   for (const file of files.values())
@@ -313,6 +314,7 @@ export function bytesIn({ files }: Pick<ImageState, "files">): number {
   return bytes;
 }
 
+/** Whether reading a backup has returned its snapshot, and not an error or nothing. */
 export function isReadable(found: ReadBackup): found is Snapshot {
   return found !== undefined && !(found instanceof MetaMasterError);
 }
@@ -323,10 +325,15 @@ export function partsIn({ files }: Pick<ImageState, "files">): StoredPart[] {
   return [...new Map(parts.map((part) => [part.key, part])).values()];
 }
 
+/**
+ * Builds the error for a backup that doesn't exist. `which` follows "has no backup", so it is empty
+ * or begins with a space.
+ */
 export function backupMissing({ url }: Bucket, which: string): MetaMasterError {
   return new MetaMasterError("BackupMissing", `${url} has no backup${which}.`);
 }
 
+/** Lists all objects with a prefix into one array, however many pages that takes. */
 export async function listAll(
   bucket: Bucket,
   prefix: string,

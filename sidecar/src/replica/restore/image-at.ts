@@ -13,8 +13,8 @@ export interface ImageAtOptions {
 }
 
 /**
- * The image at a point in the log: the newest snapshot before it, with the later entries applied.
- * Writes no file. Throws like `findReplayStart` and `replayFrom`.
+ * Computes the image at a point in the log: the newest snapshot before it, with the later entries
+ * applied. Writes no file. Throws like `findReplayStart` and `replayFrom`.
  */
 export async function imageAt(
   { replica, snapshots }: Pick<RestoreDeps, "replica" | "snapshots">,

@@ -13,8 +13,9 @@ export interface AppendSink {
 }
 
 /**
- * Reads the log once, from the oldest slot that a WAL or MANIFEST of the first image needs, to the
- * target. Passes the appended bytes to the sink, and applies the entries after the first image.
+ * Rebuilds the image at a restore's target, and its WALs and MANIFESTs, from the log. Reads the log
+ * once, from the oldest slot that a WAL or MANIFEST of the first image needs, to the target. Passes
+ * the appended bytes to the sink, and applies the entries after the first image.
  *
  * The bytes of an open group are passed on at once, although a claim may still discard the group.
  * That does no harm: later bytes overwrite them, or they are beyond the end of the file. The

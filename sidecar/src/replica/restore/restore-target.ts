@@ -21,12 +21,13 @@ export type RestoreTarget =
   /** The first claim after `slot` by none of these runs, included. Without one, the end. */
   | { readonly kind: "takeover"; readonly slot: number; readonly runs: readonly string[] };
 
+/** Whether a log entry is later than the slot or the time that a restore should end at. */
 export function isBeyond(target: RestoreTarget, { header, position }: ReadEntry): boolean {
   if (target.kind === "slot") return position.slot > target.slot;
   return target.kind === "time" && header.wallTimeMs > target.wallMs;
 }
 
-/** True if no later entry can be part of the target. */
+/** Whether a restore can stop reading the log, because no later entry can be part of the target. */
 export function isReached(target: RestoreTarget, { slot }: Position, last?: EntryHeader): boolean {
   if (target.kind === "backup") return true;
   if (target.kind !== "takeover") return target.kind === "slot" && slot >= target.slot;

@@ -126,8 +126,8 @@ export async function restoreAppends(
 }
 
 /**
- * The next reconciliation makes the disk equal to the log. It keeps nothing of the databases and of
- * the files in `shipped`, which must have all that the master wrote.
+ * Marks the disk so that the next reconciliation makes it equal to the log. It keeps nothing of the
+ * databases and of the files in `shipped`, which must have all that the master wrote.
  */
 export async function markRestoring(deps: RestoreDeps, shipped: ImageState): Promise<void> {
   const files = (await listLocalFiles(deps.replica, shipped)).filter(

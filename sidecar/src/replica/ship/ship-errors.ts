@@ -10,6 +10,9 @@ export function barrierFailed(cause: unknown): unknown {
   );
 }
 
+/**
+ * Builds the error for a checkpoint that was given up, because the master kept changing its files.
+ */
 export function unsettled(tries: number, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "CheckpointUnsettled",

@@ -55,10 +55,10 @@ export interface PreparedUndo {
 }
 
 /**
- * Downloads all of the target that the cluster no longer uses, while the master still runs. A
- * damaged object must show now: after the undo no member could start, and none could take it back.
- * Throws like `planUndo` and `restore`. An interruption leaves the tables for the next call, or for
- * `discardUndo`.
+ * Prepares an undo: it downloads all of the target that the cluster no longer uses, while the
+ * master still runs. A damaged object must show now: after the undo no member could start, and none
+ * could take it back. Throws like `planUndo` and `restore`. An interruption leaves the tables for
+ * the next call, or for `discardUndo`.
  */
 export async function prepareUndo(
   deps: UndoDeps,
@@ -102,6 +102,7 @@ export async function prepareUndo(
   };
 }
 
+/** Removes what `prepareUndo` has downloaded. A failure is only logged. */
 export async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise<void> {
   await removeUndoFiles(fs, folders).catch((error: unknown) => {
     logger.warn({ err: error }, `Can't remove ${folders.undo}: ${messageOf(error)}`);

@@ -8,7 +8,10 @@ import { isStaged, STAGED_PREFIX } from "../../log/staged.ts";
 import { undoRefused, objectGone, unknownKeys, type UndoImage } from "./undo-plan.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
-/** A backup whose objects are in the cluster's bucket. `key` is what `stageBackup` has returned. */
+/**
+ * Reads the snapshot of a backup whose objects were copied to the cluster's bucket for an undo.
+ * `key` is what `stageBackup` has returned.
+ */
 export async function readStaged(
   { bucket, compression }: { readonly bucket: Bucket; readonly compression: Compression },
   key: string,
@@ -23,7 +26,8 @@ export async function readStaged(
 }
 
 /**
- * The image has never known a staged object, so it doesn't show that an executed trim has named it.
+ * Checks before an undo that the bucket still has the objects that were copied from a backup. The
+ * image has never known a staged object, so it doesn't show that an executed trim has named it.
  * Only the bucket does. No trim may follow this check. Throws `TargetTooOld`.
  */
 export async function checkStagedExist(

@@ -14,7 +14,9 @@ export type UndoTarget = Extract<RestoreTarget, { kind: "slot" | "time" | "backu
 
 /** The files to which an undo returns the cluster. */
 export interface UndoImage {
-  /** Of a backup, only the files and the sequence numbers mean anything in this log. */
+  /**
+   * If the target is a backup, only the files and the sequence numbers mean anything in this log.
+   */
   readonly image: ImageState;
   readonly to: UndoneTo;
 }
@@ -22,7 +24,8 @@ export interface UndoImage {
 type PlanDeps = Pick<RestoreDeps, "replica" | "snapshots">;
 
 /**
- * The command and the member both ask here. A backup need not be staged yet. Throws `UndoRefused`,
+ * Finds the image that an undo would go back to, and checks that the undo is allowed. The command
+ * and the member both ask here. A backup need not be staged yet. Throws `UndoRefused`,
  * `UndoRepeated` (conflict), `TargetTooOld` and `TargetNotReached` (invalid).
  */
 export async function planUndo(
@@ -83,9 +86,10 @@ function checkDatabases({ image, to }: UndoImage, required: readonly string[]): 
 }
 
 /**
- * What may change until the group is appended. No entry may refer to an object that a trim has
- * named. The image forgets trims that are executed, so only an object that it still knows is safe,
- * or one that passes `checkStagedExist`. Throws `UndoRepeated` and `TargetTooOld`.
+ * Checks that an undo is still possible, which may change until its group is appended. No entry may
+ * refer to an object that a trim has named. The image forgets trims that are executed, so only an
+ * object that it still knows is safe, or one that passes `checkStagedExist`. Throws `UndoRepeated`
+ * and `TargetTooOld`.
  */
 export function checkTarget({ image, to }: UndoImage, current: ImageState): void {
   checkNotRepeated(to, current);
@@ -108,6 +112,9 @@ export function unknownKeys(target: ImageState, current: ImageState): string[] {
   return [...usedKeys(target)].filter((key) => !used.has(key) && !current.garbage.has(key));
 }
 
+/**
+ * Builds the error `TargetTooOld` for an undo that needs an object which is deleted or about to be.
+ */
 export function objectGone({ slot, backup }: UndoneTo, key: string): MetaMasterError {
   const why = `${key} is deleted or marked for deletion.`;
   const details = { slot, key };
@@ -125,15 +132,20 @@ export function objectGone({ slot, backup }: UndoneTo, key: string): MetaMasterE
       });
 }
 
+/** The keys of the objects that hold an image's tables and chunks. */
 export function usedKeys({ files }: ImageState): Set<string> {
   return new Set([...files.values()].flatMap(trackedObjectsOf).map(({ key }) => key));
 }
 
+/** Builds the error for an undo that is rejected before it has changed anything. */
 export function undoRefused(why: string, hint?: string): MetaMasterError {
   const message = `${why} Nothing was changed.`;
   return new MetaMasterError("UndoRefused", message, hint === undefined ? {} : { hint });
 }
 
+/**
+ * Builds the error that refuses an undo with hot standbys, whose masters keep what they have read.
+ */
 export function roleAwareRefusal(): MetaMasterError {
   return undoRefused(
     "With `gate: RoleAware` the masters of the standbys keep what they have read.",

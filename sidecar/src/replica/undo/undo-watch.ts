@@ -24,7 +24,10 @@ export interface NextMaster {
   readonly reason?: string;
 }
 
-/** Reads in the log what has become of a request. It doesn't rely on the member's answer. */
+/**
+ * Reads in the log what has become of a request for an undo. It doesn't rely on the member's
+ * answer.
+ */
 export class UndoWatch {
   /** Set once the undo has taken effect. */
   undo: Undo | undefined;

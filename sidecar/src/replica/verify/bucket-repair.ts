@@ -360,7 +360,10 @@ export class BucketRepair {
     });
   }
 
-  /** Those that the master has deleted are not needed after the next checkpoint. */
+  /**
+   * Uploads lost tables again. Those that the master has deleted are not needed after the next
+   * checkpoint.
+   */
   async #putTables(
     lost: ReadonlySet<string>,
     { image }: RepairingShipper,

@@ -64,11 +64,15 @@ interface Needed extends StoredPart {
   readonly by: string;
 }
 
+/** Builds a report's warning about an object that is not part of the cluster's history. */
 export function strayFinding(key: string, why: string): Finding {
   return { severity: "warning", code: "StrayObject", subject: key, message: why };
 }
 
-/** Continues after errors, so that one report lists all of them. */
+/**
+ * Checks the snapshots, the log and the objects in the bucket for damage. It continues after
+ * errors, so that one report lists all of them.
+ */
 export async function verifyBucket(
   replica: ReplicaDeps,
   snapshots: SnapshotReader,

@@ -31,7 +31,10 @@ export function checkBlobFile(source: TableSource, signal: AbortSignal): Promise
   return resultOf(verifyBlobFile(abortable(source, signal)));
 }
 
-/** `tail` is the end of a file, at least 32 bytes of it. */
+/**
+ * Whether a file ends with the magic number of a blob file's footer. `tail` is the end of a file,
+ * at least 32 bytes of it.
+ */
 export function hasBlobMagic(tail: Uint8Array): boolean {
   return readUint32(tail, tail.length - Footer.bytes) === MAGIC;
 }
@@ -96,7 +99,7 @@ async function verifyRecords(source: TableSource, end: number): Promise<number> 
   return count;
 }
 
-/** A fixed64. Above 2^53 it is not exact, but still larger than any file. */
+/** Reads a size from a fixed64. Above 2^53 it is not exact, but still larger than any file. */
 function readSize(bytes: Uint8Array, at: number): number {
   return readUint32(bytes, at) + readUint32(bytes, at + 4) * 2 ** 32;
 }

@@ -31,19 +31,27 @@ class Finding extends Error {
   }
 }
 
+/** Builds the error that ends a file's check with the result that the file is damaged. */
 export function damaged(reason: string): Error {
   return new Finding({ kind: "damaged", reason });
 }
 
+/**
+ * Builds the error that ends a file's check with the result that a part of it can't be verified.
+ */
 export function unchecked(reason: string): Error {
   return new Finding({ kind: "unchecked", reason });
 }
 
+/** Builds the error that ends a file's check with the result that it has no known magic number. */
 export function foreign(): Error {
   return new Finding({ kind: "foreign" });
 }
 
-/** `intact` if `checking` resolves. Passes on errors that are not a result of the check. */
+/**
+ * Turns a running check of a file into its result, which is `intact` if `checking` resolves. Passes
+ * on errors that are not a result of the check.
+ */
 export async function resultOf(checking: Promise<unknown>): Promise<TableCheck> {
   try {
     await checking;
@@ -54,7 +62,10 @@ export async function resultOf(checking: Promise<unknown>): Promise<TableCheck> 
   }
 }
 
-/** The same file. Each read throws the signal's reason once it is aborted. */
+/**
+ * Wraps a file so that its check can be aborted. Each read throws the signal's reason once it is
+ * aborted.
+ */
 export function abortable(source: TableSource, signal: AbortSignal): TableSource {
   return {
     size: source.size,

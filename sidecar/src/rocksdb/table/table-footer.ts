@@ -41,7 +41,10 @@ const otherFormats: ReadonlyMap<bigint | undefined, string> = new Map([
   [0x926789d0c5f17873n, "cuckoo"],
 ]);
 
-/** `tail` is the last `FOOTER_BYTES` of the file, or all of a smaller file, here and below. */
+/**
+ * Whether a file ends with the magic number of a table. `tail` is the last `FOOTER_BYTES` of the
+ * file, or all of a smaller file, here and below.
+ */
 export function hasTableMagic(tail: Uint8Array): boolean {
   const magic = magicOf(tail);
   return magic === MAGIC || magic === LEGACY_MAGIC || otherFormats.has(magic);

@@ -100,7 +100,10 @@ export async function bootstrapCluster(
   }
 }
 
-/** The stores of a configuration. `watcher` sees the requests to the cluster's own. */
+/**
+ * Builds the functions with which `connectBucket` opens and checks the configured stores. `watcher`
+ * sees the requests to the cluster's own.
+ */
 export function storesOf(
   config: LoadedConfig["config"],
   deps: Pick<BucketWiring, "system" | "logger" | "problems">,

@@ -63,7 +63,10 @@ export async function foundCluster(
   }
 }
 
-/** Throws what `foundCluster` would throw because of the bucket, and founds nothing. */
+/**
+ * Checks in advance that a cluster could be founded. It throws what `foundCluster` would throw
+ * because of the bucket, and founds nothing.
+ */
 export async function checkFoundable(
   config: LoadedConfig["config"],
   system: System,
@@ -152,6 +155,7 @@ export async function checkMayFound(
   );
 }
 
+/** Builds the error for an attempt to found a cluster in a prefix that already holds one. */
 export function clusterExists(url: string, { name, createdAt }: ClusterIdentity): MetaMasterError {
   return new MetaMasterError(
     "ClusterExists",

@@ -50,8 +50,9 @@ export interface LayerConfig {
 type Live = { readonly config: Config };
 
 /**
- * `nonce` identifies this run of the process. The settings that can change are getters, so a layer
- * must read them each time.
+ * Translates the user's settings into the configuration of each part of a member. `nonce`
+ * identifies this run of the process. The settings that can change are getters, so a layer must
+ * read them each time.
  */
 export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): LayerConfig {
   const { config } = live;
@@ -79,6 +80,7 @@ function cloneSourceOf(config: Config): CloneSource | undefined {
   return { member, url: bucket.url, slot, time, backup, location };
 }
 
+/** Translates the settings under `bucket` into what `openBucket` needs. */
 export function bucketConfigOf({ bucket }: Config): BucketConfig {
   return { ...bucket, authenticateCustomEndpoint: takesCredentials(bucket) };
 }
@@ -94,17 +96,21 @@ function takesCredentials({ endpoint, credentialsDirectory }: Config["bucket"]):
   );
 }
 
+/**
+ * The URLs with which `checkLocation` recognizes a copied cluster. Undefined without encryption.
+ */
 export function locationOf({ bucket }: Config): ClusterLocation | undefined {
   const { url, originalUrl, encryptionKeysDirectory } = bucket;
   return encryptionKeysDirectory === undefined ? undefined : { url, originalUrl };
 }
 
-/** Finds the absolute directories in which the master may hold a `LOCK`. */
+/** Returns a function that finds the absolute directories in which the master may hold a `LOCK`. */
 export function lockDirectoriesOf({ dataDirectory, exclude }: Layout): () => string[] {
   const find = lockDirectories(dataDirectory, exclude);
   return () => find().map((path) => below(dataDirectory, path));
 }
 
+/** Picks the settings that say where the data is, and which files are replicated. */
 export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout {
   return { dataDirectory, databases, exclude };
 }
@@ -209,10 +215,16 @@ function collectorConfigOf(live: Live): CollectorConfig {
   };
 }
 
-/** Of `health.timeout`. The TCP check must report a silent port before the time-out ends it. */
+/**
+ * The TCP check's share of `health.timeout`. The TCP check must report a silent port before the
+ * time-out ends it.
+ */
 const REACTION_SHARE = 0.9;
 
-/** A check of the proxy's port goes to the master, because the proxy's reaction proves nothing. */
+/**
+ * Translates the settings under `health` into the check of the master. A check of the proxy's port
+ * goes to the master, because the proxy's reaction proves nothing.
+ */
 export function healthCheck({ health, proxy }: Config): HealthCheck {
   const behind = (port: number): Address | undefined =>
     proxy.find(({ listen }) => listen.port === port)?.master;

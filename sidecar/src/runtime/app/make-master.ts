@@ -48,7 +48,10 @@ export interface MasterMaker {
     readonly watchdogReady: () => Promise<void>;
     /** Whether a process has one of the databases open. */
     readonly isDatabaseOpen: () => boolean;
-    /** Those that a process has open, relative to the data directory. Throws if the disk fails. */
+    /**
+     * The databases that a process has open, relative to the data directory. Throws if the disk
+     * fails.
+     */
     readonly openDatabases: () => readonly string[];
     /** For the master's processes, see `ProcessorWaits.sampleMs`. Throws if the disk fails. */
     readonly waitedMs: () => number;
@@ -57,7 +60,7 @@ export interface MasterMaker {
   };
 }
 
-/** `metamaster run -- COMMAND` */
+/** Sets up a master that runs as a child process, for `metamaster run -- COMMAND`. */
 export function childMaster(
   { config, system, logger }: MakeMasterDeps,
   [command, ...args]: readonly [string, ...string[]],
@@ -113,7 +116,10 @@ function shareWithMaster(
   }
 }
 
-/** `metamaster sidecar` */
+/**
+ * Sets up the control of a master in another container of the pod, for `metamaster sidecar`. Throws
+ * `UsageInvalid` outside a pod, or without `watchdogSocket`.
+ */
 export function containerMaster({ config, system, logger }: MakeMasterDeps): MasterMaker {
   const notInPod = notInPodReason(process.env);
   if (notInPod !== undefined) {

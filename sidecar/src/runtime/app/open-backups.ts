@@ -27,6 +27,10 @@ export interface RestoreSource {
   readonly target: RestoreTarget;
 }
 
+/**
+ * Returns the settings under `backup` for a command that needs them. Throws `UsageInvalid` if they
+ * are missing.
+ */
 export function backupSettings({ backup }: Config): NonNullable<Config["backup"]> {
   if (backup !== undefined) return backup;
   throw new MetaMasterError("UsageInvalid", "The setting `backup.bucket.url` is missing.", {
@@ -50,8 +54,9 @@ export async function openBackupPrefix(
 }
 
 /**
- * For a `bucket` that holds no cluster. Throws `HistoryLost` (transient) if `backup.bucket` has a
- * backup: then there has been a cluster, and an empty one must not take its place.
+ * Checks that a `bucket` that holds no cluster has no backups either. Throws `HistoryLost`
+ * (transient) if `backup.bucket` has a backup: then there has been a cluster, and an empty one must
+ * not take its place.
  */
 export async function checkNoBackups(
   config: Config,
@@ -80,7 +85,10 @@ export async function checkNoBackups(
   }
 }
 
-/** The backup that `selector` names. Without one, the target in the cluster's log. */
+/**
+ * Opens what a restore reads from: the backup that `selector` names. Without one, the target in the
+ * cluster's log.
+ */
 export async function openRestoreSource(
   config: Config,
   { selector, target }: { readonly selector: string | undefined; readonly target: RestoreTarget },
@@ -103,7 +111,10 @@ export async function openRestoreSource(
   }
 }
 
-/** The cluster or the backups of `bootstrap.from`. Closes the store if it fails. */
+/**
+ * Opens what a new cluster starts from: the cluster or the backups of `bootstrap.from`. Closes the
+ * store if it fails.
+ */
 export async function readCloneSource(
   store: Store,
   { slot, time, backup, location }: CloneSource,

@@ -61,6 +61,10 @@ async function expectCluster({ retrying }: Store, signal: AbortSignal): Promise<
   return cluster;
 }
 
+/**
+ * Builds the access to a cluster's log and snapshots in an open store. Objects that don't belong to
+ * the cluster are ignored with a warning.
+ */
 export function historyOf(
   opened: Store,
   cluster: ClusterIdentity,
@@ -89,6 +93,7 @@ export function historyOf(
   };
 }
 
+/** Assembles what the code in `replica/` needs to work on one data directory and one history. */
 export function replicaDeps(
   history: History,
   layout: Layout,

@@ -25,6 +25,9 @@ export async function createLogger(
   return adapt(pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output));
 }
 
+/**
+ * Creates the pino logger that writes JSON lines with the time, the level and the member's name.
+ */
 export function pinoLogger(config: LoggerConfig, output: DestinationStream): PinoLogger {
   return pino(
     {
@@ -39,7 +42,10 @@ export function pinoLogger(config: LoggerConfig, output: DestinationStream): Pin
   );
 }
 
-/** Loaded on demand, because pods log JSON. */
+/**
+ * Returns a stream that turns pino's JSON lines into readable text. Its library is loaded on
+ * demand, because pods log JSON.
+ */
 export async function prettyStream(
   destination: DestinationStream,
   colorize: boolean,
@@ -61,6 +67,10 @@ function rounded(_key: string, value: unknown): unknown {
 /** Longer than other lines, because an error ends with what to do. */
 const ERROR_MAX = 2000;
 
+/**
+ * Wraps a pino logger in our own interface. It removes secrets from messages, and shortens long
+ * ones.
+ */
 export function adapt(logger: PinoLogger): LevelLogger {
   return {
     setLevel: (level) => void (logger.level = level.toLowerCase()),

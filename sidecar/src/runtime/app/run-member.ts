@@ -117,7 +117,7 @@ interface ServedRun extends RunDeps {
   readonly pod: ReturnType<typeof watchPod> | undefined;
   readonly metrics: MemberMetrics;
   readonly served: RunningMember;
-  /** Of the HTTP API on this machine. */
+  /** The URL of the HTTP API on this machine. */
   readonly url: string;
   /** Runs until the member has ended. */
   readonly inBackground: (task: (signal: AbortSignal) => Promise<void>) => void;
@@ -344,7 +344,7 @@ function masterFilesOf({ config, system, logger, served }: ServedRun): MasterIns
   };
 }
 
-/** `gate: HoldProcess` */
+/** Keeps the master's processes waiting at the gate, with `gate: HoldProcess`. */
 async function holdProcesses(run: ServedRun, master: Master): Promise<void> {
   const { config, system, logger, served, inBackground } = run;
   const { hold, gate } = run.master.container ?? {};

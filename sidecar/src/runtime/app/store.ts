@@ -35,6 +35,10 @@ interface StoreWatcher extends BucketObserver {
   repeated(operation: string): void;
 }
 
+/**
+ * Opens the configured bucket, with the metrics, repeated requests and retries of `storeOf`. The
+ * caller closes the store.
+ */
 export async function openStore(
   config: LoadedConfig["config"],
   system: System,

@@ -16,6 +16,10 @@ export interface System {
   readonly compression: Compression;
 }
 
+/**
+ * Creates the real file system, clock, random numbers and compression that the other modules get
+ * passed in.
+ */
 export function openSystem(): System {
   return {
     fs: new NodeFileSystem(),
@@ -25,7 +29,10 @@ export function openSystem(): System {
   };
 }
 
-/** From package.json, which has another relative path in the sources than in the bundle. */
+/**
+ * Reads MetaMaster's version from package.json, which has another relative path in the sources than
+ * in the bundle.
+ */
 export function productVersion(): string {
   for (const up of ["../../../package.json", "../../../sidecar/package.json"]) {
     try {

@@ -6,7 +6,7 @@ export interface Address {
   readonly port: number;
 }
 
-/** `host:port` or `[IPv6]:port`; undefined for anything else. */
+/** Parses an address of the form `host:port` or `[IPv6]:port`; undefined for anything else. */
 export function parseAddress(text: string, minPort: 0 | 1): Address | undefined {
   const [, bracketed, plain, digits = ""] =
     /^(?:\[([0-9a-fA-F:.]+)\]|([A-Za-z0-9._-]+)):(\d{1,5})$/.exec(text) ?? [];
@@ -15,17 +15,19 @@ export function parseAddress(text: string, minPort: 0 | 1): Address | undefined 
   return host === undefined || port < minPort || port > 65_535 ? undefined : { host, port };
 }
 
-/** Also accepts `*:port`. */
+/** Parses an address to listen on. Unlike `parseAddress`, it also accepts `*:port`. */
 export function parseListenAddress(text: string): Address | undefined {
   const port = /^\*:(\d{1,5})$/.exec(text)?.[1];
   if (port === undefined) return parseAddress(text, 0);
   return Number(port) > 65_535 ? undefined : { host: EVERYWHERE, port: Number(port) };
 }
 
+/** Writes an address as `host:port`, with an IPv6 host in brackets. */
 export function formatAddress({ host, port }: Address): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
+/** Whether a host name or an IP address is one that only this machine can reach. */
 export function isLoopback(host: string): boolean {
   return (
     host === "localhost" ||

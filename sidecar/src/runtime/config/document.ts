@@ -80,6 +80,7 @@ export class ConfigDocument {
   }
 }
 
+/** Whether a value from YAML or JSON is a mapping, and not a list, a scalar or null. */
 export function isPlainObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }

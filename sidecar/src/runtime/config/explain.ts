@@ -60,7 +60,10 @@ function sourceOf(
   return document.has(path) ? `${file}:${document.lineOf(path) ?? "?"}` : "default";
 }
 
-/** YAML with the sources as comments; the advanced settings come last. */
+/**
+ * Writes the result of `explainConfig` as YAML with the sources as comments; the advanced settings
+ * come last.
+ */
 export function explainText(settings: readonly ExplainedSetting[]): string {
   const lines = settings.map(({ path, value, source, advanced }) => ({
     left: `${path}: ${value === null ? "-" : valueText(value)}`,

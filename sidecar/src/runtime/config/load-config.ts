@@ -37,7 +37,7 @@ export interface LoadedConfig {
   readonly settings?: Settings;
 }
 
-/** Lists every problem at once. */
+/** The error for a configuration that can't be used. It lists every problem at once. */
 export class ConfigInvalid extends MetaMasterError {
   readonly problems: readonly Problem[];
 
@@ -51,7 +51,10 @@ export class ConfigInvalid extends MetaMasterError {
   }
 }
 
-/** Throws `ConfigMissing`, or `ConfigInvalid` with every problem at once. */
+/**
+ * Reads and validates the configuration: the file, with the overrides from the environment, `--set`
+ * and `settingsFile`. Throws `ConfigMissing`, or `ConfigInvalid` with every problem at once.
+ */
 export async function loadConfig(source: ConfigSource): Promise<LoadedConfig> {
   return await reloadSettings(parseConfig(await readConfigFile(source.file), source));
 }
@@ -87,7 +90,10 @@ async function readConfigFile(file: string): Promise<string> {
   }
 }
 
-/** Like `loadConfig`, from the text of the file. */
+/**
+ * Validates a configuration like `loadConfig`, but from the text of the file, and without reading
+ * `settingsFile`.
+ */
 export function parseConfig(text: string, source: ConfigSource): LoadedConfig {
   const { file, assignments, environment } = source;
   const document = new ConfigDocument(file, text);

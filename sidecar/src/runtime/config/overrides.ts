@@ -26,8 +26,8 @@ function environmentName(path: string): string {
 }
 
 /**
- * Settings from METAMASTER_ variables. Unknown ones are ignored, because Kubernetes sets some for
- * each Service, unless they differ from a setting's by one letter.
+ * Reads settings from METAMASTER_ variables. Unknown ones are ignored, because Kubernetes sets some
+ * for each Service, unless they differ from a setting's by one letter.
  */
 export function fromEnvironment(
   environment: Readonly<Record<string, string | undefined>>,
@@ -73,7 +73,7 @@ function isOwn(name: string): boolean {
   );
 }
 
-/** Each assignment: `path=value`, as given to --set. */
+/** Reads settings from the command line. Each assignment is `path=value`, as given to --set. */
 export function fromFlags(assignments: readonly string[]): Overrides {
   const overrides: Override[] = [];
   const problems: Problem[] = [];
@@ -135,7 +135,7 @@ function fromText(text: string, { type }: SchemaNode): unknown {
   return type === "string" ? text : parseYaml(text);
 }
 
-/** Later overrides win. */
+/** Returns a copy of the file's settings with the overrides in it. Later overrides win. */
 export function applyOverrides(
   value: Record<string, unknown>,
   overrides: readonly Override[],

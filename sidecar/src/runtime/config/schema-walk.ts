@@ -67,7 +67,7 @@ function readSchema(): SchemaNode {
 /** The whole schema as a tree. */
 export const schemaRoot: SchemaNode = readSchema();
 
-/** The node of a path such as `["proxy", 1, "listen"]`. */
+/** Finds a setting in the schema by a path such as `["proxy", 1, "listen"]`. */
 export function nodeAt(path: readonly PropertyKey[]): SchemaNode | undefined {
   let node: SchemaNode | undefined = schemaRoot;
   for (const part of path) {
@@ -84,7 +84,7 @@ export function settingsBelow(node: SchemaNode = schemaRoot): SchemaNode[] {
     : node.children.flatMap((child) => settingsBelow(child));
 }
 
-/** `proxy[1].listen`. */
+/** Writes the path of a setting as users see it, such as `proxy[1].listen`. */
 export function pathText(path: readonly PropertyKey[]): string {
   return path.reduce<string>((all, part) => {
     if (typeof part === "number") return `${all}[${part}]`;

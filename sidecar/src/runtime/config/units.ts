@@ -2,8 +2,8 @@ const durationUnits = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 const sizeUnits = { B: 1, KiB: 1024, MiB: 1024 ** 2, GiB: 1024 ** 3, TiB: 1024 ** 4 } as const;
 
 /**
- * Bytes from `64KiB`, `8MiB` or `1.5GiB`; undefined if the text is no size. Decimal units (MB) are
- * rejected, because they are easily confused with binary ones.
+ * Parses a size into bytes: `64KiB`, `8MiB` or `1.5GiB`; undefined if the text is no size. Decimal
+ * units (MB) are rejected, because they are easily confused with binary ones.
  */
 export function parseSize(text: string): number | undefined {
   const [, number, unit] = /^(\d{1,9}(?:\.\d{1,3})?)(\w+)$/.exec(text) ?? [];
@@ -11,7 +11,10 @@ export function parseSize(text: string): number | undefined {
   return factor === undefined ? undefined : Math.round(Number(number) * factor);
 }
 
-/** Milliseconds since 1970 from `2026-05-04T12:00:00Z`; undefined if there is no such time. */
+/**
+ * Parses a time such as `2026-05-04T12:00:00Z` into milliseconds since 1970; undefined if there is
+ * no such time.
+ */
 export function parseTime(text: string): number | undefined {
   if (!/^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2})$/.test(text))
     return undefined;
@@ -20,10 +23,12 @@ export function parseTime(text: string): number | undefined {
   return Number.isNaN(wallMs) || !new Date(day).toISOString().startsWith(day) ? undefined : wallMs;
 }
 
+/** Writes milliseconds as a duration in the form of the settings, such as `15s`. */
 export function formatDuration(ms: number): string {
   return format(ms, durationUnits, "ms");
 }
 
+/** Writes bytes as a size in the form of the settings, such as `8MiB`. */
 export function formatSize(bytes: number): string {
   return format(bytes, sizeUnits, "B");
 }
@@ -37,7 +42,7 @@ function format(value: number, units: Readonly<Record<string, number>>, smallest
   return `${value / factor}${unit}`;
 }
 
-/** For people: `1.50 GiB`. */
+/** Rounds a size for people to read: `1.50 GiB`. */
 export function approximateSize(bytes: number): string {
   const [unit, factor] = Object.entries(sizeUnits).findLast(([, each]) => bytes >= each) ?? [
     "B",
@@ -47,7 +52,7 @@ export function approximateSize(bytes: number): string {
   return `${unit === "B" || value >= 100 ? Math.round(value) : value.toPrecision(3)} ${unit}`;
 }
 
-/** For people: `0.4 s`, `12 s`, `3 min 20 s`, `2 h 5 min`. */
+/** Rounds a duration for people to read: `0.4 s`, `12 s`, `3 min 20 s`, `2 h 5 min`. */
 export function approximateDuration(seconds: number): string {
   if (seconds < 10) return `${seconds.toFixed(1)} s`;
   const whole = Math.round(seconds);

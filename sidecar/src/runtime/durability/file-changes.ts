@@ -66,6 +66,7 @@ export class FileChanges {
   }
 }
 
+/** Reads a WAL's number from its path. Undefined for any other file. */
 export function walNumber(path: string): number | undefined {
   const name = parseFileName(posix.basename(path));
   return name?.type === "wal" ? name.number : undefined;

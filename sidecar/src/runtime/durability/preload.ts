@@ -12,7 +12,10 @@ export interface SyncPaths {
   readonly socket: string;
 }
 
-/** The master's environment with the library. Keeps the libraries that the user preloads. */
+/**
+ * Builds the environment that loads our library into the master, so that its syncs reach the
+ * sidecar. Keeps the libraries that the user preloads.
+ */
 export function withSyncLibrary(
   env: NodeJS.ProcessEnv,
   { library, socket }: SyncPaths,

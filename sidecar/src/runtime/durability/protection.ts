@@ -101,7 +101,8 @@ export interface Protection {
 }
 
 /**
- * The only place that calls writes protected. `mechanism`: what the syncs or the replies show.
+ * Decides whether the master's acknowledged writes are protected, and explains why. This is the
+ * only place that calls writes protected. `mechanism`: what the syncs or the replies show.
  * `inspection`: undefined until this run of the master was inspected.
  */
 export function protectionOf(

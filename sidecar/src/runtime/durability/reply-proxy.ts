@@ -12,7 +12,10 @@ import { BarrierRetry } from "./barrier-retry.ts";
 import { MasterRefusals } from "./master-refusals.ts";
 import { NativeReplies, type NativeRepliesDeps } from "./native-replies.ts";
 
-/** Two sockets each. */
+/**
+ * The most client connections that the proxy accepts at a time. Each takes two sockets: one to the
+ * client, and one to the master.
+ */
 const CONNECTIONS_MAX = 4096;
 const LISTEN_RETRY_MS = 1000;
 /**

@@ -30,6 +30,7 @@ export interface SyncedFilesDeps {
   readonly isReplicated: (path: string, isDirectory: boolean) => boolean;
 }
 
+/** Returns a test for paths in the data directory: is this one replicated, given `exclude`? */
 export function replicatedPaths(exclude: readonly string[]): SyncedFilesDeps["isReplicated"] {
   const isExcluded = excludedBy(exclude);
   // A glob such as `**/*.log` doesn't take the WALs from a database.
@@ -39,12 +40,18 @@ export function replicatedPaths(exclude: readonly string[]): SyncedFilesDeps["is
     );
 }
 
+/**
+ * Whether the file has the name of a WAL or a MANIFEST, the files that RocksDB appends records to.
+ */
 export function isWalOrManifest(path: string): boolean {
   const type = parseFileName(posix.basename(path))?.type;
   return type === "wal" || type === "manifest";
 }
 
-/** Outside a database, such a name may be any file of the master. */
+/**
+ * Whether the file has the name of one of RocksDB's tables or blob files. Outside a database, such
+ * a name may be any file of the master.
+ */
 export function isTableOrBlob(path: string): boolean {
   const type = parseFileName(posix.basename(path))?.type;
   return type === "table" || type === "blob";
@@ -62,7 +69,7 @@ export class SyncedFiles {
   readonly #searched = new Map<string, string | undefined>();
   /** Files that were synced as a WAL or MANIFEST. */
   readonly #logs = new Map<string, true>();
-  /** Those of the data directory, from the last complete search. */
+  /** The devices of the data directory, from the last complete search. */
   #devices: ReadonlySet<bigint> | undefined;
   readonly #searching = new Mutex();
 

@@ -14,7 +14,7 @@ import {
 /** The keys of a Secret of the type `kubernetes.io/tls`, as cert-manager writes it. */
 const NAMES = ["tls.crt", "tls.key", "ca.crt"];
 
-/** PEM texts. */
+/** What one side of a TLS connection needs, as PEM texts. */
 export interface TlsIdentity {
   readonly cert: string;
   readonly key: string;
@@ -28,8 +28,8 @@ export interface CertificateFilesDeps {
 }
 
 /**
- * A certificate, its key and the CA of the other side, in the files of a directory. They are
- * reloaded when they change. Files that can't be used never replace usable ones.
+ * Provides a TLS certificate, its key and the CA of the other side, from the files of a directory.
+ * They are reloaded when they change. Files that can't be used never replace usable ones.
  */
 export class CertificateFiles {
   readonly #path: string;

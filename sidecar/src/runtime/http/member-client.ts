@@ -23,12 +23,18 @@ export function httpFile(dataDirectory: string): string {
   return join(dataDirectory, ".metamaster", "http.json");
 }
 
-/** The label of the copy of that file in the member's memory, which works without the disk. */
+/**
+ * The label by which a command finds the copy of `httpFile` in the member's memory, which works
+ * without the disk.
+ */
 export function endpointLabel(cluster: string, dataDirectory: string): string {
   return sha256Hex(`${cluster}\0${dataDirectory}`);
 }
 
-/** Differs between a data directory and its copy, but not between two paths to one directory. */
+/**
+ * Identifies a directory by its device and inode. The ID differs between a data directory and its
+ * copy, but not between two paths to one directory.
+ */
 export async function directoryId(dataDirectory: string): Promise<string> {
   const { dev, ino } = await stat(dataDirectory, { bigint: true });
   return `${dev}:${ino}`;
@@ -40,7 +46,11 @@ interface EndpointConfig {
   readonly http: { readonly address: Address };
 }
 
-/** Without the member's endpoint, which only its user and root can read: the configured address. */
+/**
+ * Finds the URL and the token with which a command calls the member on this machine. Only the
+ * member's user and root can read its endpoint. Without that, it returns the configured address, or
+ * throws `MemberUnreachable` if that has port 0.
+ */
 export async function memberEndpoint(config: EndpointConfig): Promise<MemberEndpoint> {
   const {
     dataDirectory,

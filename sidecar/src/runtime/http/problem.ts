@@ -30,6 +30,7 @@ const statusByKind: Readonly<Record<string, number>> = {
   fenced: 409,
 };
 
+/** Turns anything thrown into the status and the body of an HTTP error response. */
 export function toProblem(thrown: unknown): {
   readonly status: number;
   readonly body: ProblemBody;
@@ -52,6 +53,9 @@ export function toProblem(thrown: unknown): {
   };
 }
 
+/**
+ * Prepares an error's details for JSON: a bigint becomes text, and undefined values are left out.
+ */
 export function plainDetails({
   details,
 }: MetaMasterError): Record<string, string | number | boolean> {
@@ -62,6 +66,7 @@ export function plainDetails({
   return plain;
 }
 
+/** Builds the error for an HTTP request with an invalid method, parameter or body. */
 export function requestInvalid(message: string): MetaMasterError {
   return new MetaMasterError("HttpRequestInvalid", message);
 }

@@ -4,7 +4,7 @@ import { TLSSocket } from "node:tls";
 import { MetaMasterError } from "../../base/errors.ts";
 import { isLoopback } from "../config/address.ts";
 
-/** `Token` includes `SameMachine`. */
+/** The access that an HTTP call requires. `Token` includes `SameMachine`. */
 export type Need = "SameMachine" | "Token";
 
 /** Who can connect to a listener. Calls from anywhere can only read. */
@@ -14,9 +14,10 @@ export type Access =
   | { readonly from: "SameMachine"; readonly token: string };
 
 /**
- * Refuses calls that lack what they need, and calls that a web page makes through a browser on this
- * machine. A page can send a POST to loopback, but then the browser adds `Origin`. It can also
- * resolve its own host name to 127.0.0.1 (DNS rebinding), but then `Host` has that name.
+ * Refuses HTTP calls that lack the access that they need, and calls that a web page makes through a
+ * browser on this machine. A page can send a POST to loopback, but then the browser adds `Origin`.
+ * It can also resolve its own host name to 127.0.0.1 (DNS rebinding), but then `Host` has that
+ * name.
  */
 export function checkRequest(
   request: IncomingMessage,
@@ -46,8 +47,9 @@ export function checkRequest(
 }
 
 /**
- * With HTTPS: the caller has a certificate of the configured CA. A resumed session can count as
- * authorized without one in some versions of Node.js, so the certificate itself must be there.
+ * Whether the caller has a certificate of the configured CA. Always true without HTTPS. A resumed
+ * session can count as authorized without one in some versions of Node.js, so the certificate
+ * itself must be there.
  */
 export function isCertified({ socket }: IncomingMessage): boolean {
   if (!(socket instanceof TLSSocket)) return true;

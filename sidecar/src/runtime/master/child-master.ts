@@ -87,9 +87,10 @@ interface Run {
 }
 
 /**
- * The master as a child process (`metamaster run -- COMMAND`), with its own process group, session
- * and watchdog. It has ended when no process of the group runs and no process holds a `LOCK`. The
- * watchdog can't kill a process that leaves the group (setsid). Linux only: reads /proc.
+ * Runs the master as a child process (`metamaster run -- COMMAND`), with its own process group,
+ * session and watchdog. It has ended when no process of the group runs and no process holds a
+ * `LOCK`. The watchdog can't kill a process that leaves the group (setsid). Linux only: reads
+ * /proc.
  */
 export class ChildMaster implements Master {
   readonly #config: ChildMasterConfig;

@@ -16,7 +16,10 @@ export interface ProbeEnvironment {
   readonly cwd: string | undefined;
 }
 
-/** Each call answers once and leaves no process, socket or listener behind. */
+/**
+ * Builds the function that checks the master's health by a command, HTTP or TCP. Each call answers
+ * once and leaves no process, socket or listener behind.
+ */
 export function healthProbe(check: HealthCheck, environment: ProbeEnvironment): HealthProbe {
   switch (check.type) {
     case "None":

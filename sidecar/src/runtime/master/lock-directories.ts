@@ -9,7 +9,7 @@ interface Listed {
   readonly modifiedMs: number;
   readonly inode: number;
   readonly hasLock: boolean;
-  /** Of the directories in it. */
+  /** The names of the directories in it. */
   readonly names: readonly string[];
 }
 
@@ -58,7 +58,10 @@ function listDirectory(directory: string, known: Listed | undefined): Listed {
   return { modifiedMs: mtimeMs, inode: ino, hasLock, names: below.map(({ name }) => name) };
 }
 
-/** RocksDB's LOCK always is. Another program's may have data, and is replicated. */
+/**
+ * Whether a file or a directory is empty. RocksDB's LOCK always is. Another program's may have
+ * data, and is replicated.
+ */
 function isEmpty(path: string): boolean {
   const stat = lstatSync(path);
   return (stat.isDirectory() ? readdirSync(path).length : stat.size) === 0;

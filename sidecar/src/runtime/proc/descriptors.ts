@@ -33,20 +33,29 @@ export function parseDescriptorInfo(text: string): DescriptorInfo {
   };
 }
 
+/** Lists the open file descriptors of a process. Empty if the process is gone or can't be read. */
 export function descriptorsOf(pid: number): Descriptor[] {
   const names = unlessGone(() => readdirSync(`/proc/${pid}/fd`)) ?? [];
   return names.map((descriptor) => ({ pid, descriptor }));
 }
 
-/** The path of the file as its process sees it, or a text such as `socket:[815]`. */
+/**
+ * Says what a descriptor refers to: the path of the file as its process sees it, or a text such as
+ * `socket:[815]`.
+ */
 export function targetOf({ pid, descriptor }: Descriptor): string | undefined {
   return unlessGone(() => readlinkSync(`/proc/${pid}/fd/${descriptor}`));
 }
 
+/** Returns the `stat` of the file behind a descriptor. Undefined if it is gone or can't be read. */
 export function fileOf({ pid, descriptor }: Descriptor): BigIntStats | undefined {
   return unlessGone(() => statSync(`/proc/${pid}/fd/${descriptor}`, { bigint: true }));
 }
 
+/**
+ * Reads how a descriptor was opened, and whether it holds a lock. Undefined if it is gone or can't
+ * be read.
+ */
 export function infoOf({ pid, descriptor }: Descriptor): DescriptorInfo | undefined {
   return unlessGone(() => parseDescriptorInfo(readProcFile(`/proc/${pid}/fdinfo/${descriptor}`)));
 }

@@ -21,7 +21,10 @@ interface FileLock extends Omit<LockHolder, "path"> {
   readonly inode: bigint;
 }
 
-/** `major:minor` in hexadecimal as the kernel prints it, from a 64-bit st_dev (makedev(3)). */
+/**
+ * Formats a 64-bit st_dev (makedev(3)) as the kernel prints it in /proc/locks: `major:minor` in
+ * hexadecimal.
+ */
 export function deviceText(device: bigint): string {
   const major = ((device >> 8n) & 0xfffn) | ((device >> 32n) & ~0xfffn);
   const minor = (device & 0xffn) | ((device >> 12n) & ~0xffn);
@@ -33,8 +36,8 @@ function lockDevice(major: number, minor: number): string {
 }
 
 /**
- * Lines such as `3: POSIX ADVISORY WRITE 1234 08:01:131075 0 EOF`; waiting ones (`->`) hold
- * nothing.
+ * Parses /proc/locks into the locks that are held. It has lines such as `3: POSIX ADVISORY WRITE
+ * 1234 08:01:131075 0 EOF`; waiting ones (`->`) hold nothing.
  */
 export function parseLocks(text: string): FileLock[] {
   const locks = [];
@@ -56,11 +59,15 @@ export function parseLocks(text: string): FileLock[] {
   return locks;
 }
 
+/** Lists the file locks that processes hold now, from /proc/locks. */
 export function heldLocks(): FileLock[] {
   return parseLocks(readProcFile("/proc/locks"));
 }
 
-/** Holders of the `LOCK` files in these directories. */
+/**
+ * Finds the processes that have a database open: the holders of the `LOCK` files in these
+ * directories.
+ */
 export function lockHolders(directories: readonly string[]): LockHolder[] {
   return holdersOf(directories.map((directory) => join(directory, "LOCK")));
 }

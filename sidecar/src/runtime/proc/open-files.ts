@@ -29,7 +29,10 @@ export interface OpenFiles {
   readonly hasIoUring: boolean;
 }
 
-/** Finds nothing if the process has ended or belongs to another user. */
+/**
+ * Lists the files that a process has open for writing, except tables, and whether it uses io_uring.
+ * Finds nothing if the process has ended or belongs to another user.
+ */
 export async function openFilesOf(pid: number): Promise<OpenFiles> {
   const written: WrittenFile[] = [];
   let hasIoUring = false;
@@ -62,7 +65,10 @@ function openFileOf(pid: number, path: string, { dev, ino, nlink }: BigIntStats)
   return { pid, path, device: dev, inode: ino, links: Number(nlink) };
 }
 
-/** False if the file was closed, renamed or removed in the meantime. */
+/**
+ * Whether the process still has the file open at the same path. False if the file was closed,
+ * renamed or removed in the meantime.
+ */
 export async function isStillOpen({ pid, descriptor, path }: WrittenFile): Promise<boolean> {
   return (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(() => "")) === path;
 }

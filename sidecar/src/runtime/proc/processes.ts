@@ -36,13 +36,17 @@ export function parseStat(text: string): ProcessStat | undefined {
   };
 }
 
+/** Lists the IDs of all processes that this one can see in /proc. */
 export function allPids(proc = "/proc"): number[] {
   return readdirSync(proc)
     .filter((name) => /^[0-9]+$/.test(name))
     .map(Number);
 }
 
-/** Undefined if the process has ended. A zombie has not while one of its threads runs. */
+/**
+ * Reads the state of a process that still runs. Undefined if the process has ended. A zombie has
+ * not ended while one of its threads runs.
+ */
 export function livingStatOf(pid: number, proc = "/proc"): ProcessStat | undefined {
   const stat = statIn(`${proc}/${pid}`);
   if (stat === undefined || runs(stat)) return stat;
@@ -54,7 +58,9 @@ export function livingMembers(group: number, proc = "/proc"): number[] {
   return allPids(proc).filter((pid) => livingStatOf(pid, proc)?.group === group);
 }
 
-/** Undefined if the process is gone. A zombie still has a group. */
+/**
+ * Reads the ID of a process's group. Undefined if the process is gone. A zombie still has a group.
+ */
 export function groupOf(pid: number): number | undefined {
   return statIn(`/proc/${pid}`)?.group;
 }
@@ -65,7 +71,8 @@ export function cgroupOf(pid: number): string | undefined {
 }
 
 /**
- * Each variable as `NAME=value\0`. Undefined if the process has ended or belongs to another user.
+ * Reads the environment of a process, with each variable as `NAME=value\0`. Undefined if the
+ * process has ended or belongs to another user.
  */
 export function environmentOf(pid: number): string | undefined {
   return unlessGone(() => readProcFile(`/proc/${pid}/environ`));
@@ -87,8 +94,8 @@ export function waitsByThread(pid: number): [thread: string, ms: number][] {
 const TICK_MS = 10;
 
 /**
- * The sum for these processes, and for the children that they have waited for (proc(5)). Never
- * throws: counters that can't be read are 0.
+ * Adds up the processor time and the disk traffic of these processes, and of the children that they
+ * have waited for (proc(5)). Never throws: counters that can't be read are 0.
  */
 export function usageOf(findPids: () => readonly number[]): {
   cpuMs: number;
@@ -114,8 +121,8 @@ export function usageOf(findPids: () => readonly number[]): {
 }
 
 /**
- * With glibc, RocksDB names the threads of its pools `rocksdb:low` and so on (threadpool_imp.cc).
- * Never throws.
+ * Measures whether RocksDB's background threads in these processes are working. With glibc, RocksDB
+ * names the threads of its pools `rocksdb:low` and so on (threadpool_imp.cc). Never throws.
  */
 export function rocksDbThreadsOf(findPids: () => readonly number[]): {
   switches: number;

@@ -45,7 +45,10 @@ export interface UnixSocket {
   readonly inode: string;
 }
 
-/** IPv4 and IPv6. Empty if the kernel doesn't list its sockets, as in some sandboxes. */
+/**
+ * Lists the TCP sockets of this network namespace, both IPv4 and IPv6. Empty if the kernel doesn't
+ * list its sockets, as in some sandboxes.
+ */
 export function tcpSockets(limits: TableLimits = {}): TcpSocket[] {
   const all = ["tcp", "tcp6"].flatMap((name) => parseTcpSockets(readTable(name, limits)));
   return limits.onlyListeners === true ? all.filter(({ state }) => state === "Listen") : all;
@@ -70,10 +73,14 @@ function isUnlisted(error: unknown): boolean {
   return errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES";
 }
 
+/** Whether an IP address from `hostOf` is one that only this machine can reach. */
 export function isLoopback(host: string): boolean {
   return /^(127\.|::1$)/.test(host);
 }
 
+/**
+ * Parses /proc/net/tcp or /proc/net/tcp6. The addresses stay hexadecimal: `hostOf` converts them.
+ */
 export function parseTcpSockets(text: string): TcpSocket[] {
   return rowsOf(text).map(([, local = "", remote = "", state = "", queues = "", ...rest]) => {
     const [address = "", port = ""] = local.split(":");
@@ -113,7 +120,10 @@ function readTable(name: string, { bytesMax = Infinity, onlyListeners }: TableLi
   }
 }
 
-/** Only a listener and the connections that it has accepted have a path. */
+/**
+ * Lists the Unix sockets that have a path. Only a listener and the connections that it has accepted
+ * have a path.
+ */
 export function unixSockets(): UnixSocket[] {
   return rowsOf(readProcFile("/proc/net/unix"))
     .filter((row) => row.length > 7)
@@ -124,7 +134,7 @@ export function unixSockets(): UnixSocket[] {
     }));
 }
 
-/** The kernel picks from these for a program that asks for any port. */
+/** Reads the range of ports from which the kernel picks for a program that asks for any port. */
 export function ephemeralPorts(): { readonly min: number; readonly max: number } {
   const range = readProcFile("/proc/sys/net/ipv4/ip_local_port_range");
   const [min = 0, max = 0] = range.trim().split(/\s+/).map(Number);
@@ -137,7 +147,10 @@ function rowsOf(text: string): string[][] {
   return lines.map((line) => line.trim().split(/\s+/));
 }
 
-/** `hex` has words of four bytes, little-endian. A mapped IPv4 address is returned as IPv4. */
+/**
+ * Converts an address from /proc/net/tcp or tcp6 to its usual text. `hex` has words of four bytes,
+ * little-endian. A mapped IPv4 address is returned as IPv4.
+ */
 export function hostOf(hex: string): string {
   const bytes = Buffer.from(hex, "hex").swap32();
   if (bytes.length === 4) return bytes.join(".");

@@ -29,6 +29,10 @@ export interface AttachedDeps {
   readonly end: (error: MetaMasterError) => void;
 }
 
+/**
+ * Ends a command that runs in a member's container when its caller is gone, or when the container's
+ * memory runs low. The caller counts as gone once the input ends or stays silent.
+ */
 export function watchAttached(command: string | undefined, deps: AttachedDeps): void {
   const { clock, input, freeBytes, end } = deps;
   let silentChecks = 0;

@@ -39,7 +39,10 @@ export function addChanges(program: Command): Command {
     .option("--summary <duration>", "count the changes in each interval, e.g. 1m", duration);
 }
 
-/** It is not in `addChanges`, whose options the kubectl plugin offers too. */
+/**
+ * Declares `--listen`, with which `metamaster changes` serves the change stream over HTTP. It is
+ * not in `addChanges`, whose options the kubectl plugin offers too.
+ */
 export function listenOption(): Option {
   return new Option("--listen <address>", "serve Server-Sent Events, e.g. on 127.0.0.1:8402")
     .argParser(loopbackAddress)

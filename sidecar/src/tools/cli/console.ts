@@ -72,6 +72,9 @@ function jsonValue(key: string, value: unknown): unknown {
   return value instanceof Map ? Object.fromEntries(value) : shortTime(key, value);
 }
 
+/**
+ * Formats an error for the terminal, with its remedy and its code. `verbose` adds the stack traces.
+ */
 export function errorText(error: unknown, verbose: boolean): string {
   const lines = [`error: ${scrubLines(messageOf(error))}`];
   if (error instanceof MetaMasterError) {

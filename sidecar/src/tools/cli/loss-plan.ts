@@ -16,6 +16,7 @@ export interface Accepted extends LossPlan, LossAccepted {
   readonly primary?: string | undefined;
 }
 
+/** Declares the command `accept-loss`, without its action. `note` ends its description. */
 export function addAcceptLoss(program: Command, note: string): Command {
   return program
     .command("accept-loss")
@@ -28,6 +29,7 @@ export function addAcceptLoss(program: Command, note: string): Command {
     .addOption(timeoutOption(120));
 }
 
+/** Tells the user which writes `accept-loss` may lose, and how to lose none instead. */
 export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {
   const lost = "That is usually less than a second of writes, and at most 10 s of them.";
   if (time === undefined) {
@@ -47,11 +49,15 @@ export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {
   ].join("\n");
 }
 
-/** `command`: without the options of the plan. */
+/**
+ * The output of `accept-loss` without `--yes`: the plan, and how to confirm it. `command`: without
+ * the options of the plan.
+ */
 export function dryRunText(command: string, plan: LossPlan): string {
   return `${lossText(plan)}\nNothing was changed. To accept the loss: ${command} --slot ${plan.slot} --yes`;
 }
 
+/** Tells the user that the loss was accepted, and which member takes over. */
 export function acceptedText({ slot, primary }: Accepted): string {
   const next =
     primary === undefined

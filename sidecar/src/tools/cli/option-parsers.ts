@@ -14,35 +14,39 @@ import { START_WAIT_SECONDS_MAX } from "../../runtime/http/wait-limits.ts";
 /** For the description of an option that takes a `Moment`. */
 export const TIME_TEXT = "a time like 2026-05-04T12:00:00Z, or a duration ago like 2h";
 
-/** For an option that can be repeated. */
+/** Collects the values of an option that can be repeated. */
 export function collect(value: string, previous: readonly string[] = []): string[] {
   return [...previous, value];
 }
 
+/** Parses an option's value as a whole number, 0 or more. */
 export function wholeNumber(text: string): number {
   if (!/^\d{1,15}$/.test(text)) throw new InvalidArgumentError("It must be a whole number.");
   return Number(text);
 }
 
+/** Parses an option's value as a whole number, 1 or more. */
 export function count(text: string): number {
   const value = wholeNumber(text);
   if (value < 1) throw new InvalidArgumentError("It must be at least 1.");
   return value;
 }
 
+/** Parses an option's value as a TCP port, 1 to 65535. */
 export function port(text: string): number {
   const value = wholeNumber(text);
   if (value < 1 || value > 65_535) throw new InvalidArgumentError("It must be a port, 1 to 65535.");
   return value;
 }
 
+/** Parses an option's value as `host:port`. Port 0 is allowed. */
 export function address(text: string): Address {
   const parsed = parseAddress(text, 0);
   if (parsed !== undefined) return parsed;
   throw new InvalidArgumentError("It must be an address like 127.0.0.1:8400.");
 }
 
-/** Milliseconds. */
+/** Parses an option's value as a duration above 0, such as `30s`. Returns milliseconds. */
 export function duration(text: string): number {
   const ms = parseDuration(text);
   if (ms === undefined) throw new InvalidArgumentError("It must be a duration like 30s or 5m.");
@@ -50,7 +54,7 @@ export function duration(text: string): number {
   return ms;
 }
 
-/** Its value is in whole seconds. */
+/** Declares `--timeout`, which limits how long a command waits. Its value is in whole seconds. */
 export function timeoutOption(
   defaultSeconds: number,
   description = "stop waiting after this time; it may still complete",
@@ -68,7 +72,9 @@ function waitSeconds(text: string): number {
   );
 }
 
-/** For `--since` with a default. */
+/**
+ * Declares `--since`, the time at which a command begins to read, with a default of an hour ago.
+ */
 export function sinceOption(): Option {
   return new Option("--since <time>", `begin at ${TIME_TEXT}`)
     .argParser(moment)
@@ -77,7 +83,7 @@ export function sinceOption(): Option {
 
 export type Moment = { readonly wallMs: number } | { readonly agoMs: number };
 
-/** A time, or a duration that counts back from now. */
+/** Parses an option's value as a time, or a duration that counts back from now. */
 export function moment(text: string): Moment {
   if (/^\d{4}-/.test(text)) return { wallMs: time(text) };
   const agoMs = parseDuration(text);
@@ -87,11 +93,15 @@ export function moment(text: string): Moment {
   );
 }
 
+/** Converts the result of `moment` to milliseconds since 1970. */
 export function wallMsOf(given: Moment, nowMs: number): number {
   return "agoMs" in given ? Math.max(0, nowMs - given.agoMs) : given.wallMs;
 }
 
-/** Throws `UsageInvalid` for a time in the future, where a command would silently find nothing. */
+/**
+ * Converts a moment that must be in the past to milliseconds since 1970. Throws `UsageInvalid` for
+ * a time in the future, where a command would silently find nothing.
+ */
 export function pastWallMs(option: string, given: Moment, nowMs: number): number {
   const wallMs = wallMsOf(given, nowMs);
   if (wallMs <= nowMs) return wallMs;
@@ -99,7 +109,7 @@ export function pastWallMs(option: string, given: Moment, nowMs: number): number
   throw new MetaMasterError("UsageInvalid", message, { hint: "Check its time zone." });
 }
 
-/** Milliseconds since 1970. */
+/** Parses an option's value as a time, in milliseconds since 1970. */
 function time(text: string): number {
   const wallMs = parseTime(text);
   if (wallMs !== undefined) return wallMs;
@@ -110,6 +120,7 @@ function time(text: string): number {
   );
 }
 
+/** Checks that an argument is allowed as a backup's name. */
 export function backupName(text: string): string {
   if (isBackupName(text)) return text;
   throw new InvalidArgumentError(
@@ -117,6 +128,7 @@ export function backupName(text: string): string {
   );
 }
 
+/** Checks that an argument can select a backup: it is a name, an ID or `latest`. */
 export function backupSelector(text: string): string {
   if (isBackupSelector(text)) return text;
   throw new InvalidArgumentError(

@@ -1,9 +1,9 @@
 import type { Requests } from "../../../../api/src/status.ts";
 
-/** S3 Standard in us-east-1. */
+/** The prices of requests to S3 Standard in us-east-1. */
 const USD_PER_MILLION = { puts: 5, gets: 0.4 };
 
-/** By `cause`. */
+/** How to lower the number of requests, by `cause`. */
 const ADVICE: Readonly<Record<string, string>> = {
   Barriers:
     "Barriers wait for uploads. With `barrier.waitFor: Standby`, one upload for each `wal.maxDelay` is enough.",
@@ -17,7 +17,10 @@ export interface ClusterRequests extends Requests {
   readonly members: number;
 }
 
-/** Undefined if no member has reported any. */
+/**
+ * Adds up the requests to the bucket that the members report. Undefined if no member has reported
+ * any.
+ */
 export function sumRequests(all: readonly (Requests | undefined)[]): ClusterRequests | undefined {
   const known = all.filter((each) => each !== undefined);
   if (known.length === 0) return undefined;
@@ -29,12 +32,12 @@ export function sumRequests(all: readonly (Requests | undefined)[]): ClusterRequ
   };
 }
 
-/** At S3's list prices. */
+/** Estimates what the requests cost in US dollars, at S3's list prices. */
 export function usdOf({ puts, gets }: Requests): number {
   return (puts * USD_PER_MILLION.puts + gets * USD_PER_MILLION.gets) / 1e6;
 }
 
-/** What the requests cost, and what would lower them. */
+/** Builds the rows of a status that say what the requests cost, and what would lower them. */
 export function requestsRows<Label extends string>(
   label: Label,
   requests: ClusterRequests | undefined,

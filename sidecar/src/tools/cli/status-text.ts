@@ -13,7 +13,7 @@ import { TAKEOVER_PHASES } from "./takeover-text.ts";
 
 type Fields = Record<string, unknown>;
 
-/** docs/reference/status.md explains each one. */
+/** The labels of the rows of `metamaster status`. docs/reference/status.md explains each one. */
 export const STATUS_LABELS = [
   "cluster",
   "member",
@@ -98,7 +98,10 @@ export function statusText(status: Fields): string {
   return rows.map(([name, value]) => `${name.padEnd(10)} ${value}`).join("\n");
 }
 
-/** 0 only for a member that does its job and shows no error, in a cluster that can fail over. */
+/**
+ * Chooses the exit code of `metamaster status`. It is 0 only for a member that does its job and
+ * shows no error, in a cluster that can fail over.
+ */
 export function statusExitCode(status: Fields): number {
   if (status["role"] === "Halted") return exitCodes.halted.code;
   if (startOf(status).elapsedMs !== undefined) return exitCodes.notWorking.code;
@@ -205,11 +208,15 @@ function memberText(member: ClusterMember, isSelf: boolean, all: readonly Cluste
   ].join(", ");
 }
 
+/** Reads the list of problems from a member's status. Empty if it has none. */
 export function problemsOf({ problems }: Fields): readonly Problem[] {
   return statusSchema.shape.problems.parse(problems) ?? [];
 }
 
-/** Any other problem of the successor only makes failovers or writes slower. */
+/**
+ * Returns the successor's problem if it counts as an error: the cluster waits for tails, or a tail
+ * has failed. Any other problem of the successor only makes failovers or writes slower.
+ */
 export function successorError({ successor }: Fields): string | undefined {
   if (!isPlainObject(successor) || !isPlainObject(successor["problem"])) return undefined;
   const { reason, message } = successor["problem"];
@@ -283,7 +290,10 @@ function protectionRows({ acknowledgedWrites: writes }: Fields): Row[] {
   ];
 }
 
-/** False on a standby, before the first write, and with `Async`, which asks for no protection. */
+/**
+ * Whether a status fails to show that the acknowledged writes are protected. False on a standby,
+ * before the first write, and with `Async`, which asks for no protection.
+ */
 export function lacksProof(acknowledgedWrites: unknown): boolean {
   if (!isPlainObject(acknowledgedWrites)) return false;
   const { durable, state } = acknowledgedWrites;
@@ -325,7 +335,10 @@ function undoRows({ lastUndo: undo }: Fields): Row[] {
   return [["last undo", `${word(time)}, from slot ${word(fromSlot)} to ${word(to)}`]];
 }
 
-/** `DAMAGED` and `LOST` need attention. */
+/**
+ * Builds the rows of a status about verified files and lost objects. `DAMAGED` and `LOST` need
+ * attention.
+ */
 export function verificationRows(verification: unknown): Row[] {
   if (!isPlainObject(verification)) return [];
   const { completed, damaged, repaired, lastLoss } = verification;
@@ -339,7 +352,7 @@ export function verificationRows(verification: unknown): Row[] {
   return rows;
 }
 
-/** Undefined if there is none. */
+/** Tells the user where a member has data in quarantine. Undefined if there is none. */
 export function quarantinesText(quarantines: unknown): string | undefined {
   if (!isPlainObject(quarantines) || quarantines["count"] === 0) return undefined;
   const older = Number(quarantines["count"]) - 1;
@@ -366,7 +379,10 @@ function word(value: unknown): string {
   return typeof value === "number" || typeof value === "boolean" ? String(value) : "-";
 }
 
-/** The primary remembers a repaired loss until it restarts, but it is a problem only for a day. */
+/**
+ * Whether the bucket's last loss of objects no longer needs attention. The primary remembers a
+ * repaired loss until it restarts, but it is a problem only for a day.
+ */
 export function isLossOver(verification: unknown, nowMs: number): boolean {
   const loss = isPlainObject(verification) ? verification["lastLoss"] : undefined;
   if (!isPlainObject(loss) || loss["isRepaired"] !== true) return false;

@@ -30,7 +30,7 @@ function urls(text: string, previous?: readonly string[]): string[] {
   return collect(`http://${formatAddress(address(text))}`, previous);
 }
 
-/** Only the kubectl plugin passes it. */
+/** Parses the value of `--feed`. Only the kubectl plugin passes it. */
 function feedRequest(text: string): FeedRequest {
   const request: FeedRequest = JSON.parse(text);
   return request;

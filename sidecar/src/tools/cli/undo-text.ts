@@ -7,7 +7,7 @@ import type { Moment } from "./option-parsers.ts";
 /** What `restore --in-place` would do. The kubectl plugin reads it as JSON, and uses these texts. */
 export interface UndoPlan extends UndoneTo {
   readonly cluster: string;
-  /** Of the target, ISO 8601. */
+  /** The time of the target, ISO 8601. */
   readonly time?: string | undefined;
   readonly age?: string | undefined;
   readonly lastSlot: number;
@@ -23,6 +23,7 @@ export interface UndoPlan extends UndoneTo {
   readonly discarded?: LaterWrites;
 }
 
+/** Tells the user before an undo what goes back, and what doesn't. */
 export function planText(plan: UndoPlan): string {
   const { cluster, backup, time, age, lastSlot, databases, removedDatabases, discarded } = plan;
   const isNamedByTime = backup !== undefined && backup.name === undefined;
@@ -60,7 +61,10 @@ function counted(count: number, noun: string): string {
   return `${count.toLocaleString("en-US")} ${noun}${count === 1 ? "" : "s"}`;
 }
 
-/** A duration or `latest` may mean another target by the time that the user has read the plan. */
+/**
+ * Tells the user how to confirm exactly the undo that the plan has shown. A duration or `latest`
+ * may mean another target by the time that the user has read the plan.
+ */
 export function confirmText(
   { slot }: UndoPlan,
   { time, latestId }: { readonly time?: Moment; readonly latestId?: string | undefined },
@@ -76,6 +80,7 @@ function named(databases: readonly string[]): string {
   return `the database${databases.length === 1 ? "" : "s"} ${databases.slice(0, 10).join(", ")}${more}`;
 }
 
+/** Tells the user after an undo which member is primary, and whether its master works. */
 export function masterText(next: NextMaster | undefined): string {
   if (next === undefined) return "No master serves yet. Check the status.";
   const { primary, master, reason } = next;
@@ -88,6 +93,7 @@ export function masterText(next: NextMaster | undefined): string {
   }[master];
 }
 
+/** Tells the user how to take an undo back, and for how long that is possible. */
 export function takeBackText(command: string, { window }: UndoPlan, replaced: number): string {
   const when = window === undefined ? "until the next snapshots replace it" : `within ${window}`;
   return `To take it back ${when}: ${command} --slot ${replaced} --yes`;

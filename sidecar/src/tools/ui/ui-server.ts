@@ -23,7 +23,10 @@ interface Site {
   readonly page: string;
 }
 
-/** Throws `AddressInUse`. Port 0 is a free port. */
+/**
+ * Serves the page of `metamaster ui` on loopback, and returns its URL with a new token. Throws
+ * `AddressInUse`. Port 0 is a free port.
+ */
 export async function serveUi(site: Site, port: number): Promise<UiServer> {
   const token = randomBytes(24).toString("base64url");
   const headers = securityHeaders(site.page);

@@ -44,6 +44,10 @@ const BACKUPS_MS = 300_000;
 const OVERDUE_MS = 15_000;
 const BAR_SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 10_800, 21_600];
 
+/**
+ * Holds what the page of `metamaster ui` shows. It follows the log into a timeline, and polls the
+ * members and the backups.
+ */
 export class UiSession {
   readonly #source: UiSource;
   readonly #clock: Clock;

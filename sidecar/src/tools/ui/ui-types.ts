@@ -63,7 +63,10 @@ export interface FeedMessage {
   readonly error?: string | undefined;
 }
 
-/** Resolves at `throughSlot`. Without one it runs until it fails. */
+/**
+ * Streams messages about the log for the page. It resolves at `throughSlot`. Without one it runs
+ * until it fails.
+ */
 export type Feed = (
   request: FeedRequest,
   onMessage: (message: FeedMessage) => void,

@@ -216,7 +216,10 @@ export class DataDirectory {
   }
 }
 
-/** RocksDB's files that are in no image: the lock, text logs, and unfinished files. */
+/**
+ * Whether the name is one of RocksDB's files that are in no image: the lock, text logs, and
+ * unfinished files.
+ */
 export function isLeftover(name: string): boolean {
   const type = parseFileName(name)?.type;
   return type === "lock" || type === "infoLog" || type === "temporary";

@@ -40,8 +40,9 @@ const kinds: Readonly<Record<FileName["type"], DatabaseFileKind | undefined>> = 
 };
 
 /**
- * `name` is relative to the database's directory. Undefined if the file is never part of an image
- * (LOCK, LOG, temporary and foreign files).
+ * Says how the image stores a database's file with this name. `name` is relative to the database's
+ * directory. Undefined if the file is never part of an image (LOCK, LOG, temporary and foreign
+ * files).
  */
 export function databaseFileKind(name: string): DatabaseFileKind | undefined {
   const parsed = parseFileName(name);

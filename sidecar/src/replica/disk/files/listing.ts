@@ -16,7 +16,10 @@ export function settledAfterMs(modifiedNs: bigint): number {
   return modifiedNs % SECOND_NS === 0n ? SETTLED_WHOLE_SECONDS_MS : SETTLED_MS;
 }
 
-/** When that is, in milliseconds since 1970. */
+/**
+ * The time from which a further change of a file is sure to show in its modification time, in
+ * milliseconds since 1970.
+ */
 export function settledAtMs(modifiedNs: bigint): number {
   return Number(modifiedNs / 1_000_000n) + settledAfterMs(modifiedNs);
 }

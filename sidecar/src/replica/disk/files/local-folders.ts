@@ -1,4 +1,6 @@
-/** The files in `<data>/.metamaster/`, where MetaMaster keeps everything of its own. */
+/**
+ * The paths of the files in `<data>/.metamaster/`, where MetaMaster keeps everything of its own.
+ */
 export class LocalFolders {
   readonly root: string;
   /** The local state (local-state.ts). */

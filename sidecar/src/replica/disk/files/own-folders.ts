@@ -28,7 +28,9 @@ export async function removeOwn(
   if ((await fs.list(directory)).length === 0) await fs.removeTree(directory);
 }
 
-/** Removes the entries with a matching name. Only in `staging/` can they be directories. */
+/**
+ * Removes a directory's entries with a matching name. Only in `staging/` can they be directories.
+ */
 export async function removeNamed(
   fs: FileSystem,
   directory: string,
@@ -49,6 +51,7 @@ export function isLinkName(folder: string, name: string): boolean {
   return parseFileName(name) !== undefined;
 }
 
+/** Removes the files that the shipper has put into `.metamaster/links/`, and leaves any others. */
 export function removeLinks(fs: FileSystem, { links }: LocalFolders): Promise<void> {
   return removeOwn(fs, links, (path) => {
     const [folder = "", name = "", deeper] = path.slice(links.length + 1).split("/");
@@ -70,7 +73,10 @@ export async function removeRestoreFiles(
   await removeOwn(fs, folders.root, () => false);
 }
 
-/** An undo downloads WALs, MANIFESTs and tables. The tables with a digest in `kept` stay. */
+/**
+ * Removes the downloads of an undo from the disk. An undo downloads WALs, MANIFESTs and tables. The
+ * tables with a digest in `kept` stay.
+ */
 export async function removeUndoFiles(
   fs: FileSystem,
   { undo }: LocalFolders,

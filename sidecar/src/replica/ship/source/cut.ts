@@ -31,7 +31,7 @@ export interface Cut {
   readonly databases: ReadonlyMap<string, DatabaseCut>;
 }
 
-/** The master changed files after the cut: the caller takes a new one. */
+/** Signals that the master changed files after the cut: the caller takes a new one. */
 export class CutOutdated extends Error {
   constructor(what: string) {
     super(`The cut is out of date: ${what}.`);
@@ -39,6 +39,7 @@ export class CutOutdated extends Error {
   }
 }
 
+/** Whether a MANIFEST is unchanged between two checks: it has the same name, size and inode. */
 export function sameManifest(
   left: ManifestStat | undefined,
   right: ManifestStat | undefined,

@@ -18,12 +18,18 @@ const LISTS_MAX = 32;
 const IDLE_MS = 60_000;
 const LIST_NAME = /^\d+-\d+(\.new)?$/;
 
-/** The library finds the lists beside its socket. */
+/**
+ * The directory in which the master's library lists its writes to extra files. The library finds
+ * the lists beside its socket.
+ */
 export function writeListDirectoryOf(syncSocket: string): string {
   return `${dirname(syncSocket)}/writes`;
 }
 
-/** In this order in a record. The times are the file's modification times. */
+/**
+ * One listed write, with its fields in the order of a record. The times are the file's modification
+ * times.
+ */
 interface Write {
   readonly beforeNs: bigint;
   readonly start: number;
@@ -223,12 +229,15 @@ export class WriteList {
 
 interface KnownList {
   readonly list: WriteList;
-  /** Of the file. A new file often gets the inode of a removed one. */
+  /** The creation time of the file. A new file often gets the inode of a removed one. */
   readonly bornNs: bigint | undefined;
   readonly usedMs: number;
 }
 
-/** The lists of one epoch. The library lists the writes to a file once its list exists. */
+/**
+ * Manages the `WriteList` of each extra file during one epoch. The library lists the writes to a
+ * file once its list exists.
+ */
 export class WriteLists {
   readonly #deps: WriteListDeps;
   readonly #directory: string | undefined;
