@@ -35,7 +35,7 @@ spec:
     spec:
       initContainers:
         - name: bucket
-          image: busybox:1.37
+          image: versity/versitygw:v1.8.0
           command: ["mkdir", "-p", "/store/my-bucket"]
           volumeMounts:
             - name: store
@@ -60,6 +60,7 @@ spec:
           readinessProbe:
             tcpSocket:
               port: 7070
+            periodSeconds: 2
           volumeMounts:
             - name: store
               mountPath: /store

@@ -1,4 +1,4 @@
-# Like quickstart.yaml, but with the images of `make images` and the store of kind-store.yaml.
+# Like quickstart.yaml, but with the store of kind-store.yaml. quick-start/up.sh applies both.
 apiVersion: metamaster.io/v1alpha1
 kind: MetaMasterCluster
 metadata:
@@ -21,7 +21,8 @@ spec:
         fsGroup: 65532
       containers:
         - name: master
-          image: kube.local/kv-master:e2e
+          image: metamaster-kv-master:latest
+          imagePullPolicy: Never
           args: ["--db", "/data/meta", "--port", "8080", "--host", "0.0.0.0"]
           ports:
             - name: http

@@ -22,6 +22,7 @@ spec:
         fsGroup: 65532
       containers:
         - name: master
+          # docker build -t metamaster-kv-master --target kv-master .
           image: metamaster-kv-master:latest
           imagePullPolicy: IfNotPresent
           # Clients connect through the Service meta-primary, so the master listens on all addresses.

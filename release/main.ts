@@ -5,9 +5,10 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { chart, root } from "../e2e/chart/helm.ts";
+import { messageOf } from "../sidecar/src/base/errors.ts";
 import { manifestOf, sha256Of, VERSION } from "./files.ts";
 import { releaseChart, releasePlugin } from "./kubernetes.ts";
-import { releasePrograms } from "./programs.ts";
+import { releasePrograms, requireCompilers } from "./programs.ts";
 
 const { values } = parseArgs({
   options: {
@@ -32,19 +33,27 @@ function checkVersions(): void {
       throw new Error(`${name} has the version ${found}, the sidecar ${VERSION}. Make them equal.`);
 }
 
-checkVersions();
-const out = resolve(values.out, VERSION);
-await rm(out, { recursive: true, force: true });
-await mkdir(out, { recursive: true });
-const work = await mkdtemp(join(tmpdir(), "metamaster-release-"));
-try {
-  await releaseChart(out, work, values.image);
-  await releasePlugin(out, work, values.homepage);
-  await releasePrograms(out, work, values.homepage);
-} finally {
-  await rm(work, { recursive: true, force: true, maxRetries: 5 });
+async function release(): Promise<void> {
+  checkVersions();
+  await requireCompilers();
+  const out = resolve(values.out, VERSION);
+  await rm(out, { recursive: true, force: true });
+  await mkdir(out, { recursive: true });
+  const work = await mkdtemp(join(tmpdir(), "metamaster-release-"));
+  try {
+    await releaseChart(out, work, values.image);
+    await releasePlugin(out, work, values.homepage);
+    await releasePrograms(out, work, values.homepage);
+  } finally {
+    await rm(work, { recursive: true, force: true, maxRetries: 5 });
+  }
+  const names = readdirSync(out).toSorted();
+  const sums = names.map((name) => `${sha256Of(join(out, name))}  ${name}\n`);
+  await writeFile(join(out, "SHA256SUMS"), sums.join(""));
+  console.log([`${out}:`, ...names, "SHA256SUMS"].join("\n  "));
 }
-const names = readdirSync(out).toSorted();
-const sums = names.map((name) => `${sha256Of(join(out, name))}  ${name}\n`);
-await writeFile(join(out, "SHA256SUMS"), sums.join(""));
-console.log([`${out}:`, ...names, "SHA256SUMS"].join("\n  "));
+
+await release().catch((error: unknown) => {
+  console.error(messageOf(error));
+  process.exitCode = 1;
+});

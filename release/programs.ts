@@ -35,7 +35,6 @@ interface AppTree {
 
 /** `work` is an empty folder for temporary files. */
 export async function releasePrograms(out: string, work: string, homepage: string): Promise<void> {
-  for (const architecture of ARCHITECTURES) await requireCompiler(architecture);
   const trees = await Promise.all(ARCHITECTURES.map((each) => layOut(each, work)));
   for (const folder of [npmFolder(work), ...ARCHITECTURES.map((each) => tarballFolder(each, work))])
     await addCommonFiles(folder, homepage);
@@ -43,13 +42,21 @@ export async function releasePrograms(out: string, work: string, homepage: strin
   await Promise.all(trees.map((tree) => writeTarball(tree, out, work)));
 }
 
-async function requireCompiler({ name, compiler }: Architecture): Promise<void> {
+/** Installs a missing compiler as root on Debian, and throws elsewhere. */
+export async function requireCompilers(): Promise<void> {
+  for (const architecture of ARCHITECTURES) await requireCompiler(architecture);
+}
+
+async function requireCompiler({ name, cpu, compiler }: Architecture): Promise<void> {
   if (onPath(compiler) !== undefined) return;
   const triple = compiler.replace("-gcc", "").replace("_", "-");
-  const packages = [`gcc-${triple}`, `libc6-dev-${name}-cross`];
+  const packages =
+    cpu === process.arch ? ["gcc", "libc6-dev"] : [`gcc-${triple}`, `libc6-dev-${name}-cross`];
   const problem = await aptInstall(packages);
   if (problem !== undefined)
-    throw new Error(`${compiler} is missing and ${problem}. Install ${packages.join(" and ")}.`);
+    throw new Error(
+      `\`make release\` needs ${compiler} (${problem}): install ${packages.join(" and ")}, or use \`make install\` for this machine alone.`,
+    );
 }
 
 /** The same files as in the container image, without the operator. */
@@ -99,10 +106,17 @@ const npmFolder = (work: string): string => join(work, "package");
 const tarballFolder = ({ name }: Architecture, work: string): string =>
   join(work, `metamaster-${VERSION}-linux-${name}`);
 
-async function addCommonFiles(folder: string, homepage: string): Promise<void> {
+/** Adds the documentation, the completions and the sources of the C programs. */
+export async function addCommonFiles(folder: string, homepage: string): Promise<void> {
   await addDocumentation(folder, homepage);
   await addCompletions(folder);
   await cp(join(root, "sidecar/native"), join(folder, "src"), { recursive: true });
+}
+
+/** Adds what starts `lib/app` with `lib/node`: the command and the systemd unit. */
+export async function addLauncher(folder: string): Promise<void> {
+  await cp(join(root, "release/launcher.sh"), join(folder, "bin/metamaster"));
+  await cp(join(root, "release/metamaster.service"), join(folder, "metamaster.service"));
 }
 
 /** It contains Node.js, so that a restore after a disaster needs nothing else. */
@@ -116,8 +130,7 @@ async function writeTarball(tree: AppTree, out: string, work: string): Promise<v
   await mkdir(join(folder, "lib"), { recursive: true });
   await rename(join(node, "bin/node"), join(folder, "lib/node"));
   await rename(tree.folder, join(folder, "lib/app"));
-  await cp(join(root, "release/launcher.sh"), join(folder, "bin/metamaster"));
-  await cp(join(root, "release/metamaster.service"), join(folder, "metamaster.service"));
+  await addLauncher(folder);
   const text = readFileSync(join(node, "LICENSE"), "utf8");
   await writeLicenses(folder, [{ title: `Node.js ${nodeVersion}`, text }, ...tree.notices]);
   await writeArchive(join(out, `${top}.tar.gz`), work, [top]);

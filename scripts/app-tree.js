@@ -68,7 +68,7 @@ function add(name, folder, found, isOptional = false) {
   if (at === undefined) {
     // An optional one is of another platform.
     if (isOptional) return;
-    throw new Error(`${name}, which ${folder} needs, is not installed: run \`make install\``);
+    throw new Error(`${name}, which ${folder} needs, is not installed: run \`make deps\``);
   }
   if (found.has(at)) return;
   found.add(at);

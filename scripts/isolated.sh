@@ -8,7 +8,7 @@ if [ $$ != 1 ]; then
     unshare="unshare $user --pid --fork --kill-child --mount-proc"
     if $unshare true 2> /dev/null; then exec $unshare sh "$0" "$@"; fi
   done
-  echo "There are no PID namespaces here, so the tests of \`sidecar\` and \`watchdog\` are skipped." >&2
+  # Only `make test-system` has tests that need the namespace (e2e/tools/pod-test.ts).
   exec "$@"
 fi
 

@@ -1,5 +1,14 @@
+import { appendFileSync } from "node:fs";
 import vm from "node:vm";
 import { TestEnvironment } from "jest-environment-node";
+
+let lastFile = "";
+// If a worker crashes, Jest silently runs its file again. test.js counts these lines as failures.
+process.on("exit", (code) => {
+  const { CRASHED_WORKERS_FILE: list } = process.env;
+  if (code !== 0 && list !== undefined && process.send !== undefined)
+    appendFileSync(list, `A worker exited with code ${code} in or after ${lastFile}\n`);
+});
 
 /**
  * Jest's environment for Node.js, but with an ordinary global object. Jest's own global object
@@ -9,6 +18,7 @@ import { TestEnvironment } from "jest-environment-node";
 export default class Environment extends TestEnvironment {
   /** @param {ConstructorParameters<typeof TestEnvironment>} args */
   constructor(...args) {
+    lastFile = args[1].testPath;
     const { createContext } = vm;
     vm.createContext = () => createContext(vm.constants.DONT_CONTEXTIFY);
     try {

@@ -1,9 +1,11 @@
 import Sequencer from "@jest/test-sequencer";
 
-/** They take minutes. If one of them starts last, the other workers have nothing to do. */
+/** They take long. If one of them starts last, the other workers have nothing to do. */
 const SLOW = [
-  "/planted-bugs.test.ts",
-  "/simulation.test.ts",
+  "/lost-machine.test.ts",
+  "/install.test.ts",
+  "/planted-bugs.slow.test.ts",
+  "/simulation.slow.test.ts",
   "/operator-problems.kube.test.ts",
   "/lease-election.kube.test.ts",
   "/operator.kube.test.ts",

@@ -1,25 +1,21 @@
 /**
- * Runs test suites one after the other: `node scripts/test.js unit e2e+sim`. A suite after a `+`
- * runs in the background of the one before it. It gets only the CPU time that the other leaves, and
- * its output follows when the other has ended.
+ * Runs test suites one after the other: `node scripts/test.js unit integration+sim`. A suite after
+ * a `+` runs in the background of the one before it. It gets only the CPU time that the other
+ * leaves, and its output follows when the other has ended. `--check` only checks the names.
  *
- * The unit tests need no tools, so missing ones are installed while they run. Every other suite
- * waits for that.
- *
- * The last line is `N passed, N failed` for all suites. Under CI=true a skipped test counts as
- * failed.
+ * The last line is `N passed, N failed` for all suites. A skipped test counts as failed.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, readFileSync, rmSync } from "node:fs";
-import { constants, setPriority } from "node:os";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { availableParallelism, constants, setPriority } from "node:os";
+import { resolve } from "node:path";
 import { cells } from "../sidecar/sim/damage-table.ts";
 
 /**
  * @typedef {{
  *   passed: number;
  *   failed: number;
- *   skipped: number;
  *   failures?: string[];
  *   slowest?: string[];
  * }} Result
@@ -27,16 +23,23 @@ import { cells } from "../sidecar/sim/damage-table.ts";
 /** @typedef {{ command: string[]; isIsolated?: boolean; result: () => Result }} Suite */
 
 const RESULTS = ".cache/test-results";
-const SEEDS = 480;
-/** The suite `e2e` is the longest, and leaves time for so many. */
-const FIRST_SEEDS = 360;
+const SEEDS = 464;
+/** `make test` runs so many more. */
+const SAMPLE_SEEDS = 16;
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
 
 /** @type {Readonly<Record<string, Suite>>} */
 const suites = {
-  unit: jest("unit", "--maxWorkers=2"),
-  e2e: jest("e2e", "--maxWorkers=2"),
+  // A third of their time is waiting for the disk or a timer. A worker needs up to a gigabyte.
+  unit: jest(
+    "unit",
+    `--maxWorkers=${Math.min(availableParallelism() + 1, 4)}`,
+    "--selectProjects=smoke",
+  ),
+  seeds: simulator("seeds", SEEDS + 1, SAMPLE_SEEDS),
+  slow: jest("slow", "--maxWorkers=2"),
+  integration: jest("integration", "--maxWorkers=2"),
   // These tests mostly wait for leases, so more of them than CPUs can run at the same time.
   kube: jest("kube", "--maxWorkers=4"),
   // The next suite measures times, so its files must not disturb each other.
@@ -44,9 +47,6 @@ const suites = {
   // With three, so many steps run out of time and are repeated that it takes longer.
   cluster: jest("cluster", "--maxWorkers=2"),
   sim: simulator("sim", 1, SEEDS),
-  // Each has a part of the seeds, and runs in the background of a suite that leaves CPU time.
-  "sim-1": simulator("sim-1", 1, FIRST_SEEDS),
-  "sim-2": simulator("sim-2", FIRST_SEEDS + 1, SEEDS - FIRST_SEEDS),
   damage: simulator("damage", 1, cells.length, "--scenario=Damage"),
   bench: {
     command: ["dist/bench/src/main.js", "--quick", `--summary=${RESULTS}/bench.json`],
@@ -54,19 +54,19 @@ const suites = {
   },
 };
 
-/** @param {string} project @param {string} workers @returns {Suite} */
-function jest(project, workers) {
+/** @param {string} project @param {string[]} options @returns {Suite} */
+function jest(project, ...options) {
   const file = `${RESULTS}/${project}.json`;
   return {
     command: [
       "--experimental-vm-modules",
+      "--experimental-import-text",
       "--no-warnings",
       "node_modules/jest/bin/jest.js",
       `--selectProjects=${project}`,
-      "--testTimeout=120000",
       "--json",
       `--outputFile=${file}`,
-      workers,
+      ...options,
     ],
     // The pods of a cluster have namespaces of their own, and its guard must outlive the tests.
     isIsolated: project !== "cluster" && project !== "timing",
@@ -74,8 +74,11 @@ function jest(project, workers) {
       const report = JSON.parse(readFileSync(file, "utf8"));
       return {
         passed: report.numPassedTests,
-        failed: report.numFailedTests + report.numRuntimeErrorTestSuites,
-        skipped: report.numPendingTests,
+        failed:
+          report.numFailedTests +
+          report.numRuntimeErrorTestSuites +
+          report.numPendingTests +
+          report.numTodoTests,
         failures: failuresOf(report),
         slowest: slowestFilesOf(report),
       };
@@ -104,13 +107,14 @@ function simulator(name, from, seeds, ...more) {
 function failuresOf(report) {
   return report.testResults.flatMap((/** @type {any} */ file) => {
     const tests = file.assertionResults.filter(
-      (/** @type {any} */ test) => test.status === "failed",
+      (/** @type {any} */ test) => test.status !== "passed",
     );
     // Without a failed test, the file itself could not run.
     if (tests.length === 0)
       return file.status === "failed" ? [`${file.name}\n${file.message}`] : [];
     return tests.map(
-      (/** @type {any} */ test) => `${test.fullName}\n${test.failureMessages.join("\n")}`,
+      (/** @type {any} */ test) =>
+        `${test.fullName}\n${test.failureMessages.join("\n") || "It was skipped."}`,
     );
   });
 }
@@ -191,51 +195,43 @@ function resultOf(suite, code) {
     return {
       passed: 0,
       failed: 1,
-      skipped: 0,
       failures: [`The suite wrote no result: ${String(error)}`],
     };
   }
 }
 
-rmSync(RESULTS, { recursive: true, force: true });
-mkdirSync(RESULTS, { recursive: true });
-const groups = process.argv.length > 2 ? process.argv.slice(2) : ["unit", "e2e+sim+damage"];
+const groups = process.argv.slice(2).filter((word) => word !== "--check");
 const unknown = groups.flatMap((group) => group.split("+")).filter((name) => !(name in suites));
 if (unknown.length > 0)
-  throw new Error(`Unknown suite ${unknown[0]}. The suites are ${Object.keys(suites).join(", ")}.`);
-const total = { passed: 0, failed: 0, skipped: 0 };
+  process.stderr.write(`There is no suite ${unknown[0]}: use ${Object.keys(suites).join(", ")}.\n`);
+// oxlint-disable-next-line no-restricted-properties -- this is the entry point
+if (unknown.length > 0 || process.argv.includes("--check")) process.exit(unknown.length);
+rmSync(RESULTS, { recursive: true, force: true });
+mkdirSync(RESULTS, { recursive: true });
+const total = { passed: 0, failed: 0 };
 /** @type {string[]} */
 const failures = [];
-// It keeps its priority, because apt-get has a time limit.
-const tools = start({ command: ["dist/e2e/tools/main.js"] }, true);
+const crashes = resolve(RESULTS, "crashes.txt");
+writeFileSync(crashes, "");
+process.env.CRASHED_WORKERS_FILE = crashes;
 // Kubernetes, etcd and the stores then collect garbage less often, which costs memory.
 process.env.GOGC ??= "400";
 for (const group of groups) {
-  if (group !== "unit") await tools.finish();
-  const note = group === "unit" ? " (missing tools are installed in the meantime)" : "";
-  process.stdout.write(`\n== ${group}${note}\n`);
+  process.stdout.write(`\n== ${group}\n`);
   const names = group.split("+");
   const started = names.map((name, index) => startSuite(name, index > 0));
   for (const [index, finish] of started.entries()) {
     const result = await finish();
     total.passed += result.passed;
     total.failed += result.failed;
-    total.skipped += result.skipped;
     for (const failure of result.failures ?? [])
       failures.push(`${names[index]}: ${failure.slice(0, FAILURE_CHARACTERS_MAX)}`);
   }
 }
-if ((await tools.finish()).code !== 0) {
-  total.failed += 1;
-  failures.push("tools: not all of them could be installed. `make test-tools` shows why.");
+for (const crash of readFileSync(crashes, "utf8").match(/.+/g) ?? []) {
+  total.failed++;
+  failures.push(crash);
 }
 for (const failure of failures) process.stdout.write(`\nFAILED ${failure}\n`);
-if (total.skipped > 0) {
-  const isFailure = process.env.CI === "true";
-  process.stdout.write(
-    `\n${total.skipped} tests were skipped${isFailure ? ", which is a failure under CI=true" : ""}\n`,
-  );
-  if (isFailure) total.failed += total.skipped;
-}
 process.stdout.write(`\n${total.passed} passed, ${total.failed} failed\n`);
 process.exitCode = total.failed === 0 ? 0 : 1;

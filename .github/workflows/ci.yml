@@ -1,4 +1,5 @@
-# Lint, every test, and the scenarios on a real cluster: on the machine itself (`local`), and on kind.
+# Lint, the tests, and the laptop's quick start on kind. The scenarios on the local cluster need
+# cgroup v1, which GitHub's runners lack, so only .ci/run has them.
 name: CI
 on:
   push:
@@ -14,55 +15,61 @@ env:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 20
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
       - uses: actions/setup-node@53b83947a5a98c8d113130e565377fae1a50d02f # v6.3.0
         with:
           node-version: 24
-      - uses: actions/setup-go@4b73464bb391d4059bd26b0524d20df3927bd417 # v6.3.0
-        with:
-          go-version: stable
-          cache: false
-      - run: make install
       - run: make lint
-      - run: sudo -E env "PATH=$PATH" make test
-  e2e:
+      - run: make test
+  system:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    strategy:
-      fail-fast: false
-      matrix:
-        provider: [local, kind]
+    timeout-minutes: 120
+    # We test on Debian 12. Ubuntu has another RocksDB, Chromium as a snap, and limits on user
+    # namespaces.
+    container:
+      image: node:24-bookworm
+      # The tests create namespaces, cgroups and loop devices, and need a /tmp that is no overlay.
+      options: --privileged --init --volume /dev:/dev --volume /tmp
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
-      - uses: actions/setup-node@53b83947a5a98c8d113130e565377fae1a50d02f # v6.3.0
-        with:
-          node-version: 24
       - uses: actions/setup-go@4b73464bb391d4059bd26b0524d20df3927bd417 # v6.3.0
         with:
-          go-version: stable
+          go-version: "1.26"
           cache: false
-      - run: make install
-      # Nodes, networks and cgroups of their own need root.
-      - run: sudo -E env "PATH=$PATH" make e2e PROVIDER=${{ matrix.provider }}
-      - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4 # v5.0.0
-        if: failure()
+      # The tests install Kvrocks with micromamba.
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
-          name: e2e-${{ matrix.provider }}
-          path: .cache/e2e-failures
-          if-no-files-found: ignore
-  image:
+          init-shell: none
+      - run: make test-system SUITES="slow integration+sim kube+damage"
+  # The runner has Docker, kind, kubectl and Helm.
+  quick-start:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
-      - uses: docker/setup-buildx-action@8d2750c68a42422c14e847fe6c8ac0403b4cbd6f # v3.12.0
-      - uses: docker/build-push-action@10e90e3645eae34f1e60eeb005ba3a3d33f178e8 # v6.19.2
+      - run: examples/quick-start/up.sh
+      - run: examples/quick-start/check.sh .cache/kubeconfig
+      - if: failure()
+        run: |
+          kind export logs --name metamaster kind-logs
+          kubectl --kubeconfig .cache/kubeconfig describe pods,mmc
+      - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4 # v5.0.0
+        if: failure()
         with:
-          push: false
-          load: true
-          tags: metamaster:ci
+          name: kind-logs
+          path: kind-logs
+          if-no-files-found: ignore
+  image:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+      - run: docker build --tag metamaster:ci .
       # As in a pod: no root, nothing to write to.
       - run:
           docker run --rm --read-only --cap-drop=ALL --security-opt=no-new-privileges metamaster:ci

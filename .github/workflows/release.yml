@@ -5,8 +5,6 @@ on:
     tags: ["v[0-9]+.[0-9]+.[0-9]+"]
 permissions:
   contents: read
-env:
-  IMAGE: ghcr.io/${{ github.repository }}
 jobs:
   image:
     runs-on: ubuntu-24.04
@@ -20,6 +18,8 @@ jobs:
       version: ${{ steps.meta.outputs.version }}
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+      - name: The name of an image has no capital letters
+        run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_ENV"
       - name: The packages are of the tag's version
         run: |
           for file in sidecar operator kubectl crds api; do
@@ -69,17 +69,19 @@ jobs:
       GH_TOKEN: ${{ secrets.GITHUB_TOKEN }}
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+      - name: The name of an image has no capital letters
+        run: echo "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_ENV"
       - uses: actions/setup-node@53b83947a5a98c8d113130e565377fae1a50d02f # v6.3.0
         with:
           node-version: 24
       - uses: actions/setup-go@4b73464bb391d4059bd26b0524d20df3927bd417 # v6.3.0
         with:
-          go-version: stable
+          go-version: "1.26"
           cache: false
-      # As root it installs the compiler for arm64.
+      - run:
+          sudo apt-get update && sudo apt-get install -y gcc-aarch64-linux-gnu libc6-dev-arm64-cross
       - run: >-
-          sudo -E env "PATH=$PATH" make release IMAGE="$IMAGE@$DIGEST"
-          HOMEPAGE="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+          make release IMAGE="$IMAGE@$DIGEST" HOMEPAGE="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - run: >-
           gh release create "v$VERSION" "dist/releases/$VERSION"/* --verify-tag --generate-notes
           --title "v$VERSION"

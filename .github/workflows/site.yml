@@ -26,7 +26,8 @@ jobs:
         with:
           path: dist/site
   publish:
-    if: github.event_name == 'push'
+    # To turn it on, choose the source "GitHub Actions" in the repository's settings, under Pages.
+    if: github.event_name == 'push' && github.event.repository.has_pages
     needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 10

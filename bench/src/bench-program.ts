@@ -3,7 +3,7 @@ import { rocksdbTools } from "../../e2e/rocksdb/rocksdb-tools.ts";
 
 /** Compiles the C++ program in `bench/FOLDER` if its sources have changed. Returns its path. */
 export async function benchProgram(folder: string, name: string): Promise<string> {
-  const found = await rocksdbTools();
+  const found = rocksdbTools();
   if (!("tools" in found)) throw new Error(found.missing);
   const sources = new URL(`../../../bench/${folder}`, import.meta.url).pathname;
   return await buildProgram(found.tools, sources, name);

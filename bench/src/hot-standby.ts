@@ -54,7 +54,7 @@ class HotCluster {
   #rows = 0;
 
   static async create(root: string, sizes: HotStandbySizes): Promise<HotCluster> {
-    const found = await rocksdbTools();
+    const found = rocksdbTools();
     if ("missing" in found) throw new Error(found.missing);
     const program = await buildStandbyReads(found.tools);
     const folder = mkdtempSync(join(root, "hot-"));

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { Admin } from "@platformatic/kafka";
-import { rocksdbjni, type Binding } from "../rocksdb/other-languages.ts";
+import { type Binding } from "../rocksdb/other-languages.ts";
 import { GuardedProcess } from "../servers/guarded-process.ts";
 import { freePort } from "../tools/free-port.ts";
 import { until } from "../tools/wait.ts";
@@ -14,7 +14,6 @@ const run = promisify(execFile);
 /** The broker and the libraries that it needs. */
 export const kafka: Binding = {
   name: "kafka-4.1.2",
-  programs: rocksdbjni.programs,
   download: (folder) => [
     "mvn",
     "--quiet",

@@ -59,9 +59,8 @@ const languages: readonly Language[] = [
 const here = languages.filter(
   ({ tool: [program = "", ...args] }) => spawnSync(program, args).status === 0,
 );
-const missing = languages.filter((language) => !here.includes(language)).map(({ name }) => name);
-if (missing.length > 0)
-  process.stderr.write(`SKIPPED: no toolchain for the barrier examples in ${missing.join(", ")}\n`);
+for (const { name } of languages.filter((language) => !here.includes(language)))
+  test.skip(`the barrier example in ${name} needs its toolchain`, () => undefined);
 
 let root: string;
 let primary: MemberProcess;

@@ -13,7 +13,7 @@ import { podTest } from "../tools/pod-test.ts";
 import { isRunning, untilExited } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 import { METAMASTER, POD_ENVIRONMENT } from "./member-process.ts";
-import { ownCgroups, ProcessPod, type PodProcess } from "./process-pod.ts";
+import { CGROUP_NAMESPACES, ownCgroups, ProcessPod, type PodProcess } from "./process-pod.ts";
 import { TestCluster } from "./test-cluster.ts";
 
 // Only the master's processes get a signal (docs/decisions/0048).
@@ -99,13 +99,22 @@ const cells: Record<string, Cell> = {
   },
 };
 
-describe.each(ownCgroups())("with cgroup $version, the watchdog", ({ path }) => {
+const nodes = ownCgroups().flatMap(({ version, path }) =>
+  CGROUP_NAMESPACES.map((namespaces) => ({ version, path, namespaces })),
+);
+
+describe.each(nodes)("with cgroup $version and $namespaces namespaces, the watchdog", (node) => {
   asRoot.each(Object.entries(cells))("kills only a master that %s", async (_name, cell) => {
     createDatabase();
-    const pod = cluster.endsWithTest(await ProcessPod.start(path));
+    const pod = cluster.endsWithTest(await ProcessPod.start(node.path, node.namespaces));
     const bystanders = [await pod.run(undefined, IDLE), await pod.run("logs", IDLE)];
     const command = [process.execPath, ...watchdogArguments()].join(" ");
-    const watchdog = await pod.run("watchdog", `echo ready; exec ${command}`);
+    const watchdog = await pod.run(
+      "watchdog",
+      `cat /proc/self/cgroup; echo ready; exec ${command}`,
+    );
+    // In a namespace of its own, a container sees its cgroup as the root.
+    expect(watchdog.output().includes("/watchdog\n")).toBe(node.namespaces === "shared");
     const sidecar = await connectAsSidecar();
     const { killed, spared = [] } = await cell(pod);
     sidecar.destroy();

@@ -16,10 +16,9 @@ import type { ErrorCode } from "../../sidecar/src/base/errors.ts";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { until, type WaitOptions } from "../tools/wait.ts";
 
-export const METAMASTER = new URL("../../sidecar/bin/metamaster.js", import.meta.url).pathname;
+export const METAMASTER = join(import.meta.dirname, "../../sidecar/bin/metamaster.js");
 /** The result of `make build`. */
-export const KV_MASTER = new URL("../../dist/examples/kv-master/src/main.js", import.meta.url)
-  .pathname;
+export const KV_MASTER = join(import.meta.dirname, "../../dist/examples/kv-master/src/main.js");
 
 /** What the kubelet gives each container. `sidecar` and `watchdog` don't start without it. */
 export const POD_ENVIRONMENT = { KUBERNETES_SERVICE_HOST: "127.0.0.1" };

@@ -27,6 +27,10 @@ export function ownCgroups(): { readonly version: string; readonly path: string 
   );
 }
 
+/** Runtimes give each container its own cgroup namespace with cgroup v2, and none with v1. */
+export const CGROUP_NAMESPACES = ["private", "shared"] as const;
+type CgroupNamespaces = (typeof CGROUP_NAMESPACES)[number];
+
 export interface PodProcess {
   /** As the test sees it. */
   readonly pid: number;
@@ -40,9 +44,11 @@ export interface PodProcess {
 export class ProcessPod {
   readonly #cgroup: string;
   readonly #unshare: ChildProcess;
+  readonly #namespaces: CgroupNamespaces;
   #sandbox = 0;
 
-  private constructor(parentCgroup: string) {
+  private constructor(parentCgroup: string, namespaces: CgroupNamespaces) {
+    this.#namespaces = namespaces;
     this.#cgroup = join(parentCgroup, `metamaster-test-${randomUUID()}`);
     mkdirSync(this.#cgroup);
     // With `--cgroup`, the pod sees the test's cgroup as the root.
@@ -51,9 +57,11 @@ export class ProcessPod {
     this.#unshare = spawn("unshare", [...options, "sh", "-c", reaper]);
   }
 
-  static async start(parentCgroup: string): Promise<ProcessPod> {
-    const pod = new ProcessPod(parentCgroup);
-    pod.#sandbox = (await untilPrints(pod.#unshare, "ready")).pid;
+  static async start(parentCgroup: string, namespaces: CgroupNamespaces): Promise<ProcessPod> {
+    const pod = new ProcessPod(parentCgroup, namespaces);
+    const sandbox = await untilPrints(pod.#unshare, "ready");
+    pod.#sandbox = sandbox.pid;
+    if (namespaces === "private") pod.move(sandbox, "sandbox");
     return pod;
   }
 
@@ -62,7 +70,9 @@ export class ProcessPod {
    * command of `kubectl exec` if that runs already. Without a container it is in the root cgroup.
    */
   async run(container: string | undefined, script: string): Promise<PodProcess> {
-    const enter = `exec nsenter --target ${this.#sandbox} --pid --mount --cgroup sh -c "$1"`;
+    const isPrivate = container !== undefined && this.#namespaces === "private";
+    const shell = isPrivate ? "unshare --cgroup sh" : "sh";
+    const enter = `exec nsenter --target ${this.#sandbox} --pid --mount --cgroup ${shell} -c "$1"`;
     const move = container === undefined ? "" : `echo $$ > ${this.#processesOf(container)} &&`;
     const env = { ...process.env, ...POD_ENVIRONMENT };
     return await untilPrints(

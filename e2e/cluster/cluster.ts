@@ -2,7 +2,6 @@ import type { ApiReader } from "./api-reader.ts";
 
 /** A Kubernetes cluster whose nodes can fail. Every method has a timeout. */
 export interface Cluster {
-  readonly provider: "local" | "kind";
   /** The kubeconfig file of an administrator. Available after `up`, like the next two. */
   readonly kubeconfig: string;
   /** Use it instead of `kubectl` for polling. */

@@ -5,14 +5,13 @@ import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { promisify } from "node:util";
 import type { MemberProcess } from "../cli/member-process.ts";
-import { aptInstall } from "../tools/apt.ts";
+import { canInstallPackages } from "../tools/apt.ts";
 import { installedOrSkipped } from "../tools/installed.ts";
 
 const run = promisify(execFile);
 
 const ROOT = resolve(".cache/mariadb");
 const PROGRAMS = ["mariadb-server-core", "mariadb-client-core", "mariadb-plugin-rocksdb"];
-const LIBRARIES = ["libaio1", "liburing2", "libnuma1", "libsnappy1v5", "libmariadb3"];
 
 /**
  * MariaDB with MyRocks, unpacked from Debian's packages: installing them would start a server and
@@ -21,8 +20,7 @@ const LIBRARIES = ["libaio1", "liburing2", "libnuma1", "libsnappy1v5", "libmaria
 export async function installMariadb(): Promise<string> {
   const usr = join(ROOT, "usr");
   if (existsSync(join(usr, "complete"))) return usr;
-  const problem = await aptInstall(LIBRARIES);
-  if (problem !== undefined) throw new Error(problem);
+  if (canInstallPackages()) await run("apt-get", ["update", "-q"]);
   mkdirSync(ROOT, { recursive: true });
   const options = ["-o", "APT::Sandbox::User=root"];
   await run("apt-get", ["download", ...options, ...PROGRAMS], { cwd: ROOT });

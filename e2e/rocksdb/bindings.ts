@@ -1,4 +1,5 @@
 import { createRequire } from "node:module";
+import { installBinding, nxtedition } from "./other-languages.ts";
 
 /** Neither of the two packages has types. */
 interface NativeDatabase {
@@ -29,7 +30,8 @@ export async function openWithNativeBinding(directory: string): Promise<NativeDa
 
 /** Opens a database with RocksDB 9.7. */
 export async function openWithNxteditionBinding(directory: string): Promise<LevelDatabase> {
-  const { RocksLevel } = load("@nxtedition/rocksdb") as {
+  const folder = await installBinding(nxtedition);
+  const { RocksLevel } = load(`${folder}/node_modules/@nxtedition/rocksdb`) as {
     RocksLevel: new (path: string) => LevelDatabase;
   };
   const database = new RocksLevel(directory);

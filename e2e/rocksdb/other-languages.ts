@@ -4,23 +4,32 @@ import { mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { cacheFolder } from "../servers/catalog.ts";
-import { aptInstall, onPath } from "../tools/apt.ts";
 
 const run = promisify(execFile);
 const DOWNLOAD_MS_MAX = 300_000;
 
-/** A RocksDB binding or another library that is not on npm. */
+/** A RocksDB binding or another library that is no dependency of the repository. */
 export interface Binding {
   readonly name: string;
-  /** The Debian package of each program that it needs. */
-  readonly programs: Readonly<Record<string, string>>;
   readonly download: (folder: string) => readonly [string, ...string[]];
 }
+
+/** RocksDB 9.7. It has no build for Linux on arm64, where `npm install` would try to compile it. */
+export const nxtedition: Binding = {
+  name: "nxtedition-rocksdb-12.2.12",
+  download: (folder) => [
+    "npm",
+    "install",
+    `--prefix=${folder}`,
+    "--ignore-scripts",
+    "--no-audit",
+    "@nxtedition/rocksdb@12.2.12",
+  ],
+};
 
 /** RocksDB 11.1. */
 export const rocksdbjni: Binding = {
   name: "rocksdbjni-11.1.1",
-  programs: { javac: "default-jdk-headless", mvn: "maven" },
   download: (folder) => [
     "mvn",
     "--quiet",
@@ -34,7 +43,6 @@ export const rocksdbjni: Binding = {
 /** RocksDB 9.8. */
 export const rocksdict: Binding = {
   name: "rocksdict-0.3.29",
-  programs: { pip3: "python3-pip" },
   download: (folder) => [
     "python3",
     "-m",
@@ -47,11 +55,7 @@ export const rocksdict: Binding = {
 };
 
 /** Returns the directory for the class path or for `PYTHONPATH`. Throws if the installation fails. */
-export async function installBinding({ name, programs, download }: Binding): Promise<string> {
-  for (const [program, debianPackage] of Object.entries(programs)) {
-    const problem = onPath(program) === undefined ? await aptInstall([debianPackage]) : undefined;
-    if (problem !== undefined) throw new Error(`${program}: ${problem}`);
-  }
+export async function installBinding({ name, download }: Binding): Promise<string> {
   const installed = join(cacheFolder(), name);
   if (existsSync(installed)) return installed;
   await mkdir(cacheFolder(), { recursive: true });

@@ -1,6 +1,6 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { aptInstall, onPath } from "../tools/apt.ts";
+import { onPath } from "../tools/apt.ts";
 
 /** Paths of RocksDB's programs and of a C++ compiler. */
 export interface RocksdbTools {
@@ -13,37 +13,21 @@ export interface RocksdbTools {
 export type FoundTools = { readonly tools: RocksdbTools } | { readonly missing: string };
 
 const PACKAGES = ["rocksdb-tools", "librocksdb-dev", "g++"];
-let found: Promise<FoundTools> | undefined;
-
-/** Finds the tools or, as root on Debian, installs them. Searches only once per process. */
-export function rocksdbTools(): Promise<FoundTools> {
-  found ??= find();
-  return found;
-}
 
 /**
  * Returns the tools. If one is missing, prints why the tests are skipped and returns undefined;
  * throws under CI=true.
  */
 export async function requireRocksdbTools(what: string): Promise<RocksdbTools | undefined> {
-  const result = await rocksdbTools();
+  const result = rocksdbTools();
   if ("tools" in result) return result.tools;
   if (process.env["CI"] === "true") throw new Error(`${what}: ${result.missing}`);
   console.warn(`SKIPPED: ${what}: ${result.missing}`);
   return undefined;
 }
 
-async function find(): Promise<FoundTools> {
-  const first = search();
-  if ("tools" in first) return first;
-  const problem = await aptInstall(PACKAGES);
-  const second = search();
-  return "tools" in second || problem === undefined
-    ? second
-    : { missing: `${second.missing} (${problem})` };
-}
-
-function search(): FoundTools {
+/** Finds the tools, which `make test-tools` installs. */
+export function rocksdbTools(): FoundTools {
   const programs = {
     ldb: onPath("ldb"),
     dbBench: onPath("db_bench"),

@@ -13,7 +13,7 @@ export const CAPABILITY_IMAGE = "kube.local/capability:e2e";
 
 /** Loads an image that starts the test master, which has the file capability NET_BIND_SERVICE. */
 export async function loadCapabilityImage(cluster: Cluster): Promise<void> {
-  const found = await rocksdbTools();
+  const found = rocksdbTools();
   if ("missing" in found) throw new Error(found.missing);
   const folder = await mkdtemp(join(tmpdir(), "metamaster-images-"));
   try {

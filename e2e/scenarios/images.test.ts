@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { PRODUCT_CONFIG, PRODUCT_WORKSPACES } from "./images.ts";
+import { MASTER_CONFIG, PRODUCT_CONFIG, PRODUCT_WORKSPACES } from "./images.ts";
 
 interface Instruction {
   readonly name: string;
@@ -18,22 +18,38 @@ const instructions: readonly Instruction[] = readFileSync("Dockerfile", "utf8")
     const [, name = "", rest = ""] = /^([A-Z]+)\s+(.*)$/.exec(line) ?? [];
     return { name, rest };
   });
-const lastStage = instructions.slice(instructions.findLastIndex(({ name }) => name === "FROM"));
-const one = (wanted: string): string =>
-  lastStage
-    .filter(({ name }) => name === wanted)
-    .map(({ rest }) => rest)
-    .join("|");
 
-const bases = instructions.filter(({ name }) => name === "FROM").map(({ rest }) => rest);
+/** The instructions of a stage, after those of the stage that it extends. */
+function stageOf(target: string): readonly Instruction[] {
+  const start = instructions.findIndex(({ rest }) => rest.endsWith(` AS ${target}`));
+  if (start === -1) return [];
+  const end = instructions.findIndex(({ name }, index) => name === "FROM" && index > start);
+  const own = instructions.slice(start, end === -1 ? undefined : end);
+  return [...stageOf(own[0]?.rest.split(" ")[0] ?? ""), ...own];
+}
 
-test("the Dockerfile has the same entry point, user and environment as the image of the tests", () => {
+const stages = instructions.filter(({ name }) => name === "FROM").map(({ rest }) => rest);
+const bases = stages.filter((stage) => !stage.startsWith("runtime "));
+
+test.each([
+  ["metamaster", PRODUCT_CONFIG],
+  ["kv-master", MASTER_CONFIG],
+])("the image %s has the same entry point, user and environment in the tests", (target, config) => {
+  const one = (wanted: string): string =>
+    stageOf(target)
+      .filter(({ name }) => name === wanted)
+      .map(({ rest }) => rest)
+      .join("|");
   expect({
     Entrypoint: JSON.parse(one("ENTRYPOINT")) as unknown,
     Env: one("ENV").split(/\s+/),
     User: one("USER"),
     WorkingDir: one("WORKDIR"),
-  }).toEqual(PRODUCT_CONFIG);
+  }).toEqual(config);
+});
+
+test("the Dockerfile builds the image metamaster by default", () => {
+  expect(stages.at(-1)).toMatch(/ AS metamaster$/);
 });
 
 test("the Dockerfile copies existing files and uses the same workspaces and version of Node.js", () => {
@@ -43,7 +59,7 @@ test("the Dockerfile copies existing files and uses the same workspaces and vers
     devDependencies: Record<string, string>;
     workspaces: string[];
   };
-  expect(bases[0]).toContain(`node:${devDependencies["node"] ?? ""}-bookworm-slim@`);
+  expect(bases[0]).toContain(`node:${devDependencies["node"] ?? ""}-trixie-slim@`);
   const copied = instructions
     .filter(({ name, rest }) => name === "COPY" && !rest.startsWith("--from"))
     .flatMap(({ rest }) => rest.split(/\s+/).slice(0, -1));

@@ -20,6 +20,9 @@ export const MASTER_IMAGE = "kube.local/kv-master:e2e";
 /** Other names of the same images, for upgrades. */
 export const NEXT_IMAGE = `${IMAGE}-next`;
 export const NEXT_MASTER_IMAGE = `${MASTER_IMAGE}-next`;
+/** The names that examples/quick-start/up.sh gives the images. */
+const LAPTOP_IMAGE = "docker.io/library/metamaster:dev";
+const LAPTOP_MASTER_IMAGE = "docker.io/library/metamaster-kv-master:latest";
 
 /** Must match the Dockerfile. images.test.ts compares them. */
 export const PRODUCT_CONFIG = {
@@ -36,7 +39,7 @@ export const PRODUCT_CONFIG = {
 /** The workspaces in the image. */
 export const PRODUCT_WORKSPACES = ["sidecar", "operator"] as const;
 
-const MASTER_CONFIG: ImageConfig = {
+export const MASTER_CONFIG: ImageConfig = {
   ...PRODUCT_CONFIG,
   Entrypoint: ["/bin/node", "/app/dist/examples/kv-master/src/main.js"],
   Env: ["PATH=/bin"],
@@ -76,8 +79,16 @@ export async function buildImages(archive: string): Promise<void> {
     await copyProgram(master, ["examples/kv-master"]);
     await writeImages(
       [
-        { names: [IMAGE, NEXT_IMAGE], layers: [node, product], config: PRODUCT_CONFIG },
-        { names: [MASTER_IMAGE, NEXT_MASTER_IMAGE], layers: [node, master], config: MASTER_CONFIG },
+        {
+          names: [IMAGE, NEXT_IMAGE, LAPTOP_IMAGE],
+          layers: [node, product],
+          config: PRODUCT_CONFIG,
+        },
+        {
+          names: [MASTER_IMAGE, NEXT_MASTER_IMAGE, LAPTOP_MASTER_IMAGE],
+          layers: [node, master],
+          config: MASTER_CONFIG,
+        },
       ],
       archive,
     );

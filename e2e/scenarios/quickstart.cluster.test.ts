@@ -7,6 +7,7 @@ import { newBucket } from "../servers/stores.ts";
 import { IMAGE, MASTER_IMAGE } from "./images.ts";
 import { applySecret } from "./meta-cluster.ts";
 import { checkHistoryCommands } from "./plugin-history.ts";
+import { loadStoreImage, runQuickStartScript } from "./quick-start-scripts.ts";
 import { setUpTestBed } from "./test-bed.ts";
 import { eventually, until } from "../tools/wait.ts";
 
@@ -154,3 +155,18 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
     await plugin.close();
   }
 });
+
+// GitHub runs the same two scripts on kind.
+scenario("the laptop's quick start keeps its rows through a lost primary and scaling", async () => {
+  await Promise.all([uninstall(), loadStoreImage(cluster)]);
+  expect(await runQuickStartScript(cluster, "deploy.sh")).toMatch(/^meta +meta-\d +3 +3 /m);
+  const checked = await runQuickStartScript(cluster, "check.sh");
+  expect(checked).toMatch(/^(meta-\d) has taken over from (?!\1)meta-\d/m);
+  expect(checked).toContain("The client has found its 40 rows");
+});
+
+async function uninstall(): Promise<void> {
+  await cluster.kubectl(["delete", "mmc", "meta"]);
+  await cluster.kubectl(["delete", "pvc", "-l", "metamaster.io/cluster=meta"]);
+  await cluster.helm(["uninstall", "metamaster", "-n", "metamaster-system"]);
+}

@@ -2,7 +2,7 @@ import { mkdir } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { IMAGE, buildImages, MASTER_IMAGE } from "./images.ts";
 
-/** `make images` runs this program, which writes both images to an archive. */
+/** Writes both images to an archive, once for all cluster tests. */
 const folder = resolve(process.argv[2] ?? ".cache/images");
 const archive = join(folder, "images.tar");
 await mkdir(folder, { recursive: true });

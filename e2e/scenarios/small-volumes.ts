@@ -103,7 +103,7 @@ function podOn(name: string, node: string): string {
   return `${name}-${node}`;
 }
 
-/** Every node of both providers has its own /run. */
+/** Every node has its own /run. */
 function folderOf(name: string): string {
   return `/run/${name}`;
 }

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll } from "@jest/globals";
 import type { Cluster } from "../cluster/cluster.ts";
-import { createCluster } from "../cluster/provider.ts";
+import { LocalCluster } from "../cluster/local/local.ts";
 import { scenariosOn, type ScenarioFunction } from "../cluster/scenario.ts";
 import { StoreServer } from "../servers/server.ts";
 import { loadImages } from "./images.ts";
@@ -25,7 +25,7 @@ export function setUpTestBed(
   let cluster: Cluster;
   let store: StoreServer;
   beforeAll(async () => {
-    cluster = createCluster();
+    cluster = new LocalCluster();
     await cluster.build();
     await cluster.up(nodes);
     await loadImages(cluster);

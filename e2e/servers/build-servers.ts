@@ -90,7 +90,7 @@ async function build(name: GoServerName): Promise<void> {
       return;
     }
     const options = [...GO_FLAGS, "-ldflags=-s -w", `-tags=${tags}`];
-    // With a low priority, because `make test` runs the unit tests at the same time.
+    // With a low priority, because CI runs other tests at the same time.
     await run("nice", ["go", "install", ...options, `${goPackage}@${version}`], {
       env: { ...process.env, ...GO_ENV, GOBIN: folder },
       maxBuffer: 1 << 24,

@@ -4,14 +4,16 @@ import { delimiter, join } from "node:path";
 import { promisify } from "node:util";
 
 const run = promisify(execFile);
-const INSTALL_MS_MAX = 300_000;
+
+export const canInstallPackages = (): boolean =>
+  process.getuid?.() === 0 && onPath("apt-get") !== undefined;
 
 /** Installs Debian packages and removes none. Returns the problem, undefined after success. */
 export async function aptInstall(packages: readonly string[]): Promise<string | undefined> {
-  if (process.getuid?.() !== 0 || onPath("apt-get") === undefined)
-    return "can't be installed: this is not root on Debian";
+  if (!canInstallPackages()) return "only root on Debian can install packages";
+  // No time limit: apt-get gives up a stalled download itself, and a killed one leaves dpkg broken.
   const options = {
-    timeout: INSTALL_MS_MAX,
+    maxBuffer: 1 << 24,
     env: { ...process.env, DEBIAN_FRONTEND: "noninteractive" },
   };
   // Another test run may use apt-get at the same time.

@@ -1,14 +1,12 @@
 import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import { promisify } from "node:util";
-import { aptInstall, onPath } from "./apt.ts";
+import { onPath } from "./apt.ts";
 
 export const ARM64_COMPILER = "aarch64-linux-gnu-gcc";
 export const ARM64_EMULATOR = "qemu-aarch64";
 /** This directory has the dynamic loader and libc. */
 export const ARM64_ROOT = "/usr/aarch64-linux-gnu";
-
-const PACKAGES = ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user"];
 
 /** Whether programs can be built for arm64 and run on this machine. */
 export function hasArm64Tools(): boolean {
@@ -16,11 +14,6 @@ export function hasArm64Tools(): boolean {
   return (
     programs.every((each) => onPath(each) !== undefined) && existsSync(`${ARM64_ROOT}/include`)
   );
-}
-
-/** Returns the problem, undefined after success. */
-export async function installArm64Tools(): Promise<string | undefined> {
-  return hasArm64Tools() ? undefined : await aptInstall(PACKAGES);
 }
 
 /** Builds all of `sidecar/native` into `directory`. Returns the warnings and errors. */

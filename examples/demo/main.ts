@@ -15,7 +15,7 @@ import { DemoMember, metamaster, type MemberStatus } from "./member.ts";
 import { bold, green, Panel, red, type PanelRow } from "./panel.ts";
 import { compare, deleteRows, Writer, type Comparison } from "./writer.ts";
 
-const KV_MASTER = new URL("../kv-master/src/main.js", import.meta.url).pathname;
+const KV_MASTER = join(import.meta.dirname, "../kv-master/src/main.js");
 const POLL_MS = 50;
 const MISTAKES = 50;
 

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { freePort } from "../../e2e/tools/free-port.ts";
 import { killTree } from "../../e2e/tools/processes.ts";
 
-const METAMASTER = new URL("../../../sidecar/bin/metamaster.js", import.meta.url).pathname;
-const KV_MASTER = new URL("../kv-master/src/main.js", import.meta.url).pathname;
+const METAMASTER = join(import.meta.dirname, "../../../sidecar/bin/metamaster.js");
+const KV_MASTER = join(import.meta.dirname, "../kv-master/src/main.js");
 
 /** The part of `GET /v1/status` that the demo shows. */
 export interface MemberStatus {

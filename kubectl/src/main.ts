@@ -8,7 +8,7 @@ import { Failure } from "./failure.ts";
 import { supportNode20 } from "./node-20.ts";
 import { buildProgram, withOptionsLast } from "./program.ts";
 
-/** `make build` bundles this program into one file, dist/kubectl-metamaster. */
+/** `make build` bundles this program into one file, dist/bin/kubectl-metamaster. */
 
 supportNode20();
 

@@ -72,6 +72,9 @@ const layout = layoutNames.find((each) => each === values.layout);
 if (values.layout !== undefined && layout === undefined)
   throw new Error(`unknown layout ${values.layout}; see --help`);
 
+if (!/^[1-9]\d*$/.test(values.seeds))
+  throw new Error(`${values.seeds} is no number of seeds; see --help`);
+
 const script = relative(process.cwd(), fileURLToPath(import.meta.url));
 
 /**

@@ -54,7 +54,7 @@ const settings = [
   ...(values.detection === undefined ? [] : [`failover: { detection: ${values.detection} }`]),
 ];
 
-const found = await rocksdbTools();
+const found = rocksdbTools();
 if (!("tools" in found)) throw new Error(found.missing);
 const program = await buildTestMaster(found.tools);
 const interrupt = new AbortController();

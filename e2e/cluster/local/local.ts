@@ -24,7 +24,6 @@ const NODES_MAX = 9;
 
 /** Kubernetes on this machine, without Docker. See README.md. */
 export class LocalCluster implements Cluster {
-  readonly provider = "local";
   readonly apiServer: Cluster["apiServer"] = {
     crash: () => this.#up.machine.do("stop", "kube-apiserver"),
     boot: () => this.#startApiServer(),
@@ -33,7 +32,7 @@ export class LocalCluster implements Cluster {
   #programs: Record<(typeof PROGRAMS)[number], string> | undefined;
   #running: Running | undefined;
 
-  constructor(say: (line: string) => void) {
+  constructor(say = (line: string): void => console.log(line)) {
     this.#say = say;
   }
 

@@ -10,14 +10,12 @@ import { isRunning } from "../../tools/processes.ts";
 import { eventually } from "../../tools/wait.ts";
 
 const WAIT_MS_MAX = 60_000;
-/** PROVIDER=kind does not need this machine's namespaces. */
-const testLocal = (process.env["PROVIDER"] ?? "local") === "local" ? test : test.skip;
 
 beforeAll(async () => {
-  if (process.env["PROVIDER"] !== "kind") await installRequirements((line) => console.log(line));
+  await installRequirements((line) => console.log(line));
 }, 10 * 60_000);
 
-testLocal("two clusters at the same time have separate slots, folders and networks", async () => {
+test("two clusters at the same time have separate slots, folders and networks", async () => {
   const first = await Machine.take("/bin/false");
   const second = await Machine.take("/bin/false");
   try {
@@ -37,13 +35,13 @@ testLocal("two clusters at the same time have separate slots, folders and networ
   expect(existsSync(first.folder)).toBe(false);
 });
 
-testLocal("the guard removes the cluster of a killed test run", async () => {
+test("the guard removes the cluster of a killed test run", async () => {
   const run = await holdMachine();
   run.child.kill("SIGKILL");
   await eventually("the cluster is removed", async () => isGone(run), { timeoutMs: WAIT_MS_MAX });
 });
 
-testLocal("the next test run removes a cluster whose guard was killed too", async () => {
+test("the next test run removes a cluster whose guard was killed too", async () => {
   const run = await holdMachine();
   process.kill(run.guardPid, "SIGKILL");
   run.child.kill("SIGKILL");
@@ -58,7 +56,7 @@ testLocal("the next test run removes a cluster whose guard was killed too", asyn
   }
 });
 
-testLocal("a process that reuses the process id of the cluster is not killed", async () => {
+test("a process that reuses the process id of the cluster is not killed", async () => {
   const bystander = spawn("sleep", ["1000000"]);
   const machine = await Machine.take("/bin/false");
   try {

@@ -21,30 +21,29 @@ const CNI = "/usr/lib/cni/bridge";
 
 /** Installs missing Debian packages. Throws if this machine can't run a local cluster. */
 export async function installRequirements(say: (line: string) => void): Promise<void> {
-  const impossible = [
-    process.platform === "linux" ? [] : ["it needs Linux"],
-    process.getuid?.() === 0 ? [] : ["it needs root"],
-    existsSync("/sys/fs/cgroup/freezer")
-      ? []
-      : ["it needs cgroup v1 or the hybrid mode (/sys/fs/cgroup/freezer is missing)"],
+  const unmet = [
+    process.platform === "linux" ? [] : ["Linux"],
+    process.getuid?.() === 0 ? [] : ["root"],
+    existsSync("/sys/fs/cgroup/freezer") ? [] : ["cgroup v1"],
   ].flat();
-  if (impossible.length > 0) {
+  if (unmet.length > 0) {
     throw new Error(
-      `Can't start a local cluster: ${impossible.join("; ")}. With Docker, use PROVIDER=kind.`,
+      `The local cluster needs ${unmet.join(" and ")}, so use kind here: see "On your laptop" in docs/guides/quick-start.md.`,
     );
   }
-  const lacking = missing();
+  const lacking = missingClusterPackages();
   if (lacking.length === 0) return;
   say(`installing Debian packages: ${lacking.join(" ")} ...`);
   const problem = await aptInstall(lacking);
-  const still = missing();
+  const still = missingClusterPackages();
   if (still.length === 0) return;
   throw new Error(
     `Can't start a local cluster: install the Debian packages ${still.join(" ")} (${problem ?? "apt-get did not install them"})`,
   );
 }
 
-function missing(): string[] {
+/** The Debian packages that a local cluster needs, and that this machine lacks. */
+export function missingClusterPackages(): string[] {
   const packages = Object.entries(PACKAGES).flatMap(([program, name]) =>
     onPath(program) === undefined ? [name] : [],
   );

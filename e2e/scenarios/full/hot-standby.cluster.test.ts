@@ -35,7 +35,7 @@ const scenario = setUpTestBed(NODES, async (testBed) => {
 });
 
 async function loadHotImage(): Promise<void> {
-  const found = await rocksdbTools();
+  const found = rocksdbTools();
   if ("missing" in found) throw new Error(found.missing);
   const program = await buildStandbyReads(found.tools);
   const folder = await mkdtemp(join(tmpdir(), "metamaster-images-"));

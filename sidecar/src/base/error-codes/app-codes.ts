@@ -110,7 +110,7 @@ export const appErrorCodes = {
     meaning:
       "A compiled file that `durability: OnSync`, `durability: OnReply` or `gate: HoldProcess` needs can't be used.",
     remedy:
-      "Install gcc and run `make build` again, in a path without spaces, or change the setting.",
+      "Install gcc, and run `make install` again with a PREFIX without spaces. A master that calls the barrier needs no such file.",
   },
   NothingObserved: {
     kind: "invalid",

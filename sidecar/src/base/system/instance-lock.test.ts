@@ -89,17 +89,3 @@ test("the directory may have a long path and hold other files, but it must exist
   await instanceLock.release();
   await expect(isLocked(join(folder, "none"))).rejects.toMatchObject({ code: "FileNotFound" });
 });
-
-const unshare = (process.getuid?.() ?? 1) === 0 ? test : test.skip;
-unshare("the lock works across PID and network namespaces", async () => {
-  const one = await claimed("1");
-  const script = `
-    const { connect } = require("node:net");
-    connect(${JSON.stringify(join(folder, "1"))}, () => process.exit(7)).on("error", () => process.exit(8));`;
-  const child = spawn("unshare", ["--pid", "--fork", "--net", process.execPath, "-e", script], {
-    stdio: "inherit",
-  });
-  children.push(child);
-  expect(await new Promise((resolve) => child.once("exit", resolve))).toBe(7);
-  await one.release();
-});

@@ -1,6 +1,5 @@
 import {
   chmod,
-  chown,
   cp,
   link,
   mkdir,
@@ -261,22 +260,4 @@ describe("file bucket", () => {
       await new Promise((resolve) => setImmediate(resolve));
     expect(await bucket.head("a", {})).toBeUndefined();
   });
-});
-
-(process.geteuid?.() === 0 ? test : test.skip).each([
-  ["of another user", { uid: 1234, gid: 1234, mode: 0o40700 }],
-  ["of a group", { uid: 0, gid: 1234, mode: 0o42770 }],
-  ["of all users", { uid: 0, gid: 0, mode: 0o40777 }],
-])("folders that root creates in a bucket %s are like the bucket's", async (_whose, access) => {
-  const root = await mkdtemp(join(tmpdir(), "mm-file-bucket-"));
-  try {
-    await chown(root, access.uid, access.gid);
-    await chmod(root, access.mode & 0o7777);
-    const bucket = await FileBucket.open(settings(root), components);
-    await bucket.putIfAbsent("a/b/c", text("x"), { signal: new AbortController().signal });
-    for (const folder of ["~tmp", "a", "a/b"])
-      expect(await stat(join(root, folder))).toMatchObject(access);
-  } finally {
-    await rm(root, { recursive: true });
-  }
 });

@@ -1,9 +1,11 @@
 import { unlink } from "node:fs/promises";
-import { expect, test } from "@jest/globals";
+import { afterEach, expect, test } from "@jest/globals";
 import { walNumberOf } from "../../log/format/database-name.ts";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { barriersOnly, bench, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
+
+afterEach(() => bench.close());
 
 /** Three more column families, in a RocksDB before 7.1. Only barriers take a cut. */
 async function start(twoPhase = false): Promise<ModelDatabase> {

@@ -1,10 +1,12 @@
 import { appendFileSync } from "node:fs";
 import { setImmediate } from "node:timers/promises";
-import { describe, expect, test } from "@jest/globals";
+import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { afterBarrier, bench, openDatabase, startShipping } from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
+
+afterEach(() => bench.close());
 
 describe("a barrier", () => {
   test("resolves without an entry if nothing is new", async () => {

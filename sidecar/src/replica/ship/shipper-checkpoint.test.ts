@@ -1,5 +1,5 @@
 import { appendFile, link, mkdir, readdir, rm, stat } from "node:fs/promises";
-import { describe, expect, test } from "@jest/globals";
+import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
@@ -14,6 +14,8 @@ import {
 } from "./testing/bench-fixture.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
+
+afterEach(() => bench.close());
 
 /** Records the puts, and fails on request. */
 class CountingBucket extends MemoryBucket {

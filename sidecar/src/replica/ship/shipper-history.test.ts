@@ -1,10 +1,12 @@
 import { open as openFile, readFile, writeFile } from "node:fs/promises";
-import { describe, expect, test } from "@jest/globals";
+import { afterEach, describe, expect, test } from "@jest/globals";
 import { GroupAssembler } from "../../log/format/image.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
 import { barriersOnly, bench, openDatabase } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
+
+afterEach(() => bench.close());
 
 async function shipFirstRow(): Promise<ModelDatabase> {
   const database = await openDatabase({ config: barriersOnly, model: { namesMinimum: true } });

@@ -1,11 +1,13 @@
 import { statSync } from "node:fs";
 import { appendFile, mkdir, rename, rm, utimes, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
-import { expect, test } from "@jest/globals";
+import { afterEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { bench, openDatabase } from "./testing/bench-fixture.ts";
 import { HookedFileSystem, type FileCall } from "./testing/hooked-file-system.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
+
+afterEach(() => bench.close());
 
 /** After this time the listing of a directory is cached. */
 const SETTLED_MS = 150;

@@ -1,4 +1,4 @@
-import { describe, expect, test } from "@jest/globals";
+import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { databaseName } from "../../log/format/database-name.ts";
@@ -6,6 +6,8 @@ import { below } from "../disk/files/layout.ts";
 import { bench, openBench } from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 import { ModelDatabase } from "./testing/model-database.ts";
+
+afterEach(() => bench.close());
 
 /** The database, its WALs, and a second database. "" is the data directory. */
 const layouts: Readonly<Record<string, readonly [path: string, walPath: string, other: string]>> = {

@@ -1,8 +1,10 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { expect, test } from "@jest/globals";
+import { afterEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { shipDefaults } from "./ship-config.ts";
 import { afterBarrier, bench } from "./testing/bench-fixture.ts";
+
+afterEach(() => bench.close());
 
 const refused = new MetaMasterError("BucketAccessDenied", "no right to write snapshots");
 

@@ -1,8 +1,10 @@
-import { expect, test } from "@jest/globals";
+import { afterEach, expect, test } from "@jest/globals";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { afterBarrier, bench, openDatabase, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
+
+afterEach(() => bench.close());
 
 /** The database of a primary with ten rows in a checkpoint. */
 async function checkpointed(bucket: GatedBucket): Promise<ModelDatabase> {

@@ -1,10 +1,12 @@
 import { walFileName } from "../../rocksdb/file-names.ts";
-import { describe, expect, test } from "@jest/globals";
+import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { afterBarrier, bench, openDatabase } from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
+
+afterEach(() => bench.close());
 
 describe("the master is started again", () => {
   test("a checkpoint ships what it recovered before more WAL", async () => {

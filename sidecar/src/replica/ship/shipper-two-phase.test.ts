@@ -1,9 +1,11 @@
 import { writeFile } from "node:fs/promises";
-import { expect, test } from "@jest/globals";
+import { afterEach, expect, test } from "@jest/globals";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { barriersOnly, bench, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
+
+afterEach(() => bench.close());
 
 /** Ten rows in a checkpoint, and five more from two transactions that were open together. */
 async function written(

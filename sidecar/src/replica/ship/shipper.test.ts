@@ -1,5 +1,5 @@
 import { appendFile, rename, writeFile } from "node:fs/promises";
-import { describe, expect, test } from "@jest/globals";
+import { afterEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import {
@@ -11,6 +11,8 @@ import {
 } from "./testing/bench-fixture.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 import { rowsOf } from "./testing/recover.ts";
+
+afterEach(() => bench.close());
 
 describe("shipping one database", () => {
   test("a barrier ships everything written before it, WAL and tables", async () => {

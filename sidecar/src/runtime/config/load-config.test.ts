@@ -233,6 +233,9 @@ describe("environment variables and flags", () => {
   });
 
   test("a mistake in them names the variable or the flag", () => {
+    expect(problemsOf(good, { environment: { METAMASTER_EXCLUDE: "[a" } })[0]).toMatch(
+      /^METAMASTER_EXCLUDE: exclude: the value is not valid YAML/,
+    );
     expect(problemsOf(good, { environment: { METAMASTER_WAL_MAX_DELAY: "1" } })).toEqual([
       'METAMASTER_WAL_MAX_DELAY: wal.maxDelay: expected a duration, 1ms to 1m, found "1"; write it like 500ms, 15s, 5m or 1h',
     ]);

@@ -39,11 +39,7 @@ export function fromEnvironment(
     if (!name.startsWith(PREFIX) || text === undefined) continue;
     const node = known.get(name);
     if (node !== undefined) {
-      overrides.push({
-        path: node.path.split("."),
-        value: fromText(text, node),
-        source: name,
-      });
+      addValue({ overrides, problems }, node, { path: node.path.split("."), source: name }, text);
       continue;
     }
     const near = nearest(
@@ -103,20 +99,7 @@ export function fromFlags(assignments: readonly string[]): Overrides {
       });
       continue;
     }
-    try {
-      overrides.push({
-        path,
-        value: fromText(assignment.slice(equals + 1), node),
-        source,
-      });
-    } catch (error) {
-      problems.push({
-        path: pathText(path),
-        line: undefined,
-        source,
-        message: `the value is not valid YAML: ${messageOf(error)}`,
-      });
-    }
+    addValue({ overrides, problems }, node, { path, source }, assignment.slice(equals + 1));
   }
   return { overrides, problems };
 }
@@ -131,8 +114,18 @@ function parsePath(text: string): (string | number)[] | undefined {
 }
 
 /** Text is taken as it is, so that `member=007` stays text; everything else is YAML. */
-function fromText(text: string, { type }: SchemaNode): unknown {
-  return type === "string" ? text : parseYaml(text);
+function addValue(
+  found: { overrides: Override[]; problems: Problem[] },
+  { type }: SchemaNode,
+  { path, source }: Omit<Override, "value">,
+  text: string,
+): void {
+  try {
+    found.overrides.push({ path, value: type === "string" ? text : parseYaml(text), source });
+  } catch (error) {
+    const message = `the value is not valid YAML: ${messageOf(error)}`;
+    found.problems.push({ path: pathText(path), line: undefined, source, message });
+  }
 }
 
 /** Returns a copy of the file's settings with the overrides in it. Later overrides win. */

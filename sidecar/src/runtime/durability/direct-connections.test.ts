@@ -1,8 +1,9 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { createServer, type AddressInfo } from "node:net";
+import { createServer } from "node:net";
 import { promisify } from "node:util";
 import { afterEach, expect, test } from "@jest/globals";
+import { freePort } from "../../../../e2e/tools/free-port.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { healthProbe } from "../master/health-probes.ts";
 import { DirectConnections } from "./direct-connections.ts";
@@ -56,8 +57,9 @@ test.each<[keyof typeof clients, hasProbes: boolean, isNamed: boolean]>([
       .resume()
       .write("\n"),
   );
-  await once(master.listen(0, "127.0.0.1"), "listening");
-  const { port } = master.address() as AddressInfo;
+  // Closed connections of other tests stay listed for a minute, on the ports that the kernel picks.
+  const port = await freePort();
+  await once(master.listen(port, "127.0.0.1"), "listening");
   const clock = new ManualClock();
   const pids = [process.pid];
   let lagMs = 0;

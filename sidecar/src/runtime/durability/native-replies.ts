@@ -23,7 +23,7 @@ export function checkReplyProgram(program: string): void {
     "NativeCodeMissing",
     `\`durability: OnReply\` needs ${program}, which can't be executed: ${problem}.`,
     {
-      hint: "Install gcc and run `make build` on this machine. If the file exists, check that no `noexec` mount or security policy forbids it.",
+      hint: "Install gcc and run `make install` again. If the file exists, check that no `noexec` mount or security policy forbids it.",
       details: { program },
     },
   );

@@ -28,16 +28,20 @@ export function withSyncLibrary(
   };
 }
 
+/** Says why the master can't load the library. Undefined if it can. */
+export function syncLibraryFault(library: string): string | undefined {
+  if (!existsSync(library)) return "is missing: `make build` found no C compiler";
+  return /[\s:]/.test(library)
+    ? "can't be preloaded, because its path has a space or a colon"
+    : undefined;
+}
+
 /**
  * Throws `NativeCodeMissing` if the library was not built or can't be preloaded from its path.
  * `setting`: the one that needs it, for the error.
  */
 export function checkSyncLibrary(library: string, setting = "durability: OnSync"): void {
-  const problem = !existsSync(library)
-    ? "is missing: `make build` found no C compiler"
-    : /[\s:]/.test(library)
-      ? "can't be preloaded, because its path has a space or a colon"
-      : undefined;
+  const problem = syncLibraryFault(library);
   if (problem === undefined) return;
   throw new MetaMasterError(
     "NativeCodeMissing",

@@ -1,4 +1,4 @@
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import {
   existsSync,
   mkdirSync,
@@ -415,7 +415,6 @@ describe("/proc", () => {
   });
 
   test("the holder of a lock is found by device and inode", async () => {
-    if (spawnSync("sh", ["-c", "command -v flock"]).status !== 0) return;
     writeFileSync(file("LOCK"), "");
     expect(lockHolders([directory, join(directory, "gone")])).toEqual([]);
     const holder = spawn("flock", ["-x", file("LOCK"), "sh", "-c", "echo held; exec sleep 1000"], {

@@ -2,16 +2,20 @@ import { expect, test } from "@jest/globals";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo } from "node:net";
+import { freePort } from "../../../../e2e/tools/free-port.ts";
 import { readSockets } from "./pod-sockets.ts";
+
+/** Unlike a pod, this test shares its table with other tests, which leave thousands of sockets. */
+const readAll = (proxied: number[]) => readSockets(proxied, { bytesMax: Infinity });
 
 test("a port on loopback counts only if the sidecar forwards to it, and only while it is open", async () => {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address() as AddressInfo;
-  expect(readSockets([])?.ports ?? []).not.toContain(port);
-  expect(readSockets([port])?.ports).toContain(port);
+  expect(readAll([])?.ports ?? []).not.toContain(port);
+  expect(readAll([port])?.ports).toContain(port);
   await once(server.close(), "close");
-  expect(readSockets([port])?.ports ?? []).not.toContain(port);
+  expect(readAll([port])?.ports ?? []).not.toContain(port);
 });
 
 /** Hangs from its first connection on, until its input ends. */
@@ -22,23 +26,25 @@ const server = require("node:net").createServer((socket) => {
   socket.end();
 }).listen(0, "127.0.0.1", () => require("node:fs").writeSync(1, String(server.address().port)));`;
 
-/** Answers one connection if it has an argument, and then hangs. */
+/** Answers one connection if it has an argument after its port, and then hangs. */
 const ONCE = `
 const { readFileSync, writeSync } = require("node:fs");
 const hang = (text) => (writeSync(1, text), readFileSync(0));
 const server = require("node:net").createServer((socket) => socket.resume().end().on("close", () => hang("closed")));
-server.listen(0, "127.0.0.1", () => (process.argv[1] ? writeSync.bind(null, 1) : hang)(String(server.address().port)));`;
+server.listen(process.argv[1], "127.0.0.1", () => (process.argv[2] ? writeSync.bind(null, 1) : hang)(String(server.address().port)));`;
 
 test.each([[["serves"]], [[]]])("a port is used once it has served a client: %j", async (args) => {
-  const child = spawn(process.execPath, ["-e", ONCE, ...args], { stdio: "pipe" });
-  const port = Number(String(await once(child.stdout, "data")));
+  // Closed connections of other tests stay listed for a minute, on the ports that the kernel picks.
+  const port = await freePort();
+  const child = spawn(process.execPath, ["-e", ONCE, `${port}`, ...args], { stdio: "pipe" });
+  await once(child.stdout, "data");
   const open = () => connect(port, "127.0.0.1").on("error", () => undefined);
   const sockets = [open().resume()];
   try {
     if (args.length > 0) await once(child.stdout, "data");
     sockets.push(open());
     await once(sockets[1]!, "connect");
-    expect(readSockets([port])?.used?.includes(port)).toBe(args.length > 0);
+    expect(readAll([port])?.used?.includes(port)).toBe(args.length > 0);
   } finally {
     child.kill("SIGKILL");
     for (const socket of sockets) socket.destroy();
@@ -49,8 +55,7 @@ test("only connections that wait to be accepted are listed, also if the client h
   const child = spawn(process.execPath, ["-e", SERVER], { stdio: ["pipe", "pipe", "inherit"] });
   const port = Number(String(await once(child.stdout, "data")));
   const open = () => connect(port, "127.0.0.1").on("error", () => undefined);
-  const waiting = () =>
-    [...(readSockets([port])?.unaccepted ?? [])].filter(([, to]) => to === port);
+  const waiting = () => [...(readAll([port])?.unaccepted ?? [])].filter(([, to]) => to === port);
   const sockets = [open()];
   try {
     await once(child.stdout, "data");
@@ -59,7 +64,7 @@ test("only connections that wait to be accepted are listed, also if the client h
     await Promise.all(sockets.slice(1).map((socket) => once(socket, "connect")));
     const before = waiting();
     expect(before).toHaveLength(2);
-    expect(readSockets([port])?.used).toContain(port);
+    expect(readAll([port])?.used).toContain(port);
     await once(sockets[1]!.end(), "finish");
     expect(waiting()).toEqual(before);
     sockets.push(...Array.from({ length: 20 }, open));

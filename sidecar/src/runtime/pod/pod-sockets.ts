@@ -22,8 +22,10 @@ export interface Sockets {
  * ports that the sidecar forwards to over loopback. Undefined: the kernel doesn't list its sockets,
  * as in some sandboxes.
  */
-export function readSockets(proxied: readonly number[]): Sockets | undefined {
-  const limits = { bytesMax: TABLE_BYTES_MAX };
+export function readSockets(
+  proxied: readonly number[],
+  limits = { bytesMax: TABLE_BYTES_MAX },
+): Sockets | undefined {
   const listeners = tcpSockets({ ...limits, onlyListeners: true });
   // The sidecar itself listens.
   if (listeners.length === 0) return undefined;

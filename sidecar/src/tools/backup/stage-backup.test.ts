@@ -88,6 +88,8 @@ test("the backup of an earlier log replaces the files of all members, and the lo
 });
 
 test("a backup is not restored twice while the log has its undo, unlike a slot of its number", async () => {
+  // Timing decides the length of both logs, and that slot must not be one of the undo.
+  while ((await end()).position.slot <= backup.position.slot) await running.write();
   const snapshot = await stage();
   await commit(await prepare(snapshot));
   const deps = { ...running.primary.deps, bodyBytesMax: 2200 };

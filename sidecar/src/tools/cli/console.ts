@@ -78,7 +78,7 @@ function jsonValue(key: string, value: unknown): unknown {
 export function errorText(error: unknown, verbose: boolean): string {
   const lines = [`error: ${scrubLines(messageOf(error))}`];
   if (error instanceof MetaMasterError) {
-    lines.push(`  what to do: ${error.hint}`);
+    if (error.hint !== "") lines.push(`  what to do: ${error.hint}`);
     lines.push(`  code: ${error.code} (docs/reference/errors.md)`);
   } else {
     lines.push("  This is a bug in MetaMaster. Please report it with the output of --verbose.");

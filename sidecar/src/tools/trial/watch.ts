@@ -8,7 +8,11 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { MasterInspector } from "../../runtime/durability/master-inspector.ts";
 import { openFilesOf } from "../../runtime/proc/open-files.ts";
-import { SYNC_LIBRARY, withSyncLibrary } from "../../runtime/durability/preload.ts";
+import {
+  SYNC_LIBRARY,
+  syncLibraryFault,
+  withSyncLibrary,
+} from "../../runtime/durability/preload.ts";
 import { syncListener, type Sync } from "../../runtime/durability/sync-listener.ts";
 import { replicatedPaths } from "../../runtime/durability/synced-files.ts";
 import { healthProbe } from "../../runtime/master/health-probes.ts";
@@ -80,7 +84,12 @@ export async function watchMaster(
   // The master may change its user.
   chmodSync(folder, 0o755);
   const socket = join(folder, "sync.sock");
-  const env = withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket });
+  const fault = syncLibraryFault(SYNC_LIBRARY);
+  if (fault)
+    deps.note(
+      `Syncs are not watched, so the master must call the barrier. ${SYNC_LIBRARY} ${fault}.`,
+    );
+  const env = fault ? process.env : withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket });
   const trial = new TrialMaster({ ...config, env, health: { type: "None" } }, deps);
   const watch = new Watch(config, deps, trial, socket);
   const server = syncListener(socket, {

@@ -1,11 +1,8 @@
-import { afterEach } from "@jest/globals";
 import { Bench, type BenchOptions } from "./harness.ts";
 import type { ModelDatabase } from "./model-database.ts";
 
-/** The bench of the running test. Each test opens one, and this file closes it. */
+/** The bench of the running test. Each test opens one, and its file closes it in `afterEach`. */
 export let bench: Bench;
-
-afterEach(() => bench.close());
 
 /** An empty data directory. The shipper doesn't run yet. */
 export async function openBench(options: BenchOptions = {}): Promise<void> {

@@ -19,7 +19,7 @@ import { clusterName } from "../../trial/cluster-name.ts";
 import { takenPorts } from "../../trial/listeners.ts";
 import { MasterLog } from "../../trial/master-log.ts";
 import { configText, resourceText, type Proposal } from "../../trial/proposal.ts";
-import { proxiesFor, recommend } from "../../trial/recommendation.ts";
+import { callsBarrier, proxiesFor, recommend } from "../../trial/recommendation.ts";
 import { databasesIn, survey } from "../../trial/survey.ts";
 import { watchMaster, type EndOfWatch } from "../../trial/watch.ts";
 import type { Observation, WatchConfig } from "../../trial/watch.ts";
@@ -51,7 +51,7 @@ export async function initCommand(
   const command = masterCommand(words, "metamaster init --data ./data --bucket URL");
   const { system, logger, signal } = context;
   const { given, config } = givenSettings(context, options, command);
-  checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
+  if (config.durability !== "Async") checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
   if (options.printsResource && config.bucket.url.startsWith("file:")) {
     throw new MetaMasterError("UsageInvalid", "A MetaMasterCluster can't use a file:// bucket.", {
       hint: "Give --bucket the URL of an object store, or leave out `-o yaml`.",
@@ -243,6 +243,9 @@ function propose(
     const message = "Too few writes of clients were seen to choose `durability`.";
     throw new MetaMasterError("NothingObserved", message);
   }
+  // Any other choice depends on the syncs, which only the library shows.
+  if (chosen === undefined && !callsBarrier(observation))
+    checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
   const [taken, { min, max }] = [takenPorts(), ephemeralPorts()];
   const isFree = (port: number): boolean =>
     !taken.includes(port) && port !== config.http.address.port && (port < min || port > max);

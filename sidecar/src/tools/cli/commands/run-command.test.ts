@@ -2,7 +2,8 @@ import { existsSync } from "node:fs";
 import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { afterEach, beforeEach, expect, jest, test } from "@jest/globals";
+import { standardError } from "../../../base/output.ts";
 import { openSystem } from "../../../runtime/app/system.ts";
 import { CommandContext } from "../command-context.ts";
 import { runCommand, type RunSignals } from "./run-command.ts";
@@ -19,6 +20,7 @@ beforeEach(async () => {
 afterEach(() => rm(folder, { recursive: true, force: true }));
 
 test("an uncaught error kills the master and exits with 70", async () => {
+  const logged = jest.spyOn(standardError, "write").mockReturnValue();
   const system = openSystem();
   const streams = { out: () => undefined, err: () => undefined, isTerminal: false };
   const context = new CommandContext(
@@ -51,6 +53,7 @@ test("an uncaught error kills the master and exits with 70", async () => {
   const pid = (await readFile(pidFile, "utf8")).trim();
   told.defect?.(new Error("planted"));
   expect(await exited.promise).toBe(70);
+  expect(logged).toHaveBeenCalledWith(expect.stringContaining("killing the master: planted"));
   expect(existsSync(`/proc/${pid}`)).toBe(false);
   // The stub let the process go on: the member would start its master again.
   told.stop?.("SIGTERM");

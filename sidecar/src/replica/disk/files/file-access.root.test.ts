@@ -19,7 +19,6 @@ afterEach(async () => {
 
 const fs = new NodeFileSystem();
 const quiet = (): void => undefined;
-const isRoot = process.getuid?.() === 0;
 
 /** Permissions and owner of all files and directories, without MetaMaster's own. */
 async function accessBelow(directory: string, path = ""): Promise<Map<string, string>> {
@@ -58,7 +57,7 @@ async function protectedPrimary(): Promise<Member> {
   await database.put(3);
   await database.flush();
   await database.put(3);
-  if (isRoot) await giveAway(primary.directory);
+  await giveAway(primary.directory);
   await chmod(`${primary.directory}/KEY`, 0o600);
   await primary.checkpoint();
   return primary;
@@ -97,7 +96,7 @@ test("a standby and a restored member have the primary's permissions and owners"
   await early.follow();
   const primary = await protectedPrimary();
   const expected = await accessBelow(primary.directory);
-  expect(expected.get("/db")).toMatch(isRoot ? /^750 1234:4321$/ : /^750/);
+  expect(expected.get("/db")).toMatch(/^750 1234:4321$/);
   expect(expected.get("/meta")).toMatch(/^750/);
   await early.catchUp();
   await early.follower?.save();

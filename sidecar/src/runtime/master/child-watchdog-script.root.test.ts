@@ -1,4 +1,4 @@
-import { spawn, spawnSync, type ChildProcess } from "node:child_process";
+import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -59,9 +59,8 @@ async function startScript(shell: readonly string[], deadline: number | "forever
   return { master, stdin: watchdog.stdin, group, setUptime, write };
 }
 
-const shells = [["dash"], ["bash"], ["busybox", "sh"]].filter(
-  ([name]) => spawnSync("sh", ["-c", `command -v ${name}`]).status === 0,
-);
+/** `make test-system` installs BusyBox. */
+const shells = [["dash"], ["bash"], ["busybox", "sh"]];
 
 describe.each(shells.map((shell) => [shell.join(" "), shell] as const))("in %s", (_name, shell) => {
   const endless = "sleep 1000";

@@ -8,10 +8,10 @@ import { join } from "node:path";
 import { eventually } from "../tools/wait.ts";
 import { nodeReady, type Cluster, type ClusterNode } from "./cluster.ts";
 import { addNode, busyboxRoot, writeImages } from "./image.ts";
-import { createCluster } from "./provider.ts";
+import { LocalCluster } from "./local/local.ts";
 import { scenariosOn } from "./scenario.ts";
 
-// The faults that a provider can cause. Scenarios of different nodes run at the same time.
+// The faults that the test cluster can cause. Scenarios of different nodes run at the same time.
 const IMAGE = "kube.local/smoke:1";
 const WAIT = { timeoutMs: 120_000 };
 const SETUP_MS_MAX = 50 * 60_000;
@@ -22,7 +22,7 @@ let cluster: Cluster;
 const scenario = scenariosOn(() => cluster);
 
 beforeAll(async () => {
-  cluster = createCluster();
+  cluster = new LocalCluster();
   await cluster.build();
   await cluster.up(3);
   const folder = await mkdtemp(join(tmpdir(), "metamaster-smoke-"));

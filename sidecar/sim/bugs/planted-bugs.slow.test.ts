@@ -70,7 +70,7 @@ async function firstFailure(name: string): Promise<Outcome | undefined> {
   return undefined;
 }
 
-/** All of them take a third of the unit tests' time, so only `make all-tests` searches them all. */
+/** All of them take minutes, so only `make all-tests` searches them all. */
 const searched = Object.keys(plantedBugs).filter(
   (_name, index) => process.env["METAMASTER_ALL_TESTS"] === "true" || index % 4 === 0,
 );
