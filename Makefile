@@ -67,7 +67,7 @@ endif
 
 system-notice: needs-linux+amd64+debian+root+go+micromamba$(if $(WITH_CLUSTER),+cgroup-v1)
 	@echo "Suites: $(SYSTEM_SUITES)"
-	@echo "The default ones take 45 minutes on two cores. The first run installs tools for 20 more."
+	@echo "The default ones take 50 minutes on two cores. The first run installs tools for 20 more."
 
 test-store: build ### the contract tests and a failover in your own store (BUCKET=s3://bucket/prefix, ENDPOINT=, REGION=)
 	@node e2e/store/main.ts
