@@ -5,6 +5,7 @@ import type { NetworkFaults } from "./environment/network.ts";
 import type { FileSystemTiming } from "./environment/sim-file-system.ts";
 import type { PeerFaults } from "./environment/sim-peer-network.ts";
 import type { OutageCell } from "./outage/outage-table.ts";
+import type { SharedOutageCell } from "./outage/shared-outage-table.ts";
 import type { MasterProfile } from "./master/model-profile.ts";
 
 export const dataDirectory = "/data";
@@ -132,6 +133,7 @@ export const scenarios = [
   "SlowClaim",
   "Successor",
   "Outage",
+  "SharedOutage",
   "Compaction",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
@@ -147,6 +149,8 @@ export interface Profile {
   readonly cell?: Cell;
   /** Only in scenario `Outage`. */
   readonly outage?: OutageCell;
+  /** Only in scenario `SharedOutage`. */
+  readonly sharedOutage?: SharedOutageCell;
   /** Only in scenario `Compaction`. */
   readonly compaction?: CompactionCell;
   /** Only in scenario `ApiOutage`. */

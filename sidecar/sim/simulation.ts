@@ -25,6 +25,8 @@ import { runBootstrapScenario } from "./bootstrap-scenario.ts";
 import { drawLayout, withLayout, type DatabaseLayout } from "./master/database-layouts.ts";
 import { runOutageScenario, withOutage } from "./outage/outage-scenario.ts";
 import { outageCellOf } from "./outage/outage-table.ts";
+import { runSharedOutageScenario, withSharedOutage } from "./outage/shared-outage-scenario.ts";
+import { sharedOutageCellOf } from "./outage/shared-outage-table.ts";
 import { profileOf, randomScenario } from "./draw-profile.ts";
 import { dataDirectory, type Scenario, type Profile } from "./profile.ts";
 import { epochMs } from "./environment/sim-clock.ts";
@@ -46,7 +48,7 @@ export interface SimulationOptions {
   readonly successor?: boolean | undefined;
   /** Overrides whether the seed has limited links and large compactions, if its scenario may. */
   readonly largeCompactions?: boolean | undefined;
-  /** Values that the cell of scenario `Compaction` must have. */
+  /** Values that the cell of scenario `Compaction` or `SharedOutage` must have. */
   readonly cell?: readonly string[] | undefined;
   /** Overrides where the databases are. */
   readonly layout?: DatabaseLayout | undefined;
@@ -133,6 +135,12 @@ class SimulationRun implements ScenarioContext {
     let paired = plain;
     if (chosen === "Outage")
       paired = withOutage(plain, bug.outage?.(outageCellOf(seed)) ?? outageCellOf(seed), choice);
+    else if (chosen === "SharedOutage")
+      paired = withSharedOutage(
+        plain,
+        sharedOutageCellOf(seed, options.cell ?? bug.shared),
+        choice,
+      );
     else if (chosen === "Compaction")
       paired = withCompactionCell(
         plain,
@@ -144,7 +152,8 @@ class SimulationRun implements ScenarioContext {
     const isLarge = large.chance(LARGE_COMPACTIONS_SHARE) && bug === noBug;
     if ((options.largeCompactions ?? isLarge) && mayHaveLargeCompactions(paired))
       paired = withLargeCompactions(paired, large);
-    const keepsElection = bug === noBug || ["Successor", "Outage", "Compaction"].includes(chosen);
+    const keepsElection =
+      bug === noBug || ["Successor", "Outage", "SharedOutage", "Compaction"].includes(chosen);
     const places = layout ?? (bug === noBug ? drawLayout(random.stream("places")) : "Apart");
     const profile: Profile = {
       ...paired,
@@ -184,6 +193,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "Hanging") return await runHangingScenario(this);
     if (scenario === "Successor") return await runSuccessorScenario(this);
     if (scenario === "Outage") return await runOutageScenario(this);
+    if (scenario === "SharedOutage") return await runSharedOutageScenario(this);
     if (scenario === "Compaction") return await runCompactionScenario(this);
     const cluster = this.addCluster("", "m");
     cluster.start();

@@ -1,5 +1,7 @@
 import { DiskCheck } from "../../src/member/failures/disk-check.ts";
 import { StartLimit } from "../../src/member/rules/start-limit.ts";
+import { HeadStart } from "../../src/member/standby/head-start.ts";
+import { SharedOutage } from "../../src/member/standby/shared-outage.ts";
 import { Term } from "../../src/member/term/term.ts";
 import { patched, patchedGetter } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
@@ -49,5 +51,23 @@ export function restartHeldMaster(): PlantedBug {
       platform: "Kubernetes",
     }),
     install: () => patched(Term.prototype, "isHeld", () => () => false),
+  };
+}
+
+/** A standby takes the primary's silence during a shared outage for a failure. */
+export function raceOldPrimary(): PlantedBug {
+  return {
+    scenario: "SharedOutage",
+    shared: ["BucketRefuses", "Log", "Survives"],
+    install: () => patched(HeadStart.prototype, "leftMs", () => () => 0),
+  };
+}
+
+/** A standby that can read the log takes the bucket for fine. */
+export function overlookRefusedPuts(): PlantedBug {
+  return {
+    scenario: "SharedOutage",
+    shared: ["PutsDenied", "Log", "Survives"],
+    install: () => patched(SharedOutage.prototype, "checkPuts", () => async () => undefined),
   };
 }

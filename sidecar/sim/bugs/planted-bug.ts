@@ -44,6 +44,8 @@ export interface PlantedBug {
   readonly outage?: (cell: OutageCell) => OutageCell;
   /** Values that the cell of scenario `Compaction` must have. */
   readonly compaction?: readonly string[];
+  /** Values that the cell of scenario `SharedOutage` must have. */
+  readonly shared?: readonly string[];
   /** Patches classes. Returns a function that undoes it. */
   readonly install?: () => () => void;
   readonly fs?: (fs: FileSystem) => FileSystem;
@@ -89,8 +91,10 @@ export interface PlantedBug {
 export const noBug: PlantedBug = {};
 
 /** The profile that shows the bug, without the bug itself. */
-export function withoutBug({ adjust, scenario, cell, compaction }: PlantedBug): PlantedBug {
+export function withoutBug(bug: PlantedBug): PlantedBug {
+  const { adjust, scenario, cell, compaction, shared } = bug;
   return {
+    ...(shared === undefined ? {} : { shared }),
     ...(adjust === undefined ? {} : { adjust }),
     ...(cell === undefined ? {} : { cell }),
     ...(compaction === undefined ? {} : { compaction }),

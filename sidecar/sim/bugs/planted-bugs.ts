@@ -69,7 +69,13 @@ import {
   trustObjectNames,
 } from "./object-bugs.ts";
 
-import { ignoreProgress, restartHeldMaster, stayOnFailingDisk } from "./outage-bugs.ts";
+import {
+  ignoreProgress,
+  overlookRefusedPuts,
+  raceOldPrimary,
+  restartHeldMaster,
+  stayOnFailingDisk,
+} from "./outage-bugs.ts";
 import { waitForHungRequests, waitForHungUploads } from "./hanging-bugs.ts";
 import { claimInEmptyLog, restoreDeletedIdentity } from "./deletion-bugs.ts";
 import {
@@ -188,6 +194,8 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   streamFromEmptyState,
   keepDiskAfterUndo,
   trustSegments,
+  raceOldPrimary,
+  overlookRefusedPuts,
   ...successorBugs,
   ...tailBugs,
   ...uploadBugs,

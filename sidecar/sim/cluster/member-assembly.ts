@@ -201,8 +201,8 @@ export class SimulatedMember {
   #probe(): (signal: AbortSignal) => Promise<void> {
     const { clock, profile } = this.#deps;
     const random = this.#deps.random.stream("proof");
-    // That scenario compares the times of two starts.
-    const isSlow = random.chance(0.3) && profile.scenario !== "Compaction";
+    // Those scenarios compare the times of two starts.
+    const isSlow = random.chance(0.3) && !["Compaction", "SharedOutage"].includes(profile.scenario);
     const ms = isSlow ? 2 * profile.leaseMs * random.float() : 0;
     return async (signal) => {
       await clock.sleep(ms, signal);

@@ -85,7 +85,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             pieces: { bodyBytesMax: successor.tailBytes, maxDelayMs: ship.maxDelayMs },
           },
   };
-  if (profile.compaction !== undefined) return common;
+  if (profile.compaction !== undefined || profile.sharedOutage !== undefined) return common;
   if (profile.outage !== undefined) {
     const { durability: mode, health } = profile.outage;
     return {
@@ -115,7 +115,8 @@ function slowestOf({ linkBytesPerSecond }: Profile, unlimited: number): number {
 }
 
 function putConfigOf(profile: Profile): PutConfig {
-  if (["Hanging", "Outage", "Compaction"].includes(profile.scenario)) return putDefaults;
+  if (["Hanging", "Outage", "SharedOutage", "Compaction"].includes(profile.scenario))
+    return putDefaults;
   return {
     ...putDefaults,
     tryMs: 400,
@@ -127,7 +128,7 @@ function putConfigOf(profile: Profile): PutConfig {
 /** Undefined: the run tests the deadlines of production. */
 export function retryPolicyOf(profile: Profile): RetryPolicy | undefined {
   const { scenario, leaseMs } = profile;
-  if (["Hanging", "SlowClaim", "Outage"].includes(scenario)) return undefined;
+  if (["Hanging", "SlowClaim", "Outage", "SharedOutage"].includes(scenario)) return undefined;
   const minBytesPerSecond = slowestOf(profile, 1_000_000);
   if (scenario === "Compaction")
     return {

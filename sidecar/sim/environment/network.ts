@@ -48,8 +48,13 @@ export const noFaults: NetworkFaults = {
 /** The network route from a machine to a server. */
 export interface Route {
   faults: NetworkFaults;
-  /** `cut`: requests are lost. `mute`: responses are lost. `refused`: calls fail at once. */
-  state: "open" | "cut" | "mute" | "refused";
+  /**
+   * `cut`: requests are lost. `mute`: responses are lost. `refused`: calls fail at once. `denied`:
+   * the bucket rejects the credentials.
+   */
+  state: "open" | "cut" | "mute" | "refused" | "denied";
+  /** The state for puts alone. */
+  puts?: "refused" | "denied" | undefined;
   /** Undefined: the bandwidth is unlimited. */
   link?: Link | undefined;
   /** If set, the next large upload is lost. It is called then, and removed. */
@@ -90,12 +95,12 @@ export function callOver<T>(end: NetworkEnd, call: NetworkCall<T>): Promise<T> {
   const delayMs = random.float() * (call.slow === true ? faults.listDelayMsMax : faults.delayMsMax);
   const outcome = outcomeOf(random, faults);
   if (route.state === "cut" || outcome === "swallowed") return response.promise;
-  if (route.state === "refused" || outcome === "failed") {
-    response.later(delayMs, () =>
-      response.fail(
-        new MetaMasterError(`${call.codes}Unavailable`, `${call.what}: the connection broke.`),
-      ),
-    );
+  if (route.state === "refused" || route.state === "denied" || outcome === "failed") {
+    const error =
+      route.state === "denied"
+        ? new MetaMasterError("BucketAccessDenied", `${call.what}: access is denied.`)
+        : new MetaMasterError(`${call.codes}Unavailable`, `${call.what}: the connection broke.`);
+    response.later(delayMs, () => response.fail(error));
     return response.promise;
   }
   const arriveMs = outcome === "late" ? random.float() * faults.lateMsMax : delayMs;

@@ -16,6 +16,7 @@ import { transferDefaults, transferMs } from "../../src/bucket/transfer.ts";
 import type { Link } from "./link.ts";
 import { callOver, type NetworkEnd } from "./network.ts";
 import { SimulatedClock } from "./sim-clock.ts";
+import { never } from "./sim-process.ts";
 import type { ObjectStore, StoreView } from "./object-store.ts";
 
 export interface SimBucketDeps extends NetworkEnd {
@@ -123,8 +124,14 @@ export class SimulatedBucket implements Bucket {
     call: CallOptions,
     effect: Effect<Promise<T>>,
   ): Promise<T> {
-    const { link } = this.#deps.route;
+    const { route } = this.#deps;
+    const { link, puts } = route;
     const what = `${request.operation} ${request.key}`;
+    if (puts !== undefined)
+      return callOver<T>(
+        { ...this.#deps, route: { ...route, state: puts } },
+        { what, codes: "Bucket", ...call, effect: never },
+      );
     if (link === undefined) return this.#call(what, call, effect);
     const startMs = this.#clock.monotonicMs();
     return this.#transfer(link, request, bytes, call).then(() =>

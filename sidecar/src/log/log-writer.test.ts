@@ -123,14 +123,15 @@ describe("appending", () => {
     expect(await texts(a)).toEqual(["claim", "one", "two"]);
   });
 
-  test("retries refused credentials slowly and reports them", async () => {
+  test("retries refused credentials at first soon, then slowly, and reports them", async () => {
     const { a, writer, clock } = await setUp();
-    let left = 3;
+    let left = 10;
     a.bucket.fate = () => (left-- > 0 ? "denied" : "right");
     await writer.append(wal("one"), never);
-    expect(a.errors).toHaveLength(3);
+    expect(a.errors).toHaveLength(10);
     expect(a.errors[0]?.error.code).toBe("BucketAccessDenied");
-    for (const ms of clock.slept) expect(ms).toBeGreaterThanOrEqual(5_000);
+    expect(clock.slept[0]).toBeLessThanOrEqual(250);
+    for (const ms of clock.slept.slice(5)) expect(ms).toBeGreaterThanOrEqual(2_500);
   });
 
   test("pauses grow up to their limit", async () => {

@@ -15,7 +15,7 @@ export interface PutConfig {
   /** A slower put is aborted and repeated. */
   readonly minBytesPerSecond: number;
   readonly backoff: BackoffPolicy;
-  /** After an error that only a person can fix (credentials, a deleted bucket). */
+  /** After an error that usually only a person can fix (credentials, a deleted bucket). */
   readonly invalidBackoff: BackoffPolicy;
 }
 
@@ -23,7 +23,7 @@ export const putDefaults: PutConfig = {
   tryMs: 5_000,
   minBytesPerSecond: 256 * 1024,
   backoff: { minMs: 40, maxMs: 2_000, jitter: 1 },
-  invalidBackoff: { minMs: 10_000, maxMs: 10_000 },
+  invalidBackoff: { minMs: 250, maxMs: 5_000 },
 };
 
 /**

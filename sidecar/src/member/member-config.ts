@@ -107,7 +107,7 @@ export function defaultMemberConfig(
     diskCheckMs: 2000,
     saveIntervalMs: 10_000,
     repeatedFailures: { minMs: 1000, maxMs: 60_000, forgetAfterMs: 4 * leaseMs },
-    retry: { minMs: 100, maxMs: 10_000 },
+    retry: { minMs: 100, maxMs: 5000 },
     haltRetry: { minMs: 5000, maxMs: 300_000 },
   };
 }

@@ -63,6 +63,10 @@ export interface Replication {
   readonly isFounder?: boolean;
   /** The history begins with the copy of `bootstrap.from` in this data directory, never empty. */
   readonly isCopy?: boolean;
+  /** The machine has restarted since the last run in this data directory. */
+  readonly hasRebooted?: boolean;
+  /** `Store.onAnswer` */
+  readonly onAnswer: (listener: () => void) => void;
   /** Must pass before this member claims. */
   readonly conformance: BucketConformance;
   readonly standbyAnswers: StandbyAnswers;

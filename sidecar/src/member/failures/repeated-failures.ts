@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/clock.ts";
 import { Backoff, exponentialBackoff } from "../../base/concurrency/backoff.ts";
-import { codeOf, MetaMasterError } from "../../base/errors.ts";
+import { codeOf, hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { FailedTerms } from "../rules/failed-terms.ts";
 import type { HaltReason } from "./halt-reasons.ts";
 import type { MemberConfig } from "../member-config.ts";
@@ -35,6 +35,7 @@ interface Failure {
  */
 export class RepeatedFailures {
   readonly #config: MemberConfig["repeatedFailures"];
+  readonly #leaseMs: number;
   readonly #clock: Clock;
   readonly #failedTerms: FailedTerms;
   readonly #haltRetry: Backoff;
@@ -48,6 +49,7 @@ export class RepeatedFailures {
 
   constructor(config: MemberConfig, clock: Clock, failedTerms: FailedTerms) {
     this.#config = config.repeatedFailures;
+    this.#leaseMs = config.leaseMs;
     this.#clock = clock;
     this.#failedTerms = failedTerms;
     this.#haltRetry = new Backoff(config.haltRetry);
@@ -67,7 +69,7 @@ export class RepeatedFailures {
   }
 
   add(resync: Resync): AfterFailure {
-    const { reason, haltIfRepeated } = resync;
+    const { reason, cause, haltIfRepeated } = resync;
     this.#forgetIfOver();
     this.#workedMs = 0;
     const before = this.#failures.get(kindOf(resync));
@@ -78,7 +80,10 @@ export class RepeatedFailures {
     if (haltIfRepeated !== undefined && reason === before.reason)
       return { action: "Halt", reason: haltIfRepeated };
     this.#repeated = failure;
-    return { action: "Resync", pauseMs: exponentialBackoff(this.#config)(before.times) };
+    const pauseMs = exponentialBackoff(this.#config)(before.times);
+    // A lease lets a better member take over. If all had the outage, this one must be back in time.
+    const isExpired = hasCode(cause, "LeadershipLost") && cause.details["isExpired"] === true;
+    return { action: "Resync", pauseMs: isExpired ? Math.min(pauseMs, this.#leaseMs) : pauseMs };
   }
 
   /** How long a halt that may end by itself lasts. Each one is longer than the last. */

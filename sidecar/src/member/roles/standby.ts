@@ -77,6 +77,7 @@ async function follow(
       if (standby.mayHoldLease && election.wantsHandover) await handoverRequest.send(stop);
       if (step.pollsAtOnce) continue;
       const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));
+      standby.outage.headStart.idleUntil(clock.monotonicMs() + delayMs);
       await sleepOrNotified(clock, delayMs, { notify: election.changed, since }, stop);
     } catch (error) {
       if (stop.aborted) break;
@@ -97,7 +98,9 @@ function nextStep(
 ): StandbyStep {
   const { clock, election } = context.deps;
   const { facts: candidate, mayHoldLease } = standby;
-  const facts = { candidate, isAtEnd, tails: duties.tails, silence: duties.silence, mayHoldLease };
+  const { tails, silence } = duties;
+  const yields = standby.outage.yields(duties.pingedMs);
+  const facts = { candidate, isAtEnd, tails, silence, yields, mayHoldLease };
   if (wantsToLead(facts)) standby.wantToLead();
   const step = standbyStep(facts, election.candidacy(clock.monotonicMs()));
   if (step.action !== "HangUp") return step;

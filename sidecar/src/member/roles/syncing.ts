@@ -21,6 +21,7 @@ export async function runSyncing(
   board.enter("Syncing", reason);
   // The position from before the term no longer applies.
   memory.standby = undefined;
+  const isFirst = memory.replication === undefined;
   const backoff = new Backoff(config.retry, deps.random);
   await pause(deps.clock, pauseMs, stop);
   for (;;) {
@@ -38,7 +39,7 @@ export async function runSyncing(
       const { slot } = tracker.image.position;
       return {
         to: "Standby",
-        standby: new Standby(context, tracker),
+        standby: new Standby(context, tracker, isFirst && memory.replication.hasRebooted),
         reason: `the disk is ${how} ${slot < 0 ? "before the first entry" : `at slot ${slot}`}`,
       };
     } catch (error) {

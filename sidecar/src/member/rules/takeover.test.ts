@@ -91,6 +91,7 @@ describe("the next step", () => {
     isAtEnd: true,
     tails: "None",
     silence: undefined,
+    yields: false,
     mayHoldLease: false,
   };
   const named = { hasPolledSince: true, isNamed: true, isLong: false };
@@ -158,6 +159,21 @@ describe("the next step", () => {
       atOnce,
     ],
     ["the pings stop, and the log has more", { silence: named, isAtEnd: false }, true, atOnce],
+    ["the lease has run out in an outage", { yields: true }, true, later],
+    ["the pings have stopped in an outage", { yields: true, silence: named }, true, later],
+    ["it has a tail after an outage", { yields: true, tails: "Own" }, true, later],
+    [
+      "a person gives up the tails after one",
+      { yields: true, tails: "GivenUp" },
+      true,
+      asCandidate,
+    ],
+    [
+      "it has won the Lease before an outage",
+      { yields: true, mayHoldLease: true },
+      true,
+      { action: "LeaveElection" },
+    ],
     ["it was not named", { silence: unnamed }, false, { action: "HangUp" }],
     ["it may be named yet", { silence: unnamed, isAtEnd: false }, false, atOnce],
     [

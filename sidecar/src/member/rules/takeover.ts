@@ -96,6 +96,8 @@ export interface StandbyFacts {
    */
   readonly tails: "None" | "Own" | "GivenUp" | "Others";
   readonly silence: Silence | undefined;
+  /** The old primary goes first: `HeadStart`. */
+  readonly yields: boolean;
   /** It has wanted to lead since it joined the election. */
   readonly mayHoldLease: boolean;
 }
@@ -120,10 +122,8 @@ export function whyNotClaim(facts: CandidateFacts): Error | undefined {
 }
 
 /** Only such a standby may take the Lease, which blocks the others. */
-export function wantsToLead({
-  candidate,
-  tails,
-}: Pick<StandbyFacts, "candidate" | "tails">): boolean {
+export function wantsToLead({ candidate, tails, yields }: StandbyFacts): boolean {
+  if (yields && tails !== "GivenUp") return false;
   // A release needs no master.
   if (tails !== "None") return tails !== "Others";
   return whyNotClaim(candidate) === undefined;
@@ -132,7 +132,7 @@ export function wantsToLead({
 /** `candidacy`: the election says that there is no primary to wait for. */
 export function standbyStep(facts: StandbyFacts, candidacy: Candidacy | undefined): StandbyStep {
   const { silence, tails, isAtEnd } = facts;
-  if (silence !== undefined) {
+  if (silence !== undefined && !facts.yields) {
     // The primary may have dropped its successor in an entry that is still unread.
     if (!silence.hasPolledSince) return { action: "Wait", pollsAtOnce: true };
     if (silence.isNamed && (tails === "None" || tails === "Own"))

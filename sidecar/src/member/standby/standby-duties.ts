@@ -103,6 +103,11 @@ export class StandbyDuties {
     return isLossAccepted ? "GivenUp" : "Others";
   }
 
+  /** When the primary's last ping arrived. */
+  get pingedMs(): number | undefined {
+    return this.#dialer?.current?.pingedMs;
+  }
+
   get silence(): Silence | undefined {
     const { deps, config } = this.#context;
     const { last, polledMs = -Infinity } = this.#standby;

@@ -16,6 +16,7 @@ import { BusyLog } from "./busy-log.ts";
 import { compareSettings } from "./compare-settings.ts";
 import type { LogTracker } from "./log-tracker.ts";
 import { RoleAwareRunner } from "./role-aware.ts";
+import { SharedOutage } from "./shared-outage.ts";
 
 /** How often the log is polled until the bucket conformance check has passed. */
 const CONFORMANCE_POLL_MS = 500;
@@ -38,6 +39,7 @@ export class Standby {
   readonly tracker: LogTracker;
   readonly roleAware: RoleAwareRunner;
   readonly answers: HandoverAnswers;
+  readonly outage: SharedOutage;
   /** When the last successful poll of the log was sent, monotonic. */
   polledMs: number | undefined;
   /** A person accepts the loss of the tails, as long as the log ends at this slot. */
@@ -58,11 +60,12 @@ export class Standby {
   /** A standby that leaves the election joins it again at once. Until then its objection stands. */
   #electionError: Error | undefined;
 
-  constructor(deps: StandbyDeps, tracker: LogTracker) {
+  constructor(deps: StandbyDeps, tracker: LogTracker, hasRebooted = false) {
     this.#deps = deps;
     this.tracker = tracker;
     this.roleAware = new RoleAwareRunner(deps.config, deps.deps, tracker);
     this.answers = new HandoverAnswers(deps, () => this.facts);
+    this.outage = new SharedOutage(deps, hasRebooted);
   }
 
   /** The entry that a release or a claim would follow. Undefined: there is none, or it is damaged. */
@@ -195,6 +198,7 @@ export class Standby {
       identity.arm(this.tracker.end.slot);
       election.observedEnd(sentMs);
       await this.#endRefusedReservation();
+      await this.outage.checkPuts(this.tracker.image.claims.at(-1) ?? 0, this.canTakeOver);
     }
     this.polledMs = sentMs;
     return entries.length > 0;
@@ -251,6 +255,7 @@ export class Standby {
 
   #note(entry: ReadEntry): void {
     this.#lastHeader = entry.header;
+    this.outage.observe(entry.header);
     this.#deps.terms.observe(entry);
     this.answers.observe(entry);
   }

@@ -506,7 +506,7 @@ export class Term implements Primary {
       new MetaMasterError(
         "LeadershipLost",
         `This member lost leadership of epoch ${this.epoch}: ${why}`,
-        { cause },
+        { cause, details: { isExpired: this.#nowMs() >= this.#leadershipUntilMs } },
       ),
     );
   }

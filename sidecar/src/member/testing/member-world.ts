@@ -129,6 +129,7 @@ export class Machine {
       tail: noTail,
       quarantineTail: async () => undefined,
       peers: undefined,
+      onAnswer: () => undefined,
       conformance: { within: async () => true },
       standbyAnswers: memoryRollCall(log, this.name, this.clock),
       election: new LogElection(

@@ -63,6 +63,7 @@ export async function connectBucket(
     return {
       history,
       conformance,
+      lastBootId: local.found === "state" ? local.state.bootId : undefined,
       isFounder: await isFounder(system.fs, folders, cluster),
       isCopy: await hasCopyFor(system.fs, folders, cluster),
     };

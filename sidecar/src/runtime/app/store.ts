@@ -20,6 +20,8 @@ export interface Store {
   /** Like `hedged`, with retries. */
   readonly retrying: Bucket;
   readonly onRetry: (retry: Retry) => void;
+  /** Sets the one function that is called after each request that has succeeded. */
+  readonly onAnswer: (listener: () => void) => void;
   /** Has a problem of the source `Bucket` while calls are retried again and again. */
   readonly problems: Problems;
   /** Why earlier credentials, keys or an earlier CA are in use. */
@@ -94,10 +96,13 @@ export async function storeOf(
     );
   };
   const opened = await open(onRetry);
+  let answered: (() => void) | undefined;
   const observer: BucketObserver = {
     onCall: (call) => {
-      if (successes.has(call.outcome)) problems.clear("Bucket");
       watcher?.onCall(call);
+      if (!successes.has(call.outcome)) return;
+      problems.clear("Bucket");
+      answered?.();
     },
   };
   const once = observed(opened, { clock, observer });
@@ -111,6 +116,7 @@ export async function storeOf(
     hedged: prompt,
     retrying: retrying(prompt, { clock, random, onRetry, policy }),
     onRetry,
+    onAnswer: (listener) => void (answered = listener),
     problems,
   };
 }

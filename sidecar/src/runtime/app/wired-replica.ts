@@ -136,6 +136,8 @@ export class WiredReplica {
       isFounder,
       isCopy,
       conformance,
+      hasRebooted: (this.bucket.lastBootId ?? bootId) !== bootId,
+      onAnswer: history.store.onAnswer,
       standbyAnswers: new BucketStandbyAnswers(history.store.retrying),
       reconcile: async (signal) => {
         this.#follow(undefined);

@@ -54,6 +54,8 @@ export type BucketWiring = Omit<Wiring, "metrics" | "hooks" | "master" | "bootId
 export interface ConnectedBucket {
   readonly history: History;
   readonly conformance: ConformanceCheck;
+  /** The `bootId` of the last run in this data directory. */
+  readonly lastBootId: string | undefined;
   /** `foundCluster` has founded the cluster for this data directory. */
   readonly isFounder: boolean;
   /** This data directory has the copy of `bootstrap.from` with which the cluster begins. */

@@ -1,0 +1,143 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, jest, test } from "@jest/globals";
+import { describeStore } from "../servers/describe-store.ts";
+import { FaultProxy, type Fault } from "../servers/fault-proxy.ts";
+import { StoreServer } from "../servers/server.ts";
+import { newBucket } from "../servers/stores.ts";
+import { ALL_TESTS } from "../tools/all-tests.ts";
+import { until } from "../tools/wait.ts";
+import { listKeys, tryPut } from "./key-value.ts";
+import { KV_MASTER, type MemberProcess } from "./member-process.ts";
+import { TestCluster } from "./test-cluster.ts";
+
+// The simulator has the whole table (scenario SharedOutage).
+
+jest.setTimeout(300_000);
+
+const cluster = new TestCluster();
+
+/** CI runs one cell, with shorter times than the defaults. */
+const LEASE_SECONDS = ALL_TESTS ? 15 : 6;
+/** The standby is back so much sooner, so that it would win a race. */
+const LEAD_MS = 2000;
+
+interface Machine {
+  readonly member: MemberProcess;
+  readonly proxy: FaultProxy;
+}
+
+type Step = (machine: Machine) => Promise<void> | void;
+
+const fault =
+  (kind: Fault): Step =>
+  ({ proxy }) =>
+    proxy.set(kind);
+const denied = "<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>";
+/** Without the variable, the master answers without a barrier. */
+const start: Step = ({ member }) =>
+  member.start(
+    ..."env -u METAMASTER_URL".split(" "),
+    ...[process.execPath, KV_MASTER, "--db", member.database, "--port", "0"],
+  );
+
+const outages: Readonly<Record<string, readonly [begin: Step, end: Step]>> = {
+  "the bucket": [fault({ kind: "reset" }), fault({ kind: "none" })],
+  "the credentials": [
+    fault({ kind: "answer", status: 403, body: denied }),
+    fault({ kind: "none" }),
+  ],
+  "the bucket's puts": [fault({ kind: "stallPuts" }), fault({ kind: "none" })],
+  "all processes": [({ member }) => member.end(), start],
+  "all sidecars' time": [
+    ({ member }) => member.signal("SIGSTOP"),
+    ({ member }) => member.signal("SIGCONT"),
+  ],
+};
+
+const cells = Object.keys(outages).flatMap((cause) =>
+  ["with", "without"].map((successor) => ({ cause, successor })),
+);
+
+async function twoMachines(hasSuccessor: boolean): Promise<readonly [Machine, Machine]> {
+  const server = await StoreServer.start("versitygw");
+  cluster.endsWithTest({ end: () => server.stop() });
+  const { url } = await newBucket(server);
+  const machine = async (name: string, role: string): Promise<Machine> => {
+    const proxy = await FaultProxy.start(server.port);
+    cluster.endsWithTest({ end: () => proxy.stop() });
+    const member = cluster.member(name, {
+      store: { url, endpoint: proxy.endpoint },
+      lease: `${LEASE_SECONDS}s`,
+      more: hasSuccessor ? `peer: { address: "127.0.0.1:0", node: ${name} }` : "",
+    });
+    await start({ member, proxy });
+    await member.untilRole(role);
+    return { member, proxy };
+  };
+  const machines = [await machine("alpha", "Primary"), await machine("beta", "Standby")] as const;
+  if (hasSuccessor) await machines[0].member.untilLogs("The successor is beta");
+  return machines;
+}
+
+/** Writes until the master is gone, and returns the keys that it has acknowledged. */
+async function writeRows(url: string): Promise<readonly string[]> {
+  const keys: string[] = [];
+  while (keys.length < 900 && (await tryPut(url, `row${keys.length}`, "1", 5000)) === 200) {
+    keys.push(`row${keys.length}`);
+    await sleep(25);
+  }
+  return keys;
+}
+
+async function untilFollows(member: MemberProcess): Promise<void> {
+  const follows = async (): Promise<boolean> =>
+    (await member.problems())?.some(({ source }) => ["Bucket", "Follow"].includes(source)) ===
+    false;
+  await until(`${member.name} follows the log`, follows, { details: () => member.output });
+}
+
+async function nextPrimary(): Promise<MemberProcess> {
+  const find = async (): Promise<MemberProcess | undefined> => {
+    for (const member of cluster.members) {
+      const status = await member.status();
+      if (status?.["role"] === "Primary" && Number(status["epoch"]) > 1) return member;
+    }
+    return undefined;
+  };
+  const details = (): string => cluster.members.map(({ output }) => output).join("\n");
+  return await until("a member is primary in a later epoch", find, { details });
+}
+
+describeStore("versitygw", "an outage that all members share", () => {
+  test.each(ALL_TESTS ? cells : cells.slice(0, 1))(
+    "of $cause loses no row of Async, $successor a successor",
+    async ({ cause, successor }) => {
+      const [alpha, beta] = await twoMachines(successor === "with");
+      const [begin, end] = outages[cause] ?? [];
+      const writing = writeRows(await alpha.member.masterUrl());
+      await sleep(1000);
+      await Promise.all([begin?.(alpha), begin?.(beta), sleep(LEASE_SECONDS * 1000)]);
+      await end?.(beta);
+      await untilFollows(beta.member);
+      await sleep(LEAD_MS);
+      await end?.(alpha);
+      const keys = await writing;
+      const primary = await nextPrimary();
+      const rows = new Set(await listKeys(await primary.masterUrl()));
+      expect(keys.length).toBeGreaterThan(0);
+      expect(keys.filter((key) => !rows.has(key)).length).toBe(0);
+      expect(primary.name).toBe("alpha");
+    },
+  );
+
+  if (ALL_TESTS)
+    test("ends with a takeover if the primary doesn't return", async () => {
+      const [alpha, beta] = await twoMachines(true);
+      await Promise.all([alpha, beta].map(({ proxy }) => proxy.set({ kind: "reset" })));
+      await sleep(LEASE_SECONDS * 1000);
+      await alpha.member.end();
+      await beta.proxy.set({ kind: "none" });
+      await beta.member.untilLogs("alpha may have writes that the log lacks. Taking over in");
+      expect((await nextPrimary()).name).toBe("beta");
+    });
+});
