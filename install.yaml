@@ -591,6 +591,13 @@ spec:
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('720h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 720h
+                restoreInPlace:
+                  default: Allow
+                  description: restoreInPlace determines whether the running cluster may go back to an earlier state. With `Forbid` the members refuse that, while copies and recoveries stay possible. Set it if the master has data nodes. Defaults to "Allow".
+                  type: string
+                  enum:
+                    - Allow
+                    - Forbid
                 failover:
                   description: failover configures the election of the primary.
                   default:
@@ -893,7 +900,7 @@ spec:
                         - New
                         - Adopt
                     from:
-                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores it, the others replicate from the first. It has no effect on a cluster that has data.
+                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores it, the others replicate from the first. It has no effect on a cluster that has data. On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/guides/data-nodes.md).
                       x-kubernetes-validations:
                         - rule: has(self.url) || !(has(self.region) || has(self.endpoint) || has(self.forcePathStyle) || has(self.credentials) || has(self.encryption) || has(self.originalUrl) || has(self.ca))
                           message: the settings of a store need url; without both, those of backup.bucket apply

@@ -249,6 +249,7 @@ export const publicFiles = {
     "undo/prepared-undo",
     "undo/staged-backup",
     "undo/undo-plan",
+    "undo/undo-refusal",
     "undo/undo-watch",
     "verify/bucket-repair",
     "verify/object-fault",

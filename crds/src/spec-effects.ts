@@ -40,6 +40,7 @@ const effects: Effects<Spec> = {
   wal: "Reload",
   checkpoint: "Reload",
   retention: "Reload",
+  restoreInPlace: "Reload",
   failover: { detection: "NewPods", leaseDuration: "NewPods", restartGrace: "Reload" },
   health: "NewPods",
   stop: "NewPods",

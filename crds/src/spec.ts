@@ -52,6 +52,10 @@ export const spec = z
     wal,
     checkpoint,
     retention,
+    restoreInPlace: z.enum(["Allow", "Forbid"]).default("Allow").meta({
+      description:
+        "restoreInPlace determines whether the running cluster may go back to an earlier state. With `Forbid` the members refuse that, while copies and recoveries stay possible. Set it if the master has data nodes.",
+    }),
     failover,
     health,
     stop,

@@ -23,6 +23,7 @@ const SECTIONS = {
     "guides/barrier",
     "guides/unmodified-master",
     "guides/existing-data",
+    "guides/data-nodes",
     "guides/reads-on-standbys",
     "guides/hot-standby",
     "guides/*",

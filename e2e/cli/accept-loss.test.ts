@@ -1,6 +1,7 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
+import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import type { SuccessorStatus } from "../../sidecar/src/member/successor/successor-status.ts";
 import { until } from "../tools/wait.ts";
 import { listKeys, put } from "./key-value.ts";
@@ -74,6 +75,14 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   const plan = await acceptLoss();
   expect(plan).toMatchObject({ code: 0, out: expect.stringContaining("waits for alpha or beta") });
   expect(plan.out).toContain(`metamaster accept-loss --slot ${slot} --yes`);
+  // The member refuses another slot, so these two have warned before their request.
+  const early = ["--slot", `${slot - 1}`, "--yes"];
+  const others = [["-o", "json"], early, [...early, "-o", "json"]];
+  for (const { out, err } of [
+    plan,
+    ...(await Promise.all(others.map((each) => acceptLoss(...each)))),
+  ])
+    expect(out + err).toContain(GOING_BACK_WARNING);
   expect(entries()).toBe(slot + 1);
   await gamma.untilLogs("The primary is gone");
   const restored = await gamma.cli("restore", "--to", join(cluster.root, "restored"));

@@ -2,6 +2,7 @@ import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
+import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import { FaultProxy } from "../servers/fault-proxy.ts";
 import { StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
@@ -59,6 +60,8 @@ test("an encrypted cluster goes back once, and the printed command takes it back
   );
   expect(plan.out).toContain("Discards: 1 put and 0 deletes.");
   expect(onStandby).toMatchObject({ code: 6, err: expect.stringContaining("Run it on alpha") });
+  // The member's answer follows the warning.
+  expect(onStandby.err).toContain(`warning: ${GOING_BACK_WARNING}\nerror:`);
   expect(beyond.err).toContain("TargetNotReached");
   const body = JSON.stringify({ slot: Number(slot), epoch: 1 });
   expect((await fetch(`${alpha.url}/v1/restore`, { method: "POST", body })).status).toBe(403);
@@ -81,8 +84,10 @@ test("an encrypted cluster goes back once, and the printed command takes it back
   expect(existsSync(join(after, "meta/CURRENT"))).toBe(true);
   expect(differingFiles(join(before, "meta"), join(after, "meta"))).toEqual([]);
 
-  const takeBack = /within 1d: metamaster (.*)/.exec(done.out)?.[1]?.split(" ") ?? [];
-  expect(await beta.cli(...takeBack)).toMatchObject({ code: 0 });
+  const takeBack =
+    /within 1d, read this plan: metamaster (.*)/.exec(done.out)?.[1]?.split(" ") ?? [];
+  expect((await beta.cli(...takeBack)).out).toContain(`${GOING_BACK_WARNING}\nNothing was changed`);
+  expect(await beta.cli(...takeBack, "--yes")).toMatchObject({ code: 0 });
   expect(await listKeys(await alpha.masterUrl())).toEqual(["kept", "mistake"]);
   expect(readFileSync(join(alpha.data, "extra")).equals(bad)).toBe(true);
   await beta.untilRole("Standby");
@@ -145,8 +150,9 @@ test("a cluster goes back to the backup of a lost cluster that had other keys", 
   expect(status.out).toMatch(/^last undo .* to the backup before-upgrade$/m);
   expect(verified).toMatchObject({ code: 0 });
 
-  const takeBack = /within 1d: metamaster (.*)/.exec(done.out)?.[1]?.split(" ") ?? [];
-  expect(await beta.cli(...takeBack)).toMatchObject({ code: 0 });
+  const takeBack =
+    /within 1d, read this plan: metamaster (.*)/.exec(done.out)?.[1]?.split(" ") ?? [];
+  expect(await beta.cli(...takeBack, "--yes")).toMatchObject({ code: 0 });
   expect(await listKeys(await alpha.masterUrl())).toEqual(["alpha", "alpha-in-wal"]);
 
   // The steps of the kubectl plugin: a Job copies the backup, and a member's pod restores it.

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test } from "@jest/globals";
 import { chromium, type Page } from "playwright-core";
+import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import { listKeys, put, tryPut } from "../cli/key-value.ts";
 import { METAMASTER, type MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
@@ -162,12 +163,20 @@ async function expectReadable(page: Page): Promise<void> {
   }
 }
 
-function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiProcess {
+function startUi(
+  member: MemberProcess,
+  others: readonly MemberProcess[],
+  ...more: string[]
+): UiProcess {
   const addresses = others.flatMap(({ url }) => ["--member", new URL(url).host]);
-  const child = spawn(process.execPath, [METAMASTER, "ui", "--since", "1h", ...addresses], {
-    env: { ...process.env, ...member.environment, METAMASTER_CONFIG: member.config },
-    stdio: ["ignore", "pipe", "pipe"],
-  });
+  const child = spawn(
+    process.execPath,
+    [METAMASTER, "ui", "--since", "1h", ...addresses, ...more],
+    {
+      env: { ...process.env, ...member.environment, METAMASTER_CONFIG: member.config },
+      stdio: ["ignore", "pipe", "pipe"],
+    },
+  );
   return cluster.endsWithTest(new UiProcess(child));
 }
 
@@ -239,7 +248,20 @@ function startUi(member: MemberProcess, others: readonly MemberProcess[]): UiPro
     const [, list = ""] = await untilShown(page, "#more", /All keys: metamaster (.*)/);
     const listed = await second.cli(...list.split(" "));
     expect(listed.out.match(/ delete /g)).toHaveLength(all.length);
+    expect(await page.innerText("#caution")).toBe(GOING_BACK_WARNING);
+    expect(await page.innerText("body")).not.toContain("--yes");
     await expectReadable(page);
+
+    const forbidding = startUi(second, [], "--set=restoreInPlace=Forbid");
+    const refusing = await openPage(await forbidding.url(), problems);
+    await untilShown(refusing, "#connection", /Live/);
+    await refusing
+      .locator("#events")
+      .getByText(/deletes\. Show/)
+      .click();
+    await untilShown(refusing, "#caution", /turned off .*restoreInPlace: Forbid.*data-nodes\.md/);
+    expect(await refusing.innerText("#undo")).not.toMatch(/--in-place|Copy|command below/);
+    await refusing.close();
 
     expect(await second.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
     expect(await listKeys(await second.masterUrl())).toEqual(keysBefore);

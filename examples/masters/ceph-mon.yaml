@@ -9,6 +9,7 @@ cluster: ceph-mon
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/ceph-mon
+restoreInPlace: Forbid # the OSDs don't go back (docs/guides/data-nodes.md)
 durability: OnSync
 health:
   tcp: 127.0.0.1:3300 # the address in the monmap

@@ -51,6 +51,7 @@ spec:
     credentials:
       secretRef:
         name: meta-bucket
+  restoreInPlace: Forbid # the workers' blocks don't go back (docs/guides/data-nodes.md)
   durability: OnReply
   # barrier: { waitFor: Standby } # replies then don't wait for a put (docs/operations/successor.md)
   template:

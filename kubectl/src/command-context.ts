@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
 import { KubeApi, type KubectlOptions } from "./kube-api.ts";
 import { coloured, plain, type Paint } from "./paint.ts";
@@ -48,5 +49,10 @@ export class CommandContext {
   /** Prints progress to stderr, so that the result stays machine-readable. */
   note(text: string): void {
     this.terminal.err(`${text}\n`);
+  }
+
+  /** Call it before an older state or a copy gets a master, whatever the format of the output. */
+  warnOfGoingBack(): void {
+    this.note(`warning: ${GOING_BACK_WARNING}`);
   }
 }

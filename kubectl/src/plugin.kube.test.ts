@@ -1,4 +1,5 @@
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
+import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import { KubectlPlugin } from "../../e2e/cluster/kubectl-plugin.ts";
 import { OperatorFixture } from "../../operator/src/testing/operator-fixture.ts";
 
@@ -101,6 +102,25 @@ test("rollout pauses and resumes a supervised change, reports its failure, and u
   expect((await fixture.cluster()).spec).toMatchObject({ template: spec.template, exclude: [] });
   expect(await rollout("status")).toMatchObject({ code: 0 });
 });
+
+test.each(["--slot=1", "--backup=named"])(
+  "restore %s --yes first warns, and is refused without a pod or a Job if the spec says so",
+  async (target) => {
+    const { name } = fixture;
+    const restore = (...more: string[]) =>
+      plugin.run("restore", name, "--in-place", target, ...more);
+    await fixture.apply();
+    for (const format of ["text", "json"])
+      expect((await restore("--yes", "-o", format)).err).toContain(`${GOING_BACK_WARNING}\nerror:`);
+    await fixture.patch("mmc", { spec: { restoreInPlace: "Forbid" } });
+    for (const more of [[], ["--yes"]])
+      expect(await restore(...more)).toEqual({
+        code: 1,
+        out: "",
+        err: expect.stringMatching(/^error: .*restoreInPlace: Forbid.*\n {2}what to do: /),
+      });
+  },
+);
 
 test("members that don't answer are Unknown", async () => {
   const { name } = fixture;

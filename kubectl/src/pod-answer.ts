@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import type { ProblemBody } from "../../sidecar/src/runtime/http/problem.ts";
 import type { CommandContext } from "./command-context.ts";
 import { Failure } from "./failure.ts";
@@ -22,7 +23,8 @@ export async function answerFromPod<T>(
   let lastLine = `${pod} gave no answer.`;
   const out = await outputFromPod(deps, pod, args, (line) => {
     if (line === "{" || errorText !== "") errorText += line;
-    else context.note((lastLine = line));
+    // The plugin shows the warning itself: once, and also with an older sidecar.
+    else if (!line.endsWith(GOING_BACK_WARNING)) context.note((lastLine = line));
   });
   const result = parsed<T>(out);
   const error = parsed<{ error: ProblemBody }>(errorText)?.error;

@@ -198,7 +198,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     .command("restore")
     .summary("take the cluster back to an earlier moment")
     .description(
-      "Undoes all writes after a slot, a time or a backup, in the running cluster. It shows its plan, and with --yes prints the command that takes it back.\n\nExit codes: 0 restored, 4 restored but no master serves, 1 failed.",
+      "Undoes all writes after a slot, a time or a backup, in the running cluster. It shows its plan, and changes nothing without --yes.\n\nExit codes: 0 restored, 4 restored but no master serves, 1 failed.",
     )
     .argument("<name>", "the cluster")
     .requiredOption("--in-place", "undo all later writes in the cluster")

@@ -1,4 +1,5 @@
 import * as z from "zod";
+import { GOING_BACK_WARNING } from "../../../api/src/going-back.ts";
 import { rules, section } from "../field-types.ts";
 import { storeFields } from "./bucket.ts";
 
@@ -49,8 +50,7 @@ export const bootstrap = section(
       })
       .optional()
       .meta({
-        description:
-          "from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores it, the others replicate from the first. It has no effect on a cluster that has data.",
+        description: `from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores it, the others replicate from the first. It has no effect on a cluster that has data. ${GOING_BACK_WARNING}`,
         ...rules(
           {
             rule: `has(self.url) || !(${Object.keys(storeFields)

@@ -1,4 +1,5 @@
 import { afterAll, expect } from "@jest/globals";
+import { GOING_BACK_WARNING } from "../../../api/src/going-back.ts";
 import type { Cluster } from "../../cluster/cluster.ts";
 import { KubectlPlugin } from "../../cluster/kubectl-plugin.ts";
 import { StoreServer } from "../../servers/server.ts";
@@ -93,7 +94,7 @@ scenario("a mistaken deletion is found and undone, and the undo is taken back", 
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("already restored") });
   await meta.untilStable(3);
   const takeBack = /: kubectl metamaster (.*)/.exec(done)?.[1]?.split(" ") ?? [];
-  expect(await statusesDuring(meta, () => run(...takeBack))).not.toContain("NoPrimary");
+  expect(await statusesDuring(meta, () => run(...takeBack, "--yes"))).not.toContain("NoPrimary");
   expect([...(await readRows(meta))]).toEqual(KEYS.slice(0, 10));
   await expectNoQuarantine(3);
   const events = await cluster.kubectl([
@@ -120,6 +121,34 @@ scenario("the cluster goes back to a backup in a store that its members can't re
   }
 });
 
+scenario(
+  "the plugin warns once in each format, and the member follows restoreInPlace",
+  async () => {
+    const slot = await slotBefore("--op", "delete");
+    const undo = ["restore", "meta", "--in-place", "--slot", slot];
+    const inPrimary = async (): Promise<string> => {
+      const forced = ["metamaster", "restore", "--in-place", "--slot", slot];
+      const exec = ["exec", await meta.primary(), "-c", "metamaster", "--", ...forced];
+      return await cluster.kubectl(exec).catch(String);
+    };
+    const epoch = async (): Promise<unknown> =>
+      (await meta.memberStatus(await meta.primary())).epoch;
+    const before = await epoch();
+    await meta.apply({ restoreInPlace: "Forbid" });
+    expect((await plugin.run(...undo, "--yes")).err).toContain("restoreInPlace: Forbid");
+    await eventually("the pod refuses", async () => (await inPrimary()).includes("UndoRefused"));
+    await meta.apply({ restoreInPlace: "Allow" });
+    await meta.untilStable(3);
+    await eventually("the pod plans", async () => (await inPrimary()).includes("Add --yes"));
+    expect(await epoch()).toBe(before);
+    for (const options of [[], ["-o", "json"], ["-o", "json", "--yes"]]) {
+      const { code, out, err } = await plugin.run(...undo, ...options);
+      expect([code, (out + err).split(GOING_BACK_WARNING).length - 1]).toEqual([0, 1]);
+    }
+    expect([...(await readRows(meta))]).toEqual(KEYS);
+  },
+);
+
 scenario("a write that ends the master on every member is undone", async () => {
   await start("poisoned", 2);
   const other = (await meta.primary()) === "poisoned-0" ? "poisoned-1" : "poisoned-0";
@@ -140,7 +169,7 @@ scenario("the only member goes back although its pod is replaced under the comma
   await send("DELETE", KEYS);
   const slot = await slotBefore("--op", "delete");
   const done = await run("restore", "single", "--in-place", "--slot", slot, "--yes");
-  expect(done).toMatch(/single-0 is primary.*\nTo take it back within 1d: /);
+  expect(done).toMatch(/single-0 is primary.*\nTo take it back within 1d, read this plan: /);
   expect([...(await readRows(meta))]).toEqual(KEYS);
   await expectNoQuarantine(1);
 });

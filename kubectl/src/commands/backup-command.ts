@@ -102,12 +102,6 @@ async function restoreInJob(
   timeout: number,
 ): Promise<string> {
   const api = await context.api();
-  // The Job's settings have no gate, and a member would refuse only after the copy.
-  if ((await findCluster(api, cluster)).spec.gate === "RoleAware")
-    throw new Failure(
-      "With `gate: RoleAware` a cluster can't be restored in place.",
-      "Start a new cluster from the backup.",
-    );
   const job = jobOf(await cronJobOf(context, cluster, "backup"));
   const [container] = job.spec?.template.spec?.containers ?? [];
   if (container !== undefined) container.args = ["restore", "--in-place", "--stage", ...words];
@@ -132,6 +126,8 @@ export async function drillCommand(
 ): Promise<number> {
   const api = await context.api();
   const job = jobOf(await cronJobOf(context, cluster, "drill"));
+  // Unlike that of `metamaster drill`, this master has a network.
+  context.warnOfGoingBack();
   const startSeconds = (await findCluster(api, cluster)).status?.masterStart?.lastSeconds;
   const { name, pod } = await runJob(context, { kind: "drill", job, startSeconds }, timeout);
   const restore = await logOf(api, pod, SIDECAR_CONTAINER, 20);

@@ -1,3 +1,4 @@
+import { withWarning } from "../../../api/src/going-back.ts";
 import type { Member } from "../../../operator/src/members/member.ts";
 import { dryRunText, lossText, acceptedText } from "../../../sidecar/src/tools/cli/loss-plan.ts";
 import type { Accepted, AcceptLossOptions } from "../../../sidecar/src/tools/cli/loss-plan.ts";
@@ -27,10 +28,11 @@ export async function acceptLossCommand(
   checkStillGone(seen.members, plan);
   if (yes !== true) {
     const command = `kubectl metamaster accept-loss ${name} ${api.flags}`;
-    context.result(plan, () => dryRunText(command, plan));
+    context.result(withWarning(plan), () => dryRunText(command, plan));
     return exitCodes.ok;
   }
   if (!context.isJson) context.note(lossText(plan));
+  context.warnOfGoingBack();
   const options = [`--slot=${slot ?? plan.slot}`, "--yes", `--timeout=${timeout}s`];
   const answer = await answerFromPod<Accepted>(context, pod, [...COMMAND, ...options]);
   const { result, error, lastLine } = answer;

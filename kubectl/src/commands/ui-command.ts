@@ -1,3 +1,4 @@
+import { undoRefusal } from "../../../sidecar/src/replica/undo/undo-refusal.ts";
 import { serveUi } from "../../../sidecar/src/tools/ui/ui-server.ts";
 import { UiSession, type UiSource } from "../../../sidecar/src/tools/ui/ui-session.ts";
 import type {
@@ -55,6 +56,7 @@ export async function uiCommand(
     },
     members: async () => membersOf(statusView(await observe())),
     backups: async () => backupsOf(statusView(await observe())),
+    undoRefusal: async () => undoRefusal((await findCluster(api, name)).spec),
     command: (command, options) => [
       "kubectl",
       "metamaster",

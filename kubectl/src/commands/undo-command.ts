@@ -1,3 +1,4 @@
+import { withWarning } from "../../../api/src/going-back.ts";
 import { primaryOf } from "../../../operator/src/members/member.ts";
 import { wallMsOf, type Moment } from "../../../sidecar/src/tools/cli/option-parsers.ts";
 import {
@@ -7,12 +8,14 @@ import {
   takeBackText,
   type UndoPlan,
 } from "../../../sidecar/src/tools/cli/undo-text.ts";
+import { undoRefusal } from "../../../sidecar/src/replica/undo/undo-refusal.ts";
 import type { NextMaster } from "../../../sidecar/src/replica/undo/undo-watch.ts";
 import { targetText } from "../../../sidecar/src/log/format/undos.ts";
 import { planInJob, stageInJob } from "./backup-command.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes, healthCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
+import { findCluster } from "../find-cluster.ts";
 import { readerPod } from "../member-exec.ts";
 import { Observer } from "../observe.ts";
 import { answerFromPod, failureOf, type Answer } from "../pod-answer.ts";
@@ -42,6 +45,9 @@ export async function undoCommand(
   const { slot, time, backup, yes, timeout } = options;
   const { clock } = context;
   const api = await context.api();
+  const refusal = undoRefusal((await findCluster(api, name)).spec);
+  if (refusal !== undefined) throw refusal;
+  if (yes === true) context.warnOfGoingBack();
   const observer = new Observer(api, clock, name);
   if (backup !== undefined && yes !== true) return await planInJob(context, name, backup, timeout);
   const staged = backup && `--staged=${await stageInJob(context, name, backup, timeout)}`;
@@ -51,7 +57,7 @@ export async function undoCommand(
   const plan = planned.result;
   if (plan === undefined) throw failureOf(planned);
   if (yes !== true) {
-    context.result(plan, () => `${planText(plan)}\n${confirmText(plan, options)}`);
+    context.result(withWarning(plan), () => `${planText(plan)}\n${confirmText(plan, options)}`);
     return exitCodes.ok;
   }
   if (!context.isJson) context.note(planText(plan));

@@ -78,6 +78,7 @@ export function sidecarSettings(spec: Spec): Readonly<Record<string, string | nu
     "retention.snapshots": retention.snapshots,
     "retention.window": retention.window,
     "retention.gracePeriod": retention.gracePeriod,
+    restoreInPlace: spec.restoreInPlace,
     "failover.restartGrace": spec.failover.restartGrace,
     "logging.level": spec.logging.level,
   };

@@ -17,6 +17,8 @@ export interface MemberConfig {
    * standbys and asks for its role itself.
    */
   readonly gate: "HoldStart" | "HoldProcess" | "RoleAware";
+  /** `Forbid`: this member refuses every undo. */
+  readonly restoreInPlace: "Allow" | "Forbid";
   readonly leaseMs: number;
   /** What this member records in its entries as primary. */
   readonly settings: PrimarySettings;
@@ -88,6 +90,7 @@ export function defaultMemberConfig(
     ...identity,
     bootstrap: "New",
     gate: "HoldProcess",
+    restoreInPlace: "Allow",
     leaseMs,
     settings: { election: "Log", leaseMs, durability: "Async" },
     successor: {

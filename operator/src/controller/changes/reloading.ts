@@ -18,8 +18,10 @@ export function pendingReload(
         return `Waiting for ${name} to report its settings. It doesn't answer.`;
       continue;
     }
+    // A sidecar of 0.1.0 doesn't know this setting, and keeps running after an operator's upgrade.
+    const used: Record<string, unknown> = { restoreInPlace: "Allow", ...report.settings };
     const missing = Object.entries(wanted)
-      .filter(([key, value]) => report.settings?.[key] !== value)
+      .filter(([key, value]) => used[key] !== value)
       .map(([key, value]) => `${key}=${value}`);
     if (missing.length > 0) return `Waiting until ${name} uses ${missing.join(", ")}.`;
   }

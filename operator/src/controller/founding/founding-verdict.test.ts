@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import type { FoundingStatus } from "../../../../crds/src/index.ts";
 import { isPrefixEmpty } from "../../members/empty-prefix.ts";
 import { startsFromOwnBackups } from "../../objects/stores/store-access.ts";
@@ -89,6 +90,17 @@ test("the message names the newest backup with its age, and ends with the step t
     expect(verdict(spec, { check: found }).message).toMatch(
       /^The history is lost: .* First check spec\.bucket\.url.* is 17, from 1970-01-01T00:00:00Z \(2 h old\)\..* another spec\.backup\.bucket\.url.*: kubectl patch mmc meta -n default --type=json -p '.*"latest"\}\}\]'$/,
     );
+});
+
+test("the longest message has room for the warning and for the whole step after it", () => {
+  const long = { url: `s3://bucket/${"x".repeat(500)}` };
+  const usual = testCluster({ bucket: long, backup: { ...backup, bucket: long } });
+  const name = "n".repeat(63);
+  const cluster = { ...usual, metadata: { ...usual.metadata, name, namespace: name } };
+  const check = { ...found, newest: name };
+  const { message } = verdict(specs.backups, { cluster, check, hasHadCluster: true, nowMs: 0 });
+  expect(message).toContain(`${GOING_BACK_WARNING} To restore it, run:`);
+  expect(message).toMatch(/"latest"\}\}\]'$/);
 });
 
 test("while a volume has data, the advice is to keep it", () => {

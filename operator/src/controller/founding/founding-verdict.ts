@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import { CLUSTER_LABEL } from "../../../../api/src/labels.ts";
 import {
   DATA_VOLUME,
@@ -136,6 +137,7 @@ function remedy({ cluster, hasHadCluster, check, withData }: FoundingFacts): str
   ]);
   return [
     `To start without it, ${hasHadCluster ? "create the resource again with" : "set"} another spec.backup.bucket.url`,
+    GOING_BACK_WARNING,
     `To restore it, run: kubectl patch mmc ${metadata.name} -n ${namespaceOf(cluster)} --type=json -p '${patch}'`,
   ];
 }

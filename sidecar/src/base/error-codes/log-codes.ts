@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import { startEmpty } from "../only-copy.ts";
 import type { Catalog } from "./catalog.ts";
 
@@ -65,8 +66,7 @@ export const logErrorCodes = {
   HistoryLost: {
     kind: "transient",
     meaning: "The prefix holds no cluster, but there are backups. No empty cluster is founded.",
-    remedy:
-      "Check `bucket.url`, and that a shared folder is mounted. If the bucket is lost, the disk of another member may have newer data than any backup. If none has, stop one member and run `metamaster bootstrap --backup latest` there, or add `bootstrap: { from: { backup: latest } }` to the resource: see docs/operations/recovery.md. To start empty, use another prefix for the backups.",
+    remedy: `Check \`bucket.url\`, and that a shared folder is mounted. If the bucket is lost, the disk of another member may have newer data than any backup. If none has, stop one member and run \`metamaster bootstrap --backup latest\` there, or add \`bootstrap: { from: { backup: latest } }\` to the resource: see docs/operations/recovery.md. To start empty, use another prefix for the backups. ${GOING_BACK_WARNING}`,
   },
   LogGap: {
     kind: "corrupt",

@@ -106,9 +106,13 @@ export class Machine {
     this.master = new FakeMaster(this.clock);
     this.shipper = undefined;
     const reader = memoryReader(log, this.name, this.clock);
+    const usual = defaultMemberConfig({ ...this.self }, this.#world.leaseMs);
     const full: MemberConfig = {
-      ...defaultMemberConfig({ ...this.self }, this.#world.leaseMs),
+      ...usual,
       ...config,
+      get restoreInPlace() {
+        return config.restoreInPlace ?? usual.restoreInPlace;
+      },
     };
     const logger = this.#logger();
     const deps: MemberDeps & Replication = {

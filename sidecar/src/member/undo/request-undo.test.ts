@@ -11,10 +11,12 @@ const never = new AbortController().signal;
 
 let world: World;
 let events: string[];
+let config: { failover: typeof failover; restoreInPlace: "Allow" | "Forbid" };
 
 beforeEach(() => {
   world = new World();
   events = [];
+  config = { failover, restoreInPlace: "Allow" };
 });
 afterEach(() => world.close());
 
@@ -35,7 +37,7 @@ async function start(...names: string[]): Promise<Machine[]> {
       };
     };
     const discardUndo = async (): Promise<void> => void events.push("discard part");
-    machine.start({ failover }, { prepareUndo, discardUndo });
+    machine.start(config, { prepareUndo, discardUndo });
     await world.until(() => machine.role === (name === names[0] ? "Primary" : "Standby"));
   }
   return [...world.machines.values()];
@@ -116,4 +118,22 @@ test("an interrupted download is removed only after ten minutes", async () => {
   await world.pass(590_000);
   expect(events).toEqual(["download"]);
   await world.until(() => events.includes("discard part"), 20_000);
+});
+
+test.each([
+  ["serves", "before the request", []],
+  ["serves", "during the download", ["download"]],
+  ["fails everywhere", "before the request", []],
+  ["fails everywhere", "during the download", ["download"]],
+])("while the master %s, an undo that is forbidden %s is refused", async (master, when, steps) => {
+  const [a] = await start("a", "b");
+  if (master !== "serves") {
+    failEverywhere();
+    await world.pass(60_000);
+  }
+  const forbid = (): void => void (config.restoreInPlace = "Forbid");
+  if (when === "before the request") forbid();
+  else a!.clock.after(DOWNLOAD_MS / 2, forbid);
+  await expect(ask(a!)).rejects.toThrow("restoreInPlace: Forbid");
+  expect(events).toEqual(steps);
 });

@@ -1,7 +1,7 @@
 import { CANCELLED, pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
-import { roleAwareRefusal, undoRefused } from "../../replica/undo/undo-plan.ts";
+import { undoRefusal, undoRefused } from "../../replica/undo/undo-refusal.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
 import type { MemberContext } from "../member-context.ts";
 import type { UndoResult, UndoSteps } from "./undo-requests.ts";
@@ -19,10 +19,10 @@ export async function requestUndo(
   request: UndoRequest,
   signal: AbortSignal,
 ): Promise<UndoResult> {
-  const { config, undos, switchovers, memory } = facts;
+  const { undos, switchovers, memory } = facts;
   const running = undos.resultOf(request);
   if (running !== undefined) return await untilAborted(running, signal);
-  if (config.gate === "RoleAware") throw roleAwareRefusal();
+  checkAllowed(facts);
   if (!undos.hasDownloaded(request)) imageToDownloadFor(facts, request);
   const { replication } = memory;
   if (replication === undefined) throw notLeading(facts);
@@ -40,13 +40,22 @@ export async function requestUndo(
     untilAble: async (inner) => {
       while (chanceOf(facts) === undefined) await facts.deps.clock.sleep(POLL_MS, inner);
     },
-    check: (prepared) => prepared.check(imageToUndo(facts, request)),
+    check: (prepared) => {
+      // The setting may have changed during a download of hours.
+      checkAllowed(facts);
+      prepared.check(imageToUndo(facts, request));
+    },
     // A standby claims at once.
     onWaiting: () => facts.deps.election.changed.notify(),
   };
   const scope = new Scope();
   void abortIfLedElsewhere(facts, scope.signal);
   return await undos.run(request, steps, signal).finally(() => scope.abort(CANCELLED));
+}
+
+function checkAllowed({ config }: UndoFacts): void {
+  const refusal = undoRefusal(config);
+  if (refusal !== undefined) throw refusal;
 }
 
 /**

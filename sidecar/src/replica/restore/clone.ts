@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import { databaseNames, EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
@@ -88,6 +89,8 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
         await removeClone(fs, folders);
       return;
     }
+    // For the log of a pod. `metamaster bootstrap` has warned before it founded the cluster.
+    logger.info({}, GOING_BACK_WARNING);
     await usingSource(cloning.source, signal, () => restoreFrom(cloning, signal));
   } else await checkSameSource(deps, folders.whole, signal);
   const disk = new DiskImage(replica, new Map());

@@ -5,7 +5,8 @@ import { pagesOf } from "../../bucket/list-pages.ts";
 import { decodeSnapshot, SNAPSHOT_BYTES_MAX, type Snapshot } from "../../log/format/snapshot.ts";
 import { isOurs } from "../../log/own-objects.ts";
 import { isStaged, STAGED_PREFIX } from "../../log/staged.ts";
-import { undoRefused, objectGone, unknownKeys, type UndoImage } from "./undo-plan.ts";
+import { objectGone, unknownKeys, type UndoImage } from "./undo-plan.ts";
+import { undoRefused } from "./undo-refusal.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
 /**

@@ -9,6 +9,7 @@ import { isStaged } from "../../log/staged.ts";
 import { imageAt } from "../restore/image-at.ts";
 import type { RestoreDeps } from "../restore/restore.ts";
 import type { RestoreTarget } from "../restore/restore-target.ts";
+import { undoRefused } from "./undo-refusal.ts";
 
 export type UndoTarget = Extract<RestoreTarget, { kind: "slot" | "time" | "backup" }>;
 
@@ -135,22 +136,6 @@ export function objectGone({ slot, backup }: UndoneTo, key: string): MetaMasterE
 /** The keys of the objects that hold an image's tables and chunks. */
 export function usedKeys({ files }: ImageState): Set<string> {
   return new Set([...files.values()].flatMap(trackedObjectsOf).map(({ key }) => key));
-}
-
-/** Builds the error for an undo that is rejected before it has changed anything. */
-export function undoRefused(why: string, hint?: string): MetaMasterError {
-  const message = `${why} Nothing was changed.`;
-  return new MetaMasterError("UndoRefused", message, hint === undefined ? {} : { hint });
-}
-
-/**
- * Builds the error that refuses an undo with hot standbys, whose masters keep what they have read.
- */
-export function roleAwareRefusal(): MetaMasterError {
-  return undoRefused(
-    "With `gate: RoleAware` the masters of the standbys keep what they have read.",
-    "Start a new cluster from that slot with `bootstrap.from`.",
-  );
 }
 
 function undoRepeated(undo: Undo): MetaMasterError {

@@ -124,6 +124,9 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
     // A cluster with a source begins only with its copy.
     bootstrap: config.bootstrap.from === undefined ? config.bootstrap.type : undefined,
     gate: config.gate,
+    get restoreInPlace() {
+      return live.config.restoreInPlace;
+    },
     settings: {
       election: election.type,
       leaseMs: failover.leaseDuration,

@@ -16,6 +16,7 @@ const GOOD = {
   "retention.snapshots": 7,
   "retention.window": "168h",
   "retention.gracePeriod": "8s",
+  restoreInPlace: "Allow",
   "failover.restartGrace": "9s",
   "logging.level": "Warn",
 };
@@ -52,6 +53,21 @@ test("the layers of a running member see new settings", async () => {
     { intervalMs: 8000, retention: { snapshots: 7, windowMs: 7 * DAY_MS, gracePeriodMs: 8000 } },
   ]);
   expect(live.config.logging.level).toBe("Warn");
+});
+
+test("a running member follows restoreInPlace, and forbids while it has no valid value", async () => {
+  let loaded = await start();
+  expect(loaded.settings?.problem).toContain("refuses a restore in place");
+  const live = { config: loaded.config };
+  const { member } = layerConfigOf(live, "nonce");
+  const seen = [member.restoreInPlace];
+  for (const restoreInPlace of ["Maybe", "Allow", "Forbid"]) {
+    write({ ...GOOD, restoreInPlace });
+    loaded = await reloadSettings(loaded);
+    live.config = loaded.config;
+    seen.push(member.restoreInPlace);
+  }
+  expect(seen).toEqual(["Forbid", "Forbid", "Allow", "Forbid"]);
 });
 
 const WRONG = ["soon", -1, null, {}, undefined];

@@ -44,6 +44,7 @@ test("the shortest configuration gets every default, and absolute paths", () => 
     exclude: [],
     wal: { maxDelay: 500, maxRetained: 8 * 1024 ** 3 },
     failover: { leaseDuration: 15_000 },
+    restoreInPlace: "Allow",
     retention: { snapshots: 3, window: 86_400_000, gracePeriod: 3_600_000 },
     http: { address: { host: "127.0.0.1", port: 8401 } },
     gate: "HoldProcess",

@@ -70,8 +70,17 @@ export async function reloadSettings(loaded: LoadedConfig): Promise<LoadedConfig
     ...overridesOf(settings, settingsFile),
   ];
   const input = applyOverrides(loaded.document.value, overrides);
-  const { wal, checkpoint, retention, failover, logging } = configSchema.parse(input);
-  const config = { ...loaded.config, wal, checkpoint, retention, failover, logging };
+  const { wal, checkpoint, retention, failover, logging, restoreInPlace } =
+    configSchema.parse(input);
+  const config = {
+    ...loaded.config,
+    wal,
+    checkpoint,
+    retention,
+    failover,
+    logging,
+    restoreInPlace,
+  };
   return { ...loaded, config, overrides, input, settings };
 }
 

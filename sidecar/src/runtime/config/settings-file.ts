@@ -14,12 +14,15 @@ export const RELOADED_SETTINGS = [
   "retention.snapshots",
   "retention.window",
   "retention.gracePeriod",
+  "restoreInPlace",
   "failover.restartGrace",
   "logging.level",
 ] as const;
 
 /** Garbage collection by the default values could delete what the user wants to keep. */
 const KEEP_EVERYTHING = { path: ["retention", "window"], value: "3650d" };
+/** The default would allow what the owner may have forbidden. A value of the file replaces this. */
+const FORBID_UNDO = { path: ["restoreInPlace"], value: "Forbid" };
 
 export interface Settings {
   /** The last valid value of each setting, as it was written. */
@@ -44,13 +47,16 @@ export async function readSettings(file: string, before?: Settings): Promise<Set
     problems.push(`${file}: ${messageOf(error)}`);
   }
   if (problems.length === 0) return { values, problem: undefined };
-  const effect = hasRetention(values) ? "" : ", and deletes nothing in the bucket";
+  const effect =
+    (hasRetention(values) ? "" : ", and deletes nothing in the bucket") +
+    ("restoreInPlace" in values ? "" : ", and refuses a restore in place");
   const problem = `Can't apply ${problems.join("; ")}. Until that is corrected, the member uses the previous or default value${effect}.`;
   return { values, problem };
 }
 
 export function overridesOf({ values }: Settings, source: string): readonly Override[] {
   return [
+    { ...FORBID_UNDO, source },
     ...Object.entries(values).map(([name, value]) => ({ path: name.split("."), value, source })),
     ...(hasRetention(values) ? [] : [{ ...KEEP_EVERYTHING, source }]),
   ];

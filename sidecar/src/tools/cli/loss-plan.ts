@@ -1,4 +1,5 @@
 import type { Command } from "commander";
+import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import type { LossAccepted, LossPlan } from "../../member/standby/accept-loss.ts";
 import { timeoutOption, wholeNumber } from "./option-parsers.ts";
 
@@ -54,7 +55,7 @@ export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {
  * the options of the plan.
  */
 export function dryRunText(command: string, plan: LossPlan): string {
-  return `${lossText(plan)}\nNothing was changed. To accept the loss: ${command} --slot ${plan.slot} --yes`;
+  return `${lossText(plan)}\n${GOING_BACK_WARNING}\nNothing was changed. To accept the loss: ${command} --slot ${plan.slot} --yes`;
 }
 
 /** Tells the user that the loss was accepted, and which member takes over. */

@@ -309,7 +309,7 @@ function addRestore(program: Command, invoke: Invoke): void {
     .command("restore")
     .summary("restore the databases, as of any point in time")
     .description(
-      "Restores the databases to a new directory: the newest state, or that at a slot or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot, a time or a backup instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and with --yes prints the command that takes it back.",
+      "Restores the databases to a new directory: the newest state, or that at a slot or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot, a time or a backup instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and changes nothing without --yes.",
     )
     .option("--to <directory>", "an empty or new directory")
     .addOption(new Option("--in-place", "undo all later writes in the cluster").conflicts("to"))

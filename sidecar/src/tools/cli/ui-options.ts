@@ -9,7 +9,7 @@ export function addUi(program: Command): Command {
     .command("ui")
     .summary("show the members and the history in a browser")
     .description(
-      "Serves one read-only page on 127.0.0.1 until Ctrl-C, and prints its address with a token. The page shows the members and a timeline of puts and deletes. A click on a deletion shows its keys and the command that undoes it.",
+      "Serves one read-only page on 127.0.0.1 until Ctrl-C, and prints its address with a token. The page shows the members and a timeline of puts and deletes. A click on a deletion shows its keys and the command that plans an undo.",
     )
     .addOption(sinceOption())
     .option("--port <port>", "the port on 127.0.0.1; default: a free one", port);

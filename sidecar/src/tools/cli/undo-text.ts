@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import type { UndoneTo } from "../../log/format/entry.ts";
 import { targetText } from "../../log/format/undos.ts";
 import type { LaterWrites } from "../changes/write-counts.ts";
@@ -62,8 +63,8 @@ function counted(count: number, noun: string): string {
 }
 
 /**
- * Tells the user how to confirm exactly the undo that the plan has shown. A duration or `latest`
- * may mean another target by the time that the user has read the plan.
+ * Warns the user, and says how to confirm exactly the undo that the plan has shown. A duration or
+ * `latest` may mean another target by the time that the user has read the plan.
  */
 export function confirmText(
   { slot }: UndoPlan,
@@ -72,7 +73,7 @@ export function confirmText(
   const isDuration = time !== undefined && "agoMs" in time;
   let how = isDuration ? `Replace --time with --slot ${slot} --yes` : "Add --yes";
   if (latestId !== undefined) how = `Replace latest with ${latestId} --yes`;
-  return `Nothing was changed. ${how} to restore.`;
+  return `${GOING_BACK_WARNING}\nNothing was changed. ${how} to restore.`;
 }
 
 function named(databases: readonly string[]): string {
@@ -93,8 +94,11 @@ export function masterText(next: NextMaster | undefined): string {
   }[master];
 }
 
-/** Tells the user how to take an undo back, and for how long that is possible. */
+/**
+ * Tells the user how to take an undo back, and for how long that is possible. The command only
+ * shows its plan, because it goes back too.
+ */
 export function takeBackText(command: string, { window }: UndoPlan, replaced: number): string {
   const when = window === undefined ? "until the next snapshots replace it" : `within ${window}`;
-  return `To take it back ${when}: ${command} --slot ${replaced} --yes`;
+  return `To take it back ${when}, read this plan: ${command} --slot ${replaced}`;
 }

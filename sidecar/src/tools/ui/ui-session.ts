@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import type { Clock } from "../../base/clock.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
@@ -16,6 +17,8 @@ export interface UiSource {
   /** `log` is undefined while its end is unknown. */
   members(timeline: Timeline, log: LogEnd | undefined): Promise<MembersView>;
   backups(): Promise<BackupsView>;
+  /** Why the cluster can't be restored in place. Undefined: it can. */
+  undoRefusal(): Promise<Error | undefined>;
   /** The words of the command line that runs `restore --in-place` or `changes`. */
   command(name: "restore" | "changes", options: readonly string[]): readonly string[];
 }
@@ -174,16 +177,24 @@ export class UiSession {
     const found = await findDeletion(this.#timeline, bar, this.#feed, either);
     if (found === undefined) return { steps: [] };
     const filter = ["--until", String(found.last.slot), "--op", "delete"];
+    const refusal = await this.#source.undoRefusal();
     const withCommands = (step: Step): object => {
       const { slot, cursor } = step.target;
+      const plan = this.#source.command("restore", ["--in-place", "--slot", String(slot)]);
       return {
         ...step,
-        restore: shellText(this.#source.command("restore", ["--in-place", "--slot", String(slot)])),
+        restore: refusal === undefined ? shellText(plan) : undefined,
         list: shellText(this.#source.command("changes", ["--after", cursor, ...filter])),
       };
     };
     const { earlier, steps } = found;
-    return { ...found, earlier: earlier.map(withCommands), steps: steps.map(withCommands) };
+    const warning = refusal === undefined ? GOING_BACK_WARNING : messageWithHint(refusal);
+    return {
+      ...found,
+      warning,
+      earlier: earlier.map(withCommands),
+      steps: steps.map(withCommands),
+    };
   }
 }
 

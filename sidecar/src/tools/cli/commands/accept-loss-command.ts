@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING, withWarning } from "../../../../../api/src/going-back.ts";
 import { hasCode, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import { MemberClient, memberEndpoint } from "../../../runtime/http/member-client.ts";
 import type { LossPlan } from "../../../member/standby/accept-loss.ts";
@@ -18,10 +19,11 @@ export async function acceptLossCommand(
   const client = new MemberClient(await memberEndpoint(config));
   const plan = planOf(await client.post("/v1/accept-loss", {}, GRACE_SECONDS));
   if (yes !== true) {
-    console.result(plan, () => dryRunText("metamaster accept-loss", plan));
+    console.result(withWarning(plan), () => dryRunText("metamaster accept-loss", plan));
     return exitCodes.ok.code;
   }
   if (console.format === "text") console.note(lossText(plan));
+  context.logger.warn({}, GOING_BACK_WARNING);
   const untilMs = system.clock.monotonicMs() + timeout * 1000;
   const request = { acceptLossAfter: slot ?? plan.slot };
   const { at } = await client

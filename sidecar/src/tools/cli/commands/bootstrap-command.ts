@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING } from "../../../../../api/src/going-back.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import { bootstrapCluster } from "../../../runtime/app/connect-bucket.ts";
 import { backupSettings } from "../../../runtime/app/open-backups.ts";
@@ -16,6 +17,7 @@ export async function bootstrapCommand(
   const config = withSource((await context.config()).config, options);
   const { cluster, dataDirectory } = config;
   const { url } = config.bucket;
+  context.logger.warn({}, GOING_BACK_WARNING);
   const progress = context.progress();
   try {
     const { system, logger, signal } = context;

@@ -1,4 +1,5 @@
 import { resolve } from "node:path";
+import { GOING_BACK_WARNING } from "../../../../../api/src/going-back.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName } from "../../../log/format/database-name.ts";
 import { cursorOf } from "../../changes/change-cursor.ts";
@@ -48,6 +49,7 @@ export async function restoreCommand(
   const folders = new LocalFolders(directory);
   const store = new StateStore(system.fs, folders);
   await checkTarget(directory, config.dataDirectory, store, system);
+  logger.warn({}, GOING_BACK_WARNING);
   const progress = context.progress();
   const startMs = system.clock.monotonicMs();
   const { history, target } = await openRestoreSource(config, wanted, context, signal);

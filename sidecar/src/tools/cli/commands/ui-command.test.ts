@@ -47,7 +47,7 @@ async function follow(isEncrypted: boolean) {
   const feed: Feed = (request, onMessage, signal) =>
     real(request, onMessage, requests.push(request) === 1 ? lost.signal : signal);
   const source = { name: "", place: "", feed, members: never, backups: never, command: () => [] };
-  const session = new UiSession(source, clock);
+  const session = new UiSession({ ...source, undoRefusal: never }, clock);
   const stop = new AbortController();
   const ended = session.follow(0, stop.signal).catch(() => history.store.once.close());
   const until = async (holds: (state: State) => boolean): Promise<State> => {

@@ -4,6 +4,7 @@ import { openHistory, type History } from "../../../runtime/app/open-history.ts"
 import type { LoadedConfig } from "../../../runtime/config/load-config.ts";
 import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
 import { openBackups } from "../../../replica/restore/backup-prefix.ts";
+import { undoRefusal } from "../../../replica/undo/undo-refusal.ts";
 import { logFeed } from "../../ui/log-feed.ts";
 import { UiSession, type UiSource } from "../../ui/ui-session.ts";
 import type { BackupsView, Feed, FeedRequest } from "../../ui/ui-types.ts";
@@ -84,6 +85,7 @@ function sourceOf(
     feed,
     members: (timeline, log) => membersView(addresses, history.cluster.uid, timeline, log),
     backups: () => backupsOf(context, config),
+    undoRefusal: async () => undoRefusal(config),
     command: (name, words) => ["metamaster", name, ...words, ...settings],
   };
 }

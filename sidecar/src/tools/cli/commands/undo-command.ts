@@ -1,3 +1,4 @@
+import { GOING_BACK_WARNING, withWarning } from "../../../../../api/src/going-back.ts";
 import { hasCode, isKind, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import { openBackupPrefix } from "../../../runtime/app/open-backups.ts";
 import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
@@ -11,7 +12,8 @@ import { openBackups, prefixRefused } from "../../../replica/restore/backup-pref
 import { backupMissing } from "../../../replica/restore/backup-store.ts";
 import type { UndoDownload } from "../../../replica/undo/prepared-undo.ts";
 import { readStaged } from "../../../replica/undo/staged-backup.ts";
-import { roleAwareRefusal, type UndoTarget } from "../../../replica/undo/undo-plan.ts";
+import type { UndoTarget } from "../../../replica/undo/undo-plan.ts";
+import { undoRefusal } from "../../../replica/undo/undo-refusal.ts";
 import { UndoWatch, type NextMaster, type UndoRequest } from "../../../replica/undo/undo-watch.ts";
 import { stageBackup } from "../../backup/stage-backup.ts";
 import type { CommandContext } from "../command-context.ts";
@@ -59,7 +61,8 @@ export async function undoCommand(context: CommandContext, options: UndoOptions)
     });
   }
   const { config } = await context.config();
-  if (config.gate === "RoleAware") throw roleAwareRefusal();
+  const refusal = undoRefusal(config);
+  if (refusal !== undefined) throw refusal;
   const progress = context.progress();
   const history = await openHistory(config, system, logger, signal);
   try {
@@ -133,7 +136,7 @@ async function planOrUndo(
     const plan = await withDiscarded(undoing, planned);
     const where = options.stage === true ? "" : elsewhere(plan.primary, config);
     console.result(
-      plan,
+      withWarning(plan),
       () => `${planText(plan)}\n${confirmText(plan, { ...options, latestId })}${where}`,
     );
     return exitCodes.ok.code;
@@ -147,6 +150,7 @@ async function planOrUndo(
   // A request that fails on its way leaves the outcome open, so that case is ruled out first.
   await client.get("/v1/role", GRACE_SECONDS);
   if (console.format === "text") console.note(planText(planned.plan));
+  context.logger.warn({}, GOING_BACK_WARNING);
   const staged = await stage(planned);
   extend(undoing);
   // The epoch may have ended during a copy.
