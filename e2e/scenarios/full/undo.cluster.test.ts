@@ -127,20 +127,20 @@ scenario(
     const slot = await slotBefore("--op", "delete");
     const undo = ["restore", "meta", "--in-place", "--slot", slot];
     const inPrimary = async (): Promise<string> => {
-      const forced = ["metamaster", "restore", "--in-place", "--slot", slot];
-      const exec = ["exec", await meta.primary(), "-c", "metamaster", "--", ...forced];
+      const command = ["metamaster", "restore", "--in-place", "--slot", slot];
+      const exec = ["exec", await meta.primary(), "-c", "metamaster", "--", ...command];
       return await cluster.kubectl(exec).catch(String);
     };
-    const epoch = async (): Promise<unknown> =>
-      (await meta.memberStatus(await meta.primary())).epoch;
-    const before = await epoch();
+    const started = async (): Promise<string> =>
+      (await meta.memberStatus(await meta.primary())).started;
+    const before = await started();
     await meta.apply({ restoreInPlace: "Forbid" });
     expect((await plugin.run(...undo, "--yes")).err).toContain("restoreInPlace: Forbid");
     await eventually("the pod refuses", async () => (await inPrimary()).includes("UndoRefused"));
     await meta.apply({ restoreInPlace: "Allow" });
     await meta.untilStable(3);
     await eventually("the pod plans", async () => (await inPrimary()).includes("Add --yes"));
-    expect(await epoch()).toBe(before);
+    expect(await started()).toBe(before);
     for (const options of [[], ["-o", "json"], ["-o", "json", "--yes"]]) {
       const { code, out, err } = await plugin.run(...undo, ...options);
       expect([code, (out + err).split(GOING_BACK_WARNING).length - 1]).toEqual([0, 1]);
