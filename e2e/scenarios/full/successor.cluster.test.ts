@@ -1,4 +1,5 @@
 import { expect } from "@jest/globals";
+import { GOING_BACK_WARNING } from "../../../api/src/going-back.ts";
 import {
   nodeNamed,
   whileDisconnected,
@@ -137,7 +138,14 @@ scenario("the third member takes over once the loss is accepted", async () => {
     found,
     () => Promise.resolve(),
     async () => {
-      expect(await plugin("accept-loss", "meta", "--yes")).toContain("Gave up");
+      for (const format of ["text", "json"])
+        expect(await plugin("accept-loss", "meta", "-o", format)).toContain(GOING_BACK_WARNING);
+      const program = await KubectlPlugin.open(cluster.kubeconfig);
+      const { out, err } = await program
+        .run("accept-loss", "meta", "--yes")
+        .finally(() => program.close());
+      expect(out).toContain("Gave up");
+      expect(err.split(GOING_BACK_WARNING)).toHaveLength(2);
       expect(await meta.untilOtherPrimary(found.primary)).toBe(found.other);
     },
   );

@@ -97,7 +97,7 @@ export async function undoCommand(
     done.replaced,
   );
   context.result(
-    { ...plan, primary: undefined, ...done, ...next },
+    { ...plan, primary: undefined, warning: undefined, ...done, ...next },
     () => `Restored to ${targetText(plan)}. ${masterText(next)}\n${takeBack}`,
   );
   return next === undefined || next.master === "Failed" ? healthCodes.Down : exitCodes.ok;
