@@ -141,9 +141,8 @@ scenario("the third member takes over once the loss is accepted", async () => {
       for (const format of ["text", "json"])
         expect(await plugin("accept-loss", "meta", "-o", format)).toContain(GOING_BACK_WARNING);
       const program = await KubectlPlugin.open(cluster.kubeconfig);
-      const { out, err } = await program
-        .run("accept-loss", "meta", "--yes")
-        .finally(() => program.close());
+      const { out, err } = await program.run("accept-loss", "meta", "--yes");
+      await program.close();
       expect(out).toContain("Gave up");
       expect(err.split(GOING_BACK_WARNING)).toHaveLength(2);
       expect(await meta.untilOtherPrimary(found.primary)).toBe(found.other);

@@ -120,6 +120,8 @@ test("an interrupted download is removed only after ten minutes", async () => {
   await world.until(() => events.includes("discard part"), 20_000);
 });
 
+const forbid = (): void => void (config.restoreInPlace = "Forbid");
+
 test.each([
   ["serves", "before the request", []],
   ["serves", "during the download", ["download"]],
@@ -131,7 +133,6 @@ test.each([
     failEverywhere();
     await world.pass(60_000);
   }
-  const forbid = (): void => void (config.restoreInPlace = "Forbid");
   if (when === "before the request") forbid();
   else a!.clock.after(DOWNLOAD_MS / 2, forbid);
   await expect(ask(a!)).rejects.toThrow("restoreInPlace: Forbid");

@@ -337,10 +337,12 @@ export const configSchema = z.strictObject({
       ),
     })
     .prefault({}),
-  restoreInPlace: choice(
-    "`Forbid` refuses `restore --in-place`. Set it on all members if the master has [data nodes](../guides/data-nodes.md).",
-    ["Allow", "Forbid"],
-  ).prefault("Allow"),
+  restoreInPlace: advanced(
+    choice(
+      "`Forbid` refuses `restore --in-place`. Set it on all members if the master has [data nodes](../guides/data-nodes.md).",
+      ["Allow", "Forbid"],
+    ).prefault("Allow"),
+  ),
   election: election.prefault({}),
   barrier: z
     .strictObject({
