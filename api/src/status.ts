@@ -227,7 +227,7 @@ export const statusSchema = z.object({
   serving: serving.optional(),
   /** Missing until they were listed. */
   quarantines: quarantines.optional(),
-  /** This member's own. Missing with a folder as the bucket, and in the first 20 s. */
+  /** This member's own. Missing with a folder as the bucket, and until 20 s after the start. */
   requests: requests.optional(),
   masterRestarts: z.number().optional(),
   fencedTotal: z.number().optional(),

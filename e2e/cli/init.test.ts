@@ -226,6 +226,21 @@ test.each([
   expect(objects()).toEqual([]);
 });
 
+test("init advises no setting if clients connect and no write reaches a file", async () => {
+  const port = await freePort();
+  const init = new Shell(machine("a", keyValueMaster(port)), documented()[0]);
+  await init.until("it listens", () => init.err.includes("listens on"));
+  let reads = 0;
+  await init.until("it has answered for a while", async () => {
+    await listKeys(`http://127.0.0.1:${port}`);
+    return ++reads > 40;
+  });
+  init.child.kill("SIGINT");
+  expect(await init.code).toBe(1);
+  expect(init.err).toContain("disableWAL");
+  expect(init.err).not.toContain("OnReply");
+});
+
 if (ALL_TESTS)
   test("the guide's example on one machine works", async () => {
     const a = machine("a", "");

@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { readFileSync, renameSync } from "node:fs";
+import { mkdirSync, readFileSync, renameSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -78,6 +78,12 @@ test("with OnReply, only a client at the master's own port ends the claim", asyn
   const { member, listen, master } = await start("alpha", "OnReply");
   await member.untilRole("Primary");
   const idle = connect(listen, "127.0.0.1").on("error", () => undefined);
+  await fetch(`http://127.0.0.1:${listen}/kv/row`);
+  await untilReason(member, "RepliesOnly");
+  expect(await member.cli("status")).toMatchObject({
+    code: 11,
+    out: expect.stringMatching(/^UNPROVEN .*disableWAL/m),
+  });
   await request(listen);
   // Two checks see the connections of the proxy and of the health check, open and closed.
   for (let round = 0; round < 20; round++) {
@@ -92,6 +98,19 @@ test("with OnReply, only a client at the master's own port ends the claim", asyn
     out: expect.stringContaining(`127.0.0.1 to 127.0.0.1:${master}`),
   });
   idle.destroy();
+});
+
+test("the status has the age of the newest backup, or says that it can't read the store", async () => {
+  const store = join(cluster.root, "backups");
+  mkdirSync(store);
+  const more = `backup: { bucket: { url: "file://${store}" } }`;
+  const alpha = await cluster.start("alpha", "Primary", { lease, more });
+  expect((await alpha.cli("status")).out).toMatch(/^backup +none yet/m);
+  expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
+  expect(await alpha.cli("backup", "create")).toMatchObject({ code: 0 });
+  expect((await alpha.cli("status")).out).toMatch(/^backup +the newest one, 1-\d+, is .* old/m);
+  renameSync(store, `${store}.away`);
+  expect((await alpha.cli("status")).out).toMatch(/^BACKUP +Can't read the backups' store: /m);
 });
 
 test("a restart of the master doesn't hide its writes that the bucket lacks", async () => {

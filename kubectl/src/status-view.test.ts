@@ -189,6 +189,9 @@ test.each([
     ],
   ],
   ["MasterStarting", []],
+  ["NoReplyYet", []],
+  ["RepliesOnly", [expect.objectContaining({ reason: "NotObserved" })]],
+  ["NotInspected", [expect.objectContaining({ reason: "NotObserved" })]],
 ])("durability: OnReply is a problem while the primary reports %s", (reason, problems) => {
   const template = { spec: { containers: [{ name: "master", ports: [{ containerPort: 1 }] }] } };
   const members = [

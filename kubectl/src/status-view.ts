@@ -269,12 +269,15 @@ function problemsOf(observation: Observation): Problem[] {
   const bucket = findCondition(status, "BucketReachable");
   const replicating = findCondition(status, "Replicating");
   const durable = findCondition(status, "AcknowledgedWritesDurable");
+  // Unlike the other reasons without proof, these may hide writes that are lost with a machine.
+  const writes = primaryOf(observation.members)?.report?.acknowledgedWrites;
+  const isUnproven = writes?.reason === "RepliesOnly" || writes?.reason === "NotInspected";
   const successor = findCondition(status, "SuccessorReady");
   const conditions = [
     ...fromOperator,
     ...(bucket?.status === "False" ? [bucket] : []),
     ...(replicating?.reason === "StandbyLagging" ? [replicating] : []),
-    ...(durable?.reason === "WritesUnprotected" ? [durable] : []),
+    ...(durable?.reason === "WritesUnprotected" || isUnproven ? [durable] : []),
     ...(successor?.reason === "SuccessorImpaired" ? [successor] : []),
     ...(memory?.reason === "OutOfMemory" ? [memory] : []),
   ].flatMap((each): Problem[] =>

@@ -48,7 +48,7 @@ import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 import { changeOf, eventsOf } from "./status-changes.ts";
-import { statusOf, withCurrentReady } from "./status.ts";
+import { statusOf, withCurrentReports } from "./status.ts";
 import { pendingSwitchover } from "./switchover.ts";
 import { FailedTarget, SwitchoverAttempt } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
@@ -160,7 +160,7 @@ export class Reconciler {
     } catch (error) {
       // An object has changed since it was read. The watch delivers the change soon.
       if (statusCodeOf(error) === 409) return this.#config.busyMs;
-      await this.#updateReady(context).catch(() => undefined);
+      await this.#updateReports(context).catch(() => undefined);
       throw error;
     }
   }
@@ -458,12 +458,12 @@ export class Reconciler {
     for (const event of eventsOf(cluster.status, status)) await recorder.record(cluster, event);
   }
 
-  /** `Ready` must follow the members also while a failing request ends each reconciliation. */
-  async #updateReady({ cluster, members, set }: Context): Promise<void> {
+  /** The conditions must follow the members also while a failing request ends each reconciliation. */
+  async #updateReports({ cluster, members, set }: Context): Promise<void> {
     const { writer, clock } = this.#deps;
     const replicas = set?.spec?.replicas ?? cluster.spec.replicas;
     const state = { cluster, members, replicas, action: nothing, nowMs: clock.wallMs() };
-    const status = withCurrentReady({ ...state, ...this.#route(cluster) });
+    const status = withCurrentReports({ ...state, ...this.#route(cluster) });
     if (status !== undefined) await writer.updateStatus(cluster, status);
   }
 

@@ -128,13 +128,29 @@ function keptReplacement(
   return isOver ? undefined : cluster.status?.replacement;
 }
 
-/** The previous status with the current `Ready` and phase; undefined: `Ready` is as before. */
-export function withCurrentReady(state: ClusterState): Status | undefined {
+/**
+ * These follow from the members' reports, so a failed reconciliation doesn't leave them as they
+ * were.
+ */
+const REPORTED: readonly ConditionType[] = [
+  "Ready",
+  "PrimaryElected",
+  "Replicating",
+  "BucketReachable",
+  "AcknowledgedWritesDurable",
+  "SuccessorReady",
+];
+
+/** The previous status with the current `REPORTED` conditions and phase; undefined: as before. */
+export function withCurrentReports(state: ClusterState): Status | undefined {
   const { status: before } = state.cluster;
-  const now = conditionOf("Ready", state);
-  const was = before?.conditions?.find(({ type }) => type === "Ready");
-  if (was === undefined || was.status === now.status) return undefined;
-  const all = (before?.conditions ?? []).map((each) => (each === was ? now : each));
+  const was = before?.conditions ?? [];
+  const all = was.map((each) => {
+    const type = REPORTED.find((reported) => reported === each.type);
+    const now = type === undefined ? each : conditionOf(type, state);
+    return now.status === each.status ? each : now;
+  });
+  if (all.every((each, index) => each === was[index])) return undefined;
   return { ...before, conditions: all, phase: phaseOf(all, state) };
 }
 

@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { Mutex } from "../base/concurrency/mutex.ts";
-import { retry } from "../base/concurrency/retry.ts";
+import { isLasting, retry, type FailedAttempt } from "../base/concurrency/retry.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { sha256Hex } from "../base/sha256.ts";
 import type { Bucket } from "../bucket/bucket.ts";
@@ -90,9 +90,9 @@ export class DeletionCheck {
 
   async #acknowledge(sentMs: number, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps;
-    const onError = (error: unknown): void => {
+    const onError = (error: unknown, { attempt }: FailedAttempt): void => {
       if (!isRetryable(error)) throw error;
-      this.#lastError = error;
+      if (isLasting(error, attempt)) this.#lastError = error;
     };
     await retry({ clock, signal, pauseMs: () => PAUSE_MS, onError }, async () => {
       if (this.#isSilent()) await this.#check(signal);

@@ -105,6 +105,20 @@ describe("appending", () => {
     expect(putsAtEncoding).toBe(1);
   });
 
+  test.each([
+    ["BucketUnavailable", [false, false, false, true]],
+    ["BucketTimeout", [false, true, true, true]],
+    ["BucketAccessDenied", [false, true, true, true]],
+  ] as const)("shows %s during its tries: %j", async (code, expected) => {
+    const { a, writer } = await setUp();
+    const shown: boolean[] = [];
+    a.bucket.gate = async () => {
+      if (shown.push(writer.lastError !== undefined) < 4) throw new MetaMasterError(code, "No.");
+    };
+    await writer.append(wal("one"), never);
+    expect([shown, writer.lastError]).toEqual([expected, undefined]);
+  });
+
   test("puts the same bytes again after errors and lost answers", async () => {
     const { a, writer, clock } = await setUp();
     const fates = ["failed", "lost", "failed", "lost", "right"] as const;

@@ -1,5 +1,6 @@
 import type { BufferPool } from "../base/buffer-pool.ts";
 import type { Compression } from "../base/compression.ts";
+import { isLasting } from "../base/concurrency/retry.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import { encodeEntry, entryBuffers, type EncodedEntry } from "./format/entry-codec.ts";
 import {
@@ -97,9 +98,10 @@ export class BucketLogWriter implements LogWriter {
     this.#lastSentMs = start.sentMs;
     this.#deps = {
       ...deps,
-      onError: (lastError) => {
-        this.#lastError = lastError?.error;
-        deps.onError(lastError);
+      onError: (failure) => {
+        const isShown = failure !== undefined && isLasting(failure.error, failure.tries);
+        if (isShown || failure === undefined) this.#lastError = failure?.error;
+        deps.onError(failure);
       },
     };
     this.#config = config;

@@ -3,7 +3,9 @@ import type { Member } from "../../members/member.ts";
 import type { MemberReport } from "../../members/status-client.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
+import { status as statusWith, testRoute } from "../../testing/test-status.ts";
 import { nothing } from "../action.ts";
+import { withCurrentReports } from "../status.ts";
 import { acknowledgedWritesDurable } from "./acknowledged-writes-durable.ts";
 
 function member(
@@ -20,6 +22,7 @@ test.each<[string, object, readonly Member[], string]>([
   ...Object.entries({
     Async: "False Disabled",
     Barrier: "True AsExpected",
+    NotInspected: "Unknown NotObserved",
     NoWriteYet: "Unknown NotObserved",
   }).map(([reason, expected]): [string, object, Member[], string] => [
     `Async and ${reason}`,
@@ -104,4 +107,22 @@ test.each<[string, object, readonly Member[], string]>([
     nowMs: 0,
   });
   expect(`${status} ${reason} ${message}`).toMatch(new RegExp(`^${expected}`));
+});
+
+const reporting = (each: string): Member[] => [
+  member(0, "Primary", { acknowledgedWrites: { durable: each === "OnSync", reason: each } }),
+];
+
+test.each([
+  ["OnSync", undefined],
+  ["NeverSyncs", "False"],
+  ["NotInspected", "Unknown"],
+])("while reconciliations fail, a report of %s changes True to %s", (reason, expected) => {
+  const spec = { durability: "OnSync", replicas: 1 };
+  const cluster = { ...testCluster(spec), status: statusWith(reporting("OnSync"), { spec }) };
+  const members = reporting(reason);
+  const state = { cluster, members, ...testRoute(members), action: nothing, replicas: 1, nowMs: 0 };
+  const { conditions = [] } = withCurrentReports(state) ?? {};
+  const durable = conditions.find(({ type }) => type === "AcknowledgedWritesDurable");
+  expect(durable?.status).toBe(expected);
 });

@@ -12,6 +12,8 @@ const STATUS_BY_REASON = {
   MasterStarting: "Unknown",
   NoSyncYet: "Unknown",
   NoReplyYet: "Unknown",
+  RepliesOnly: "Unknown",
+  NotInspected: "Unknown",
   LibraryNotLoaded: "False",
   NeverSyncs: "False",
   WritesOutside: "False",
@@ -32,7 +34,7 @@ function isInForce(reason: string): reason is keyof typeof STATUS_BY_REASON {
 function withAsync(name: string, reason: string, text: string): Value {
   const message = `${name} reports ${reason}. ${text}`;
   if (reason === "Barrier") return { status: "True", reason: "AsExpected", message };
-  if (reason === "NoWriteYet" || reason === "MasterStarting")
+  if (["NoWriteYet", "MasterStarting", "NotInspected"].includes(reason))
     return { status: "Unknown", reason: "NotObserved", message };
   return {
     status: "False",

@@ -1,6 +1,10 @@
 import type { Clock } from "../clock.ts";
+import { hasCode, isKind } from "../errors.ts";
 
-interface FailedAttempt {
+/** Every store rejects a request now and then. So many failed attempts are only logged as debug. */
+export const QUIET_ATTEMPTS = 2;
+
+export interface FailedAttempt {
   /** 1 for the first. */
   readonly attempt: number;
   /** Until the next attempt. */
@@ -14,6 +18,14 @@ export interface RetryOptions {
   readonly pauseMs: (attempt: number, error: unknown) => number;
   /** Called after every failed attempt. Throws to give up; returns to try again. */
   readonly onError: (error: unknown, failed: FailedAttempt) => void;
+}
+
+/**
+ * Whether a failed attempt to make writes durable is a problem of the member. The first retries
+ * follow within moments, but after a timeout the writes have waited already.
+ */
+export function isLasting(error: unknown, attempt: number): boolean {
+  return attempt > QUIET_ATTEMPTS || !isKind(error, "transient") || hasCode(error, "BucketTimeout");
 }
 
 /** Repeats `work` until it succeeds or `onError` throws. Rejects with the signal's reason. */

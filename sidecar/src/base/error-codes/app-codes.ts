@@ -117,7 +117,7 @@ export const appErrorCodes = {
     meaning:
       "`metamaster init` has seen no database or no writes. It has written no file and founded no cluster.",
     remedy:
-      "Run it again and send writes for a few seconds, or choose yourself, as in --set durability=OnReply.",
+      "Run it again and send writes for a few seconds. To continue without evidence, choose `durability` with --set.",
   },
   OutputFailed: {
     kind: "invalid",

@@ -1,4 +1,4 @@
-import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { isKind, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import { isForeignHolder } from "./lease-record.ts";
 
@@ -26,8 +26,9 @@ export class CandidateProblems {
 
   failed(error: unknown): void {
     if (this.#hasFailed) this.unreachable = leaseUnreachable(error);
+    if (this.#hasFailed || !isKind(error, "transient"))
+      this.#requests.set("Election", error, "Can't read or take the Lease, retrying");
     this.#hasFailed = true;
-    this.#requests.set("Election", error, "Can't read or take the Lease, retrying");
   }
 
   succeeded(): void {

@@ -32,6 +32,10 @@ export class ConformanceCheck implements BucketConformance {
     this.#deps = deps;
   }
 
+  get hasPassed(): boolean {
+    return this.#passed;
+  }
+
   async within(ms: number, signal: AbortSignal): Promise<boolean> {
     const since = this.#done.count;
     this.#requested.notify();

@@ -1,6 +1,6 @@
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
-import { retrying } from "../../bucket/retrying-bucket.ts";
+import { retryDefaults, retrying } from "../../bucket/retrying-bucket.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { approximateDuration } from "../config/units.ts";
 import { readIdentity } from "../../log/cluster-identity.ts";
@@ -41,15 +41,20 @@ export function backupSettings({ backup }: Config): NonNullable<Config["backup"]
 /** A run frees space itself, so it doesn't wait for it. */
 const isFinal = (error: unknown): boolean => hasCode(error, "BucketFull");
 
-/** Opens `backup.bucket`, and never `bucket`, which may be lost. The caller closes the store. */
+/**
+ * Opens `backup.bucket`, and never `bucket`, which may be lost. The caller closes the store.
+ * `totalMs`: for how long a request is retried.
+ */
 export async function openBackupPrefix(
   config: Config,
   { system, logger }: OpenDeps,
+  totalMs = retryDefaults.totalMs,
 ): Promise<{ readonly store: Store; readonly prefix: BackupPrefix }> {
   const own = { ...config, bucket: backupSettings(config).bucket };
   const store = await openStore(own, system, logger);
   const { compression, clock, random } = system;
-  const bucket = retrying(store.hedged, { clock, random, onRetry: store.onRetry, isFinal });
+  const policy = { ...retryDefaults, totalMs };
+  const bucket = retrying(store.hedged, { clock, random, onRetry: store.onRetry, isFinal, policy });
   return { store, prefix: { bucket, compression, location: locationOf(own) } };
 }
 

@@ -7,6 +7,7 @@ import { Problems } from "../../base/problems.ts";
 import { DirectConnections } from "../durability/direct-connections.ts";
 import { MasterInspector, type MasterInspectorDeps } from "../durability/master-inspector.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
+import { ReplyEvidence } from "../durability/reply-evidence.ts";
 import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
 import type { LiveConfig } from "../config/live-config.ts";
@@ -161,6 +162,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   });
   const served: RunningMember = new RunningMember(made, facts, metrics, {
     clock: system.clock,
+    problems,
     gate: deps.master.container?.containerGate,
     live: deps.live,
   });
@@ -213,7 +215,7 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   const syncServer = makeSyncServer(run);
   await syncServer?.listen(run.url);
   served.syncServer = syncServer;
-  if (syncServer !== undefined) inBackground((signal) => syncServer.run(problems, signal));
+  if (syncServer !== undefined) inBackground((signal) => syncServer.run(served.checks, signal));
   inspectMaster(run);
   listMembers(run);
   await holdProcesses(run, master);
@@ -269,7 +271,7 @@ function listMembers(run: ServedRun): void {
 }
 
 function watchDirectConnections(run: ServedRun): DirectConnections {
-  const { config, system, logger, problems, served, inBackground } = run;
+  const { config, system, logger, served, inBackground } = run;
   // With `HoldProcess` this process runs the probes that have a port.
   const kubeletProbes = run.master.container !== undefined && config.gate !== "HoldProcess";
   const hasCommand =
@@ -283,7 +285,7 @@ function watchDirectConnections(run: ServedRun): DirectConnections {
     durableLagMs: () => 1000 * (served.member.status.ship?.durableLagSeconds ?? 0),
   });
   served.direct = direct;
-  inBackground((signal) => direct.run({ ...system, logger, problems }, signal));
+  inBackground((signal) => direct.run({ ...system, logger, problems: served.checks }, signal));
   return direct;
 }
 
@@ -292,6 +294,9 @@ function makeProxies(run: ServedRun): readonly ReplyProxy[] {
   if (config.proxy.length === 0) return [];
   checkReplyProgram(REPLY_PROGRAM);
   const direct = watchDirectConnections(run);
+  const replies = new ReplyEvidence(masterFilesOf(run));
+  served.replies = replies;
+  run.inBackground((signal) => replies.run({ ...system, logger, problems: served.checks }, signal));
   const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
     const { member } = served;
     await member.barrier(signal);
@@ -307,7 +312,10 @@ function makeProxies(run: ServedRun): readonly ReplyProxy[] {
         barrier,
         isAdopting,
         program: REPLY_PROGRAM,
-        onConnection: (port, isOpen) => direct.ownConnection(port, each.master.port, isOpen),
+        onConnection: (port, isOpen) => {
+          direct.ownConnection(port, each.master.port, isOpen);
+          if (isOpen) replies.clientConnected();
+        },
       }),
   );
 }
@@ -326,11 +334,11 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
 }
 
 function inspectMaster(run: ServedRun): void {
-  const { problems, served, inBackground } = run;
+  const { served, inBackground } = run;
   const inspector = new MasterInspector(masterFilesOf(run));
   served.inspector = inspector;
   served.board.onRole(() => inspector.serving.notify());
-  inBackground((signal) => inspector.run(problems, signal));
+  inBackground((signal) => inspector.run(served.checks, signal));
 }
 
 function masterFilesOf({ config, system, logger, served }: ServedRun): MasterInspectorDeps {

@@ -1,5 +1,7 @@
 import type { Clock } from "../../base/clock.ts";
 import { sharedCall } from "../../base/concurrency/shared-call.ts";
+import type { Problems } from "../../base/problems.ts";
+import { problemOf } from "../../../../api/src/problems.ts";
 import {
   type Quarantines,
   type Requests,
@@ -10,6 +12,7 @@ import { BarrierEvidence } from "../durability/barrier-evidence.ts";
 import type { DirectConnections } from "../durability/direct-connections.ts";
 import type { MasterInspector } from "../durability/master-inspector.ts";
 import { protectionOf, type Verdict } from "../durability/protection.ts";
+import type { ReplyEvidence } from "../durability/reply-evidence.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
 import type { SyncServer } from "../durability/sync-server.ts";
 import type { ServedMember } from "../http/served-member.ts";
@@ -34,6 +37,7 @@ const METRICS_EVERY_MS = 200;
 
 interface RunningMemberDeps {
   readonly clock: Clock;
+  readonly problems: Problems;
   readonly gate: Gate | undefined;
   readonly live: Pick<LiveConfig, "config" | "settings">;
 }
@@ -44,6 +48,8 @@ export class RunningMember implements ServedMember {
   readonly member: Member;
   readonly board: RoleBoard;
   readonly gate: Gate | undefined;
+  /** For the tasks on whose results `acknowledgedWrites` depends. */
+  readonly checks: Problems;
   readonly #metrics: MemberMetrics;
   readonly #metricsText: () => Promise<string>;
   readonly #facts: ProcessFacts;
@@ -56,6 +62,8 @@ export class RunningMember implements ServedMember {
   readonly #requests: RequestRate;
   /** Set before the member starts, with `durability: OnReply`. */
   direct: Pick<DirectConnections, "clients" | "masterStarting"> | undefined;
+  /** Set before the member starts, with `durability: OnReply`. */
+  replies: Pick<ReplyEvidence, "verdict" | "walShipped" | "masterStarting"> | undefined;
   /** Set before the member starts, without Kubernetes. */
   members: ServedMember["members"];
   /** Set before the member starts. */
@@ -84,13 +92,18 @@ export class RunningMember implements ServedMember {
     this.name = made.member.status.member;
     this.board = made.member.roles;
     this.gate = gate;
+    this.checks = deps.problems.until();
     this.#clock = clock;
     this.#barriers = new BarrierEvidence(clock);
     this.#requests = new RequestRate(clock);
-    metrics.onBucketCall = (call) => this.#requests.called(call);
+    metrics.onBucketCall = (call) => {
+      // A restore and the conformance check send hundreds of requests once, however long they take.
+      const isChecked = made.replica()?.bucket.conformance.hasPassed === true;
+      if (isChecked && this.board.state.role !== "Syncing") this.#requests.called(call);
+      else this.#requests.restart();
+    };
     metrics.onWalShipped = () => {
-      this.#barriers.walShipped();
-      this.#requests.walShipped();
+      for (const each of [this.#barriers, this.#requests, this.replies]) each?.walShipped();
     };
     this.#facts = facts;
     this.#live = deps.live;
@@ -105,8 +118,9 @@ export class RunningMember implements ServedMember {
       protectsWrites: () => {
         const { reason = "Async", durable } = this.acknowledgedWrites ?? {};
         if (this.syncServer === undefined && this.proxies.length === 0) return undefined;
-        // An idle master gives no proof, which is no reason for an alert.
-        return ["Async", "NoSyncYet", "NoReplyYet"].includes(reason) ? undefined : durable;
+        // A master that is idle or only read gives no proof, which is no reason for an alert.
+        const isQuiet = ["Async", "NoSyncYet", "NoReplyYet", "RepliesOnly"].includes(reason);
+        return isQuiet ? undefined : durable;
       },
       wallMs: () => clock.wallMs(),
       detectionMs: peer.address === undefined ? 0 : failover.detection,
@@ -120,7 +134,8 @@ export class RunningMember implements ServedMember {
     const isInDoubt = !isShipped && state !== "Protected" && state !== "Idle";
     this.#unprotectedRestartMs = isInDoubt ? this.#clock.monotonicMs() : undefined;
     this.syncServer?.masterStarting(isShipped);
-    for (const each of [this.inspector, this.#barriers, this.direct]) each?.masterStarting();
+    for (const each of [this.inspector, this.#barriers, this.direct, this.replies])
+      each?.masterStarting();
   }
 
   barrierServed(): void {
@@ -183,7 +198,8 @@ export class RunningMember implements ServedMember {
     if (this.member.adoption !== undefined) return { reason: "Adopting" };
     const clients = this.direct?.clients ?? [];
     if (clients.length > 0) return { reason: "DirectClients", files: clients };
-    return { reason: proxies.some(({ hasReplied }) => hasReplied) ? "OnReply" : "NoReplyYet" };
+    const replies = proxies.some(({ hasReplied }) => hasReplied) ? this.replies : undefined;
+    return replies?.verdict ?? { reason: "NoReplyYet" };
   }
 
   /** Undefined unless this member is primary. */
@@ -197,7 +213,13 @@ export class RunningMember implements ServedMember {
       : (this.syncServer?.verdict ??
         (this.proxies.length > 0 ? this.#replyVerdict : this.#barriers.verdict));
     const { waitFor } = this.#live.config.barrier;
-    const protection = protectionOf(mechanism, this.inspector?.latest, files, waitFor);
+    const failure = problemOf(this.checks.list(), "Verification")?.message;
+    const protection = protectionOf(
+      { ...mechanism, failure },
+      this.inspector?.latest,
+      files,
+      waitFor,
+    );
     return { durable: protection.state === "Protected", ...protection };
   }
 

@@ -1,3 +1,4 @@
+import { QUIET_ATTEMPTS } from "../../base/concurrency/retry.ts";
 import { hasCode, isKind } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { Problems } from "../../base/problems.ts";
@@ -26,8 +27,6 @@ export interface Store {
   readonly warning?: () => string | undefined;
 }
 
-/** A few failed attempts are normal and only logged as debug. */
-const QUIET_ATTEMPTS = 2;
 const successes: ReadonlySet<string> = new Set(["ok", "exists", "absent"]);
 
 interface StoreWatcher extends BucketObserver {

@@ -87,3 +87,30 @@ test.each<[keyof typeof clients, hasProbes: boolean, isNamed: boolean]>([
   lagMs = 0;
   expect(await checkAfter(0)).toHaveLength(client === "an open connection" ? 1 : 0);
 });
+
+test("a connection to another address of the master's last run is not named", async () => {
+  const port = await freePort();
+  const master = createServer((socket) => socket.resume().write("\n"));
+  cleanUps.push(() => master.close());
+  const direct = new DirectConnections({
+    clock: new ManualClock(),
+    masters: [{ host: "127.0.0.2", port }],
+    probes: { isLocal: false, isRemote: false },
+    masterPids: () => [],
+    isServing: () => true,
+    durableLagMs: () => 0,
+  });
+  const named = async (): Promise<readonly string[]> => {
+    for (let check = 0; check < 2; check++) await direct.check();
+    return direct.clients;
+  };
+  await once(master.listen(port, "0.0.0.0"), "listening");
+  await brief(port, direct);
+  await once(master.close(), "close");
+  direct.masterStarting();
+  await direct.check();
+  await once(master.listen(port, "0.0.0.0"), "listening");
+  expect(await named()).toEqual([]);
+  await brief(port, direct);
+  expect(await named()).toHaveLength(1);
+});

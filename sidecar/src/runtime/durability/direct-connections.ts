@@ -54,7 +54,7 @@ export class DirectConnections {
   /** When each client was last seen. */
   readonly #named = new Map<string, number>();
   #last: ReadonlyMap<string, Connection> = new Map();
-  /** The connections from before this run of the master. */
+  /** The connections from before this run of the master, at any address. */
   #earlier: Promise<ReadonlyMap<string, Connection>> | undefined;
 
   constructor(deps: DirectConnectionsDeps) {
@@ -74,7 +74,7 @@ export class DirectConnections {
   masterStarting(): void {
     this.#last = new Map();
     // The next check fails in the same way, and reports it.
-    this.#earlier = this.#read().catch(() => new Map());
+    this.#earlier = this.#read("AnyAddress").catch(() => new Map());
   }
 
   /** Until `signal` aborts. */
@@ -148,13 +148,13 @@ export class DirectConnections {
   }
 
   /** By the client's address and both ports. Without those that the master has to itself. */
-  async #read(): Promise<ReadonlyMap<string, Connection>> {
+  async #read(where?: "AnyAddress"): Promise<ReadonlyMap<string, Connection>> {
     const { clock, masters } = this.#deps;
     const sinceMs = clock.monotonicMs();
     const sockets = await tcpSocketsAt(masters.map(({ port }) => port));
     const found = new Map<string, Connection>();
     for (const master of masters) {
-      const ends = await endsAt(master, sockets);
+      const ends = await endsAt(master, sockets, where);
       const isOfMaster = this.#isOfMaster(sockets, master);
       const others = ends.filter(({ isClient, host, socket }) => {
         const isOwn = this.#own.get(`${socket.port} ${master.port}`) === Infinity;
@@ -198,8 +198,15 @@ function isLocalEnd(host: string, { address, remoteAddress }: TcpSocket): boolea
   return isLoopback(host) || address === remoteAddress;
 }
 
-/** Only the end that closes first stays in `TIME_WAIT`, so those of local clients count, too. */
-async function endsAt(master: Address, sockets: readonly TcpSocket[]): Promise<End[]> {
+/**
+ * Only the end that closes first stays in `TIME_WAIT`, so those of local clients count, too. Before
+ * the master listens, nothing shows which addresses will be its own.
+ */
+async function endsAt(
+  master: Address,
+  sockets: readonly TcpSocket[],
+  where?: "AnyAddress",
+): Promise<End[]> {
   const hosts = new Map<string, string>();
   const decoded = (hex: string): string =>
     hosts.get(hex) ?? hosts.set(hex, hostOf(hex)).get(hex) ?? "";
@@ -216,7 +223,7 @@ async function endsAt(master: Address, sockets: readonly TcpSocket[]): Promise<E
       ? [decoded(socket.address), decoded(socket.remoteAddress), socket.port]
       : [decoded(socket.remoteAddress), decoded(socket.address), socket.remotePort];
     if (isClient && !isLocalEnd(to, socket)) return [];
-    if (!listensAtAll && !configured.includes(to)) return [];
+    if (where !== "AnyAddress" && !listensAtAll && !configured.includes(to)) return [];
     return [{ key: `${host} ${port} ${master.port}`, host, port, isClient, socket }];
   });
 }

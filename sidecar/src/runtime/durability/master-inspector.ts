@@ -5,20 +5,23 @@ import type { Logger } from "../../base/logger.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import type { Problems } from "../../base/problems.ts";
-import { newestOptions } from "../../rocksdb/file-names.ts";
+import { newestOptions, parseFileName } from "../../rocksdb/file-names.ts";
 import {
   filteredMergeFamilies,
   flushesWalManually,
   OPTIONS_BYTES_MAX,
 } from "../../rocksdb/options-file.ts";
-import { lockHolders } from "../proc/lock-holders.ts";
+import { heldLocks, holdersOf, lockHolders } from "../proc/lock-holders.ts";
 import { isStillOpen, mappedFilesOf, openFilesOf, type OpenFile } from "../proc/open-files.ts";
+import { ownerOf } from "../proc/processes.ts";
 import {
+  isTableOrBlob,
   isWalOrManifest,
   SyncedFiles,
   type SyncedFile,
   type SyncedFilesDeps,
 } from "./synced-files.ts";
+import { walkFiles } from "./walk-files.ts";
 
 const TICK_MS = 1000;
 /** A master can open files and change its options at any time. */
@@ -41,6 +44,18 @@ export interface Inspection {
   /** Replicated files that the master can write to through a mapping. */
   readonly mapped: readonly string[];
   readonly hasIoUring: boolean;
+  /** The processes whose open files can't be read, so that the lists above lack them. */
+  readonly hidden: readonly HiddenProcess[];
+}
+
+/** What can be known of a process without its open files. */
+export interface HiddenProcess {
+  /** Like `process 12 (user 1000, group 2000)`. */
+  readonly name: string;
+  /** It has locked a file outside the data directory, as RocksDB does for each database. */
+  readonly locksOutside: boolean;
+  /** The data directory has a replicated file that is not RocksDB's, and so may be mapped. */
+  readonly hasExtraFile: boolean;
 }
 
 type OptionFindings = Pick<Inspection, "hasDatabase" | "manualWalFlush" | "filteredMerges">;
@@ -101,9 +116,14 @@ export class MasterInspector {
     const outside = new Set<string>();
     const syncEachWrite = new Set<string>();
     const mapped = new Set<string>();
+    const hidden: HiddenProcess[] = [];
     let hasIoUring = false;
     for (const pid of new Set(holders.map((each) => each.pid))) {
       const open = await openFilesOf(pid);
+      if (open === undefined) {
+        hidden.push(...(await this.#hidden(pid)));
+        continue;
+      }
       hasIoUring ||= open.hasIoUring;
       for (const written of open.written) {
         const file = await this.#identify(written, "File");
@@ -126,7 +146,29 @@ export class MasterInspector {
       syncEachWrite: [...syncEachWrite],
       mapped: [...mapped],
       hasIoUring,
+      hidden,
     };
+  }
+
+  /** Empty if the process has ended. Any user may read /proc/locks. */
+  async #hidden(pid: number): Promise<HiddenProcess[]> {
+    const { fs, dataDirectory, directories, isReplicated } = this.#deps;
+    const isOwn = (lock: { pid: number; isPidCertain: boolean }): boolean =>
+      lock.pid === pid && lock.isPidCertain;
+    const inodes = new Set(heldLocks().map(({ inode }) => inode));
+    const inside: string[] = [];
+    let hasExtraFile = false;
+    for await (const { path, stat } of walkFiles(fs, dataDirectory, mayBeLockedOrMapped)) {
+      if (inodes.has(stat.inode)) inside.push(posix.join(dataDirectory, path));
+      const isExtra = stat.kind === "file" && parseFileName(posix.basename(path)) === undefined;
+      hasExtraFile ||= isExtra && stat.size > 0 && isReplicated(path, false);
+    }
+    // The master may have opened a database during the walk.
+    const paths = new Set([...inside, ...directories().map((each) => posix.join(each, "LOCK"))]);
+    const locks = heldLocks().filter(isOwn).length;
+    const locksOutside = holdersOf([...paths]).filter(isOwn).length < locks;
+    const name = `process ${pid} (${ownerOf(pid) ?? "invisible"})`;
+    return locks === 0 ? [] : [{ name, locksOutside, hasExtraFile }];
   }
 
   #identify(file: OpenFile, kind: "File" | "Mapping"): Promise<SyncedFile> {
@@ -158,4 +200,8 @@ export class MasterInspector {
     }
     return { hasDatabase, manualWalFlush, filteredMerges };
   }
+}
+
+function mayBeLockedOrMapped(path: string): boolean {
+  return path !== ".metamaster" && !isTableOrBlob(path);
 }

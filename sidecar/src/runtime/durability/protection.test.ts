@@ -15,8 +15,9 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
+import { inspection } from "./testing/inspection.ts";
 import { MasterInspector, type Inspection } from "./master-inspector.ts";
-import { protectionOf } from "./protection.ts";
+import { DURABILITY_REASONS, protectionOf, type Verdict } from "./protection.ts";
 
 let root: string;
 
@@ -200,4 +201,27 @@ test.each(["OnSync", "OnReply"] as const)("%s says where the writes are", async 
   const found = await inspectWith({});
   expect(protectionOf({ reason }, found, [], "Bucket").message).toMatch(/are in the bucket\. /);
   expect(protectionOf({ reason }, found, [], "Standby").message).toMatch(/bucket, or on the disks/);
+});
+
+const hidden = (locksOutside: boolean, hasExtraFile: boolean): Inspection =>
+  inspection({ hidden: [{ name: "process 7", locksOutside, hasExtraFile }] });
+const green = ["Barrier", "OnSync", "OnReply", "NoSyncYet", "NoReplyYet"];
+
+test.each([
+  ["a failing check", "Can't check.", inspection(), green],
+  ["a hidden master with a lock outside", undefined, hidden(true, false), green],
+  ["a hidden master with an extra file", undefined, hidden(false, true), ["OnReply", "NoReplyYet"]],
+  ["a hidden master with nothing to hide", undefined, hidden(false, false), []],
+])("%s overrules only the verdicts that it leaves open", (_name, failure, found, expected) => {
+  const reasons = Object.keys(DURABILITY_REASONS) as Verdict["reason"][];
+  const overruled = reasons
+    .map((reason) => ({ was: reason, ...protectionOf({ reason, failure }, found) }))
+    .filter(({ was, reason }) => reason !== was);
+  expect(overruled.map(({ was }) => was)).toEqual(expected);
+  for (const each of overruled)
+    expect(each).toMatchObject({
+      state: "Unknown",
+      reason: "NotInspected",
+      message: expect.stringContaining(failure ?? "runAsGroup"),
+    });
 });

@@ -33,11 +33,19 @@ export const DURABILITY_REASONS = {
     "Unknown",
     "The master is starting, or has opened no database in the data directory.",
   ],
-  NoSyncYet: ["Idle", "The master's syncs reach the sidecar. No write was seen since its start."],
+  NoSyncYet: [
+    "Idle",
+    "The master's syncs reach the sidecar. No write was seen since its start. If clients have written, check that the master doesn't use `disableWAL`.",
+  ],
   NoReplyYet: [
     "Idle",
     "No reply has passed the proxy yet. If clients use the master, check that they don't connect to its own port.",
   ],
+  RepliesOnly: [
+    "Unknown",
+    "Replies have passed the proxy, but the master has written to no file since. If clients have only read, their first write ends this. Otherwise the master keeps writes in memory, as with RocksDB's `disableWAL`, and no setting protects them. Turn its WAL on.",
+  ],
+  NotInspected: ["Unknown", "It is unknown whether the master's writes are protected."],
   DirectClients: [
     "Unprotected",
     "Clients connect to the master's own port, where no reply is held: FILES. Send them to the port of the proxy, in Kubernetes to the Service. This ends a minute after their last connection.",
@@ -82,8 +90,10 @@ export const DURABILITY_REASONS = {
 
 export interface Verdict {
   readonly reason: keyof typeof DURABILITY_REASONS;
-  /** With `DirectClients`, the connections. */
+  /** With `DirectClients`, the connections. With `OnReply`, its proof if that is in no WAL. */
   readonly files?: readonly string[];
+  /** Why a check fails that could have found another reason. */
+  readonly failure?: string | undefined;
 }
 
 /** Whether the writes that this primary's master acknowledges are durable. */
@@ -113,7 +123,9 @@ export function protectionOf(
 ): Protection {
   const named = (why: string): string[] =>
     unprotected.filter((file) => file.reason === why).map(({ path }) => path);
-  const { reason, files = [] } = verdictOf(mechanism, inspection, named("TooLarge"), named("Name"));
+  const found = verdictOf(mechanism, inspection, named("TooLarge"), named("Name"));
+  const blind = whyBlind(found.reason, mechanism.failure, inspection);
+  const { reason, files = [] }: Verdict = blind.length > 0 ? { reason: "NotInspected" } : found;
   const [usual, text] = DURABILITY_REASONS[reason];
   const hasLapsed = reason === "NoSyncYet" && files.length > 0;
   const isUnknown = hasLapsed || (usual === "Idle" && inspection?.hasDatabase !== true);
@@ -124,13 +136,43 @@ export function protectionOf(
         .replace("{WHERE}", WHERE[waitFor])
         .replace("{OR_REPLY}", replyAdvice(inspection))
         .replace("FILES", () => listOf(files));
-  const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : [];
-  const cautions = inspection === undefined ? [] : cautionsOf(inspection);
+  const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : blind;
+  const all = inspection === undefined ? [] : cautionsOf(inspection);
+  const cautions = all.filter((caution) => !blind.includes(caution));
+  if (reason === "OnReply" && files.length > 0) cautions.push(withoutWalText(files));
   for (const [why, caution] of Object.entries(cautionsFor(reason))) {
     if (caution !== false && named(why).length > 0)
       cautions.push(caution.replace("FILES", () => listOf(named(why))));
   }
   return { state, reason, message: [message, ...causes].join(" "), cautions };
+}
+
+/** Says why the sidecar could not look for something that would overrule a good verdict. */
+function whyBlind(
+  reason: Verdict["reason"],
+  failure: string | undefined,
+  inspection: Inspection | undefined,
+): string[] {
+  const [state] = DURABILITY_REASONS[reason];
+  if (state !== "Protected" && state !== "Idle" && reason !== "Barrier") return [];
+  if (failure !== undefined) return [failure];
+  const holdsReplies = reason === "OnReply" || reason === "NoReplyYet";
+  const { hidden = [] } = inspection ?? {};
+  const matters = hidden.some((each) => each.locksOutside || (holdsReplies && each.hasExtraFile));
+  return matters ? hiddenTexts(hidden) : [];
+}
+
+/** Says what to set so that the sidecar may read the open files of these processes, if any. */
+export function hiddenTexts(hidden: Inspection["hidden"]): string[] {
+  if (hidden.length === 0) return [];
+  return [
+    `The sidecar may not see which files ${listOf(hidden.map(({ name }) => name))} of the master writes. Run both with the same user and group, on Kubernetes with runAsUser and runAsGroup. If the master changes its user, has capabilities or is not dumpable, run the sidecar as root with SYS_PTRACE, on Kubernetes by leaving out runAsUser.`,
+  ];
+}
+
+/** Warns of a master that has changed only these files. They may be its journal, or a text log. */
+export function withoutWalText(files: readonly string[]): string {
+  return `The master has changed ${listOf(files)}, but no WAL, as with RocksDB's \`disableWAL\`. Unless it recovers its writes from there, they are not protected. Then turn its WAL on.`;
 }
 
 /** False if `reason` says it already, or makes it harmless. */
@@ -172,7 +214,7 @@ function verdictOf(
   if (inspection === undefined) return { reason: "MasterStarting" };
   const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;
   if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };
-  if (reason === "OnReply" || reason === "NoReplyYet") {
+  if (reason === "OnReply" || reason === "NoReplyYet" || reason === "RepliesOnly") {
     if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
     if (mapped.length > 0) return { reason: "MappedFile", files: mapped };
   }
@@ -194,8 +236,8 @@ function unheldSyncs({ syncEachWrite, hasIoUring }: Inspection): string[] {
   return causes;
 }
 
-function cautionsOf({ outside, filteredMerges }: Inspection): string[] {
-  const cautions = [];
+function cautionsOf({ outside, filteredMerges, hidden }: Inspection): string[] {
+  const cautions = hiddenTexts(hidden);
   if (outside.length > 0)
     cautions.push(
       `The master writes ${listOf(outside)} outside the data directory. If a failover needs such a file, move it there.`,

@@ -3,6 +3,7 @@ import { walNumber, type FileChange } from "./file-changes.ts";
 import type { Sync } from "./sync-listener.ts";
 
 export const TICK_MS = 1000;
+const TICK_MS_PER_FILE = 0.2;
 /** Ticks without a sync that must have come before the library counts as not loaded. */
 const SILENT_TICKS_MAX = 10;
 /** A file that breaks the rule in fewer ticks may be one that the master writes only once. */
@@ -11,6 +12,11 @@ const LAPSES_MIN = 3;
 const CLEAN_TICKS = 30;
 /** Any local user can name files. */
 const SUSPECTS_MAX = 1000;
+
+/** The pause between two comparisons of so many files. */
+export function tickMsFor(files: number): number {
+  return Math.max(TICK_MS, TICK_MS_PER_FILE * files);
+}
 
 export interface Tick {
   /** Since the last tick. */

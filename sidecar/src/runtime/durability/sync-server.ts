@@ -14,12 +14,9 @@ import { BarrierRetry } from "./barrier-retry.ts";
 import type { LibraryServer } from "./library-server.ts";
 import { FileChanges } from "./file-changes.ts";
 import type { Verdict } from "./protection.ts";
-import { SyncEvidence, TICK_MS } from "./sync-evidence.ts";
+import { SyncEvidence, TICK_MS, tickMsFor } from "./sync-evidence.ts";
 import { syncListener, type Sync } from "./sync-listener.ts";
 import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
-
-/** With many files the ticks are further apart. */
-const TICK_MS_PER_FILE = 0.2;
 
 interface ManifestFile {
   readonly name: string;
@@ -117,12 +114,11 @@ export class SyncServer {
   async run(problems: Problems, signal: AbortSignal): Promise<void> {
     const ticking = new AbortController();
     const serving = this.#server.run(ticking.signal);
-    const pauseMs = (): number => Math.max(TICK_MS, TICK_MS_PER_FILE * (this.#changes?.count ?? 0));
     const task: Task = {
       source: "Verification",
       name: "check which changes the master syncs",
       work: () => this.#tick(),
-      pause: () => pause(this.#deps.clock, pauseMs(), signal),
+      pause: () => pause(this.#deps.clock, tickMsFor(this.#changes?.count ?? 0), signal),
       beginsWithPause: true,
     };
     const listening: Task = {

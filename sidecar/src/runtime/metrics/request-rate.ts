@@ -21,13 +21,19 @@ export interface BarrierPath {
 /** This member's requests to the bucket in the last minute, as a store bills them. */
 export class RequestRate {
   readonly #clock: Pick<Clock, "monotonicMs">;
-  readonly #startedMs: number;
+  #startedMs: number;
   /** By period since the start. */
   readonly #counts = new Map<number, Counts>();
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
     this.#clock = clock;
     this.#startedMs = clock.monotonicMs();
+  }
+
+  /** Forgets all requests so far. */
+  restart(): void {
+    this.#startedMs = this.#clock.monotonicMs();
+    this.#counts.clear();
   }
 
   /** Deletes are free. */

@@ -1,21 +1,18 @@
 import { expect, test } from "@jest/globals";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { connect, createServer, type AddressInfo } from "node:net";
+import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { freePort } from "../../../../e2e/tools/free-port.ts";
 import { readSockets } from "./pod-sockets.ts";
-
-/** Unlike a pod, this test shares its table with other tests, which leave thousands of sockets. */
-const readAll = (proxied: number[]) => readSockets(proxied, { bytesMax: Infinity });
 
 test("a port on loopback counts only if the sidecar forwards to it, and only while it is open", async () => {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address() as AddressInfo;
-  expect(readAll([])?.ports ?? []).not.toContain(port);
-  expect(readAll([port])?.ports).toContain(port);
+  expect((await readSockets([]))?.ports ?? []).not.toContain(port);
+  expect((await readSockets([port]))?.ports).toContain(port);
   await once(server.close(), "close");
-  expect(readAll([port])?.ports ?? []).not.toContain(port);
+  expect((await readSockets([port]))?.ports ?? []).not.toContain(port);
 });
 
 /** Hangs from its first connection on, until its input ends. */
@@ -44,7 +41,7 @@ test.each([[["serves"]], [[]]])("a port is used once it has served a client: %j"
     if (args.length > 0) await once(child.stdout, "data");
     sockets.push(open());
     await once(sockets[1]!, "connect");
-    expect(readAll([port])?.used?.includes(port)).toBe(args.length > 0);
+    expect((await readSockets([port]))?.used?.includes(port)).toBe(args.length > 0);
   } finally {
     child.kill("SIGKILL");
     for (const socket of sockets) socket.destroy();
@@ -55,24 +52,60 @@ test("only connections that wait to be accepted are listed, also if the client h
   const child = spawn(process.execPath, ["-e", SERVER], { stdio: ["pipe", "pipe", "inherit"] });
   const port = Number(String(await once(child.stdout, "data")));
   const open = () => connect(port, "127.0.0.1").on("error", () => undefined);
-  const waiting = () => [...(readAll([port])?.unaccepted ?? [])].filter(([, to]) => to === port);
+  const waiting = async () =>
+    [...((await readSockets([port]))?.unaccepted ?? [])].filter(([, to]) => to === port);
   const sockets = [open()];
   try {
     await once(child.stdout, "data");
-    expect(waiting()).toEqual([]);
+    expect(await waiting()).toEqual([]);
     sockets.push(open(), open());
     await Promise.all(sockets.slice(1).map((socket) => once(socket, "connect")));
-    const before = waiting();
+    const before = await waiting();
     expect(before).toHaveLength(2);
-    expect(readAll([port])?.used).toContain(port);
+    expect((await readSockets([port]))?.used).toContain(port);
     await once(sockets[1]!.end(), "finish");
-    expect(waiting()).toEqual(before);
+    expect(await waiting()).toEqual(before);
     sockets.push(...Array.from({ length: 20 }, open));
     await Promise.all(sockets.slice(3).map((socket) => once(socket, "connect")));
     await Promise.all(sockets.slice(2).map((socket) => once(socket.resetAndDestroy(), "close")));
-    expect(waiting()).toHaveLength(1);
+    expect(await waiting()).toHaveLength(1);
   } finally {
     child.kill("SIGKILL");
     for (const socket of sockets) socket.destroy();
+  }
+});
+
+test("connections that wait are all found among 8,000 other sockets", async () => {
+  const child = spawn(process.execPath, ["-e", SERVER], { stdio: ["pipe", "pipe", "inherit"] });
+  const port = Number(String(await once(child.stdout, "data")));
+  const other = createServer((socket) => socket.on("error", () => undefined)).listen(
+    0,
+    "127.0.0.1",
+  );
+  await once(other, "listening");
+  const sockets: Socket[] = [];
+  const open = (to: number, count: number): Promise<unknown> => {
+    const opened = Array.from({ length: count }, () => connect(to, "127.0.0.1"));
+    sockets.push(...opened);
+    return Promise.all(
+      opened.map((each) =>
+        once(
+          each.on("error", () => undefined),
+          "connect",
+        ),
+      ),
+    );
+  };
+  try {
+    await Promise.all([open(port, 1), once(child.stdout, "data")]);
+    await open(port, 200);
+    for (let round = 0; round < 20; round++) await open((other.address() as AddressInfo).port, 200);
+    const { unaccepted = [] } = (await readSockets([port])) ?? {};
+    expect([...unaccepted].filter(([, to]) => to === port)).toHaveLength(200);
+  } finally {
+    // A reset leaves nothing in the table.
+    for (const socket of sockets) socket.resetAndDestroy();
+    other.close();
+    child.kill("SIGKILL");
   }
 });

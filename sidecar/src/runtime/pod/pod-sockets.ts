@@ -1,9 +1,7 @@
-import { hostOf, isLoopback, tcpSockets, type TcpSocket } from "../proc/sockets.ts";
+import { hostOf, isLoopback, tcpSockets, tcpSocketsAt, type TcpSocket } from "../proc/sockets.ts";
 
 /** A shorter queue may have been emptied between two reads. */
 const RESET_MIN = 16;
-/** About 7,000 sockets. The member's thread waits for the kernel while it reads them. */
-const TABLE_BYTES_MAX = 1 << 20;
 
 export interface Sockets {
   /** The TCP ports on which other pods can reach a process of this pod. */
@@ -22,18 +20,15 @@ export interface Sockets {
  * ports that the sidecar forwards to over loopback. Undefined: the kernel doesn't list its sockets,
  * as in some sandboxes.
  */
-export function readSockets(
-  proxied: readonly number[],
-  limits = { bytesMax: TABLE_BYTES_MAX },
-): Sockets | undefined {
-  const listeners = tcpSockets({ ...limits, onlyListeners: true });
+export async function readSockets(proxied: readonly number[]): Promise<Sockets | undefined> {
+  const listeners = tcpSockets({ onlyListeners: true });
   // The sidecar itself listens.
   if (listeners.length === 0) return undefined;
   const reachable = listeners.filter(
     ({ address, port }) => !isLoopback(hostOf(address)) || proxied.includes(port),
   );
   const queues = reachable.filter(({ queued }) => queued > 0);
-  const all = queues.length === 0 ? [] : tcpSockets(limits);
+  const all = queues.length === 0 ? [] : await tcpSocketsAt(queues.map(({ port }) => port));
   const waiting = all.filter(isUnaccepted);
   // A connection that its client has reset is not listed, but keeps its place in the queue.
   const reset = queues.filter(

@@ -94,7 +94,11 @@ async function start(): Promise<
       },
     },
     openDatabases: () => pod.databases,
-    sockets: () => ({ ports: pod.ports, unaccepted: new Map(pod.unaccepted?.()), used: [8080] }),
+    sockets: async () => ({
+      ports: pod.ports,
+      unaccepted: new Map(pod.unaccepted?.()),
+      used: [8080],
+    }),
     waitedMs: () => next.clock.monotonicMs() * (pod.waitRatio ?? 0),
     probeFailure: async () => pod.probeFailure,
     clock: next.clock,

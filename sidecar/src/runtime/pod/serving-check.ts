@@ -46,7 +46,7 @@ export interface ServingCheckDeps extends TaskDeps {
   readonly watch: Pick<PodWatch, "view">;
   readonly gate: Pick<Gate, "isOpen">;
   readonly openDatabases: () => readonly string[];
-  readonly sockets: () => Sockets | undefined;
+  readonly sockets: () => Promise<Sockets | undefined>;
   /** For the master's processes, see `ProcessorWaits.sampleMs`. */
   readonly waitedMs: () => number;
   /** See `MasterProbes.failure`. */
@@ -144,7 +144,7 @@ export class ServingCheck {
     const isMeasured =
       run.startMs !== undefined || clock.monotonicMs() - run.sinceMs > MEASURE_MS_MAX;
     const isSettled = canary === undefined && isMeasured;
-    this.#sample(run, isSettled);
+    await this.#sample(run, isSettled);
     if (master === undefined) return;
     if (isSettled) {
       run.problem = undefined;
@@ -269,13 +269,14 @@ export class ServingCheck {
     return master.isReady ? undefined : NOT_READY;
   }
 
-  #sample(run: Run, isSettled: boolean): void {
+  async #sample(run: Run, isSettled: boolean): Promise<void> {
     const atMs = this.#deps.clock.monotonicMs();
     const isDue = atMs - (run.sample?.atMs ?? -Infinity) >= SAMPLE_MS;
     if (isSettled && !isDue) return;
     const open = this.#deps.openDatabases();
     run.databases = open.join("").length <= DATABASE_CHARS_MAX ? open : undefined;
-    const { ports, unaccepted = new Map<string, number>(), used = [] } = this.#deps.sockets() ?? {};
+    const sockets = await this.#deps.sockets();
+    const { ports, unaccepted = new Map<string, number>(), used = [] } = sockets ?? {};
     run.ports = ports;
     if (atMs - run.sinceMs > TIME_WAIT_MS)
       run.usedPorts = [...new Set([...(run.usedPorts ?? []), ...used])];

@@ -1,6 +1,7 @@
 import type { BigIntStats } from "node:fs";
 import { readdir, readFile, readlink, stat } from "node:fs/promises";
 import { parseDescriptorInfo, pathIn, type Descriptor } from "./descriptors.ts";
+import { ignoreGone } from "./unless-gone.ts";
 
 /** The files that a process writes. A master has thousands open, so these functions don't block. */
 
@@ -31,19 +32,25 @@ export interface OpenFiles {
 
 /**
  * Lists the files that a process has open for writing, except tables, and whether it uses io_uring.
- * Finds nothing if the process has ended or belongs to another user.
+ * Undefined if the process has ended, or if this one may not look: that needs the same user and
+ * group, all of its capabilities and a dumpable process, or else `CAP_SYS_PTRACE` (ptrace(2)).
  */
-export async function openFilesOf(pid: number): Promise<OpenFiles> {
+export async function openFilesOf(pid: number): Promise<OpenFiles | undefined> {
+  // With `CAP_DAC_OVERRIDE` alone the descriptors can be listed, but not followed.
+  const descriptors = await readlink(`/proc/${pid}/root`)
+    .then(() => readdir(`/proc/${pid}/fd`))
+    .catch(ignoreGone);
+  if (descriptors === undefined) return undefined;
   const written: WrittenFile[] = [];
   let hasIoUring = false;
-  for (const descriptor of await readdir(`/proc/${pid}/fd`).catch(() => [])) {
+  for (const descriptor of descriptors) {
     if (Number(descriptor) < FIRST_DESCRIPTOR) continue;
     // The process may close it at any time.
-    const path = await readlink(`/proc/${pid}/fd/${descriptor}`).catch(() => "");
+    const path = (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(ignoreGone)) ?? "";
     hasIoUring ||= path === "anon_inode:[io_uring]";
     // Most open files are tables.
     if (!path.startsWith("/") || path.endsWith(".sst") || KERNEL_FILES.test(path)) continue;
-    const file = await writtenFile(pid, descriptor, path).catch(() => undefined);
+    const file = await writtenFile(pid, descriptor, path).catch(ignoreGone);
     if (file !== undefined) written.push(file);
   }
   return { written, hasIoUring };
@@ -51,11 +58,11 @@ export async function openFilesOf(pid: number): Promise<OpenFiles> {
 
 /** The files that the process has mapped shared and writable. It need not keep them open. */
 export async function mappedFilesOf(pid: number): Promise<OpenFile[]> {
-  const maps = await readFile(`/proc/${pid}/maps`, "utf8").catch(() => "");
+  const maps = (await readFile(`/proc/${pid}/maps`, "utf8").catch(ignoreGone)) ?? "";
   const paths = [...maps.matchAll(/^\S+ .w.s \S+ \S+ \d+ +(\/.*)$/gm)].map(([, path = ""]) => path);
   const mapped: OpenFile[] = [];
   for (const path of new Set(paths)) {
-    const found = await stat(pathIn(pid, path), { bigint: true }).catch(() => undefined);
+    const found = await stat(pathIn(pid, path), { bigint: true }).catch(ignoreGone);
     if (found?.isFile() === true) mapped.push(openFileOf(pid, path, found));
   }
   return mapped;
@@ -70,7 +77,7 @@ function openFileOf(pid: number, path: string, { dev, ino, nlink }: BigIntStats)
  * renamed or removed in the meantime.
  */
 export async function isStillOpen({ pid, descriptor, path }: WrittenFile): Promise<boolean> {
-  return (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(() => "")) === path;
+  return (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(ignoreGone)) === path;
 }
 
 async function writtenFile(

@@ -70,6 +70,13 @@ export function cgroupOf(pid: number): string | undefined {
   return unlessGone(() => readProcFile(`/proc/${pid}/cgroup`));
 }
 
+/** Like `user 1000, group 2000`. Any user may read that. Undefined if the process is gone. */
+export function ownerOf(pid: number): string | undefined {
+  const status = unlessGone(() => readProcFile(`/proc/${pid}/status`)) ?? "";
+  const [, user, group] = /^Uid:\t\d+\t(\d+).*\nGid:\t\d+\t(\d+)/m.exec(status) ?? [];
+  return user && `user ${user}, group ${group}`;
+}
+
 /**
  * Reads the environment of a process, with each variable as `NAME=value\0`. Undefined if the
  * process has ended or belongs to another user.

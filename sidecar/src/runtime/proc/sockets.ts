@@ -1,6 +1,7 @@
 import { closeSync, openSync, readSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { isIPv4, SocketAddress } from "node:net";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
 
@@ -32,13 +33,6 @@ export interface TcpSocket {
   readonly uid: string;
 }
 
-/** The calling thread waits for the kernel while it reads a table. */
-export interface TableLimits {
-  /** For each of the two tables. */
-  readonly bytesMax?: number;
-  readonly onlyListeners?: boolean;
-}
-
 export interface UnixSocket {
   readonly path: string;
   readonly isListening: boolean;
@@ -46,31 +40,32 @@ export interface UnixSocket {
 }
 
 /**
- * Lists the TCP sockets of this network namespace, both IPv4 and IPv6. Empty if the kernel doesn't
- * list its sockets, as in some sandboxes.
+ * Lists the TCP sockets of this network namespace, both IPv4 and IPv6. The calling thread waits for
+ * the kernel. Empty if the kernel doesn't list its sockets, as in some sandboxes.
  */
-export function tcpSockets(limits: TableLimits = {}): TcpSocket[] {
-  const all = ["tcp", "tcp6"].flatMap((name) => parseTcpSockets(readTable(name, limits)));
-  return limits.onlyListeners === true ? all.filter(({ state }) => state === "Listen") : all;
+export function tcpSockets({ onlyListeners = false } = {}): TcpSocket[] {
+  const all = ["tcp", "tcp6"].flatMap((name) => parseTcpSockets(readTable(name, onlyListeners)));
+  return onlyListeners ? all.filter(({ state }) => state === "Listen") : all;
 }
 
-/** All sockets with one of these ports at either end. The calling thread doesn't wait. */
+/**
+ * All sockets with one of these ports at either end. The calling thread doesn't wait. Throws if the
+ * kernel doesn't list its sockets. A kernel without IPv6 has no second table.
+ */
 export async function tcpSocketsAt(ports: readonly number[]): Promise<TcpSocket[]> {
   const marks = ports.map((port) => `:${port.toString(16).toUpperCase().padStart(4, "0")} `);
   const sockets: TcpSocket[] = [];
-  for (const name of ["tcp", "tcp6"]) {
-    const file = await open(`/proc/net/${name}`).catch((error: unknown) => {
-      if (!isUnlisted(error)) throw error;
+  for (const path of ["/proc/net/tcp", "/proc/net/tcp6"]) {
+    const file = await open(path).catch((error: unknown) => {
+      if (path.endsWith("6") && errnoOf(error) === "ENOENT") return undefined;
+      const hint = "Let the sidecar read /proc/net.";
+      throw new MetaMasterError("FileDenied", messageOf(error), { cause: error, hint });
     });
     for await (const line of file?.readLines() ?? [])
       if (marks.some((mark) => line.includes(mark)))
         sockets.push(...parseTcpSockets(`\n${line}\n`));
   }
   return sockets;
-}
-
-function isUnlisted(error: unknown): boolean {
-  return errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES";
 }
 
 /** Whether an IP address from `hostOf` is one that only this machine can reach. */
@@ -98,12 +93,12 @@ export function parseTcpSockets(text: string): TcpSocket[] {
   });
 }
 
-function readTable(name: string, { bytesMax = Infinity, onlyListeners }: TableLimits): string {
+function readTable(name: string, onlyListeners: boolean): string {
   let fd: number;
   try {
     fd = openSync(`/proc/net/${name}`, "r");
   } catch (error) {
-    if (isUnlisted(error)) return "";
+    if (errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES") return "";
     throw error;
   }
   try {
@@ -112,8 +107,8 @@ function readTable(name: string, { bytesMax = Infinity, onlyListeners }: TableLi
     do {
       page = buffer.toString("latin1", 0, readSync(fd, buffer));
       text += page;
-      if (onlyListeners === true && CONNECTION.test(page)) break;
-    } while (page !== "" && text.length < bytesMax);
+      if (onlyListeners && CONNECTION.test(page)) break;
+    } while (page !== "");
     return text;
   } finally {
     closeSync(fd);
@@ -141,7 +136,7 @@ export function ephemeralPorts(): { readonly min: number; readonly max: number }
   return { min, max };
 }
 
-/** Without the header, and without a last line that a limit has cut off. */
+/** Without the header, and without a last line that is cut off. */
 function rowsOf(text: string): string[][] {
   const lines = text.split("\n").slice(1, -1);
   return lines.map((line) => line.trim().split(/\s+/));

@@ -12,7 +12,12 @@ export function unlessGone<T>(read: () => T): T | undefined {
   try {
     return read();
   } catch (error) {
-    if (SHORTAGES.has(errnoOf(error))) throw error;
-    return undefined;
+    return ignoreGone(error);
   }
+}
+
+/** Like `unlessGone`, for the `catch` of a promise. */
+export function ignoreGone(error: unknown): undefined {
+  if (SHORTAGES.has(errnoOf(error))) throw error;
+  return undefined;
 }

@@ -45,7 +45,7 @@ export const exitCodes = {
   noStandby: {
     code: 13,
     meaning:
-      "`status` without Kubernetes: this member works, but the cluster has no standby that could take over, or no primary that serves.",
+      "`status` without Kubernetes: this member works, but the cluster has no standby that could take over, or no primary that serves, or its backups can't be read.",
   },
   defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
   hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },

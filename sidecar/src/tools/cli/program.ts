@@ -186,7 +186,7 @@ function addStatus(program: Command, invoke: Invoke): void {
     .command("status")
     .summary("show this member, its errors, and the other members")
     .description(
-      "Shows the role, position and errors of the member on this machine. A primary also shows its lag and durability. Without Kubernetes it lists all members, which costs a few requests to the bucket.",
+      "Shows the role, position and errors of the member on this machine. A primary also shows its lag and durability. Without Kubernetes it lists all members and the age of the newest backup, which costs a few requests.",
     )
     .action(action<object>(async (context) => (await commands.member()).statusCommand(context)));
 }

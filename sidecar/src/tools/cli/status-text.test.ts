@@ -41,6 +41,9 @@ test.each([
   [{ role: "Standby", lastFailover: { epoch: 1 } }, /last became primary, in epoch 1/],
   [{ ineligibleReason: "MasterLoading" }, /^waiting +for the master to load/m],
   [{ ineligibleReason: "AdoptionPending" }, /^waiting .*`metamaster init`/m],
+  [{ backup: {} }, /^backup +none yet/m],
+  [{ backup: { id: "1-9", time: "then", ageSeconds: 45 } }, /^backup .* 1-9, is 45 s old/m],
+  [{ backup: { error: "Can't read" } }, /^BACKUP +Can't read$/m],
   [{ verification: { repaired: 1 } }, /damaged files repaired: 1$/m],
   [{ quarantines: { count: 1, newest: "/q/a" } }, /^quarantine data .* in \/q\/a$/m],
   [{ quarantines: { count: 3, newest: "/q/c" } }, /in \/q\/c and 2 more$/m],
@@ -111,6 +114,8 @@ test.each([
   [{ ...standby, ineligibleReason: "AdoptionPending" }, 12],
   [{ ...standby, role: "Syncing" }, 12],
   [{ ...primary, role: "Promoting" }, 12],
+  [{ ...primary, backup: {} }, 0],
+  [{ ...primary, backup: { error: "Can't read" } }, 13],
 ])("%j exits with %i", (status, code) => {
   expect(statusExitCode(status)).toBe(code);
 });

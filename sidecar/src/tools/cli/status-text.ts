@@ -39,6 +39,8 @@ export const STATUS_LABELS = [
   "WAITING",
   "takeover",
   "last undo",
+  "backup",
+  "BACKUP",
   "requests",
   "files",
   "DAMAGED",
@@ -84,6 +86,7 @@ export function statusText(status: Fields): string {
     ...memberRows(status),
     ...takeoverRows(status),
     ...undoRows(status),
+    ...backupRows(status),
     ...requestsRows("requests", requestsOf(status)),
     ...verificationRows(status["verification"]),
   ];
@@ -113,7 +116,8 @@ export function statusExitCode(status: Fields): number {
     firstError(problemsOf(status)) !== undefined ||
     successorError(status) !== undefined;
   if (hasError || !isWorking(status)) return exitCodes.notWorking.code;
-  return lackOf(status) === undefined ? exitCodes.ok.code : exitCodes.noStandby.code;
+  const isLacking = lackOf(status) !== undefined || backupRows(status)[0]?.[0] === "BACKUP";
+  return isLacking ? exitCodes.noStandby.code : exitCodes.ok.code;
 }
 
 function startOf({ masterStart }: Fields): MasterStart {
@@ -333,6 +337,15 @@ function undoRows({ lastUndo: undo }: Fields): Row[] {
   if (!isPlainObject(undo)) return [];
   const { time, fromSlot, to } = undo;
   return [["last undo", `${word(time)}, from slot ${word(fromSlot)} to ${word(to)}`]];
+}
+
+function backupRows({ backup }: Fields): Row[] {
+  if (!isPlainObject(backup)) return [];
+  const { id, time, ageSeconds, error } = backup;
+  if (error !== undefined) return [["BACKUP", word(error)]];
+  if (time === undefined) return [["backup", "none yet. Run `metamaster backup create`."]];
+  const age = approximateDuration(Number(ageSeconds));
+  return [["backup", `the newest one, ${word(id)}, is ${age} old (${word(time)})`]];
 }
 
 /**

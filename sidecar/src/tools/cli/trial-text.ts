@@ -1,8 +1,14 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { formatAddress } from "../../runtime/config/address.ts";
 import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";
+import { hiddenTexts, withoutWalText } from "../../runtime/durability/protection.ts";
 import type { Port } from "../trial/listeners.ts";
-import { callsBarrier, isOfThisMachine, risksOf } from "../trial/recommendation.ts";
+import {
+  callsBarrier,
+  changedWithoutWal,
+  isOfThisMachine,
+  risksOf,
+} from "../trial/recommendation.ts";
 import type { Durability, ProxiedPort, Recommendation } from "../trial/recommendation.ts";
 import type { Proposal } from "../trial/proposal.ts";
 import type { Observation } from "../trial/watch.ts";
@@ -67,6 +73,7 @@ export function observationText(seen: Observation, recommendation?: Recommendati
     ["excluded", oneLine(seen.exclusions.map(({ glob, reason }) => `${glob} (${reason})`))],
     ["skipped", seen.skipped.map((path) => `${path}: a link or an unusual name, not replicated`)],
     ["outside", seen.writtenOutside.map((path) => `${path}: written, but not replicated`)],
+    ["hidden", hiddenTexts(seen.inspection.hidden)],
     ["changed", seen.files.length === 0 ? ["no file"] : oneLine(changed)],
     ["with OnSync", wantedSyncs ? risksOf("OnSync", seen).slice(0, 1) : []],
     ["barriers", seen.barriers === 0 ? [] : [`${seen.barriers} calls`]],
@@ -80,6 +87,8 @@ export function observationText(seen: Observation, recommendation?: Recommendati
 export function verdictText({ recommendation, observation }: Proposal): string {
   const { durability, risks } = recommendation;
   if (risks.length > 0) return labelled([["NOT PROTECTED", risks]]);
+  const files = changedWithoutWal(observation);
+  if (files.length > 0) return labelled([["UNPROVEN", [withoutWalText(files)]]]);
   const outside = observation.writtenOutside.length > 0 ? ', and needs no file "outside"' : "";
   return `Writes will be protected, if ${ASSUMPTIONS[durability]}${outside}.`;
 }

@@ -10,7 +10,7 @@ import type { Sync } from "../../runtime/durability/sync-listener.ts";
 import { replicatedPaths } from "../../runtime/durability/synced-files.ts";
 import { FileActivity, SAMPLE_MS } from "./file-activity.ts";
 import { recommend } from "./recommendation.ts";
-import { inspection } from "./testing/inspection.ts";
+import { inspection } from "../../runtime/durability/testing/inspection.ts";
 
 const WAL = "db/000012.log";
 const SERVING = { isListening: true, hasClients: true };

@@ -5,9 +5,11 @@ import type { Sync } from "../../runtime/durability/sync-listener.ts";
 import type { SyncedFilesDeps } from "../../runtime/durability/synced-files.ts";
 
 export const SAMPLE_MS = 200;
+/** The name that stands for the WALs of a directory. */
+export const ALL_WALS = "*.log";
 
 interface ChangedFile {
-  /** Relative to the data directory. `*.log` stands for the WALs of a directory. */
+  /** Relative to the data directory. */
   readonly path: string;
   /** Samples that found the file changed. */
   readonly changes: number;
@@ -72,7 +74,7 @@ export class FileActivity {
     if (!this.#hasServed && (isListening || hasClients)) this.#forgetStart();
     const changes = await tick(this.#bySample);
     const names = changes.map(({ path, isWal }) =>
-      isWal ? posix.join(posix.dirname(path), "*.log") : path,
+      isWal ? posix.join(posix.dirname(path), ALL_WALS) : path,
     );
     if (hasClients || !this.#hasServed)
       for (const name of new Set(names)) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "@jest/globals";
 import { proxiesFor, recommend, type Behavior } from "./recommendation.ts";
-import { inspection } from "./testing/inspection.ts";
+import { inspection } from "../../runtime/durability/testing/inspection.ts";
 
 const file = (path: string, changes = 20) => ({ path, changes });
 const port = { host: "0.0.0.0", port: 8080, hasClients: true };

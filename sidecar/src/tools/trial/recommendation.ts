@@ -1,9 +1,10 @@
+import { posix } from "node:path";
 import { formatAddress, isLoopback } from "../../runtime/config/address.ts";
 import type { Config } from "../../runtime/config/config-schema.ts";
 import type { Inspection } from "../../runtime/durability/master-inspector.ts";
 import { protectionOf } from "../../runtime/durability/protection.ts";
 import type { UnprotectedFiles, Verdict } from "../../runtime/durability/protection.ts";
-import type { Writes } from "./file-activity.ts";
+import { ALL_WALS, type Writes } from "./file-activity.ts";
 import type { Port } from "./listeners.ts";
 
 export type Durability = Config["durability"];
@@ -11,6 +12,13 @@ export type Durability = Config["durability"];
 /** One change may be housekeeping. */
 const CHANGES_MIN = 3;
 const PROXY_PORT_OFFSET = 10_000;
+
+/** Explains clients without writes. No file shows whether they have only read. */
+export const IN_MEMORY = {
+  message:
+    "Clients have connected, but too few writes have reached a file. If they have sent writes, the master keeps them in memory, as with RocksDB's `disableWAL`, and no setting protects them.",
+  hint: "Turn the master's WAL on, and send it writes for a few seconds.",
+};
 
 export interface Clients {
   readonly ports: readonly Port[];
@@ -31,15 +39,24 @@ export interface Recommendation {
   readonly risks: readonly string[];
 }
 
-export function hasTraffic({ files, ports, unixClients }: Writes & Clients): boolean {
-  const hasClients = ports.some((port) => port.hasClients) || unixClients.length > 0;
-  return (hasClients || ports.length === 0) && files.some(({ changes }) => changes >= CHANGES_MIN);
+export function hasAnyClient(clients: Clients): boolean {
+  return hasTcpClients(clients) || clients.unixClients.length > 0;
+}
+
+export function hasTraffic(seen: Writes & Clients): boolean {
+  const { files, ports } = seen;
+  return (
+    (hasAnyClient(seen) || ports.length === 0) &&
+    files.some(({ changes }) => changes >= CHANGES_MIN)
+  );
 }
 
 /** `chosen`: by the user. Undefined if there is neither a choice nor evidence. */
 export function recommend(behavior: Behavior, chosen?: Durability): Recommendation | undefined {
   if (!hasTraffic(behavior)) {
-    const risks = ["No client has written, so it is unknown whether this setting protects writes."];
+    const risks = hasAnyClient(behavior)
+      ? [`${IN_MEMORY.message} ${IN_MEMORY.hint}`]
+      : ["No client has written, so it is unknown whether this setting protects writes."];
     return chosen && { durability: chosen, reason: "You have set it.", risks };
   }
   const [durability, reason] = chosen ? [chosen, "You have set it."] : choose(behavior);
@@ -72,7 +89,9 @@ export function risksOf(durability: Durability, behavior: Behavior): string[] {
     );
     const lost =
       "The last writes are lost with a machine. Turn on the master's synchronous writes.";
-    return callsBarrier(behavior) ? outside : [...outside, lost];
+    const { reason, message } = protectionOf({ reason: "Barrier" }, inspection);
+    const risks = reason === "NotInspected" ? [message] : outside;
+    return callsBarrier(behavior) ? risks : [...risks, lost];
   }
   if (durability === "OnSync") {
     const risks = inStatus(syncs);
@@ -84,6 +103,12 @@ export function risksOf(durability: Durability, behavior: Behavior): string[] {
     ...(hasTcpClients(behavior) ? [] : ["No client has used a TCP port."]),
     ...unixClients.map((path) => `Clients of ${path} bypass the proxy. Use TCP.`),
   ];
+}
+
+/** The files that clients have changed, if no WAL is among them. */
+export function changedWithoutWal({ files }: Writes): string[] {
+  const changed = files.filter(({ changes }) => changes >= CHANGES_MIN).map(({ path }) => path);
+  return changed.some((path) => posix.basename(path) === ALL_WALS) ? [] : changed;
 }
 
 /** A master that calls it only at its start protects no write. */

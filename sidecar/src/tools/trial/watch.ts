@@ -252,7 +252,7 @@ class Watch {
   }
 
   async #sampleOpenFiles(pid: number): Promise<void> {
-    for (const { path } of (await openFilesOf(pid)).written)
+    for (const { path } of (await openFilesOf(pid))?.written ?? [])
       if (!isWithin(this.#config.dataDirectory, path)) this.#outside.add(path);
   }
 

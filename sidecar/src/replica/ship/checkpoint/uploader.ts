@@ -1,7 +1,7 @@
 import { DamageFound } from "../source/damage-found.ts";
 import { findTableDamage } from "../../disk/table-damage.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
-import { retry } from "../../../base/concurrency/retry.ts";
+import { isLasting, retry, type FailedAttempt } from "../../../base/concurrency/retry.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
@@ -316,12 +316,12 @@ export class Uploader {
     put: () => Promise<void>,
   ): Promise<void> {
     const { bucket, clock, random } = this.#deps;
-    const onError = (error: unknown): void => {
+    const onError = (error: unknown, { attempt }: FailedAttempt): void => {
       if (hasCode(error, "SourceChanged") || hasCode(error, "FileNotFound"))
         throw fileChanged(`${folder}/${file}`, error);
       if (!isKind(error, "transient")) throw error;
       const what = `Can't upload ${folder}/${file} to ${bucket.url}, retrying`;
-      this.#problems.set("Checkpoint", error, what);
+      if (isLasting(error, attempt)) this.#problems.set("Checkpoint", error, what);
     };
     await retry({ clock, signal, pauseMs: exponentialBackoff(BACKOFF, random), onError }, put);
     this.#problems.clear("Checkpoint");

@@ -19,7 +19,8 @@ import { clusterName } from "../../trial/cluster-name.ts";
 import { takenPorts } from "../../trial/listeners.ts";
 import { MasterLog } from "../../trial/master-log.ts";
 import { configText, resourceText, type Proposal } from "../../trial/proposal.ts";
-import { callsBarrier, proxiesFor, recommend } from "../../trial/recommendation.ts";
+import { callsBarrier, hasAnyClient, IN_MEMORY } from "../../trial/recommendation.ts";
+import { proxiesFor, recommend } from "../../trial/recommendation.ts";
 import { databasesIn, survey } from "../../trial/survey.ts";
 import { watchMaster, type EndOfWatch } from "../../trial/watch.ts";
 import type { Observation, WatchConfig } from "../../trial/watch.ts";
@@ -240,6 +241,8 @@ function propose(
       const hint = "Give --data the directory with all of the master's state, and send it writes.";
       throw new MetaMasterError("NothingObserved", message, { hint });
     }
+    if (hasAnyClient(observation))
+      throw new MetaMasterError("NothingObserved", IN_MEMORY.message, { hint: IN_MEMORY.hint });
     const message = "Too few writes of clients were seen to choose `durability`.";
     throw new MetaMasterError("NothingObserved", message);
   }

@@ -1,6 +1,6 @@
 import { pause, Scope, untilAborted } from "../../../base/concurrency/scope.ts";
 import { messageOf } from "../../../base/errors.ts";
-import { loadConfig } from "../../../runtime/config/load-config.ts";
+import { loadConfig, type LoadedConfig } from "../../../runtime/config/load-config.ts";
 import { approximateDuration } from "../../../runtime/config/units.ts";
 import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
 import type { CommandContext } from "../command-context.ts";
@@ -15,16 +15,25 @@ const GRACE_SECONDS = 10;
 const NOTE_EVERY_MS = 10_000;
 
 /** Avoids the data disk, because a person needs these commands when that disk fails or hangs. */
+async function configOf({ configSource }: CommandContext): Promise<LoadedConfig["config"]> {
+  return (await loadConfig({ ...configSource, keepsLinks: true })).config;
+}
+
 async function client(context: CommandContext): Promise<MemberClient> {
-  const { config } = await loadConfig({ ...context.configSource, keepsLinks: true });
-  return new MemberClient(await memberEndpoint(config));
+  return new MemberClient(await memberEndpoint(await configOf(context)));
 }
 
 export async function statusCommand(context: CommandContext): Promise<number> {
-  const member = await client(context);
+  const config = await configOf(context);
+  const member = new MemberClient(await memberEndpoint(config));
   const { members, error } = await member.get("/v1/members", STATUS_SECONDS);
+  // On Kubernetes there is no list, and the operator reports the backups.
+  const backup =
+    config.backup === undefined || (members ?? error) === undefined
+      ? undefined
+      : await (await import("../backup-status.ts")).backupStatus(config, context);
   const own = await member.get("/v1/status", STATUS_SECONDS);
-  const status = { ...own, members, membersError: error };
+  const status = { ...own, members, membersError: error, backup };
   context.console.result(status, () => statusText(status));
   return statusExitCode(status);
 }

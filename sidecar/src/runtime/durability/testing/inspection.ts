@@ -1,4 +1,4 @@
-import type { Inspection } from "../../../runtime/durability/master-inspector.ts";
+import type { Inspection } from "../master-inspector.ts";
 
 /** The inspection of a master that has a database open. */
 export function inspection(findings: Partial<Inspection> = {}): Inspection {
@@ -11,6 +11,7 @@ export function inspection(findings: Partial<Inspection> = {}): Inspection {
     syncEachWrite: [],
     mapped: [],
     hasIoUring: false,
+    hidden: [],
     ...findings,
   };
 }

@@ -1,0 +1,45 @@
+import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, test } from "@jest/globals";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
+import { inspection } from "./testing/inspection.ts";
+import { protectionOf } from "./protection.ts";
+import { ReplyEvidence } from "./reply-evidence.ts";
+
+test.each([
+  ["client", "Unknown", 0],
+  ["client wal", "Protected", 0],
+  ["wal client", "Unknown", 0],
+  ["client 000009.sst", "Unknown", 0],
+  ["client LOG", "Unknown", 0],
+  ["client excluded", "Unknown", 0],
+  ["journal client", "Unknown", 0],
+  ["client journal", "Protected", 1],
+  ["client journal wal", "Protected", 0],
+  ["client wal restart client", "Unknown", 0],
+  ["client journal restart client", "Unknown", 0],
+])("replies after `%s` are %s, with %d cautions", async (events, state, cautions) => {
+  const dataDirectory = mkdtempSync(join(tmpdir(), "mm-replies-"));
+  try {
+    appendFileSync(join(dataDirectory, "CURRENT"), "");
+    const evidence = new ReplyEvidence({
+      fs: new NodeFileSystem(),
+      dataDirectory,
+      isReplicated: (path) => path !== "excluded",
+      isServing: () => true,
+    });
+    await evidence.check();
+    for (const event of events.split(" ")) {
+      if (event === "client") evidence.clientConnected();
+      else if (event === "wal") evidence.walShipped();
+      else if (event === "restart") evidence.masterStarting();
+      else appendFileSync(join(dataDirectory, event), "x");
+      await evidence.check();
+    }
+    const protection = protectionOf(evidence.verdict, inspection());
+    expect([protection.state, protection.cautions.length]).toEqual([state, cautions]);
+  } finally {
+    rmSync(dataDirectory, { recursive: true });
+  }
+});

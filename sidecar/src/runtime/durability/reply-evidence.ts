@@ -1,0 +1,70 @@
+import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
+import { pause } from "../../base/concurrency/scope.ts";
+import { FileChanges } from "./file-changes.ts";
+import type { Verdict } from "./protection.ts";
+import { tickMsFor } from "./sync-evidence.ts";
+import type { SyncedFilesDeps } from "./synced-files.ts";
+
+interface ReplyEvidenceDeps extends SyncedFilesDeps {
+  readonly isServing: () => boolean;
+}
+
+/** What one run of the master has shown. */
+interface Run {
+  readonly changes: FileChanges;
+  hasClient?: true;
+  hasWalWrite?: true | undefined;
+  extraFiles?: readonly string[];
+}
+
+/**
+ * With `durability: OnReply`: whether this run of the master puts its clients' writes into files. A
+ * reply doesn't show that, and neither does what the master writes before its first client.
+ */
+export class ReplyEvidence {
+  readonly #deps: ReplyEvidenceDeps;
+  #run: Run;
+
+  constructor(deps: ReplyEvidenceDeps) {
+    this.#deps = deps;
+    this.#run = { changes: new FileChanges(deps) };
+  }
+
+  masterStarting(): void {
+    this.#run = { changes: new FileChanges(this.#deps) };
+  }
+
+  clientConnected(): void {
+    this.#run.hasClient = true;
+  }
+
+  walShipped(): void {
+    this.#run.hasWalWrite = this.#run.hasClient;
+  }
+
+  /** For a master whose replies have passed the proxy. */
+  get verdict(): Verdict {
+    const { hasWalWrite, extraFiles } = this.#run;
+    if (hasWalWrite) return { reason: "OnReply" };
+    return extraFiles ? { reason: "OnReply", files: extraFiles } : { reason: "RepliesOnly" };
+  }
+
+  /** Until `signal` aborts. */
+  run(deps: TaskDeps, signal: AbortSignal): Promise<void> {
+    const task: Task = {
+      source: "Verification",
+      name: "look for the master's writes",
+      work: () => this.check(),
+      pause: () => pause(deps.clock, tickMsFor(this.#run.changes.count), signal),
+    };
+    return runTask(task, deps, signal);
+  }
+
+  /** A master with a journal of its own may never write to a WAL. */
+  async check(): Promise<void> {
+    const run = this.#run;
+    if (!this.#deps.isServing() || this.verdict.reason === "OnReply") return;
+    const changed = (await run.changes.next()).filter(({ isWal }) => !isWal);
+    if (run.hasClient && changed.length > 0) run.extraFiles = changed.map(({ path }) => path);
+  }
+}
