@@ -913,7 +913,7 @@ spec:
                           type: string
                           maxLength: 64
                         backup:
-                          description: "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`."
+                          description: "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`. One from before this cluster's last recovery is refused."
                           type: string
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$

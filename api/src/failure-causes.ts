@@ -5,6 +5,11 @@
  * - If a restart in place may help, return it from `#check` in member/term/master-supervisor.ts.
  * - To step down at once, pass it to `Term.fail`, or from runtime/ to `Member.failTerm`.
  * - To step down only if a standby can do better, follow member/switchover/failing-disk.ts.
+ *
+ * Two more ways lead to a failover, and need no cause here:
+ *
+ * - If only a new pod helps, the sidecar deletes its own: runtime/pod/pod-maintenance.ts.
+ * - If only others can see the fault, the operator acts: controller/placement/stalled-primary.ts.
  */
 export type FailureCause =
   /** The master has ended by itself. */

@@ -36,7 +36,7 @@ const SECTIONS = {
   ],
   Runbooks: ["runbooks/README", "runbooks/*"],
   Reference: ["reference/README", "reference/*"],
-  Decisions: ["protocol", "decisions/README", "decisions/*"],
+  Decisions: ["protocol", "history", "decisions/README", "decisions/*"],
   About: ["performance", "compatibility", "comparison"],
 };
 const COLLAPSED = new Set(["Runbooks", "Reference", "Decisions"]);

@@ -14,7 +14,7 @@ const testWithMount = requireMount(probe, "a full backup store") ? test : test.s
 rmSync(probe, { recursive: true });
 
 testWithMount(
-  "`backup create` and `backup delete` free a store that has no byte left",
+  "in a store that has no byte left, `backup create` keeps recent backups and `backup delete` frees space",
   async () => {
     const disk = cluster.smallDisk(join(cluster.root, "backups"), 5);
     const more = `backup: { bucket: { url: "file://${disk.path}" }, keep: { daily: 0, weekly: 0, monthly: 0 } }`;
@@ -33,7 +33,13 @@ testWithMount(
     const ids = [(await backUp())["id"], (await backUp())["id"]];
     const third = await backUp();
     disk.fill();
-    expect((await backUp())["expired"]).toEqual(ids);
+    writeFileSync(join(alpha.data, "extra"), randomBytes(1 << 20));
+    await run("checkpoint");
+    expect((await alpha.cli("backup", "create")).err).toMatch(/No backup was made.*backup delete/s);
+    const backups = [...ids, third["id"]].map((id) => ({ id }));
+    expect(await run("backup", "list")).toMatchObject({ backups });
+    for (const id of ids) await run("backup", "delete", String(id));
+    await backUp();
     disk.fill();
     expect(
       (await run("backup", "delete", String(third["id"])))["freedBytes"],

@@ -43,7 +43,7 @@ export const bootstrap = section(
           .optional()
           .meta({
             description:
-              "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`.",
+              "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`. One from before this cluster's last recovery is refused.",
           }),
         ...storeFields,
       })

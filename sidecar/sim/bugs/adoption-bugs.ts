@@ -1,6 +1,7 @@
 import { hasCode } from "../../src/base/errors.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../src/log/format/image-state.ts";
 import type { LogReader } from "../../src/log/log-types.ts";
+import type { Replication } from "../../src/member/member-deps.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
 import type { Profile } from "../profile.ts";
 
@@ -35,7 +36,12 @@ async function endOf(reader: LogReader, signal: AbortSignal): Promise<ImageState
 
 /** A member without databases starts the log instead of waiting for one that has them. */
 export function startEmptyDespiteData(): PlantedBug {
-  return { adjust: adopting, config: (config) => ({ ...config, bootstrap: "New" }) };
+  return { adjust: adopting, replication: beginningEmpty };
+}
+
+/** Lets a member begin the history without data. */
+export function beginningEmpty(replication: Replication): Replication {
+  return { ...replication, beginning: { ...replication.beginning, mayBeEmpty: true } };
 }
 
 function adopting(profile: Profile): Profile {

@@ -1,6 +1,7 @@
 import { hasCode } from "../../src/base/errors.ts";
 import type { FileSystem } from "../../src/base/file-system.ts";
 import type { CloneDeps } from "../../src/replica/restore/clone.ts";
+import { beginningEmpty } from "./adoption-bugs.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 import { overriding } from "./patching.ts";
 import type { Profile, BootstrapPlan } from "../profile.ts";
@@ -35,7 +36,7 @@ export function bootstrapOrStartEmpty(): PlantedBug {
   return {
     scenario: "Bootstrap",
     adjust: (profile) => cloning(profile, { outage: "None", slotShare: 1000, source: "Running" }),
-    replication: (replication) => ({ ...replication, isFounder: true }),
+    replication: beginningEmpty,
     copyState: (run) => async (deps, signal) => {
       try {
         await run(deps, signal);

@@ -25,11 +25,13 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
   const { profile, layout } = deps;
   const { ship, retention, leaseMs } = profile;
   const { snapshots, windowMs, graceMs, intervalMs } = retention;
+  const type = profile.adoption === undefined ? "New" : "Adopt";
   const passMs = profile.scenario === "Compaction" ? 3_600_000 : 2 * leaseMs;
   return {
     cluster: "simulated",
     member: memberConfigOf(deps),
     location: undefined,
+    bootstrapType: deps.bootstrapFrom === undefined ? type : undefined,
     bootstrapFrom: deps.bootstrapFrom?.source,
     ship: {
       layout,
@@ -68,12 +70,11 @@ function memberConfigOf(deps: Simulated): MemberConfig {
   const { name, nonce, profile } = deps;
   const { leaseMs, successor, ship } = profile;
   const defaults = defaultMemberConfig({ member: name, nonce }, leaseMs);
-  const type = profile.adoption === undefined ? "New" : "Adopt";
   // Only a master that waits for barriers makes the primary track its adoption.
-  const durability = type === "Adopt" || deps.bootstrapFrom !== undefined ? "OnSync" : "Async";
+  const durability =
+    profile.adoption !== undefined || deps.bootstrapFrom !== undefined ? "OnSync" : "Async";
   const common: MemberConfig = {
     ...defaults,
-    bootstrap: deps.bootstrapFrom === undefined ? type : undefined,
     settings: { ...defaults.settings, election: profile.election, durability },
     successor:
       successor === undefined

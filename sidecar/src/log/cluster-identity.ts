@@ -245,7 +245,7 @@ export async function clusterGone(bucket: Bucket, signal: AbortSignal): Promise<
   const hasLog = (await bucket.head(logKey(0), { signal })) !== undefined;
   const remedy = hasLog
     ? `A running primary stores ${CLUSTER_KEY} again, and this member then continues by itself. Without one, restore it from the bucket's versions.`
-    : "Restore the bucket's objects from their versions or a backup, or adopt the databases into a new prefix.";
+    : "Stop all members. Then restore the bucket's objects from their versions or a backup, or adopt the databases into a new prefix.";
   return new MetaMasterError(
     "ClusterDeleted",
     `${CLUSTER_KEY} in ${bucket.url} is gone: the cluster was deleted, or the bucket has lost its objects.`,

@@ -8,11 +8,6 @@ export interface MemberConfig {
   /** Identifies this run of the process: 16 random bytes, hex. */
   readonly nonce: string;
   /**
-   * `Adopt`: only a member with databases on its disk may begin the history, and it begins with
-   * them. Undefined: this member neither founds a cluster nor begins its history.
-   */
-  readonly bootstrap: "New" | "Adopt" | undefined;
-  /**
    * `HoldStart`, `HoldProcess`: the master runs only on the primary. `RoleAware`: it also runs on
    * standbys and asks for its role itself.
    */
@@ -86,7 +81,6 @@ export function defaultMemberConfig(
 ): MemberConfig {
   return {
     ...identity,
-    bootstrap: "New",
     gate: "HoldProcess",
     leaseMs,
     settings: { election: "Log", leaseMs, durability: "Async" },

@@ -13,7 +13,7 @@ import type { Claim, LogReader, LogWriter, RecoveryWriter } from "../log/log-typ
 import type { StandbyAnswers } from "../log/standby-answers.ts";
 import type { PositionFound } from "../log/log-positions.ts";
 import type { Follower } from "../replica/follow/follower.ts";
-import type { Reconciled } from "../replica/reconcile/reconciled.ts";
+import type { Beginning, Reconciled } from "../replica/reconcile/reconciled.ts";
 import type { Shipper, UntilDownloaded } from "../replica/ship/ship-types.ts";
 import type { PreparedUndo, UndoInput } from "../replica/undo/prepared-undo.ts";
 import type { UndoRequest } from "../replica/undo/undo-watch.ts";
@@ -59,10 +59,7 @@ export interface Replication {
   readonly reader: LogReader;
   readonly claim: Claim;
   readonly recoveryWriter: RecoveryWriter;
-  /** The cluster was founded for this data directory, so the history begins with its contents. */
-  readonly isFounder?: boolean;
-  /** The history begins with the copy of `bootstrap.from` in this data directory, never empty. */
-  readonly isCopy?: boolean;
+  readonly beginning: Beginning;
   /** Must pass before this member claims. */
   readonly conformance: BucketConformance;
   readonly standbyAnswers: StandbyAnswers;

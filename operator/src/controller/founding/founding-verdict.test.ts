@@ -55,7 +55,7 @@ function verdict(spec: object, changes: Partial<FoundingFacts>): FoundingStatus 
 test.each<[keyof typeof specs, string]>([
   ["no backups in the spec", "Allowed Allowed Allowed Allowed"],
   ["backups", "Pending Allowed HistoryLost CheckFailed"],
-  ["backups and Adopt", "Allowed Allowed HistoryLost Allowed"],
+  ["backups and Adopt", "Pending Allowed HistoryLost CheckFailed"],
   ["another source", "Pending Allowed HistoryLost CheckFailed"],
   ["the backups' URL in another store", "Pending Allowed HistoryLost CheckFailed"],
   ["its backups as the source", "Allowed Allowed Allowed Allowed"],

@@ -35,10 +35,10 @@ export interface FoundingFacts {
 
 /**
  * Whether the spec requires a check before a cluster is founded, because its backups may hold an
- * earlier history. `Adopt` never starts empty: only a member with data founds a cluster.
+ * earlier history. That includes `Adopt`, to which one file of an init container looks like data.
  */
-export function isHeldBack({ backup, bootstrap }: Spec): boolean {
-  return backup !== undefined && (bootstrap.type === "New" || bootstrap.from !== undefined);
+export function isHeldBack({ backup }: Spec): boolean {
+  return backup !== undefined;
 }
 
 /**
@@ -128,7 +128,7 @@ function remedy({ cluster, hasHadCluster, check, withData }: FoundingFacts): str
     ];
   if (spec.backup === undefined || check?.type === "None")
     return [
-      "Restore the bucket's objects from their versions. To start again without them, delete the resource and create it again",
+      "Set spec.replicas to 0 while you restore the bucket's objects from their versions. To start again without them, delete the resource and create it again",
     ];
   if (check?.type !== "Backups") return [];
   const patch = JSON.stringify([

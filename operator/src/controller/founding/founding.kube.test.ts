@@ -152,11 +152,15 @@ test("an existing resource is restored only when no volume can have newer data",
   expect((await fixture.events()).filter((each) => each.startsWith("HistoryLost"))).toHaveLength(1);
 });
 
-test.each([
-  ["without backups", { replicas: 2 }],
-  ["that adopts", { ...spec, bootstrap: { type: "Adopt" } }],
-])("a resource %s is not held back", async (_what, changes) => {
-  await fixture.apply(changes);
+test("a resource without backups is not held back", async () => {
+  await fixture.apply({ replicas: 2 });
   await fixture.untilCondition("Ready", /^False/);
   expect(await permit()).toBe("Yes");
+});
+
+test("a resource that adopts waits for the check of its backups", async () => {
+  await fixture.apply({ ...spec, bootstrap: { type: "Adopt" } });
+  await startEmpty();
+  await failJob(fixture, "check", "ClusterNotFounded");
+  await untilPermit("Yes");
 });

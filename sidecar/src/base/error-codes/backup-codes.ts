@@ -39,7 +39,7 @@ export const backupErrorCodes = {
   BackupTimelineRefused: {
     kind: "invalid",
     meaning:
-      "Another cluster continues these backups: the one before a recovery, or a recovered one.",
+      "Another cluster continues these backups, or has continued them since the backup in `bootstrap.from`.",
     remedy:
       "Stop the cluster that should not run. Give a copy that you keep its own `backup.bucket.url`.",
   },

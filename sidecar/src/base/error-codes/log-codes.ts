@@ -18,7 +18,7 @@ export const logErrorCodes = {
   ClusterDeleted: {
     kind: "invalid",
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
-    remedy: `If you deleted the cluster, stop the member. Otherwise restore the bucket's objects. ${startEmpty("For a new cluster under the same prefix")}`,
+    remedy: `If you deleted the cluster, stop the member. Otherwise stop all members, and restore the bucket's objects. ${startEmpty("For a new cluster under the same prefix")}`,
   },
   ClusterExists: {
     kind: "invalid",
@@ -37,7 +37,7 @@ export const logErrorCodes = {
     meaning:
       "This member's data belongs to a cluster, or the bucket has a log, but `cluster.json` is missing.",
     remedy:
-      "Check `bucket.url`. If only `cluster.json` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, move `.metamaster/state.json` away and start one member with `bootstrap.type: Adopt`: its disk is newer than any backup (docs/operations/recovery.md).",
+      "Check `bucket.url`. If only `cluster.json` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, move `.metamaster/state.json` away and start one member with `bootstrap.type: Adopt` and a new prefix for the backups: its disk is newer than any backup (docs/operations/recovery.md).",
   },
   ClusterNameDiffers: {
     kind: "invalid",
@@ -64,9 +64,9 @@ export const logErrorCodes = {
   },
   HistoryLost: {
     kind: "transient",
-    meaning: "The prefix holds no cluster, but there are backups. No empty cluster is founded.",
+    meaning: "The prefix holds no cluster, but there are backups. Only they can begin a new one.",
     remedy:
-      "Check `bucket.url`, and that a shared folder is mounted. If the bucket is lost, the disk of another member may have newer data than any backup. If none has, stop one member and run `metamaster bootstrap --backup latest` there, or add `bootstrap: { from: { backup: latest } }` to the resource: see docs/operations/recovery.md. To start empty, use another prefix for the backups.",
+      "Check `bucket.url`, and that a shared folder is mounted. If the bucket is lost, the disk of another member may have newer data than any backup. If none has, stop one member and run `metamaster bootstrap --backup latest` there, or add `bootstrap: { from: { backup: latest } }` to the resource: see docs/operations/recovery.md. To start empty or with other data, use another prefix for the backups.",
   },
   LogGap: {
     kind: "corrupt",

@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { BEGINNINGS } from "../../replica/testing/beginnings.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import type { Election } from "../election/election.ts";
@@ -363,13 +364,13 @@ describe("a claim", () => {
   });
 
   test("with bootstrap Adopt never comes from a member without databases before they are in the bucket", async () => {
-    b.start({ bootstrap: "Adopt" });
+    b.start({}, { beginning: BEGINNINGS.Adopt });
     await world.pass(30_000);
     expect(b.role).toBe("Standby");
     expect(b.problems).toMatch(/can't become primary: .*data of its founder/);
     expect(world.log.entries).toHaveLength(0);
     a.disk.rows.push("mine");
-    a.start({ bootstrap: "Adopt" });
+    a.start({}, { beginning: BEGINNINGS.Adopt });
     await world.until(() => a.role === "Primary");
     await world.until(() => world.rows.length === 1);
     a.crash();

@@ -17,7 +17,7 @@ export const haltReasons = {
   },
   ClusterDeleted: {
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
-    remedy: `If you deleted the cluster, stop this member. Otherwise restore the bucket's objects, then resume, or adopt the databases into a new prefix. ${startEmpty("For a new cluster under the same prefix")}`,
+    remedy: `If you deleted the cluster, stop this member. Otherwise stop all members. Then restore the bucket's objects, or adopt the databases into a new prefix. ${startEmpty("For a new cluster under the same prefix")}`,
   },
   LogGap: {
     meaning: "An entry in the middle of the log is missing, and no snapshot covers the gap.",

@@ -12,7 +12,7 @@ import {
 
 const fit: CandidateFacts = {
   reconciled: "Following",
-  bootstrap: undefined,
+  mayBeginEmpty: false,
   imageFiles: 1,
   steppedDown: false,
   hasUndo: false,
@@ -34,16 +34,13 @@ const candidacy: Candidacy = { reason: "LeaseExpired", detectMs: 0, leaseMs: 0 }
 
 const candidates: [Partial<CandidateFacts>, string | undefined][] = [
   [{}, undefined],
-  [{ reconciled: "Empty", bootstrap: "New", imageFiles: 0 }, undefined],
-  [{ bootstrap: "New", imageFiles: 0 }, undefined],
-  [{ reconciled: "Empty", bootstrap: "Adopt", imageFiles: 0 }, "AdoptionPending"],
-  [{ bootstrap: "Adopt", imageFiles: 0 }, "AdoptionPending"],
-  [{ bootstrap: "Adopt" }, undefined],
+  [{ reconciled: "Empty", mayBeginEmpty: true, imageFiles: 0 }, undefined],
+  [{ mayBeginEmpty: true, imageFiles: 0 }, undefined],
   [{ reconciled: "Empty", imageFiles: 0 }, "AdoptionPending"],
   [{ imageFiles: 0 }, "AdoptionPending"],
   [{ imageFiles: 0, hasUndo: true }, "AdoptionPending"],
-  [{ reconciled: "Adoptable", bootstrap: "Adopt", imageFiles: 0 }, undefined],
-  [{ reconciled: "Ahead", bootstrap: "Adopt", imageFiles: 0, steppedDown: true }, undefined],
+  [{ reconciled: "Adoptable", imageFiles: 0 }, undefined],
+  [{ reconciled: "Ahead", imageFiles: 0, steppedDown: true }, undefined],
   [{ masterError }, "MasterNotHeld"],
   [{ masterError, reconciled: "Ahead" }, undefined],
   [{ masterError, reconciled: "Ahead", steppedDown: true }, "MasterNotHeld"],

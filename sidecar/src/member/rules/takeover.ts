@@ -11,7 +11,8 @@ const UNREAD_MS_MAX = 10_000;
 
 export interface CandidateFacts {
   readonly reconciled: Reconciled["state"];
-  readonly bootstrap: "New" | "Adopt" | undefined;
+  /** `Beginning.mayBeEmpty` */
+  readonly mayBeginEmpty: boolean;
   /** Files in the image that this member would start from. */
   readonly imageFiles: number;
   /** This run has given up leadership. */
@@ -54,13 +55,12 @@ export function whyNotCandidate(facts: CandidateFacts): Error | undefined {
 
 /** A member that can't run a master would only block the others. */
 function whyNoMaster(facts: CandidateFacts): Error | undefined {
-  const { reconciled, bootstrap, imageFiles } = facts;
+  const { reconciled, mayBeginEmpty, imageFiles } = facts;
   // Shipping its own last writes needs no master, and they would go to quarantine if another member
   // claimed. An undo needs none either.
   if (isOwnEpoch(facts) || (facts.hasUndo && imageFiles > 0)) return undefined;
-  // Only with `bootstrap.type: New` may the history begin empty.
   const hasData = reconciled === "Adoptable" || reconciled === "Ahead" || imageFiles > 0;
-  if (hasData || bootstrap === "New") return facts.masterError;
+  if (hasData || mayBeginEmpty) return facts.masterError;
   return new MetaMasterError(
     "AdoptionPending",
     "This cluster starts with the data of its founder, which is not in the bucket yet.",

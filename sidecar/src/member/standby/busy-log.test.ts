@@ -33,7 +33,7 @@ test("a standby joins the election although the primary writes back to back", as
 });
 
 test("a promotion ends if the primary returns and writes back to back", async () => {
-  const standby = world.machine("b").start({}, { isFounder: true });
+  const standby = world.machine("b").start();
   await world.until(() => standby.role === "Promoting");
   await writeBackToBack(3000);
   expect(standby.role).toBe("Standby");

@@ -86,11 +86,9 @@ export class Standby {
     const { config, deps, replication, terms, undos, memory, disk } = this.#deps;
     const { reconciled, image, stale } = this.tracker;
     const nowMs = deps.clock.monotonicMs();
-    const ofOthers = replication.reader.cluster.hasFounder === true ? undefined : config.bootstrap;
-    const adopts = replication.isCopy === true ? "Adopt" : ofOthers;
     return {
       reconciled,
-      bootstrap: replication.isFounder === true ? "New" : adopts,
+      mayBeginEmpty: replication.beginning.mayBeEmpty,
       imageFiles: image.files.size,
       steppedDown: memory.steppedDown,
       hasUndo: undos.waiting !== undefined,

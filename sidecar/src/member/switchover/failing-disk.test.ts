@@ -275,6 +275,17 @@ test("a background error on a nearly full disk is left to RocksDB", async () => 
   expect([a.role, a.master.starts]).toEqual(["Primary", 1]);
 });
 
+test("a LOG that can't be read is a problem, until it can be read again", async () => {
+  a.disk.logError = new MetaMasterError("FileDenied", "LOG is denied");
+  await world.pass(10_000);
+  expect(a.member.problems).toMatchObject([
+    { source: "Verification", message: expect.stringMatching(/takes writes.*LOG is denied/) },
+  ]);
+  a.disk.logError = undefined;
+  await world.pass(5000);
+  expect([a.role, a.master.starts, a.problems]).toEqual(["Primary", 1, undefined]);
+});
+
 test("the files are verified after a background error", async () => {
   a.disk.backgroundErrors.push(["db", IO_ERROR]);
   await world.until(() => a.master.starts === 2, 10_000);

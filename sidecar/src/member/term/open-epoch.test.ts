@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { BEGINNINGS } from "../../replica/testing/beginnings.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import type { Replication } from "../member-deps.ts";
@@ -55,8 +56,12 @@ test("after a restart the master doesn't wait for the first upload of an adoptio
     return { shipper, tasks: [] };
   };
   a.start(
-    { bootstrap: "Adopt" },
-    { makeShipper, reconcile: async () => ({ state: "Ahead", image: EMPTY_IMAGE }) },
+    {},
+    {
+      beginning: BEGINNINGS.Adopt,
+      makeShipper,
+      reconcile: async () => ({ state: "Ahead", image: EMPTY_IMAGE }),
+    },
   );
   await world.until(() => a.role === "Primary", 10_000);
   expect(a.master.running).toBe(true);

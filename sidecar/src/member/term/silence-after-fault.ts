@@ -1,6 +1,5 @@
 import type { Failure } from "../../../../api/src/failure-causes.ts";
-import { pause } from "../../base/concurrency/scope.ts";
-import { messageOf } from "../../base/errors.ts";
+import { runTask, type Task } from "../../base/concurrency/run-task.ts";
 import type { BackgroundError } from "../../replica/ship/ship-types.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { MemberConfig } from "../member-config.ts";
@@ -15,7 +14,7 @@ const LOG_FLUSHED_MS = 12_000;
 
 interface Deps {
   readonly config: Pick<MemberConfig, "diskCheckMs">;
-  readonly deps: Pick<MemberDeps, "clock" | "logger">;
+  readonly deps: Pick<MemberDeps, "clock" | "logger" | "problems">;
   readonly disk: Pick<DiskCheck, "fault" | "rejectedMs">;
   readonly status: Pick<StatusRecord, "lastStartMs">;
 }
@@ -72,20 +71,18 @@ export class SilenceAfterFault {
 
   /** Until `signal` aborts, or longer if the disk hangs. Never rejects. */
   async run(signal: AbortSignal): Promise<void> {
-    const { clock, logger } = this.#deps.deps;
+    const { config, deps } = this.#deps;
+    const { clock } = deps;
     const startWallMs = clock.wallMs() - (clock.monotonicMs() - this.#startMs);
-    let last: string | undefined;
-    while (await pause(clock, this.#deps.config.diskCheckMs / 2, signal)) {
+    const work = async (): Promise<void> => {
+      // One unreadable `LOG` must not hide the other databases.
       const errors: unknown[] = [];
-      const onError = (error: unknown): void => void errors.push(error);
-      await this.#read(startWallMs, onError).catch(onError);
-      const message =
-        errors.length === 0
-          ? undefined
-          : `Can't tell whether RocksDB takes writes: ${messageOf(errors[0])}`;
-      if (message !== undefined && message !== last) logger.warn({ err: errors[0] }, message);
-      last = message;
-    }
+      await this.#read(startWallMs, (error) => void errors.push(error));
+      if (errors.length > 0) throw errors[0];
+    };
+    const [name, pause] = ["tell whether RocksDB takes writes", config.diskCheckMs / 2];
+    const task: Task = { source: "Verification", name, work, pause, beginsWithPause: true };
+    await runTask(task, deps, signal);
   }
 
   /** Undefined: no database seems to be read-only, or the disk still fails. */

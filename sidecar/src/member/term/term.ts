@@ -235,9 +235,7 @@ export class Term implements Primary {
     this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
     void this.track(this.#shipWithTasks(shipper));
     // A first upload can take hours, and the master serves in the meantime.
-    const { isFounder, isCopy } = this.#context.replication;
-    const adopts = config.bootstrap === "Adopt" || isFounder === true || isCopy === true;
-    if (ahead && !(adopts && image.files.size === 0)) {
+    if (ahead && !(this.#context.replication.beginning.mayAdopt && image.files.size === 0)) {
       deps.logger.info(
         { epoch: this.epoch },
         "Shipping writes that the log lacks before the master starts",

@@ -1,3 +1,4 @@
+import { BEGINNINGS } from "../../replica/testing/beginnings.ts";
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
 import { findPosition } from "../../log/log-positions.ts";
 import type { Clock } from "../../base/clock.ts";
@@ -112,6 +113,7 @@ export class Machine {
     };
     const logger = this.#logger();
     const deps: MemberDeps & Replication = {
+      beginning: BEGINNINGS.New,
       connect: async () => {
         if (this.connectError !== undefined) throw this.connectError;
         return deps;

@@ -27,6 +27,8 @@ export class ModelDisk {
   /** Of a second database, which has no rows. */
   otherWal: NewestFiles | undefined;
   readonly backgroundErrors: [path: string, result: InfoLogResult][] = [];
+  /** Why a database's `LOG` can't be read. */
+  logError: Error | undefined;
   /** The databases that have a usable `LOG`. */
   withLog = ["db", "other"];
   /** The failures of the master after which the files should be verified. */
@@ -194,11 +196,13 @@ export class ModelShipper implements Shipper {
       const others = otherWal === undefined ? [] : [{ path: "other", wals: otherWal, tables }];
       return [{ path: "db", wals: wal, tables }, ...others];
     },
-    backgroundErrors: async () =>
-      new Map<string, InfoLogResult>([
+    backgroundErrors: async (_sinceWallMs, onUnreadable) => {
+      if (this.#disk.logError !== undefined) onUnreadable(this.#disk.logError);
+      return new Map<string, InfoLogResult>([
         ...this.#disk.withLog.map((path) => [path, "NoError"] as const),
         ...this.#disk.backgroundErrors.splice(0),
-      ]),
+      ]);
+    },
   };
 
   changingFiles(): readonly ChangingFile[] {

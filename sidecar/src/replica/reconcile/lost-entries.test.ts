@@ -1,5 +1,6 @@
 import { cp, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { BEGINNINGS } from "../testing/beginnings.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { CLUSTER_KEY, LOG_PREFIX, logKey, snapshotKey } from "../../log/format/entry.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
@@ -100,7 +101,7 @@ test("a claim in a hole is refused although the snapshot behind it is stored at 
   const { deps } = standby;
   const replica = new LocalReplica(
     { ...deps, snapshots: { list: async () => [], read: (...given) => snapshots.read(...given) } },
-    { bootstrap: "New", farSlots: Infinity },
+    { beginning: BEGINNINGS.New, farSlots: Infinity },
   );
   expect(await replica.findEnd(seen, deadline())).toBe("trimmed");
 });

@@ -1,5 +1,6 @@
 import { rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { BEGINNINGS } from "../testing/beginnings.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
@@ -20,7 +21,7 @@ async function withData(
   name: string,
   bootstrap: "New" | "Adopt",
 ): Promise<{ member: Member; database: ModelDatabase }> {
-  const made = world.member(name, { config: { bootstrap } });
+  const made = world.member(name, { config: { beginning: BEGINNINGS[bootstrap] } });
   const data = await made.create();
   await data.put(10);
   return { member: made, database: data };

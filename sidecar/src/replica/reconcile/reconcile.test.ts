@@ -1,3 +1,4 @@
+import { BEGINNINGS } from "../testing/beginnings.ts";
 import { seal } from "../../log/format/sealed-json.ts";
 import {
   appendFile,
@@ -35,7 +36,7 @@ describe("with an empty log", () => {
     expect(await codeOf(member.reconcile())).toBe("AdoptionRefused");
     const adopting = world.member("b", {
       directory: member.directory,
-      config: { bootstrap: "Adopt" },
+      config: { beginning: BEGINNINGS.Adopt },
     });
     expect(await adopting.reconcile()).toEqual({ state: "Adoptable", image: EMPTY_IMAGE });
     await adopting.lead();

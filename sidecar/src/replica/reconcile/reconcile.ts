@@ -26,7 +26,7 @@ import {
 } from "../../log/log-positions.ts";
 import { checkExcluded, findData, isCopyOf, type LocalFile } from "../disk/local-files.ts";
 import { Quarantine, type Diverged } from "./quarantine.ts";
-import type { Reconciled } from "./reconciled.ts";
+import type { Beginning, Reconciled } from "./reconciled.ts";
 import { imageAt } from "../restore/image-at.ts";
 import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
@@ -34,7 +34,7 @@ import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 
 export interface ReconcileConfig {
-  readonly bootstrap: "New" | "Adopt" | undefined;
+  readonly beginning: Beginning;
   /** See `isFarBehind`. */
   readonly farSlots: number;
 }
@@ -135,7 +135,7 @@ export class Reconciler {
     if (data.length === 0) return { state: "Empty" };
     if (state?.role === "restoring")
       throw historyMismatch(0, "the log is empty, but this directory was being restored from it");
-    if (this.#config.bootstrap === "Adopt") return { state: "Adoptable", image: EMPTY_IMAGE };
+    if (this.#config.beginning.mayAdopt) return { state: "Adoptable", image: EMPTY_IMAGE };
     throw adoptionRefused(data);
   }
 
@@ -223,7 +223,7 @@ export class Reconciler {
     }
 
     if (first !== undefined) replica.damage.report(first, ...found.slice(1));
-    if (image.files.size === 0 && this.#config.bootstrap !== "New") this.#refuseDamagedAdoption();
+    if (image.files.size === 0 && this.#config.beginning.mayPredate) this.#refuseDamagedAdoption();
     await this.#deps.untilConformant(signal);
     const { position } = image;
     return await this.#quarantineAndRestore(
@@ -275,7 +275,7 @@ export class Reconciler {
     const isAtClaim = newer.position.slot === forkedAt.slot + 1;
     const shared = isAtClaim ? newer : await this.#imageAt(forkedAt.slot, state, signal);
     // The log has none of the adopted files, so the disk is compared with the other member's.
-    if (shared?.files.size === 0 && this.#config.bootstrap !== "New") {
+    if (shared?.files.size === 0 && this.#config.beginning.mayPredate) {
       const end = await imageAt(this.#deps, END, signal);
       if (end.files.size === 0)
         throw notInHistory(
@@ -375,7 +375,7 @@ export class Reconciler {
   async #reconcileUnshipped(image: ImageState, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica, run } = this.#deps;
     const by = await membersThatClaimed(replica.reader, image.claims, signal);
-    if (this.#config.bootstrap === "Adopt" && by.every((member) => member === run.member)) {
+    if (this.#config.beginning.mayAdopt && by.every((member) => member === run.member)) {
       replica.logger.warn(
         { slot: image.position.slot, claims: by.length },
         "this member started the log, which has no files yet: adopting the databases on this disk",

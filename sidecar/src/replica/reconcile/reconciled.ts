@@ -1,13 +1,23 @@
 import type { Position } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
+/** How this member's disk may begin the history, while the log has no files. */
+export interface Beginning {
+  /** It may begin without data. */
+  readonly mayBeEmpty: boolean;
+  /** It may begin with the data on the disk. */
+  readonly mayAdopt: boolean;
+  /** The data may be older than the cluster, so an empty log is no copy of any of it. */
+  readonly mayPredate: boolean;
+}
+
 /** The result of comparing this member's disk with the log. */
 export type Reconciled =
   /** The log and the disk are empty. The member waits to be elected. */
   | { readonly state: "Empty" }
   /**
-   * The log has no files, the disk has databases, and `bootstrap.type: Adopt` is set. The next
-   * claim ships them. `image` is empty, or has only claims of this member.
+   * The log has no files, the disk has databases, and the member may adopt them. The next claim
+   * ships them. `image` is empty, or has only claims of this member.
    */
   | { readonly state: "Adoptable"; readonly image: ImageState }
   /** The disk holds exactly `image`. */

@@ -27,6 +27,8 @@ export interface CloneSource {
   /** Milliseconds since 1970. */
   readonly time?: number | undefined;
   readonly backup?: string | undefined;
+  /** A person has named the backup for this recovery, so it is no setting that was left behind. */
+  readonly isChosen?: boolean;
   /** Only if the source is encrypted. */
   readonly location?: ClusterLocation | undefined;
 }
@@ -223,7 +225,7 @@ export async function checkNoData(
     "AdoptionRefused",
     `This cluster starts from ${source.url} (bootstrap.from), but ${taken} already exists. MetaMaster changed nothing.`,
     {
-      hint: `To start the cluster with the existing data, remove \`bootstrap.from\` and set \`bootstrap.type: Adopt\`. ${startEmpty("To start from the other cluster")}`,
+      hint: `To start the cluster with the existing data, remove \`bootstrap.from\` and set \`bootstrap.type: Adopt\`. If the file is no data, for example that of an init container, add it to \`exclude\`. ${startEmpty("To start from the other cluster")}`,
       details: { path: taken },
     },
   );

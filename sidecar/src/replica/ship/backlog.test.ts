@@ -1,5 +1,6 @@
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { BEGINNINGS } from "../testing/beginnings.ts";
 import { untilAborted } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
@@ -42,7 +43,11 @@ function primaryMember(bootstrap: "New" | "Adopt" = "New"): Member {
       return typeof value === "function" ? value.bind(bucket) : value;
     },
   });
-  return world.member("a", { backlogBytesMax: 0, tableBucket, config: { bootstrap } });
+  return world.member("a", {
+    backlogBytesMax: 0,
+    tableBucket,
+    config: { beginning: BEGINNINGS[bootstrap] },
+  });
 }
 
 /** With 20 rows in two tables, and 5 in the WAL. */

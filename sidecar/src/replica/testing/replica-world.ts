@@ -1,3 +1,4 @@
+import { BEGINNINGS } from "./beginnings.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
 import { ParsedManifests } from "../disk/database/parsed-manifests.ts";
 import { diskDeps } from "../ship/testing/disk-deps.ts";
@@ -256,7 +257,7 @@ export class Member {
       .digest("hex")
       .slice(0, 32);
     return new LocalReplica(this.deps, {
-      bootstrap: "New",
+      beginning: BEGINNINGS.New,
       farSlots: FAR_SLOTS,
       ...this.#options.config,
     });

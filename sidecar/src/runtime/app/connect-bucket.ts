@@ -11,16 +11,15 @@ import {
   copiedState,
   hasContent,
   hasCopyFor,
-  usingSource,
 } from "../../replica/restore/clone.ts";
 import type { CloneDeps, CloneSource } from "../../replica/restore/clone.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import { sourceBucketOf } from "../config/source-bucket.ts";
+import { sourceBucketOf, startsFromOwnBackups } from "../config/source-bucket.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
-import { checkMayFound, clusterExists, isFounder } from "./founding.ts";
+import { beginningOf, checkMayFound, checkNoBackups, clusterExists } from "./founding.ts";
+import { isFounder, originOf, readCloneSource } from "./founding.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { lockDirectory } from "./lock-directory.ts";
-import { checkNoBackups, readCloneSource } from "./open-backups.ts";
 import { historyOf, replicaDeps, type History } from "./open-history.ts";
 import { isRetryable, openStore, type Store, type StoreDeps } from "./store.ts";
 import { wrapped, type ConnectedBucket, type BucketWiring } from "./wiring.ts";
@@ -60,12 +59,13 @@ export async function connectBucket(
     );
     const history = historyOf(store, cluster, system, logger, config.segmentSlots);
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
-    return {
-      history,
-      conformance,
+    const beginning = beginningOf({
+      type: config.bootstrapType,
+      hasFounder: cluster.hasFounder === true,
       isFounder: await isFounder(system.fs, folders, cluster),
       isCopy: await hasCopyFor(system.fs, folders, cluster),
-    };
+    });
+    return { history, conformance, beginning };
   } catch (error) {
     failed.abort(error);
     await store.once.close();
@@ -76,9 +76,10 @@ export async function connectBucket(
 /**
  * Does once, without a member, what the first pod of a resource with `bootstrap.from` does at its
  * start. Throws `ClusterExists` (invalid) if the cluster doesn't begin with this directory's copy.
+ * `isChosen`: see `CloneSource`.
  */
 export async function bootstrapCluster(
-  config: LoadedConfig["config"],
+  { config, isChosen }: { readonly config: LoadedConfig["config"]; readonly isChosen: boolean },
   { system, logger, progress }: Pick<BucketWiring, "system" | "logger" | "progress">,
   signal: AbortSignal,
 ): ReturnType<typeof copiedState> {
@@ -86,12 +87,15 @@ export async function bootstrapCluster(
   const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
   const deps = { system, logger, progress, problems: new Problems({ ...system, logger }) };
   const layers = layerConfigOf({ config }, "bootstrap");
-  const wiring = { ...deps, ...storesOf(config, deps), config: layers, lease: undefined };
+  const bootstrapFrom = layers.bootstrapFrom && { ...layers.bootstrapFrom, isChosen };
+  const own = { ...layers, bootstrapFrom };
+  const wiring = { ...deps, ...storesOf(config, deps), config: own, lease: undefined };
   let connected: ConnectedBucket | undefined;
   try {
     connected = await connectBucket(wiring, signal);
     const { reader, snapshots, cluster } = connected.history;
-    if (!connected.isCopy || (await hasContent(reader, snapshots, signal)))
+    const isCopy = await hasCopyFor(system.fs, folders, cluster);
+    if (!isCopy || (await hasContent(reader, snapshots, signal)))
       throw clusterExists(config.bucket.url, cluster);
     return await copiedState(system.fs, folders);
   } finally {
@@ -117,29 +121,11 @@ export function storesOf(
         ? openStore(config, system, logger, { problems, watcher })
         : openStore({ ...config, bucket }, system, logger, { problems });
     },
-    checkNoBackups: (signal) => checkNoBackups(config, deps, signal),
+    checkNoBackups: startsFromOwnBackups(config)
+      ? undefined
+      : (signal) => checkNoBackups(config, deps, signal),
     isRetryable: (error) => isRetryable(error, config.bucket),
   };
-}
-
-/** Finds the source before anything is founded, so that a mistake in it can be corrected. */
-async function originOf(
-  wiring: BucketWiring,
-  source: CloneSource,
-  signal: AbortSignal,
-): Promise<Origin> {
-  if (source.location !== undefined && wiring.config.location === undefined)
-    wiring.logger.warn({}, `${source.url} is encrypted, but the new cluster's bucket is not.`);
-  return await usingSource(source, signal, async () => {
-    const store = await wiring.openStore(source.url);
-    const { backups } = await readCloneSource(store, source, wiring, signal);
-    try {
-      const continues = await backups?.continuation(signal);
-      return { hasFounder: true, restorer: source.member, ...(continues && { continues }) };
-    } finally {
-      await store.once.close();
-    }
-  });
 }
 
 function diskOf({ system, config }: BucketWiring): Parameters<typeof findData>[0] {

@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import { isKind, MetaMasterError } from "../../base/errors.ts";
 import { parseConfig } from "../config/load-config.ts";
 import type { LeaseStore } from "../../member/election/lease-store.ts";
-import { checkMayFound } from "./founding.ts";
+import { beginningOf, checkMayFound } from "./founding.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import type { Wiring } from "./wiring.ts";
 
@@ -29,10 +29,10 @@ const settings = {
   "{}": [],
   "{ type: New }": ["none"],
   "{ type: Adopt } # with an empty disk": [],
-  "{ type: Adopt }": ["none", "some", "unreadable"],
-  [`{ type: New, from: { ${source}, member: a } }`]: ["none", "some", "unreadable"],
+  "{ type: Adopt }": ["none"],
+  [`{ type: New, from: { ${source}, member: a } }`]: ["none"],
   [`{ type: New, from: { ${source}, member: b } }`]: [],
-  [`{ type: Adopt, from: { ${source}, member: a } }`]: ["none", "some", "unreadable"],
+  [`{ type: Adopt, from: { ${source}, member: a } }`]: ["none"],
   // It has stayed in the file after `metamaster bootstrap`.
   [`{ from: { ${source} } }`]: [],
   [`{ type: New, from: { ${source} } }`]: [],
@@ -80,4 +80,21 @@ test("a pod of the operator founds no cluster without a Lease", async () => {
   await expect(checkMayFound(deps, "url", new AbortController().signal)).rejects.toMatchObject({
     code: "ClusterNotFounded",
   });
+});
+
+// The columns: `bootstrap.type` is New, Adopt or unset. E: it may be empty. A: it may adopt. P: its
+// data may predate the cluster.
+test.each([
+  ["a cluster without a founder", {}, "E-- -AP --P"],
+  ["a cluster that was founded for another directory", { hasFounder: true }, "--- --P --P"],
+  ["the founder", { hasFounder: true, isFounder: true }, "EAP EAP EAP"],
+  ["the copy of a source", { hasFounder: true, isCopy: true }, "-AP -AP -AP"],
+  ["a copy in a cluster without a founder", { isCopy: true }, "-AP -AP -AP"],
+])("how a disk may begin the history: %s", (_what, facts, expected) => {
+  const row = (["New", "Adopt", undefined] as const).map((type) => {
+    const none = { hasFounder: false, isFounder: false, isCopy: false };
+    const { mayBeEmpty, mayAdopt, mayPredate } = beginningOf({ type, ...none, ...facts });
+    return `${mayBeEmpty ? "E" : "-"}${mayAdopt ? "A" : "-"}${mayPredate ? "P" : "-"}`;
+  });
+  expect(row.join(" ")).toBe(expected);
 });

@@ -4,18 +4,36 @@ import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import { probeBucket } from "../../bucket/probe.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import { createCluster, readCluster } from "../../log/cluster-identity.ts";
+import { approximateDuration } from "../config/units.ts";
+import {
+  createCluster,
+  readCluster,
+  readIdentity,
+  type Origin,
+} from "../../log/cluster-identity.ts";
+import { checkLocation } from "../../log/cluster-location.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
-import { locationOf } from "./layer-config.ts";
-import { checkNoBackups } from "./open-backups.ts";
-import { openStore } from "./store.ts";
+import type { Beginning } from "../../replica/reconcile/reconciled.ts";
+import { backupId, parseBackupId, type BackupPosition } from "../../replica/restore/backup-id.ts";
+import { openBackups } from "../../replica/restore/backup-prefix.ts";
+import { BackupStore } from "../../replica/restore/backup-store.ts";
+import { usingSource, type CloneSource } from "../../replica/restore/clone.ts";
+import { locationOf, type LayerConfig } from "./layer-config.ts";
+import { openBackupPrefix, type OpenDeps, type RestoreSource } from "./open-backups.ts";
+import { historyOf } from "./open-history.ts";
+import { openStore, type Store } from "./store.ts";
 import type { System } from "./system.ts";
-import type { Wiring } from "./wiring.ts";
+import type { BucketWiring, Wiring } from "./wiring.ts";
 
+// Where does a history begin? `checkMayFound` says whether a cluster may be founded,
+// `readCloneSource` from which state, and `beginningOf` with which disk (docs/history.md).
+//
 // An empty prefix may also be a mistyped one, or a share that is not mounted. So a cluster is
 // founded only on request (docs/decisions/0033).
+
+type Config = LoadedConfig["config"];
 
 const UID_BYTES_MAX = 256;
 
@@ -30,7 +48,7 @@ interface FoundingDeps extends Pick<Wiring, "config" | "lease" | "checkNoBackups
  * holds another cluster, and `ClusterMissing` (invalid) if the directory belongs to one.
  */
 export async function foundCluster(
-  config: LoadedConfig["config"],
+  config: Config,
   system: System,
   logger: Logger,
   signal: AbortSignal,
@@ -68,7 +86,7 @@ export async function foundCluster(
  * because of the bucket, and founds nothing.
  */
 export async function checkFoundable(
-  config: LoadedConfig["config"],
+  config: Config,
   system: System,
   logger: Logger,
   signal: AbortSignal,
@@ -95,44 +113,42 @@ export async function isFounder(
 }
 
 /**
- * Throws `ClusterNotFounded` (transient) unless a member may found a cluster in the empty prefix
- * `url`. A resource keeps its `bootstrap` forever. If it has a Lease, it has had a cluster or may
- * have backups, so only the operator's permit on that Lease allows it.
+ * Throws `ClusterNotFounded` or `HistoryLost` (transient) unless a member may found a cluster in
+ * the empty prefix `url`. A resource keeps its `bootstrap` forever. If it has a Lease, it has had a
+ * cluster or may have backups, so only the operator's permit on that Lease allows it.
  */
 export async function checkMayFound(
   { config, lease, ...wiring }: FoundingDeps,
   url: string,
   signal: AbortSignal,
 ): Promise<void> {
-  const { member, bootstrap } = config.member;
+  const [{ member }, bootstrap] = [config.member, config.bootstrapType];
   const restorer = config.bootstrapFrom?.member;
   if (restorer !== undefined && restorer !== member) {
     throw new MetaMasterError("ClusterNotFounded", `${url} holds no cluster yet.`, {
       hint: `${restorer} founds it from \`bootstrap.from\`: see its status.`,
     });
   }
-  if (restorer === undefined && !(bootstrap === "Adopt" && (await wiring.hasData()))) {
-    await wiring.checkNoBackups?.(signal).catch((error: unknown) => {
-      signal.throwIfAborted();
-      if (hasCode(error, "HistoryLost")) throw error;
-      throw new MetaMasterError(
-        "ClusterNotFounded",
-        `${url} holds no cluster, and its backups may show that there has been one: ${messageWithHint(error)}`,
-        { cause: error, hint: "Check `bucket.url` and `backup.bucket`." },
-      );
-    });
-    if (bootstrap === "Adopt") {
-      const message = `${url} holds no cluster, and this member has no data to adopt.`;
-      const hint = "Start the member that has the databases, or check `dataDirectory`.";
-      throw new MetaMasterError("ClusterNotFounded", message, { hint });
-    }
-    if (bootstrap === undefined) {
-      const hint =
-        config.bootstrapFrom &&
-        "To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there.";
-      const message = `${url} holds no cluster, and this member only joins one.`;
-      throw new MetaMasterError("ClusterNotFounded", message, { hint });
-    }
+  await wiring.checkNoBackups?.(signal).catch((error: unknown) => {
+    signal.throwIfAborted();
+    if (hasCode(error, "HistoryLost")) throw error;
+    throw new MetaMasterError(
+      "ClusterNotFounded",
+      `${url} holds no cluster, and its backups may show that there has been one: ${messageWithHint(error)}`,
+      { cause: error, hint: "Check `bucket.url` and `backup.bucket`." },
+    );
+  });
+  if (bootstrap === "Adopt" && !(await wiring.hasData())) {
+    const message = `${url} holds no cluster, and this member has no data to adopt.`;
+    const hint = "Start the member that has the databases, or check `dataDirectory`.";
+    throw new MetaMasterError("ClusterNotFounded", message, { hint });
+  }
+  if (bootstrap === undefined && restorer === undefined) {
+    const hint =
+      config.bootstrapFrom &&
+      "To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there.";
+    const message = `${url} holds no cluster, and this member only joins one.`;
+    throw new MetaMasterError("ClusterNotFounded", message, { hint });
   }
   // A pod can start before its permissions are in force.
   const found = await lease?.store.read(signal).catch((error: unknown) => {
@@ -153,6 +169,150 @@ export async function checkMayFound(
       hint: `The operator decides that. See: kubectl metamaster status ${config.cluster}`,
     },
   );
+}
+
+/**
+ * Checks that a `bucket` that holds no cluster has no backups either. Throws `HistoryLost`
+ * (transient) if `backup.bucket` has a backup: then there has been a cluster, and only its backups
+ * may take its place.
+ */
+export async function checkNoBackups(
+  config: Config,
+  deps: OpenDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  if (config.backup === undefined) return;
+  const { store, prefix } = await openBackupPrefix(config, deps);
+  try {
+    const newest = await (await openBackups(prefix, signal))?.newest(signal);
+    if (newest === undefined) return;
+    const { time } = newest;
+    const backup = newest.names[0] ?? newest.id;
+    const ageSeconds = (deps.system.clock.wallMs() - Date.parse(time ?? "")) / 1000;
+    const age =
+      time === undefined
+        ? "can't be read"
+        : `is from ${time}, ${approximateDuration(Math.max(0, ageSeconds))} ago`;
+    throw new MetaMasterError(
+      "HistoryLost",
+      `The cluster's history is lost: ${config.bucket.url} holds no cluster, but ${prefix.bucket.url} has backups. The newest one, ${backup}, ${age}.`,
+      { details: { backup, ...(time === undefined ? {} : { time }) } },
+    );
+  } finally {
+    await store.once.close();
+  }
+}
+
+/** Finds the source before anything is founded, so that a mistake in it can be corrected. */
+export async function originOf(
+  wiring: BucketWiring,
+  source: CloneSource,
+  signal: AbortSignal,
+): Promise<Origin> {
+  if (source.location !== undefined && wiring.config.location === undefined)
+    wiring.logger.warn({}, `${source.url} is encrypted, but the new cluster's bucket is not.`);
+  return await usingSource(source, signal, async () => {
+    const store = await wiring.openStore(source.url);
+    const { backups } = await readCloneSource(store, source, wiring, signal);
+    try {
+      const continues = await backups?.continuation(signal);
+      return { hasFounder: true, restorer: source.member, ...(continues && { continues }) };
+    } finally {
+      await store.once.close();
+    }
+  });
+}
+
+/**
+ * Opens what a new cluster starts from: the cluster or the backups of `bootstrap.from`. Closes the
+ * store if it fails.
+ */
+export async function readCloneSource(
+  store: Store,
+  { slot, time, backup, location, isChosen = false }: CloneSource,
+  { config, system, logger }: BucketWiring,
+  signal: AbortSignal,
+): Promise<RestoreSource & { readonly backups?: BackupStore }> {
+  const bucket = store.retrying;
+  try {
+    const cluster = await readIdentity(bucket, signal);
+    if (cluster === undefined) throw unusable(`${bucket.url} holds no cluster and no backups.`);
+    checkLocation(cluster, location);
+    if (time !== undefined && time > system.clock.wallMs())
+      throw unusable(`${new Date(time).toISOString()} is in the future.`);
+    const history = historyOf(store, cluster, system, logger);
+    if (cluster.hasBackups === true) {
+      if (slot !== undefined)
+        throw unusable(
+          `${bucket.url} holds backups. Set \`backup\` to an ID or a name, not \`slot\`.`,
+        );
+      const backups = new BackupStore({ bucket, compression: system.compression, cluster });
+      const snapshot = await (time === undefined
+        ? backups.load(backup ?? "latest", signal)
+        : backups.loadAt(time, signal));
+      // A copy with another name doesn't take the place of the cluster that has these backups.
+      if (!isChosen && cluster.name === config.cluster)
+        await checkNewestTimeline(backups, backups.positionOf(snapshot), signal);
+      return { history, target: { kind: "backup", snapshot }, backups };
+    }
+    if (backup !== undefined) throw unusable(`${bucket.url} holds a cluster, not its backups.`);
+    if (time !== undefined) return { history, target: { kind: "time", wallMs: time } };
+    return { history, target: slot === undefined ? { kind: "end" } : { kind: "slot", slot } };
+  } catch (error) {
+    await store.once.close();
+    throw error;
+  }
+}
+
+/**
+ * Throws `BackupTimelineRefused` if a later timeline has a backup. The cluster has then been
+ * recovered since `wanted`, and the setting that names it is probably left from that recovery.
+ */
+async function checkNewestTimeline(
+  backups: BackupStore,
+  wanted: BackupPosition,
+  signal: AbortSignal,
+): Promise<void> {
+  // A name that can't be read has no ID.
+  const newest = (await backups.newest(signal))?.id ?? (await backups.continuation(signal)).after;
+  if ((parseBackupId(newest)?.timeline ?? 0) <= wanted.timeline) return;
+  const id = backupId(wanted);
+  throw new MetaMasterError(
+    "BackupTimelineRefused",
+    `\`bootstrap.from\` selects the backup ${id}, which is from before the last recovery. The newest backup is ${newest}.`,
+    {
+      hint: `To restore that one, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, see docs/operations/recovery.md.`,
+    },
+  );
+}
+
+function unusable(message: string): MetaMasterError {
+  return new MetaMasterError("HistoryMissing", message, {
+    hint: "Check `bootstrap.from.url`, or without it `backup.bucket.url`.",
+  });
+}
+
+/** What decides how a member's disk may begin the history. */
+export interface BeginningFacts {
+  readonly type: LayerConfig["bootstrapType"];
+  /** The cluster was founded for one data directory. */
+  readonly hasFounder: boolean;
+  /** `foundCluster` has founded it for this one. */
+  readonly isFounder: boolean;
+  /** This directory has the copy of `bootstrap.from` with which the cluster begins. */
+  readonly isCopy: boolean;
+}
+
+/** Decides how this member's disk may begin the history. No other code reads these facts. */
+export function beginningOf(facts: BeginningFacts): Beginning {
+  // No setting lets another directory begin a cluster that has a founder.
+  const type = facts.hasFounder || facts.isCopy ? undefined : facts.type;
+  const isOwn = facts.isFounder || facts.isCopy;
+  return {
+    mayBeEmpty: facts.isFounder || type === "New",
+    mayAdopt: isOwn || type === "Adopt",
+    mayPredate: isOwn || facts.type !== "New",
+  };
 }
 
 /** Builds the error for an attempt to found a cluster in a prefix that already holds one. */

@@ -34,6 +34,8 @@ export interface LayerConfig {
   readonly member: MemberConfig;
   /** Only for an encrypted cluster. */
   readonly location: ClusterLocation | undefined;
+  /** The setting `bootstrap.type`. Undefined: this member only joins, or has a source. */
+  readonly bootstrapType: Config["bootstrap"]["type"];
   readonly bootstrapFrom: CloneSource | undefined;
   /** The setting `bootstrap.needsPermit`. */
   readonly needsPermit?: boolean | undefined;
@@ -60,6 +62,8 @@ export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacemen
     cluster: config.cluster,
     member: memberConfigOf(live, nonce, pod),
     location: locationOf(config),
+    // A cluster with a source begins only with its copy.
+    bootstrapType: config.bootstrap.from === undefined ? config.bootstrap.type : undefined,
     bootstrapFrom: cloneSourceOf(config),
     needsPermit: config.bootstrap.needsPermit,
     ship: shipConfigOf(live),
@@ -121,8 +125,6 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
   const host = hostname();
   return {
     ...defaultMemberConfig({ member, nonce }, failover.leaseDuration),
-    // A cluster with a source begins only with its copy.
-    bootstrap: config.bootstrap.from === undefined ? config.bootstrap.type : undefined,
     gate: config.gate,
     settings: {
       election: election.type,

@@ -2,12 +2,8 @@ import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { retrying } from "../../bucket/retrying-bucket.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
-import { approximateDuration } from "../config/units.ts";
-import { readIdentity } from "../../log/cluster-identity.ts";
-import { checkLocation } from "../../log/cluster-location.ts";
 import { openBackups, type BackupPrefix } from "../../replica/restore/backup-prefix.ts";
-import { BackupStore, backupMissing } from "../../replica/restore/backup-store.ts";
-import type { CloneSource } from "../../replica/restore/clone.ts";
+import { backupMissing } from "../../replica/restore/backup-store.ts";
 import type { RestoreTarget } from "../../replica/restore/restore-target.ts";
 import { locationOf } from "./layer-config.ts";
 import { historyOf, openHistory, type History } from "./open-history.ts";
@@ -16,7 +12,7 @@ import type { System } from "./system.ts";
 
 type Config = LoadedConfig["config"];
 
-interface OpenDeps {
+export interface OpenDeps {
   readonly system: System;
   readonly logger: Logger;
 }
@@ -54,38 +50,6 @@ export async function openBackupPrefix(
 }
 
 /**
- * Checks that a `bucket` that holds no cluster has no backups either. Throws `HistoryLost`
- * (transient) if `backup.bucket` has a backup: then there has been a cluster, and an empty one must
- * not take its place.
- */
-export async function checkNoBackups(
-  config: Config,
-  deps: OpenDeps,
-  signal: AbortSignal,
-): Promise<void> {
-  if (config.backup === undefined) return;
-  const { store, prefix } = await openBackupPrefix(config, deps);
-  try {
-    const newest = await (await openBackups(prefix, signal))?.newest(signal);
-    if (newest === undefined) return;
-    const { time } = newest;
-    const backup = newest.names[0] ?? newest.id;
-    const ageSeconds = (deps.system.clock.wallMs() - Date.parse(time ?? "")) / 1000;
-    const age =
-      time === undefined
-        ? "can't be read"
-        : `is from ${time}, ${approximateDuration(Math.max(0, ageSeconds))} ago`;
-    throw new MetaMasterError(
-      "HistoryLost",
-      `The cluster's history is lost: ${config.bucket.url} holds no cluster, but ${prefix.bucket.url} has backups. The newest one, ${backup}, ${age}.`,
-      { details: { backup, ...(time === undefined ? {} : { time }) } },
-    );
-  } finally {
-    await store.once.close();
-  }
-}
-
-/**
  * Opens what a restore reads from: the backup that `selector` names. Without one, the target in the
  * cluster's log.
  */
@@ -109,48 +73,4 @@ export async function openRestoreSource(
     await store.once.close();
     throw error;
   }
-}
-
-/**
- * Opens what a new cluster starts from: the cluster or the backups of `bootstrap.from`. Closes the
- * store if it fails.
- */
-export async function readCloneSource(
-  store: Store,
-  { slot, time, backup, location }: CloneSource,
-  { system, logger }: OpenDeps,
-  signal: AbortSignal,
-): Promise<RestoreSource & { readonly backups?: BackupStore }> {
-  const bucket = store.retrying;
-  try {
-    const cluster = await readIdentity(bucket, signal);
-    if (cluster === undefined) throw unusable(`${bucket.url} holds no cluster and no backups.`);
-    checkLocation(cluster, location);
-    if (time !== undefined && time > system.clock.wallMs())
-      throw unusable(`${new Date(time).toISOString()} is in the future.`);
-    const history = historyOf(store, cluster, system, logger);
-    if (cluster.hasBackups === true) {
-      if (slot !== undefined)
-        throw unusable(
-          `${bucket.url} holds backups. Set \`backup\` to an ID or a name, not \`slot\`.`,
-        );
-      const backups = new BackupStore({ bucket, compression: system.compression, cluster });
-      const snapshot = await (time === undefined
-        ? backups.load(backup ?? "latest", signal)
-        : backups.loadAt(time, signal));
-      return { history, target: { kind: "backup", snapshot }, backups };
-    }
-    if (backup !== undefined) throw unusable(`${bucket.url} holds a cluster, not its backups.`);
-    if (time !== undefined) return { history, target: { kind: "time", wallMs: time } };
-    return { history, target: slot === undefined ? { kind: "end" } : { kind: "slot", slot } };
-  } catch (error) {
-    await store.once.close();
-    throw error;
-  }
-}
-
-function unusable(message: string): MetaMasterError {
-  return new MetaMasterError("HistoryMissing", message, {
-    hint: "Check `bootstrap.from.url`, or without it `backup.bucket.url`.",
-  });
 }

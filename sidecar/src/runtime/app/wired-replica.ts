@@ -108,11 +108,8 @@ export class WiredReplica {
 
   #makeReplication(): Replication {
     const { config, bootId } = this.#wiring;
-    const { history, conformance, isFounder, isCopy } = this.bucket;
+    const { history, conformance, beginning } = this.bucket;
     const { member, nonce } = config.member;
-    // No setting lets the data of another directory begin a cluster that has a founder.
-    const isForeign = history.cluster.hasFounder === true && config.member.bootstrap === "Adopt";
-    const bootstrap = isForeign ? undefined : config.member.bootstrap;
     const replica = this.#replica;
     const deps = {
       replica,
@@ -128,13 +125,12 @@ export class WiredReplica {
         untilConformant: (signal) => untilConformant(conformance, signal),
         onPrimaryDisk: () => void conformance.within(0, new AbortController().signal),
       },
-      { bootstrap: isFounder || isCopy ? "Adopt" : bootstrap, farSlots: config.farSlots },
+      { beginning, farSlots: config.farSlots },
     );
     return {
       reader: history.reader,
       ...this.#makeWriters(),
-      isFounder,
-      isCopy,
+      beginning,
       conformance,
       standbyAnswers: new BucketStandbyAnswers(history.store.retrying),
       reconcile: async (signal) => {

@@ -10,6 +10,7 @@ import type { Master } from "../../member/master.ts";
 import type { MemberHooks, Replication } from "../../member/member-deps.ts";
 import type { KnownDamage } from "../../replica/disk/known-damage.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
+import type { Beginning } from "../../replica/reconcile/reconciled.ts";
 import type { clone } from "../../replica/restore/clone.ts";
 import type { ShipMetrics } from "../../replica/ship/ship-config.ts";
 import type { ConformanceCheck, ConformanceCheckDeps } from "./conformance-check.ts";
@@ -34,8 +35,8 @@ export interface Wiring {
   readonly bootId: string;
   /** `url`: that of `bootstrap.from`, to open its store instead of this cluster's. */
   readonly openStore: (url?: string) => Promise<Store>;
-  /** Throws `HistoryLost` if `backup.bucket` has a backup, and the errors of that store. */
-  readonly checkNoBackups?: (signal: AbortSignal) => Promise<void>;
+  /** `checkNoBackups`. Undefined if `bootstrap.from` names those backups. */
+  readonly checkNoBackups?: ((signal: AbortSignal) => Promise<void>) | undefined;
   /** Whether the store may work later without a restart of this process. */
   readonly isRetryable: (error: unknown) => boolean;
   /** Does a process hold RocksDB's lock on this file? */
@@ -54,10 +55,7 @@ export type BucketWiring = Omit<Wiring, "metrics" | "hooks" | "master" | "bootId
 export interface ConnectedBucket {
   readonly history: History;
   readonly conformance: ConformanceCheck;
-  /** `foundCluster` has founded the cluster for this data directory. */
-  readonly isFounder: boolean;
-  /** This data directory has the copy of `bootstrap.from` with which the cluster begins. */
-  readonly isCopy: boolean;
+  readonly beginning: Beginning;
 }
 
 interface Parts {

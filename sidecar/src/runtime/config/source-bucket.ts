@@ -26,3 +26,11 @@ export function sourceBucketOf({
     Object.values(own).every((value) => value === undefined);
   return { ...(isSameStore ? bucket : own), url };
 }
+
+/** Whether `bootstrap.from` names the store of `backup`. */
+export function startsFromOwnBackups(config: Config): boolean {
+  const [source, own] = [sourceBucketOf(config), config.backup?.bucket].map(
+    (store) => store && `${store.url.replace(/\/+$/, "")} ${store.endpoint}`,
+  );
+  return source !== undefined && source === own;
+}

@@ -47,8 +47,8 @@ async function storeWith(
   const store = new BackupStore({ bucket, compression, cluster });
   const clock = new ManualClock();
   clock.advance(nowMs - clock.wallMs());
-  const expire = async (keep: KeepConfig): Promise<(number | undefined)[]> => {
-    await freeSpace({ store, clock, logger: silent }, { keep }, never);
+  const expire = async (keep: KeepConfig, timeline = 1): Promise<(number | undefined)[]> => {
+    await freeSpace({ store, clock, logger: silent }, { keep: { ...keep, timeline } }, never);
     return (await store.summaries(never)).map(({ slot }) => slot);
   };
   const objects = async (): Promise<number[]> =>
@@ -83,6 +83,16 @@ test.each([
   expect(await expire({ ...NOTHING, ...keep })).toEqual(slots);
   expect(await objects()).toEqual(slots);
 });
+
+test.each([{}, { daily: 1 }, { weekly: 2 }, { monthly: 1 }])(
+  "keep %j of another timeline leaves all that any `keep` of this one does",
+  async (keep) => {
+    const [own, other] = [await storeWith(TIMES), await storeWith(TIMES)];
+    const most = await own.expire({ daily: 1000, weekly: 1000, monthly: 1000 });
+    expect(await other.expire({ ...NOTHING, ...keep }, 2)).toEqual(most);
+    expect(await other.objects()).toEqual(most);
+  },
+);
 
 const MINUTES = Array.from({ length: 26 * 6 }, (_, index) =>
   new Date(Date.parse("2026-03-01T00:00Z") + index * 600_000).toISOString().slice(0, -1),

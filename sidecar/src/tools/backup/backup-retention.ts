@@ -33,6 +33,11 @@ export interface KeepConfig {
   readonly monthly: number;
 }
 
+/** A cluster's `keep` counts only for the backups of its own timeline. */
+export interface Keep extends KeepConfig {
+  readonly timeline: number;
+}
+
 export interface RetentionDeps {
   readonly store: BackupStore;
   readonly clock: Clock;
@@ -41,9 +46,7 @@ export interface RetentionDeps {
 
 export interface Expiry extends RunsCheck {
   /** Undefined: no backup expires. */
-  readonly keep: KeepConfig | undefined;
-  /** Also expire the backups that stay only because they are recent. */
-  readonly dropsRecent?: boolean;
+  readonly keep: Keep | undefined;
   /**
    * Tells which uploads of failed runs a later run may still use. It must read the end of the log.
    * Undefined: all of them.
@@ -139,9 +142,6 @@ export async function sweep(
     if (stays) for (const part of partsIn(snapshot)) needed.add(part.key);
     else expired.push(position);
   }
-  // Recent backups are given up only for the space of their objects.
-  if (unreadable !== undefined && expiry.dropsRecent === true)
-    return { expired: [], freedBytes: 0, unreadable };
   for (const position of expired) await bucket.delete(backupKey(position), { signal });
   const resumable = uploadsAfter(newest?.position);
   const unused = [...objects.values()].filter(
@@ -179,7 +179,7 @@ export function isComplete(snapshot: Snapshot, listed: ReadonlyMap<string, Liste
 /** Call the result for each backup without a name, newest first. */
 function retentionOf(
   backups: readonly ListedBackup[],
-  { keep, dropsRecent = false }: Expiry,
+  { keep }: Expiry,
   clock: Clock,
 ): (backup: ListedBackup, position: BackupPosition, snapshot: Snapshot) => boolean {
   if (keep === undefined) return () => true;
@@ -189,12 +189,14 @@ function retentionOf(
   // False for NaN, when the store reports no times.
   const isOlder = (modifiedMs: number, ms: number): boolean => modifiedMs < nowMs - ms;
   const periods = PERIODS.map(([name, of]) => ({ of, count: keep[name], seen: new Set() }));
-  const [hours, timelines] = [new Set<number>(), new Set<number>()];
+  const [hours, days] = [new Set<number>(), new Set<string>()];
   let replacedMs = Infinity;
   return ({ modifiedMs }, { timeline }, snapshot) => {
-    // The last backup of an earlier timeline may have writes that the recovered cluster lacks.
-    let isKept = isFirst(timelines, timeline);
-    for (const { of, count, seen } of periods)
+    // Another cluster's `keep` is unknown, but all that it can keep is the last backup of a day.
+    const isOwn = timeline === keep.timeline;
+    const day = isOwn ? "own" : `${timeline} ${Math.floor(snapshot.wallTimeMs / DAY_MS)}`;
+    let isKept = isFirst(days, day);
+    for (const { of, count, seen } of isOwn ? periods : [])
       if (seen.size < count && isFirst(seen, of(snapshot.wallTimeMs))) isKept = true;
     const restoreMs = Math.min(DAY_MS, Math.max(HOUR_MS, bytesIn(snapshot) / RESTORE_BYTES_PER_MS));
     const isLastOfHour = isFirst(hours, Math.floor(snapshot.wallTimeMs / HOUR_MS));
@@ -202,7 +204,7 @@ function retentionOf(
       !isOlder(Math.max(modifiedMs, replacedMs), restoreMs) ||
       (isLastOfHour && !isOlder(modifiedMs, DAY_MS));
     replacedMs = Math.min(replacedMs, modifiedMs);
-    return isKept || (isRecent && !dropsRecent);
+    return isKept || isRecent;
   };
 }
 

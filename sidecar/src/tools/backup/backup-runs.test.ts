@@ -1,10 +1,12 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
-import { MetaMasterError } from "../../base/errors.ts";
+import { codeOf, MetaMasterError } from "../../base/errors.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
 import { partsOf } from "../../log/format/image.ts";
+import { encodeSnapshot } from "../../log/format/snapshot.ts";
+import { backupKey } from "../../replica/restore/backup-id.ts";
 import { FaultyBucket } from "../../log/testing/log-harness.ts";
 import { deadline, differences } from "../../replica/testing/replica-world.ts";
 import { dueSince } from "./backup-objects.ts";
@@ -284,36 +286,64 @@ test("a lost newest backup is reported, and the next run replaces it", async () 
   await backups.expectIntact();
 });
 
-/** Backups that share no table, and new data. */
-async function openWithBackups(apartMs: number): Promise<string[]> {
+/** Backups that share no table, and new data. `isDated`: their slots are as far apart, too. */
+async function openWithBackups(apartMs: number, isDated = false): Promise<string[]> {
   backups = await BackupWorld.open();
   const ids: string[] = [];
   for (let round = 0; round < 4; round++) {
     // So that no backup expires yet.
     const hour = new Date(Math.floor(backups.clock.wallMs() / HOUR_MS) * HOUR_MS);
     backups.target.poke("expired", Buffer.from(hour.toISOString()));
-    ids.push((await backups.create()).id);
+    const { id, slot } = await backups.create();
+    ids.push(id);
+    if (isDated) {
+      const dated = { ...(await latest()), wallTimeMs: backups.clock.wallMs() };
+      const bytes = await encodeSnapshot(dated, backups.world.compression);
+      backups.target.poke(backupKey({ timeline: 1, slot }), bytes);
+    }
     await backups.write({ replace: true });
     backups.clock.advance(apartMs);
   }
   return ids;
 }
 
-test.each([
-  ["expired", 2 * DAY_MS, 2],
-  ["recent", MINUTE_MS, 3],
-])("a run in a full store deletes %s backups, and then succeeds", async (_, apartMs, count) => {
-  const ids = await openWithBackups(apartMs);
+test("a run in a full store deletes expired backups, and then succeeds", async () => {
+  const ids = await openWithBackups(2 * DAY_MS);
   const start = await backups.copyOfTarget();
   // The store is full at the marker, at an object, or later.
   for (const room of [-100, 1, 2000]) {
     backups.target = start;
     backups.target = await backups.copyOfTarget();
     const { expired } = await backups.create({ target: withQuota(storedBytes() + room) });
-    expect(expired.slice(0, count)).toEqual(ids.slice(0, count));
+    expect(expired.slice(0, 2)).toEqual(ids.slice(0, 2));
     expect(backups.logger.has("warn", "is full")).toBe(true);
     await backups.expectIntact();
   }
+});
+
+test.each([MINUTE_MS, HOUR_MS])(
+  "a run in a full store keeps recent backups that are %d ms apart, and fails",
+  async (apartMs) => {
+    const ids = await openWithBackups(apartMs, true);
+    for (const room of [-100, 1, 2000]) {
+      const run = backups.create({ target: withQuota(storedBytes() + room) });
+      await expect(run).rejects.toMatchObject({ code: "BucketFull" });
+      expect(await backups.ids()).toEqual(ids);
+    }
+    await backups.expectIntact();
+  },
+);
+
+test.each([
+  ["after its first backup", Infinity],
+  ["in a full store, before its first backup", 0],
+])("a copy with a shorter `keep` deletes no backup of the original %s", async (_when, quota) => {
+  const ids = await openWithBackups(40 * DAY_MS, true);
+  const copy = await backups.recover("cafe");
+  const run = copy.create({ target: withQuota(quota) }).finally(() => copy.world.close());
+  expect(await run.then(({ expired }) => expired, codeOf)).toEqual(quota === 0 ? "BucketFull" : []);
+  expect((await backups.ids()).slice(0, ids.length)).toEqual(ids);
+  await backups.expectIntact();
 });
 
 test("a store that stays full keeps the newest backup, the names and what `keep` keeps", async () => {
@@ -336,7 +366,7 @@ test("a full store keeps its recent backups while one can't be read, and the err
 });
 
 test("a killed run doesn't keep a store full, although no write shows the store's time", async () => {
-  await openWithBackups(MINUTE_MS);
+  await openWithBackups(2 * DAY_MS);
   backups.target.poke(`runs/plain-${"0".repeat(32)}`, Buffer.from("\n"));
   backups.clock.advance(6 * MINUTE_MS);
   await backups.create({ target: withQuota(storedBytes()) });

@@ -60,7 +60,7 @@ test("a copy with another name doesn't continue the backups", async () => {
   expect(await newestId()).toMatch(/^1-/);
 });
 
-test("the last backup of an earlier timeline stays until it is deleted", async () => {
+test("the last backup of a day of an earlier timeline stays until it is deleted", async () => {
   await old.create();
   await old.write({ replace: true });
   const last = await old.create();

@@ -6,9 +6,10 @@ import { claimBackups, type BackupPrefix } from "../../replica/restore/backup-pr
 import { BackupStore, NAME_PREFIX } from "../../replica/restore/backup-store.ts";
 import { tableId } from "./backup-objects.ts";
 import { DAY_MS, freeSpace, HOUR_MS, survey, sweep } from "./backup-retention.ts";
-import type { Freed, KeepConfig, Survey } from "./backup-retention.ts";
+import type { Freed, Keep, KeepConfig, Survey } from "./backup-retention.ts";
 import { watchedBucket, withRun, type Run } from "./backup-runs.ts";
 import { imageToCopy, type BackupSource } from "./backup-source.ts";
+import { BackupTimeline } from "./backup-timeline.ts";
 import { findStart, nameTaken, storeBackup } from "./store-backup.ts";
 import type { StoredBackup, StoreDeps, StoreRequest } from "./store-backup.ts";
 
@@ -34,18 +35,17 @@ export async function createBackup(
 ): Promise<CreatedBackup> {
   const { replica, prefix, random } = source;
   const { clock, logger, reader } = replica;
-  const { name, slot, verify = false, keep } = request;
+  const { name, slot, verify = false } = request;
   // A bad slot or an empty log must not mark a new prefix.
   const beforeCreation = async (): Promise<void> => void (await imageToCopy(source, slot, signal));
   const store = await claimBackups({ ...prefix, beforeCreation }, reader.cluster, signal);
   const { bucket } = store;
   const deps = { ...source, store };
+  const keep = { ...request.keep, timeline: new BackupTimeline(store, reader.cluster).number };
   if (name !== undefined && (await bucket.head(NAME_PREFIX + name, { signal })) !== undefined)
     throw nameTaken(store, name);
   const kind = name === undefined && slot === undefined && !verify ? "plain" : "special";
   const all: Freed[] = [];
-  // Recent backups are given up only if the expired ones don't make enough room.
-  const steps = [false, true];
   let done: { stored: StoredBackup; found: Survey | undefined } | undefined;
   while (done === undefined) {
     try {
@@ -58,7 +58,8 @@ export async function createBackup(
       });
     } catch (error) {
       if (!hasCode(error, "BucketFull")) throw error;
-      all.push(await makeRoom(deps, { keep, steps, error }, signal));
+      if (all.length > 0) throw stillFull(error);
+      all.push(await makeRoom(deps, keep, error, signal));
     }
   }
   const { stored, found } = done;
@@ -69,10 +70,11 @@ export async function createBackup(
   return { ...stored, expired, freedBytes };
 }
 
-/** Takes the next `steps` until one deletes something. Throws `BucketFull` if none does. */
+/** Deletes what has expired. Throws `BucketFull` if there is nothing. */
 async function makeRoom(
   deps: StoreDeps,
-  { keep, steps, error }: { keep: KeepConfig; steps: boolean[]; error: MetaMasterError },
+  keep: Keep,
+  error: MetaMasterError,
   signal: AbortSignal,
 ): Promise<Freed> {
   const { store } = deps;
@@ -84,30 +86,28 @@ async function makeRoom(
     const ids = new Set(tables.map((table) => tableId(store, table)));
     return (key) => ids.has(key.slice(key.lastIndexOf("-") + 1));
   };
-  let obstacle = "";
-  const hint =
-    "Give the store more space, lower `backup.keep`, or delete backups with `metamaster backup delete`.";
-  for (let dropsRecent; (dropsRecent = steps.shift()) !== undefined;) {
-    const expiry = { keep, dropsRecent, findWanted, isFull: true };
-    const freed = await freeSpace({ store, clock, logger }, expiry, signal);
-    if (freed === undefined) {
-      obstacle =
-        "No space can be freed while another run is in progress, or for 5 minutes after one was killed. ";
-      break;
-    }
-    if (freed.unreadable !== undefined)
-      obstacle = `No space can be freed while the backup ${freed.unreadable} can't be read. Repair it, or run \`metamaster backup delete ${freed.unreadable}\`. `;
-    if (freed.expired.length === 0 && freed.freedBytes === 0) continue;
-    const which = dropsRecent
-      ? "recent backups that `backup.keep` doesn't keep"
-      : "expired backups";
-    const deleted = `Deleted ${freed.expired.length} ${which}, and ${freed.freedBytes} bytes.`;
+  const expiry = { keep, findWanted, isFull: true };
+  const freed = await freeSpace({ store, clock, logger }, expiry, signal);
+  if (freed === undefined)
+    throw stillFull(error, "another run is in progress, or for 5 minutes after one was killed");
+  const { expired, freedBytes, unreadable } = freed;
+  if (expired.length > 0 || freedBytes > 0) {
+    const deleted = `Deleted ${expired.length} expired backups, and ${freedBytes} bytes.`;
     logger.warn({}, `${store.bucket.url} is full. ${deleted} Give the store more space.`);
-    return freed;
   }
-  throw new MetaMasterError(error.code, `No backup was made. ${error.message}`, {
+  if (unreadable !== undefined) {
+    const remedy = `Repair it, or run \`metamaster backup delete ${unreadable}\``;
+    throw stillFull(error, `the backup ${unreadable} can't be read. ${remedy}`);
+  }
+  if (expired.length === 0 && freedBytes === 0) throw stillFull(error);
+  return freed;
+}
+
+function stillFull(error: MetaMasterError, obstacle?: string): MetaMasterError {
+  const first = obstacle === undefined ? "" : `No space can be freed while ${obstacle}. `;
+  return new MetaMasterError(error.code, `No backup was made. ${error.message}`, {
     cause: error,
-    hint: obstacle + hint,
+    hint: `${first}Give the store more space, lower \`backup.keep\`, or delete backups with \`metamaster backup delete\`.`,
   });
 }
 
@@ -136,7 +136,7 @@ async function surveyHourly(
 
 async function expire(
   { store, replica: { clock, logger } }: StoreDeps,
-  keep: KeepConfig,
+  keep: Keep,
   found: Survey,
   signal: AbortSignal,
 ): Promise<Freed> {

@@ -1,8 +1,5 @@
-import {
-  backupSettings,
-  checkNoBackups,
-  openBackupPrefix,
-} from "../../../runtime/app/open-backups.ts";
+import { checkNoBackups } from "../../../runtime/app/founding.ts";
+import { backupSettings, openBackupPrefix } from "../../../runtime/app/open-backups.ts";
 import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import { isBackupName } from "../../../bucket/backup-name.ts";

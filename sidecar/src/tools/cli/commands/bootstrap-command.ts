@@ -19,7 +19,8 @@ export async function bootstrapCommand(
   const progress = context.progress();
   try {
     const { system, logger, signal } = context;
-    const { slot, time } = await bootstrapCluster(config, { system, logger, progress }, signal);
+    const request = { config, isChosen: options.backup !== undefined };
+    const { slot, time } = await bootstrapCluster(request, { system, logger, progress }, signal);
     progress.end();
     const source = config.bootstrap.from?.url ?? config.backup?.bucket.url;
     context.console.result({ cluster, url, source, slot, time, dataDirectory }, () =>

@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { BEGINNINGS } from "../../../replica/testing/beginnings.ts";
 import { layoutOf } from "../../../runtime/app/layer-config.ts";
 import {
   historyOf,
@@ -173,7 +174,10 @@ export class StoredCluster {
       run: { member: directory, nonce: "ab".repeat(16), bootId: "boot-1" },
       untilConformant: async () => undefined,
     };
-    const disk = new LocalReplica(deps, { bootstrap: config.bootstrap.type, farSlots: Infinity });
+    const disk = new LocalReplica(deps, {
+      beginning: BEGINNINGS[config.bootstrap.type ?? "New"],
+      farSlots: Infinity,
+    });
     return { history, replica, logger, disk };
   }
 }
