@@ -47,7 +47,10 @@ async function writeAndBackUp(meta: MetaCluster, prefix: string, rows: number): 
 
 /** The store keeps each object in a file. */
 async function emptyBucket({ bucket }: MetaCluster): Promise<void> {
-  await rm(join(store.folder, "root", bucket.url.replace("s3://", "")), { recursive: true, force: true });
+  await rm(join(store.folder, "root", bucket.url.replace("s3://", "")), {
+    recursive: true,
+    force: true,
+  });
 }
 
 const disasters = {
@@ -68,9 +71,7 @@ const disasters = {
 async function expectRefusal(meta: MetaCluster, reason: string, advice: RegExp): Promise<void> {
   await meta.untilCondition("Ready", `False ${reason}`, advice);
   expect(await meta.labelledPrimaries()).toEqual([]);
-  const status = await plugin.run("status", meta.name);
-  process.stdout.write(`DEBUG ${status.code} ${status.out}\n`);
-  expect(status).toMatchObject({ code: 4 });
+  expect(await plugin.run("status", meta.name)).toMatchObject({ code: 4 });
 }
 
 scenario("an old bootstrap.from doesn't restore its backup at the next disaster", async () => {
@@ -107,8 +108,10 @@ scenario("Adopt doesn't take the file of an init container for the lost data", a
   }
   const restores = { bootstrap: { type: "Adopt", from: { backup: "latest" } } };
   await meta.apply(restores);
-  await expectRefusal(meta, "HistoryLost", /may have the newest data/);
+  await expectRefusal(meta, "NoPrimary", /master\.conf already exists.*`exclude`/);
   await meta.apply({ ...restores, exclude: ["master.conf"] });
+  await meta.untilCondition("Progressing", "True Updating", /kubectl delete pod adopted-0$/);
+  await cluster.kubectl(["delete", "pod", "adopted-0"]);
   await meta.untilStable(1);
   expect((await readRows(meta)).size).toBe(20);
 });

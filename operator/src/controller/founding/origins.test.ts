@@ -57,6 +57,8 @@ beforeAll(async () => {
   const recovered = await old.recover("cafe");
   backups.second = await recovered.create();
   save(old.target, "second");
+  await old.target.delete(old.keys("snapshots/2-")[0]!, {});
+  save(old.target, "damaged");
   await Promise.all([old.world.close(), recovered.world.close()]);
 });
 afterAll(() => rmSync(root, { recursive: true }));
@@ -161,7 +163,7 @@ const cells = Object.keys(settings).flatMap((setting) =>
   ),
 );
 
-test.each(cells)(
+test.concurrent.each(cells)(
   "only the newest or a newly chosen backup begins a history: $setting, $disaster disaster, a file on the volume: $hasFile, $place",
   async ({ setting, disaster, hasFile, place }) => {
     const [bootstrapOf, selects] = settings[setting]!;
@@ -187,4 +189,14 @@ test.each([
   const start = (folder: string) =>
     runBootstrap({ folder, disaster: "second", bootstrap }, isChosen, cluster);
   expect(await outcomeOf(start)).toBe(backups.chosen.time);
+});
+
+test("an old setting is refused although the newest backup is lost", async () => {
+  const backup = { bucket: { url: "s3://damaged" } };
+  const bootstrap = { from: { backup: "chosen", member: "meta-0" } };
+  const start = (folder: string) => {
+    const values = { backup, bootstrap, election: { type: "Lease" } };
+    return startMember(configOf({ folder, disaster: "second", bootstrap }, values), true);
+  };
+  expect(await outcomeOf(start)).toBe("BackupTimelineRefused");
 });

@@ -12,7 +12,7 @@ import {
   hasContent,
   hasCopyFor,
 } from "../../replica/restore/clone.ts";
-import type { CloneDeps, CloneSource } from "../../replica/restore/clone.ts";
+import type { CloneDeps } from "../../replica/restore/clone.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { sourceBucketOf, startsFromOwnBackups } from "../config/source-bucket.ts";
 import { ConformanceCheck } from "./conformance-check.ts";

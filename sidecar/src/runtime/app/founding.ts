@@ -16,7 +16,7 @@ import type { ClusterIdentity } from "../../log/log-types.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import type { Beginning } from "../../replica/reconcile/reconciled.ts";
-import { backupId, parseBackupId, type BackupPosition } from "../../replica/restore/backup-id.ts";
+import { backupId, compareBackups, type BackupPosition } from "../../replica/restore/backup-id.ts";
 import { openBackups } from "../../replica/restore/backup-prefix.ts";
 import { BackupStore } from "../../replica/restore/backup-store.ts";
 import { usingSource, type CloneSource } from "../../replica/restore/clone.ts";
@@ -273,13 +273,15 @@ async function checkNewestTimeline(
   wanted: BackupPosition,
   signal: AbortSignal,
 ): Promise<void> {
-  // A name that can't be read has no ID.
-  const newest = (await backups.newest(signal))?.id ?? (await backups.continuation(signal)).after;
-  if ((parseBackupId(newest)?.timeline ?? 0) <= wanted.timeline) return;
+  // No backup is read: the newest one may be lost, or have the format of a later version.
+  const listed = (await backups.listSnapshots(signal)).at(-1)?.position;
+  const recorded = (await backups.lastRun(signal))?.newest;
+  const newest = compareBackups(recorded, listed) > 0 ? recorded : listed;
+  if (newest === undefined || newest.timeline <= wanted.timeline) return;
   const id = backupId(wanted);
   throw new MetaMasterError(
     "BackupTimelineRefused",
-    `\`bootstrap.from\` selects the backup ${id}, which is from before the last recovery. The newest backup is ${newest}.`,
+    `\`bootstrap.from\` selects the backup ${id}, which is from before the last recovery. The newest backup is ${backupId(newest)}.`,
     {
       hint: `To restore that one, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, see docs/operations/recovery.md.`,
     },

@@ -340,8 +340,10 @@ test.each([
 ])("a copy with a shorter `keep` deletes no backup of the original %s", async (_when, quota) => {
   const ids = await openWithBackups(40 * DAY_MS, true);
   const copy = await backups.recover("cafe");
-  const run = copy.create({ target: withQuota(quota) }).finally(() => copy.world.close());
-  expect(await run.then(({ expired }) => expired, codeOf)).toEqual(quota === 0 ? "BucketFull" : []);
+  const run = copy.create({ target: withQuota(quota) });
+  const outcome = await run.then(({ expired }) => expired, codeOf);
+  await copy.world.close();
+  expect(outcome).toEqual(quota === 0 ? "BucketFull" : []);
   expect((await backups.ids()).slice(0, ids.length)).toEqual(ids);
   await backups.expectIntact();
 });
