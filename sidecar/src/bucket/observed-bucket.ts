@@ -19,6 +19,8 @@ export interface ObservedCall {
 
 export interface BucketObserver {
   onCall(call: ObservedCall): void;
+  /** A piece of a body has arrived. */
+  readonly onReceived?: () => void;
 }
 
 /**
@@ -38,8 +40,12 @@ export function observed(bucket: Bucket, deps: { clock: Clock; observer: BucketO
         bytesSent,
         bytesReceived,
       });
+    const onReceived = (bytes: number): void => {
+      call.onReceived?.(bytes);
+      observer.onReceived?.();
+    };
     try {
-      const answer = await work(call);
+      const answer = await work({ ...call, onReceived });
       const sent = operation === "put" || answer === "created" ? info.bytes : 0;
       report(outcomeOf(operation, answer), sent, answer instanceof Uint8Array ? answer.length : 0);
       return answer;

@@ -4,7 +4,7 @@ import { HeadStart } from "./head-start.ts";
 
 const defaults = defaultMemberConfig({ member: "b", nonce: "0" });
 const config = { ...defaults, successor: { ...defaults.successor, detectionMs: 5000 } };
-const NO_PING = -Infinity;
+const NO_PING = undefined;
 
 /** A poll at each of these times. The primary counts as gone from `vacantMs` on. */
 function polled(timesMs: readonly number[], vacantMs = Infinity): HeadStart {
@@ -55,6 +55,7 @@ test("only a ping after the old primary's retries ends it", () => {
   expect([14_000, 15_500].map((ms) => headStart.leftMs(16_000, ms))).toEqual([14_000, 0]);
 });
 
-test("a reboot gives one", () => {
-  expect(new HeadStart(config, 1000).leftMs(2000, NO_PING)).toBe(24_000);
+test("a reboot gives one, until the first ping", () => {
+  const headStart = new HeadStart(config, 1000);
+  expect([NO_PING, 1500].map((ms) => headStart.leftMs(2000, ms))).toEqual([24_000, 0]);
 });

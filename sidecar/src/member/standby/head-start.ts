@@ -14,7 +14,8 @@ export class HeadStart {
   readonly #lengthMs: number;
   /** When the last answer came, or when the next request is due. */
   #contactMs = Infinity;
-  #untilMs: number;
+  readonly #afterRebootMs: number;
+  #untilMs = -Infinity;
   #wasVacant = false;
   #isCutOff = false;
 
@@ -24,7 +25,7 @@ export class HeadStart {
     this.#leaseMs = leaseMs;
     // A request of the old primary may hang for a while, and a pause follows. Then it has a lease.
     this.#lengthMs = 2 * retry.maxMs + leaseMs;
-    this.#untilMs = rebootedMs + this.#lengthMs;
+    this.#afterRebootMs = rebootedMs + this.#lengthMs;
   }
 
   /** The bucket has answered a request. `isCutOff`: a claim would fail all the same. */
@@ -40,9 +41,13 @@ export class HeadStart {
     if (!this.#isCutOff) [this.#contactMs, this.#wasVacant] = [ms, isVacant];
   }
 
-  /** 0: none runs. A primary that still pings in its last lease has outlasted the outage. */
-  leftMs(nowMs: number, pingedMs: number): number {
+  /**
+   * 0: none runs. A primary that pings has not rebooted. If it still does in the last lease of the
+   * head start, it has outlasted the outage.
+   */
+  leftMs(nowMs: number, pingedMs: number | undefined): number {
     const untilMs = this.#endAfterGap(nowMs);
+    if (pingedMs === undefined) return Math.max(nowMs, untilMs, this.#afterRebootMs) - nowMs;
     return pingedMs > untilMs - this.#leaseMs ? 0 : Math.max(0, untilMs - nowMs);
   }
 

@@ -64,7 +64,7 @@ export class SharedOutage {
    * Call it after each successful poll. True: the old primary still goes first. `pingedMs`: when
    * its last ping arrived.
    */
-  yields(pingedMs = -Infinity): boolean {
+  yields(pingedMs: number | undefined): boolean {
     const { clock, election, logger } = this.#deps.deps;
     const nowMs = clock.monotonicMs();
     const isVacant = election.isVacant(nowMs);

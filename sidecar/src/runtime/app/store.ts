@@ -21,7 +21,7 @@ export interface Store {
   /** Like `hedged`, with retries. */
   readonly retrying: Bucket;
   readonly onRetry: (retry: Retry) => void;
-  /** Sets the one function that is called after each request that has succeeded. */
+  /** Sets the one function that is called when a request succeeds, or a download advances. */
   readonly onAnswer: (listener: () => void) => void;
   /** Has a problem of the source `Bucket` while calls are retried again and again. */
   readonly problems: Problems;
@@ -103,6 +103,7 @@ export async function storeOf(
       problems.clear("Bucket");
       answered?.();
     },
+    onReceived: () => answered?.(),
   };
   const once = observed(opened, { clock, observer });
   const onRepeat = ({ operation, key }: CallInfo): void => {
