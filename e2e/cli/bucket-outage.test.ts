@@ -10,7 +10,6 @@ import { listKeys, put, tryPut } from "./key-value.ts";
 import { type MemberOptions } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { ALL_TESTS } from "../tools/all-tests.ts";
-import { until } from "../tools/wait.ts";
 
 jest.setTimeout(300_000);
 
@@ -61,17 +60,7 @@ async function server(name: ServerName): Promise<TestBucket> {
 
 /** Waits for a primary of a later epoch than 1 and lists its rows. */
 async function keysOfNextPrimary(): Promise<readonly string[]> {
-  const primary = await until(
-    "a member is primary in a later epoch",
-    async () => {
-      for (const member of cluster.members) {
-        const status = await member.status();
-        if (status?.["role"] === "Primary" && Number(status["epoch"]) > 1) return member;
-      }
-      return undefined;
-    },
-    { details: () => cluster.members.map(({ output }) => output).join("\n") },
-  );
+  const primary = await cluster.laterPrimary();
   return await listKeys(await primary.masterUrl());
 }
 

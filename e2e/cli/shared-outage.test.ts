@@ -33,12 +33,9 @@ const fault =
   ({ proxy }) =>
     proxy.set(kind);
 const denied = "<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Error>";
-/** Without the variable, the master answers without a barrier. */
+const WITHOUT_BARRIER = ["env", "-u", "METAMASTER_URL", process.execPath, KV_MASTER];
 const start: Step = ({ member }) =>
-  member.start(
-    ..."env -u METAMASTER_URL".split(" "),
-    ...[process.execPath, KV_MASTER, "--db", member.database, "--port", "0"],
-  );
+  member.start(...WITHOUT_BARRIER, "--db", member.database, "--port", "0");
 
 const outages: Readonly<Record<string, readonly [begin: Step, end: Step]>> = {
   "the bucket": [fault({ kind: "reset" }), fault({ kind: "none" })],
@@ -96,18 +93,6 @@ async function untilFollows(member: MemberProcess): Promise<void> {
   await until(`${member.name} follows the log`, follows, { details: () => member.output });
 }
 
-async function nextPrimary(): Promise<MemberProcess> {
-  const find = async (): Promise<MemberProcess | undefined> => {
-    for (const member of cluster.members) {
-      const status = await member.status();
-      if (status?.["role"] === "Primary" && Number(status["epoch"]) > 1) return member;
-    }
-    return undefined;
-  };
-  const details = (): string => cluster.members.map(({ output }) => output).join("\n");
-  return await until("a member is primary in a later epoch", find, { details });
-}
-
 describeStore("versitygw", "an outage that all members share", () => {
   test.each(ALL_TESTS ? cells : cells.slice(0, 1))(
     "of $cause loses no row of Async, $successor a successor",
@@ -122,7 +107,7 @@ describeStore("versitygw", "an outage that all members share", () => {
       await sleep(LEAD_MS);
       await end?.(alpha);
       const keys = await writing;
-      const primary = await nextPrimary();
+      const primary = await cluster.laterPrimary();
       const rows = new Set(await listKeys(await primary.masterUrl()));
       expect(keys.length).toBeGreaterThan(0);
       expect(keys.filter((key) => !rows.has(key)).length).toBe(0);
@@ -138,6 +123,6 @@ describeStore("versitygw", "an outage that all members share", () => {
       await alpha.member.end();
       await beta.proxy.set({ kind: "none" });
       await beta.member.untilLogs("alpha may have writes that the log lacks. Taking over in");
-      expect((await nextPrimary()).name).toBe("beta");
+      expect((await cluster.laterPrimary()).name).toBe("beta");
     });
 });

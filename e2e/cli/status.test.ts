@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { mkdirSync, readFileSync, renameSync } from "node:fs";
+import { appendFileSync, mkdirSync, readFileSync, renameSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -109,6 +109,12 @@ test("the status has the age of the newest backup, or says that it can't read th
   expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
   expect(await alpha.cli("backup", "create")).toMatchObject({ code: 0 });
   expect((await alpha.cli("status")).out).toMatch(/^backup +the newest one, 1-\d+, is .* old/m);
+  const bucket = join(cluster.root, "other");
+  const other = await cluster.start("other", "Primary", { lease, bucket });
+  appendFileSync(other.config, `\n${more}`);
+  expect((await other.cli("status")).out).toMatch(
+    /^BACKUP +The newest one, 1-\d+, is from another/m,
+  );
   renameSync(store, `${store}.away`);
   expect((await alpha.cli("status")).out).toMatch(/^BACKUP +Can't read the backups' store: /m);
 });

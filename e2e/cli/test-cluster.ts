@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach } from "@jest/globals";
+import { until } from "../tools/wait.ts";
 import { MemberProcess, type MemberOptions } from "./member-process.ts";
 import { SmallDisk } from "./small-disk.ts";
 
@@ -49,6 +50,21 @@ export class TestCluster {
     member.startKeyValueMaster();
     await member.untilRole(role);
     return member;
+  }
+
+  /** Waits for a primary of a later epoch than 1. */
+  async laterPrimary(): Promise<MemberProcess> {
+    return await until(
+      "a member is primary in a later epoch",
+      async () => {
+        for (const member of this.members) {
+          const status = await member.status();
+          if (status?.["role"] === "Primary" && Number(status["epoch"]) > 1) return member;
+        }
+        return undefined;
+      },
+      { details: () => this.members.map(({ output }) => output).join("\n") },
+    );
   }
 
   /** Another process that must not outlive the test. */

@@ -53,8 +53,8 @@ export interface Route {
    * the bucket rejects the credentials.
    */
   state: "open" | "cut" | "mute" | "refused" | "denied";
-  /** The state for puts alone. */
-  puts?: "refused" | "denied" | undefined;
+  /** The state for puts alone. `full`: only those with a body are refused. */
+  puts?: "refused" | "denied" | "full" | undefined;
   /** Undefined: the bandwidth is unlimited. */
   link?: Link | undefined;
   /** If set, the next large upload is lost. It is called then, and removed. */

@@ -127,9 +127,9 @@ export class SimulatedBucket implements Bucket {
     const { route } = this.#deps;
     const { link, puts } = route;
     const what = `${request.operation} ${request.key}`;
-    if (puts !== undefined)
+    if (puts !== undefined && (puts !== "full" || bytes > 0))
       return callOver<T>(
-        { ...this.#deps, route: { ...route, state: puts } },
+        { ...this.#deps, route: { ...route, state: puts === "full" ? "refused" : puts } },
         { what, codes: "Bucket", ...call, effect: never },
       );
     if (link === undefined) return this.#call(what, call, effect);

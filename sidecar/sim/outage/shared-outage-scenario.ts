@@ -80,6 +80,7 @@ const stepsOf: Readonly<Record<SharedOutageCell["cause"], readonly Step[]>> = {
   BucketSilent: [bucket("cut"), bucket("open")],
   Credentials: [bucket("denied"), bucket("open")],
   PutsFail: [puts("refused"), puts(undefined)],
+  PutsFull: [puts("full"), puts(undefined)],
   PutsDenied: [puts("denied"), puts(undefined)],
   Network: [network("cut"), network("open")],
   NetworkAndLateApi: [network("cut"), network("open", "cut"), network("open")],

@@ -10,8 +10,9 @@ const dimensions = {
     /** Requests get no answer, as with a firewall or a silent DNS server. */
     "BucketSilent",
     "Credentials",
-    /** Reads work. The store is full or has lost its write quorum, or a policy has changed. */
+    /** Reads work. The store has lost its write quorum or is full, or a policy has changed. */
     "PutsFail",
+    "PutsFull",
     "PutsDenied",
     /** The bucket, the API server and the other members. */
     "Network",

@@ -9,3 +9,7 @@ export const ONLY_COPY =
 export function startEmpty(purpose: string): string {
   return `${ONLY_COPY} ${purpose}, keep a copy of the old directory and use an empty data directory.`;
 }
+
+/** The advice if the bucket is lost and a disk is not. It takes several steps, so none is named. */
+export const KEEP_DISK =
+  'To continue with the data of a disk, follow "Keep the data of a disk" in docs/operations/recovery.md.';

@@ -1,5 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
+import { KEEP_DISK } from "../base/only-copy.ts";
 import { checkVersion, FORMAT_VERSIONS } from "../base/format-versions.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
@@ -214,7 +215,9 @@ export async function restoreIdentity(
     throw new MetaMasterError(
       "ClusterMissing",
       `${CLUSTER_KEY} and the claim in ${logKey(claim.slot)} are missing in ${bucket.url}.`,
-      { hint: "If the cluster was not deleted, restore both from the bucket's versions." },
+      {
+        hint: `If the cluster was not deleted, restore both from the bucket's versions. ${KEEP_DISK}`,
+      },
     );
   }
   const bytes = encodeCluster(cluster);
@@ -245,7 +248,7 @@ export async function clusterGone(bucket: Bucket, signal: AbortSignal): Promise<
   const hasLog = (await bucket.head(logKey(0), { signal })) !== undefined;
   const remedy = hasLog
     ? `A running primary stores ${CLUSTER_KEY} again, and this member then continues by itself. Without one, restore it from the bucket's versions.`
-    : "Stop all members. Then restore the bucket's objects from their versions or a backup, or adopt the databases into a new prefix.";
+    : `Stop all members, and restore the bucket's objects from their versions. ${KEEP_DISK}`;
   return new MetaMasterError(
     "ClusterDeleted",
     `${CLUSTER_KEY} in ${bucket.url} is gone: the cluster was deleted, or the bucket has lost its objects.`,

@@ -28,10 +28,14 @@ export interface StandbyAnswers {
   prove(slot: number, connection: string, signal: AbortSignal): Promise<void>;
   /** Whether a member has called `prove`. Removes the proof. */
   takeProof(slot: number, connection: string, signal: AbortSignal): Promise<boolean>;
+  /** Rejects unless the bucket would take a claim after the one in `slot`. Leaves no object. */
+  tryPut(slot: number, nonce: string, signal: AbortSignal): Promise<void>;
 }
 
 /** No member's name starts with it. */
 const PROOF = "_";
+/** More than a claim has. A full store may still take an empty object. */
+const TRIAL_BYTES = 2048;
 const REFUSAL = /^_no\.(\w+)\.(.+)$/;
 const ANSWER_KEY = /^\d{20}\/[^/]+$/;
 
@@ -85,6 +89,12 @@ export class BucketStandbyAnswers implements StandbyAnswers {
     if ((await this.#bucket.head(key, { signal })) === undefined) return false;
     await this.#bucket.delete(key, { signal });
     return true;
+  }
+
+  async tryPut(slot: number, nonce: string, signal: AbortSignal): Promise<void> {
+    const key = `${standbyFolder(slot)}${PROOF}${nonce}`;
+    await this.#bucket.putIfAbsent(key, new Uint8Array(TRIAL_BYTES), { signal });
+    await this.#bucket.delete(key, { signal });
   }
 
   async clearBefore(slot: number, signal: AbortSignal): Promise<void> {

@@ -87,7 +87,10 @@ test("a new setting is done only when the member reports it", () => {
 
 test.each([
   ["Allow", undefined],
-  ["Forbid", "Waiting until m-0 uses restoreInPlace=Forbid."],
+  [
+    "Forbid",
+    "Waiting until m-0 uses restoreInPlace=Forbid. A sidecar of 0.1.0 needs `kubectl metamaster restart` for that.",
+  ],
 ])("for a sidecar that doesn't know restoreInPlace, %s reports %j", (restoreInPlace, message) => {
   const { restoreInPlace: _unknown, ...settings } = sidecarSettings(testCluster().spec);
   const report = { role: "Primary", reason: "", epoch: 1, since: "", settings } as const;

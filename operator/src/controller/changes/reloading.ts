@@ -23,7 +23,11 @@ export function pendingReload(
     const missing = Object.entries(wanted)
       .filter(([key, value]) => used[key] !== value)
       .map(([key, value]) => `${key}=${value}`);
-    if (missing.length > 0) return `Waiting until ${name} uses ${missing.join(", ")}.`;
+    if (missing.length === 0) continue;
+    const isOld =
+      wanted.restoreInPlace === "Forbid" && report.settings?.restoreInPlace === undefined;
+    const remedy = isOld ? " A sidecar of 0.1.0 needs `kubectl metamaster restart` for that." : "";
+    return `Waiting until ${name} uses ${missing.join(", ")}.${remedy}`;
   }
   return undefined;
 }

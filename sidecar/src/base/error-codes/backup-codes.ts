@@ -41,7 +41,7 @@ export const backupErrorCodes = {
     meaning:
       "Another cluster continues these backups, or has continued them since the backup in `bootstrap.from`.",
     remedy:
-      "Stop the cluster that should not run. Give a copy that you keep its own `backup.bucket.url`.",
+      "Stop the cluster that should not run. Give a copy that you keep its own `backup.bucket.url`. In `bootstrap.from`, use `latest`.",
   },
   BackupTooSlow: {
     kind: "transient",

@@ -1,5 +1,5 @@
 import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
-import { startEmpty } from "../only-copy.ts";
+import { KEEP_DISK, startEmpty } from "../only-copy.ts";
 import type { Catalog } from "./catalog.ts";
 
 /** The errors of the log and of the cluster's identity, in alphabetical order. */
@@ -19,7 +19,7 @@ export const logErrorCodes = {
   ClusterDeleted: {
     kind: "invalid",
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
-    remedy: `If you deleted the cluster, stop the member. Otherwise stop all members, and restore the bucket's objects. ${startEmpty("For a new cluster under the same prefix")}`,
+    remedy: `If you deleted the cluster, stop the member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${startEmpty("For a new cluster under the same prefix")}`,
   },
   ClusterExists: {
     kind: "invalid",
@@ -37,8 +37,7 @@ export const logErrorCodes = {
     kind: "invalid",
     meaning:
       "This member's data belongs to a cluster, or the bucket has a log, but `cluster.json` is missing.",
-    remedy:
-      "Check `bucket.url`. If only `cluster.json` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, move `.metamaster/state.json` away and start one member with `bootstrap.type: Adopt` and a new prefix for the backups: its disk is newer than any backup (docs/operations/recovery.md).",
+    remedy: `Check \`bucket.url\`. If only \`cluster.json\` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, this disk is newer than any backup. ${KEEP_DISK}`,
   },
   ClusterNameDiffers: {
     kind: "invalid",
@@ -65,8 +64,8 @@ export const logErrorCodes = {
   },
   HistoryLost: {
     kind: "transient",
-    meaning: "The prefix holds no cluster, but there are backups. Only they can begin a new one.",
-    remedy: `Check \`bucket.url\`, and that a shared folder is mounted. If the bucket is lost, the disk of another member may have newer data than any backup. If none has, stop one member and run \`metamaster bootstrap --backup latest\` there, or add \`bootstrap: { from: { backup: latest } }\` to the resource: see docs/operations/recovery.md. To start empty or with other data, use another prefix for the backups. ${GOING_BACK_WARNING}`,
+    meaning: "The prefix holds no cluster, but there are backups. No other data begins a new one.",
+    remedy: `Check \`bucket.url\`, and that a shared folder is mounted. A new cluster or a copy needs a \`backup.bucket.url\` of its own. If the bucket is lost, the disk of a member may have newer data than any backup. ${KEEP_DISK} If none has, restore a backup. ${GOING_BACK_WARNING} Then stop one member and run \`metamaster bootstrap --backup latest\` there, or add \`bootstrap: { from: { backup: latest } }\` to the resource.`,
   },
   LogGap: {
     kind: "corrupt",

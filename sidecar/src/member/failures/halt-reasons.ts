@@ -1,7 +1,7 @@
 import { unreadableObjectCodes } from "../../replica/disk/unreadable-object.ts";
 import { errorCodes } from "../../base/error-codes.ts";
 import { MetaMasterError, messageOf, type ErrorCode } from "../../base/errors.ts";
-import { ONLY_COPY, startEmpty } from "../../base/only-copy.ts";
+import { KEEP_DISK, ONLY_COPY, startEmpty } from "../../base/only-copy.ts";
 
 /** Why a member waits for a person. The names are stable: `metamaster resume --reason NAME`. */
 export const haltReasons = {
@@ -13,11 +13,11 @@ export const haltReasons = {
   ForeignCluster: {
     meaning:
       "The bucket's prefix belongs to a different cluster than this member's data directory, or to no cluster.",
-    remedy: `Point \`bucket\` at this cluster's prefix. ${startEmpty("To join the cluster in the bucket instead")} Then resume.`,
+    remedy: `Point \`bucket\` at this cluster's prefix. ${KEEP_DISK} ${startEmpty("To join the cluster in the bucket instead")} Then resume.`,
   },
   ClusterDeleted: {
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
-    remedy: `If you deleted the cluster, stop this member. Otherwise stop all members. Then restore the bucket's objects, or adopt the databases into a new prefix. ${startEmpty("For a new cluster under the same prefix")}`,
+    remedy: `If you deleted the cluster, stop this member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${startEmpty("For a new cluster under the same prefix")}`,
   },
   LogGap: {
     meaning: "An entry in the middle of the log is missing, and no snapshot covers the gap.",

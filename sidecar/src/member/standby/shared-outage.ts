@@ -54,10 +54,13 @@ export class SharedOutage {
     if (config.settings.election !== "Log" || this.#puts === "Work") return;
     if (this.#puts === "Unknown" && (!canTakeOver || quietMs < config.leaseMs * OVERDUE_OF_LEASE))
       return;
-    this.#puts = "Fail";
-    await replication.standbyAnswers.prove(claim, config.nonce, stop);
-    this.#puts = "Work";
-    await replication.standbyAnswers.takeProof(claim, config.nonce, stop);
+    try {
+      await replication.standbyAnswers.tryPut(claim, config.nonce, stop);
+      this.#puts = "Work";
+    } catch (error) {
+      this.#puts = "Fail";
+      throw error;
+    }
   }
 
   /**

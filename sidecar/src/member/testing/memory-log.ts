@@ -100,6 +100,7 @@ export function memoryRollCall(log: MemoryLog, member: string, clock: Clock): St
     },
     clearBefore: (_slot, signal) => log.travel(member, clock, signal),
     prove: (_slot, _connection, signal) => log.travel(member, clock, signal),
+    tryPut: (_slot, _nonce, signal) => log.travel(member, clock, signal),
     takeProof: async () => false,
   };
 }

@@ -263,12 +263,15 @@ export class BackupStore {
   }
 
   /** The backup that `latest` selects. It has `error` if it can't be read. */
-  async newest(signal: AbortSignal): Promise<BackupSummary | undefined> {
+  async newest(
+    signal: AbortSignal,
+  ): Promise<(BackupSummary & { readonly clusterUid: string | undefined }) | undefined> {
     const found = await this.#latestOf(await this.listExpected(signal), signal);
     if (found === undefined) return undefined;
     // One that has expired in the meantime must not look like having no backups.
     const snapshot = await this.read(found.key, signal);
-    return this.summaryOf(found, snapshot ?? backupMissing(this.bucket, ` ${found.key}`));
+    const summary = this.summaryOf(found, snapshot ?? backupMissing(this.bucket, ` ${found.key}`));
+    return { ...summary, clusterUid: isReadable(snapshot) ? snapshot.cluster : undefined };
   }
 
   /** Oldest first. */

@@ -189,7 +189,7 @@ async function checkSameSource(
   if (await hasContent(replica.reader, snapshots, signal)) return;
   throw new MetaMasterError(
     "AdoptionRefused",
-    `This directory already has another state than the one that is now asked for: ${record.trim()}`,
+    `This directory already has another state than the one that is now asked for. ${recordPath} names it.`,
     {
       hint: `To start with the restored state, ask for it again. ${startEmpty("To restore the other one")}`,
       details: { path: recordPath },
@@ -228,7 +228,7 @@ export async function checkNoData(
     "AdoptionRefused",
     `This cluster starts from ${source.url} (bootstrap.from), but ${taken} already exists. MetaMaster changed nothing.`,
     {
-      hint: `To start the cluster with the existing data, remove \`bootstrap.from\` and set \`bootstrap.type: Adopt\`. If the file is no data, for example that of an init container, add it to \`exclude\`. ${startEmpty("To start from the other cluster")}`,
+      hint: `To start the cluster with the existing data, use \`bootstrap.type: Adopt\` without a source, and a new prefix for any backups. If the file is no data, for example that of an init container, add it to \`exclude\`. ${startEmpty("To start from the other cluster")}`,
       details: { path: taken },
     },
   );

@@ -3,7 +3,8 @@ import { MetaMasterError } from "../../base/errors.ts";
 /** A member's configuration and the resource's spec both have these. */
 export interface UndoSettings {
   readonly gate: string;
-  readonly restoreInPlace: "Allow" | "Forbid";
+  /** Missing in a resource whose CustomResourceDefinition is that of 0.1.0. */
+  readonly restoreInPlace?: "Allow" | "Forbid";
 }
 
 /** Builds the error for an undo that is rejected before it has changed anything. */
@@ -22,9 +23,9 @@ export function undoRefusal({ gate, restoreInPlace }: UndoSettings): MetaMasterE
       "With `gate: RoleAware` the masters of the standbys keep what they have read.",
       "Start a new cluster from that slot or backup with `bootstrap.from`.",
     );
-  if (restoreInPlace === "Allow") return undefined;
+  if (restoreInPlace !== "Forbid") return undefined;
   return undoRefused(
     "The restore in place is turned off for this cluster (`restoreInPlace: Forbid`).",
-    "Look at a copy first. docs/guides/data-nodes.md has the safe order, and shows how to allow it.",
+    "Look at a copy first. docs/guides/data-nodes.md has the safe order, and shows how to allow it. Without Kubernetes, a member reads the setting at its start.",
   );
 }

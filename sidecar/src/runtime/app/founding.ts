@@ -146,7 +146,7 @@ export async function checkMayFound(
   if (bootstrap === undefined && restorer === undefined) {
     const hint =
       config.bootstrapFrom &&
-      "To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there.";
+      "Check `bucket.url`, that a shared folder is mounted, and that no member's disk has newer data. To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there.";
     const message = `${url} holds no cluster, and this member only joins one.`;
     throw new MetaMasterError("ClusterNotFounded", message, { hint });
   }
@@ -283,7 +283,7 @@ async function checkNewestTimeline(
     "BackupTimelineRefused",
     `\`bootstrap.from\` selects the backup ${id}, which is from before the last recovery. The newest backup is ${backupId(newest)}.`,
     {
-      hint: `To restore that one, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, see docs/operations/recovery.md.`,
+      hint: `To restore that one, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, run \`metamaster bootstrap --backup ${id}\`, or on Kubernetes see docs/operations/recovery.md.`,
     },
   );
 }

@@ -55,7 +55,7 @@ async function expectCluster({ retrying }: Store, signal: AbortSignal): Promise<
   const cluster = await readCluster(retrying, signal);
   if (cluster === undefined) {
     throw new MetaMasterError("HistoryMissing", `${retrying.url} holds no cluster.`, {
-      hint: "Check `bucket.url`. `metamaster init` founds a cluster.",
+      hint: "Check `bucket.url`. If the bucket is lost, see docs/operations/recovery.md. `metamaster init` founds a new cluster.",
     });
   }
   return cluster;

@@ -296,6 +296,7 @@ function makeProxies(run: ServedRun): readonly ReplyProxy[] {
   const direct = watchDirectConnections(run);
   const replies = new ReplyEvidence(masterFilesOf(run));
   served.replies = replies;
+  served.board.onRole(() => replies.serving.notify());
   run.inBackground((signal) => replies.run({ ...system, logger, problems: served.checks }, signal));
   const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
     const { member } = served;

@@ -17,24 +17,27 @@ test.each([
   ["journal client", "Unknown", 0],
   ["client journal", "Protected", 1],
   ["client journal wal", "Protected", 0],
-  ["client wal restart client", "Unknown", 0],
-  ["client journal restart client", "Unknown", 0],
+  ["client wal restart serves client", "Unknown", 0],
+  ["client journal restart serves client", "Unknown", 0],
+  ["restart client wal serves", "Unknown", 0],
+  ["restart client wal serves wal", "Protected", 0],
 ])("replies after `%s` are %s, with %d cautions", async (events, state, cautions) => {
   const dataDirectory = mkdtempSync(join(tmpdir(), "mm-replies-"));
   try {
     appendFileSync(join(dataDirectory, "CURRENT"), "");
+    let isServing = true;
     const evidence = new ReplyEvidence({
       fs: new NodeFileSystem(),
       dataDirectory,
       isReplicated: (path) => path !== "excluded",
-      isServing: () => true,
+      isServing: () => isServing,
     });
     await evidence.check();
     for (const event of events.split(" ")) {
       if (event === "client") evidence.clientConnected();
-      else if (event === "wal") evidence.walShipped();
-      else if (event === "restart") evidence.masterStarting();
-      else appendFileSync(join(dataDirectory, event), "x");
+      else if (event === "restart" || event === "serves") isServing = event === "serves";
+      else appendFileSync(join(dataDirectory, event === "wal" ? "000004.log" : event), "x");
+      if (event === "restart") evidence.masterStarting();
       await evidence.check();
     }
     const protection = protectionOf(evidence.verdict, inspection());

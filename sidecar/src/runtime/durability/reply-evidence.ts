@@ -1,5 +1,5 @@
+import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
-import { pause } from "../../base/concurrency/scope.ts";
 import { FileChanges } from "./file-changes.ts";
 import type { Verdict } from "./protection.ts";
 import { tickMsFor } from "./sync-evidence.ts";
@@ -13,15 +13,18 @@ interface ReplyEvidenceDeps extends SyncedFilesDeps {
 interface Run {
   readonly changes: FileChanges;
   hasClient?: true;
-  hasWalWrite?: true | undefined;
+  hasWalWrite?: true;
   extraFiles?: readonly string[];
 }
 
 /**
  * With `durability: OnReply`: whether this run of the master puts its clients' writes into files. A
- * reply doesn't show that, and neither does what the master writes before its first client.
+ * reply doesn't show that, and neither does what the master writes at its start or before its first
+ * client.
  */
 export class ReplyEvidence {
+  /** Notify it when the master begins to serve. Only what it writes from then on counts. */
+  readonly serving = new Notify();
   readonly #deps: ReplyEvidenceDeps;
   #run: Run;
 
@@ -38,10 +41,6 @@ export class ReplyEvidence {
     this.#run.hasClient = true;
   }
 
-  walShipped(): void {
-    this.#run.hasWalWrite = this.#run.hasClient;
-  }
-
   /** For a master whose replies have passed the proxy. */
   get verdict(): Verdict {
     const { hasWalWrite, extraFiles } = this.#run;
@@ -51,11 +50,13 @@ export class ReplyEvidence {
 
   /** Until `signal` aborts. */
   run(deps: TaskDeps, signal: AbortSignal): Promise<void> {
+    const { serving: notify } = this;
+    const tickMs = (): number => tickMsFor(this.#run.changes.count);
     const task: Task = {
       source: "Verification",
       name: "look for the master's writes",
       work: () => this.check(),
-      pause: () => pause(deps.clock, tickMsFor(this.#run.changes.count), signal),
+      pause: () => sleepOrNotified(deps.clock, tickMs(), { notify, since: notify.count }, signal),
     };
     return runTask(task, deps, signal);
   }
@@ -63,8 +64,10 @@ export class ReplyEvidence {
   /** A master with a journal of its own may never write to a WAL. */
   async check(): Promise<void> {
     const run = this.#run;
-    if (!this.#deps.isServing() || this.verdict.reason === "OnReply") return;
-    const changed = (await run.changes.next()).filter(({ isWal }) => !isWal);
-    if (run.hasClient && changed.length > 0) run.extraFiles = changed.map(({ path }) => path);
+    if (!this.#deps.isServing() || run.hasWalWrite) return;
+    const changed = await run.changes.next();
+    if (!run.hasClient || changed.length === 0) return;
+    if (changed.some(({ isWal }) => isWal)) run.hasWalWrite = true;
+    else run.extraFiles ??= changed.map(({ path }) => path);
   }
 }

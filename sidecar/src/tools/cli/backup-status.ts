@@ -15,6 +15,8 @@ export interface BackupStatus {
   /** The time of the newest backup's state, ISO 8601. */
   readonly time?: string;
   readonly ageSeconds?: number;
+  /** Of the cluster that has made it. */
+  readonly clusterUid?: string | undefined;
   readonly error?: string;
 }
 
@@ -28,10 +30,15 @@ export async function backupStatus(
     const { store, prefix } = await openBackupPrefix(config, context, REQUEST_MS_MAX);
     try {
       const backups = await openBackups(prefix, signal);
-      const { id, time, error } = (await backups?.newest(signal)) ?? {};
+      const { id, time, clusterUid, error } = (await backups?.newest(signal)) ?? {};
       if (error !== undefined) return { id, error: `Can't read the newest backup: ${error}` };
       if (time === undefined) return {};
-      return { id, time, ageSeconds: Math.max(0, clock.wallMs() - Date.parse(time)) / 1000 };
+      return {
+        id,
+        time,
+        clusterUid,
+        ageSeconds: Math.max(0, clock.wallMs() - Date.parse(time)) / 1000,
+      };
     } finally {
       await store.once.close();
     }

@@ -13,7 +13,7 @@ beforeAll(async () => void (cluster = await StoredCluster.create()));
 afterAll(() => cluster.world.close());
 beforeEach(async () => {
   cluster.reset(false);
-  for (const name of ["backups", "empty"]) mkdirSync(cluster.path(`case/${name}`));
+  for (const name of ["backups", "empty", "empty-backups"]) mkdirSync(cluster.path(`case/${name}`));
   expect(await run("backup create --name=named")).toMatchObject({ code: 0 });
 });
 
@@ -22,7 +22,9 @@ const files = (): string[] =>
 
 /** `filesAtWarnings` has the files that existed each time that the warning was printed. */
 async function run(line: string) {
-  const args = `${line} --set=backup.bucket.url=file://CASE/backups`
+  // A copy of the cluster itself needs its own prefix for backups.
+  const backups = line.includes("bootstrap.from.url") ? "empty-backups" : "backups";
+  const args = `${line} --set=backup.bucket.url=file://CASE/${backups}`
     .split(" ")
     .map((word) => word.replace("CASE", cluster.path("case")))
     .map((word) => word.replace("SLOT", String(cluster.end.slot - 1)));

@@ -339,11 +339,15 @@ function undoRows({ lastUndo: undo }: Fields): Row[] {
   return [["last undo", `${word(time)}, from slot ${word(fromSlot)} to ${word(to)}`]];
 }
 
-function backupRows({ backup }: Fields): Row[] {
+function backupRows({ backup, clusterUid }: Fields): Row[] {
   if (!isPlainObject(backup)) return [];
   const { id, time, ageSeconds, error } = backup;
   if (error !== undefined) return [["BACKUP", word(error)]];
   if (time === undefined) return [["backup", "none yet. Run `metamaster backup create`."]];
+  if (clusterUid !== undefined && backup["clusterUid"] !== clusterUid) {
+    const remedy = "Run `metamaster backup create`, which also says if this cluster can't continue";
+    return [["BACKUP", `The newest one, ${word(id)}, is from another cluster. ${remedy}.`]];
+  }
   const age = approximateDuration(Number(ageSeconds));
   return [["backup", `the newest one, ${word(id)}, is ${age} old (${word(time)})`]];
 }
