@@ -9,9 +9,9 @@ import { isNamed } from "../successor/successor-scenario.ts";
 import { withProductionTimes } from "./outage-scenario.ts";
 import type { SharedOutageCell } from "./shared-outage-table.ts";
 
-/** From the end of an outage until writes return: with the old primary, and without it. */
-const RETURN_MS = 30_000;
-const TAKEOVER_MS = 45_000;
+/** Writes return a lease and so long after an outage: with the old primary, and without it. */
+const RETURN_MS = 15_000;
+const TAKEOVER_MS = 30_000;
 /** The old primary's machine may boot so much later than the others. */
 const BOOT_SKEW_MS = 10_000;
 const TICK_MS = 100;
@@ -36,6 +36,7 @@ export function withSharedOutage(
     sharedOutage: cell,
     election: cell.election,
     members: random.pick([2, 3]),
+    leaseMs: random.pick([15_000, 15_000, 120_000]),
     network: { ...profile.network, deadlineMs: transferDefaults.callMs },
     master: {
       ...master,
@@ -113,14 +114,16 @@ class SharedOutage {
     this.#context.environment.trace.line("world", `${JSON.stringify(this.#cell)} begins`);
     for (const machine of this.#cluster.machines) first?.(machine);
     for (const step of rest) {
-      await this.#wait(this.#random.pick([8000, 20_000, 20_000, 150_000]) * this.#random.float());
+      await this.#wait(
+        this.#random.pick([6000, 6000, 20_000, 20_000, 150_000]) * this.#random.float(),
+      );
       if (isLost) this.#losePrimary();
       this.#context.environment.trace.line("world", "the next step of the outage");
       for (const machine of standbys) step(machine);
       if (cause === "Power") await this.#wait(BOOT_SKEW_MS * this.#random.float());
       step(this.#primary);
     }
-    await this.#writesReturn(isLost ? TAKEOVER_MS : RETURN_MS);
+    await this.#writesReturn(this.#context.profile.leaseMs + (isLost ? TAKEOVER_MS : RETURN_MS));
     if (!isLost && this.#cluster.primaries[0] !== this.#primary)
       throw new Violation("TheOldPrimaryGoesFirst", this.#cluster.describe());
   }
@@ -163,12 +166,9 @@ export async function runSharedOutageScenario(context: ScenarioContext): Promise
     cluster.progressed(0) && cluster.isGreen() && (!profile.successor || isNamed(cluster));
   await context.until("the cluster is ready", recoveryMs, isReady);
   const outage = new SharedOutage(context, cluster);
-  // A member that loses one term after the other pauses longer each time.
-  const { cause, primary } = profile.sharedOutage as SharedOutageCell;
-  const drawn = environment.random.stream("outages").pick([1, 1, 1, 2, 3, 8]);
-  // A standby can miss a short refusal of puts. After the third in a row it may then take over.
-  const timesMax = primary === "Lost" ? 1 : cause.startsWith("Puts") ? 3 : drawn;
-  for (let left = Math.min(drawn, timesMax); left > 0; left--) await outage.run();
+  const times = environment.random.stream("outages").pick([1, 1, 1, 2, 3, 8]);
+  const isLost = profile.sharedOutage?.primary === "Lost";
+  for (let left = isLost ? 1 : times; left > 0; left--) await outage.run();
   cluster.retired.clear();
   for (const machine of cluster.machines) machine.start();
   await context.recover(cluster);

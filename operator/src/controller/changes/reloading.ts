@@ -25,7 +25,7 @@ export function pendingReload(
       .map(([key, value]) => `${key}=${value}`);
     if (missing.length === 0) continue;
     const isOld =
-      wanted.restoreInPlace === "Forbid" && report.settings?.restoreInPlace === undefined;
+      spec.restoreInPlace === "Forbid" && report.settings?.["restoreInPlace"] === undefined;
     const remedy = isOld ? " A sidecar of 0.1.0 needs `kubectl metamaster restart` for that." : "";
     return `Waiting until ${name} uses ${missing.join(", ")}.${remedy}`;
   }

@@ -18,7 +18,7 @@ export interface Resync {
 }
 
 export type AfterFailure =
-  /** `pauseMs` is 0 the first time. */
+  /** `pauseMs` is 0 the first time, and for a primary whose term has expired while it served. */
   | { readonly action: "Resync"; readonly pauseMs: number }
   | { readonly action: "Halt"; readonly reason: HaltReason };
 
@@ -35,7 +35,6 @@ interface Failure {
  */
 export class RepeatedFailures {
   readonly #config: MemberConfig["repeatedFailures"];
-  readonly #leaseMs: number;
   readonly #clock: Clock;
   readonly #failedTerms: FailedTerms;
   readonly #haltRetry: Backoff;
@@ -49,7 +48,6 @@ export class RepeatedFailures {
 
   constructor(config: MemberConfig, clock: Clock, failedTerms: FailedTerms) {
     this.#config = config.repeatedFailures;
-    this.#leaseMs = config.leaseMs;
     this.#clock = clock;
     this.#failedTerms = failedTerms;
     this.#haltRetry = new Backoff(config.haltRetry);
@@ -80,10 +78,11 @@ export class RepeatedFailures {
     if (haltIfRepeated !== undefined && reason === before.reason)
       return { action: "Halt", reason: haltIfRepeated };
     this.#repeated = failure;
-    const pauseMs = exponentialBackoff(this.#config)(before.times);
-    // A lease lets a better member take over. If all had the outage, this one must be back in time.
-    const isExpired = hasCode(cause, "LeadershipLost") && cause.details["isExpired"] === true;
-    return { action: "Resync", pauseMs: isExpired ? Math.min(pauseMs, this.#leaseMs) : pauseMs };
+    // The disk may have the only copy of the last writes, and a standby may have missed the outage.
+    const isAhead =
+      hasCode(cause, "LeadershipLost") && cause.details["expiredWhileServing"] === true;
+    const pauseMs = isAhead ? 0 : exponentialBackoff(this.#config)(before.times);
+    return { action: "Resync", pauseMs };
   }
 
   /** How long a halt that may end by itself lasts. Each one is longer than the last. */

@@ -45,6 +45,7 @@ async function follow(
   const { deps, config, disk, stop } = context;
   const { clock, election } = deps;
   const { tracker } = standby;
+  const { headStart } = standby.outage;
   const backoff = new Backoff(config.retry, deps.random);
   const handoverRequest = new HandoverRequest(context);
   let savedMs = clock.monotonicMs();
@@ -77,8 +78,9 @@ async function follow(
       if (standby.mayHoldLease && election.wantsHandover) await handoverRequest.send(stop);
       if (step.pollsAtOnce) continue;
       const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));
-      standby.outage.headStart.idleUntil(clock.monotonicMs() + delayMs);
+      headStart.idleUntil(clock.monotonicMs() + delayMs);
       await sleepOrNotified(clock, delayMs, { notify: election.changed, since }, stop);
+      headStart.dueSince(clock.monotonicMs());
     } catch (error) {
       if (stop.aborted) break;
       const next = afterPollError(deps, tracker.end, error);
@@ -99,7 +101,7 @@ function nextStep(
   const { clock, election } = context.deps;
   const { facts: candidate, mayHoldLease } = standby;
   const { tails, silence } = duties;
-  const yields = standby.outage.yields(duties.pingedMs);
+  const yields = standby.outage.yields();
   const facts = { candidate, isAtEnd, tails, silence, yields, mayHoldLease };
   if (wantsToLead(facts)) standby.wantToLead();
   const step = standbyStep(facts, election.candidacy(clock.monotonicMs()));

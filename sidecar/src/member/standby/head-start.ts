@@ -8,7 +8,7 @@ import type { MemberConfig } from "../member-config.ts";
  * puts, the Lease was out of reach, or the machine stood still. All times are monotonic ms.
  */
 export class HeadStart {
-  /** A shorter gap has stopped no primary. */
+  /** After a shorter gap, a primary that has stopped is back before it counts as gone. */
   readonly #gapMs: number;
   readonly #leaseMs: number;
   readonly #lengthMs: number;
@@ -39,6 +39,11 @@ export class HeadStart {
   /** After a poll: no request is due before `ms`. `isVacant`: the election finds no primary. */
   idleUntil(ms: number, isVacant = this.#wasVacant): void {
     if (!this.#isCutOff) [this.#contactMs, this.#wasVacant] = [ms, isVacant];
+  }
+
+  /** A request has been due since `ms`, or earlier. */
+  dueSince(ms: number): void {
+    this.#contactMs = Math.min(this.#contactMs, ms);
   }
 
   /**

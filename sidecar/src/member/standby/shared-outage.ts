@@ -1,3 +1,4 @@
+import type { Timer } from "../../base/clock.ts";
 import { hasCode } from "../../base/errors.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { MemberConfig } from "../member-config.ts";
@@ -6,6 +7,8 @@ import { HeadStart } from "./head-start.ts";
 
 /** An idle primary appends after a third of the lease, and a poll may be a tenth later. */
 const OVERDUE_OF_LEASE = 0.45;
+/** Three pings in a row are missing then. */
+const OVERDUE_OF_DETECTION = 1 / 5;
 
 interface SharedOutageDeps {
   readonly config: MemberConfig;
@@ -23,6 +26,9 @@ export class SharedOutage {
   /** Since that entry. */
   #puts: "Unknown" | "Work" | "Fail" = "Unknown";
   #isReported = false;
+  /** When the primary's last ping arrived. */
+  #pingedMs: number | undefined;
+  #overdue: Timer | undefined;
 
   constructor(deps: SharedOutageDeps, hasRebooted: boolean) {
     const { clock, election } = deps.deps;
@@ -41,6 +47,23 @@ export class SharedOutage {
     const isOver = header.kind === "release" || header.writer.member === config.member;
     this.#last = isOver ? undefined : { header, readMs: deps.clock.monotonicMs() };
     this.#puts = "Unknown";
+  }
+
+  /** An outage of the network may fit between two polls of an idle log. So missing pings cause one. */
+  pinged(detectionMs: number): void {
+    const { clock, election } = this.#deps.deps;
+    const pingedMs = clock.monotonicMs();
+    this.#pingedMs = pingedMs;
+    this.#overdue?.cancel();
+    this.#overdue = clock.after(detectionMs * OVERDUE_OF_DETECTION, () => {
+      this.headStart.dueSince(pingedMs);
+      election.changed.notify();
+    });
+  }
+
+  /** Afterwards no timer is left. */
+  end(): void {
+    this.#overdue?.cancel();
   }
 
   /**
@@ -63,16 +86,13 @@ export class SharedOutage {
     }
   }
 
-  /**
-   * Call it after each successful poll. True: the old primary still goes first. `pingedMs`: when
-   * its last ping arrived.
-   */
-  yields(pingedMs: number | undefined): boolean {
+  /** Call it after each successful poll. True: the old primary still goes first. */
+  yields(): boolean {
     const { clock, election, logger } = this.#deps.deps;
     const nowMs = clock.monotonicMs();
     const isVacant = election.isVacant(nowMs);
     this.headStart.idleUntil(nowMs, isVacant);
-    const seconds = Math.ceil(this.headStart.leftMs(nowMs, pingedMs) / 1000);
+    const seconds = Math.ceil(this.headStart.leftMs(nowMs, this.#pingedMs) / 1000);
     const primary = seconds > 0 ? this.#last?.header.writer.member : undefined;
     if (primary !== undefined && isVacant && !this.#isReported)
       logger.warn(

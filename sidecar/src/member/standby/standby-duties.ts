@@ -103,11 +103,6 @@ export class StandbyDuties {
     return isLossAccepted ? "GivenUp" : "Others";
   }
 
-  /** When the primary's last ping arrived. */
-  get pingedMs(): number | undefined {
-    return this.#dialer?.current?.pingedMs;
-  }
-
   get silence(): Silence | undefined {
     const { deps, config } = this.#context;
     const { last, polledMs = -Infinity } = this.#standby;
@@ -184,6 +179,7 @@ export class StandbyDuties {
       );
     }
     this.#endDialer();
+    this.#standby.outage.end();
   }
 
   #owns(last: EntryHeader): boolean {
@@ -332,6 +328,7 @@ export class StandbyDuties {
       downloads: () =>
         this.#tracker.downloads ?? { slot: this.#tracker.end.slot, receivedBytes: 0 },
       onSilent: () => election.changed.notify(),
+      onPing: (detectionMs) => this.#standby.outage.pinged(detectionMs),
     });
   }
 

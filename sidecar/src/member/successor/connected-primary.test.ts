@@ -29,7 +29,11 @@ function world() {
     tail,
     isReady: () => state.isReady,
   };
-  const primary = new ConnectedPrimary(connection, 500, { ...deps, onSilent: () => undefined });
+  const primary = new ConnectedPrimary(connection, 500, {
+    ...deps,
+    onSilent: () => undefined,
+    onPing: () => undefined,
+  });
   const arrive = (message: PeerMessage): void => state.receiver?.message(encodeMessage(message));
   const ping = (): void => arrive({ type: "Ping", detectionMs: named.detectionMs });
   return { clock, answers, state, sync, primary, arrive, ping };

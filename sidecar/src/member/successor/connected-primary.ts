@@ -19,6 +19,8 @@ export interface ConnectedPrimaryDeps {
   readonly downloads: () => Pick<Downloads, "slot" | "receivedBytes">;
   /** Called when `silentSinceMs` is set. */
   readonly onSilent: () => void;
+  /** Called for each ping. */
+  readonly onPing: (detectionMs: number) => void;
 }
 
 /**
@@ -84,6 +86,7 @@ export class ConnectedPrimary {
     this.pingedMs = this.#deps.clock.monotonicMs();
     this.#timer.cancel();
     this.#timer = this.#silentAfter(detectionMs);
+    this.#deps.onPing(detectionMs);
     if (this.#deps.isReady()) this.#send({ type: "Grant", ...this.#deps.downloads() });
     else this.leave();
   }

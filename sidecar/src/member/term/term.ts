@@ -493,7 +493,9 @@ export class Term implements Primary {
   /** Ends the term because leadership is lost. */
   lose(reason: string, cause: unknown): void {
     if (this.signal.aborted) return;
-    const { status, deps } = this.#context;
+    const { status, deps, board } = this.#context;
+    const expiredWhileServing =
+      this.#nowMs() >= this.#leadershipUntilMs && board.state.role === "Primary";
     status.fencedTotal += 1;
     const why = cause === undefined ? reason : `${reason} (${messageOf(cause)})`;
     deps.logger.error(
@@ -504,7 +506,7 @@ export class Term implements Primary {
       new MetaMasterError(
         "LeadershipLost",
         `This member lost leadership of epoch ${this.epoch}: ${why}`,
-        { cause, details: { isExpired: this.#nowMs() >= this.#leadershipUntilMs } },
+        { cause, details: { expiredWhileServing } },
       ),
     );
   }

@@ -43,12 +43,11 @@ import { ProtectionLogger } from "./protection-logger.ts";
 import { checkLocalFormats } from "../../member/local-formats.ts";
 import { RunningMember } from "./running-member.ts";
 import { holdersOf, lockHolders } from "../proc/lock-holders.ts";
-import { layerConfigOf, syncSocketOf } from "./layer-config.ts";
+import { healthCheck, layerConfigOf, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
 import { removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
 import { watchQuarantines } from "./watch-quarantines.ts";
 import type { Wiring } from "./wiring.ts";
 import { productVersion, type System } from "./system.ts";
-import { lockDirectoriesOf } from "./layer-config.ts";
 
 export interface RunMemberDeps {
   /** As it was at the start. */
@@ -294,7 +293,12 @@ function makeProxies(run: ServedRun): readonly ReplyProxy[] {
   if (config.proxy.length === 0) return [];
   checkReplyProgram(REPLY_PROGRAM);
   const direct = watchDirectConnections(run);
-  const replies = new ReplyEvidence(masterFilesOf(run));
+  const files = masterFilesOf(run);
+  // A restart in place changes no role.
+  const isServing = (): boolean =>
+    files.isServing() && served.member.status.masterStart?.elapsedMs === undefined;
+  const hasHealthCheck = healthCheck(config).type !== "None";
+  const replies = new ReplyEvidence({ ...files, isServing, hasHealthCheck });
   served.replies = replies;
   served.board.onRole(() => replies.serving.notify());
   run.inBackground((signal) => replies.run({ ...system, logger, problems: served.checks }, signal));

@@ -31,6 +31,7 @@ test.each([
       dataDirectory,
       isReplicated: (path) => path !== "excluded",
       isServing: () => isServing,
+      hasHealthCheck: true,
     });
     await evidence.check();
     for (const event of events.split(" ")) {
@@ -42,6 +43,23 @@ test.each([
     }
     const protection = protectionOf(evidence.verdict, inspection());
     expect([protection.state, protection.cautions.length]).toEqual([state, cautions]);
+  } finally {
+    rmSync(dataDirectory, { recursive: true });
+  }
+});
+
+test("without a health check, what the master writes before its first client is no proof", async () => {
+  const dataDirectory = mkdtempSync(join(tmpdir(), "mm-replies-"));
+  try {
+    const deps = { fs: new NodeFileSystem(), dataDirectory, isReplicated: () => true };
+    const evidence = new ReplyEvidence({ ...deps, isServing: () => true, hasHealthCheck: false });
+    await evidence.check();
+    evidence.clientConnected();
+    for (const reason of ["RepliesOnly", "OnReply"]) {
+      appendFileSync(join(dataDirectory, "000004.log"), "x");
+      await evidence.check();
+      expect(evidence.verdict.reason).toBe(reason);
+    }
   } finally {
     rmSync(dataDirectory, { recursive: true });
   }

@@ -7,6 +7,8 @@ import type { SyncedFilesDeps } from "./synced-files.ts";
 
 interface ReplyEvidenceDeps extends SyncedFilesDeps {
   readonly isServing: () => boolean;
+  /** Without one, only a client shows that the master's start has ended. */
+  readonly hasHealthCheck: boolean;
 }
 
 /** What one run of the master has shown. */
@@ -38,6 +40,7 @@ export class ReplyEvidence {
   }
 
   clientConnected(): void {
+    if (!this.#run.hasClient) this.serving.notify();
     this.#run.hasClient = true;
   }
 
@@ -64,7 +67,8 @@ export class ReplyEvidence {
   /** A master with a journal of its own may never write to a WAL. */
   async check(): Promise<void> {
     const run = this.#run;
-    if (!this.#deps.isServing() || run.hasWalWrite) return;
+    const { isServing, hasHealthCheck } = this.#deps;
+    if (run.hasWalWrite || !(hasHealthCheck || run.hasClient) || !isServing()) return;
     const changed = await run.changes.next();
     if (!run.hasClient || changed.length === 0) return;
     if (changed.some(({ isWal }) => isWal)) run.hasWalWrite = true;
