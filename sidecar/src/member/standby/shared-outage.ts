@@ -49,7 +49,7 @@ export class SharedOutage {
     this.#puts = "Unknown";
   }
 
-  /** An outage of the network may fit between two polls of an idle log. So missing pings cause one. */
+  /** Missing pings cause a poll, because an outage may fit between two polls of an idle log. */
   pinged(detectionMs: number): void {
     const { clock, election } = this.#deps.deps;
     const pingedMs = clock.monotonicMs();
