@@ -99,7 +99,8 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     await member.untilRole("Standby");
     // Before this check has passed, the member is ineligible.
     await member.untilLogs(/passed its conformance check/);
-    await proxy.set({ kind: "stallPuts" });
+    // Only the claim: a standby that can put nothing doesn't try to take over.
+    await proxy.set({ kind: "stallPuts", path: "/log/" });
     await alpha.end();
     await member.untilLogs(/Standby -> Promoting/);
     return { member, rows: 3, codes: [0] };

@@ -85,6 +85,7 @@ test("with OnReply, only a client at the master's own port ends the claim", asyn
     out: expect.stringMatching(/^UNPROVEN .*disableWAL/m),
   });
   await request(listen);
+  await untilReason(member, "OnReply");
   // Two checks see the connections of the proxy and of the health check, open and closed.
   for (let round = 0; round < 20; round++) {
     await request(listen);
@@ -109,7 +110,7 @@ test("the status has the age of the newest backup, or says that it can't read th
   expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
   expect(await alpha.cli("backup", "create")).toMatchObject({ code: 0 });
   expect((await alpha.cli("status")).out).toMatch(/^backup +the newest one, 1-\d+, is .* old/m);
-  const bucket = join(cluster.root, "other");
+  const bucket = join(cluster.root, "other-bucket");
   const other = await cluster.start("other", "Primary", { lease, bucket });
   appendFileSync(other.config, `\n${more}`);
   expect((await other.cli("status")).out).toMatch(

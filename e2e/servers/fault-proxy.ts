@@ -12,8 +12,8 @@ export type Fault =
   | { readonly kind: "stall" }
   /** The connection carries so many bytes of requests and responses, and then stays open. */
   | { readonly kind: "freeze"; readonly afterBytes: number }
-  /** PUT requests get lost without a response. Other requests succeed. */
-  | { readonly kind: "stallPuts" }
+  /** PUT requests get lost without a response, if their URL has `path`. Other requests succeed. */
+  | { readonly kind: "stallPuts"; readonly path?: string }
   /** Each PUT request reaches the server this much later. */
   | { readonly kind: "latePuts"; readonly delayMs: () => number }
   /** Each PUT, GET and HEAD request reaches the server this much later. */
@@ -28,6 +28,10 @@ export type Fault =
   | { readonly kind: "answer"; readonly status: number; readonly body: string };
 
 const LATE = { latePuts: /^PUT /, late: /^(PUT|GET|HEAD) / };
+
+function isPut(chunk: Buffer, path = ""): boolean {
+  return /^PUT (\S*)/.exec(chunk.toString("latin1", 0, 1024))?.[1]?.includes(path) === true;
+}
 
 /** A TCP proxy in front of an object store that injects network faults. */
 export class FaultProxy {
@@ -113,8 +117,7 @@ export class FaultProxy {
       fault ??= this.#take();
       if (isFrozen(chunk)) return;
       // A connection carries several requests, so every chunk may be the start of a PUT.
-      if (fault.kind === "stallPuts" && chunk.subarray(0, 4).toString() === "PUT ")
-        fault = { kind: "swallow" };
+      if (fault.kind === "stallPuts" && isPut(chunk, fault.path)) fault = { kind: "swallow" };
       if (fault.kind === "swallow") return;
       if ("delayMs" in fault && LATE[fault.kind].test(chunk.toString("latin1", 0, 5))) {
         client.pause();

@@ -63,7 +63,7 @@ export class RunningMember implements ServedMember {
   /** Set before the member starts, with `durability: OnReply`. */
   direct: Pick<DirectConnections, "clients" | "masterStarting"> | undefined;
   /** Set before the member starts, with `durability: OnReply`. */
-  replies: Pick<ReplyEvidence, "verdict" | "masterStarting"> | undefined;
+  replies: Pick<ReplyEvidence, "verdict" | "walShipped" | "masterStarting"> | undefined;
   /** Set before the member starts, without Kubernetes. */
   members: ServedMember["members"];
   /** Set before the member starts. */
@@ -103,8 +103,7 @@ export class RunningMember implements ServedMember {
       else this.#requests.restart();
     };
     metrics.onWalShipped = () => {
-      this.#barriers.walShipped();
-      this.#requests.walShipped();
+      for (const each of [this.#barriers, this.#requests, this.replies]) each?.walShipped();
     };
     this.#facts = facts;
     this.#live = deps.live;

@@ -44,6 +44,11 @@ export class ReplyEvidence {
     this.#run.hasClient = true;
   }
 
+  /** Only a reason to look now: it may be the WAL of the master's start. */
+  walShipped(): void {
+    if (!this.#run.hasWalWrite) this.serving.notify();
+  }
+
   /** For a master whose replies have passed the proxy. */
   get verdict(): Verdict {
     const { hasWalWrite, extraFiles } = this.#run;
