@@ -79,6 +79,8 @@ export class ScaleRun {
       }),
     );
     await step("The first upload", async () => {
+      // A cluster is founded only after its backups' store was read.
+      mkdirSync(cluster.backupDirectory);
       cluster.start(first, "METAMASTER_BOOTSTRAP_TYPE=Adopt");
       await cluster.until("the first checkpoint is in the bucket", async () => {
         if (!first.member.isRunning) throw new Error("The first sidecar has exited.");
@@ -136,7 +138,7 @@ export class ScaleRun {
   async #backup(primary: Machine): Promise<void> {
     const { backupDirectory, copyDirectory: copy } = this.#cluster;
     const [wanted, rows] = [this.#history.expectation(), this.#history.rowsAfter(0)];
-    mkdirSync(backupDirectory);
+    mkdirSync(backupDirectory, { recursive: true });
     try {
       await step("  The backup", () => command(primary, "backup", "create"));
       await command(primary, "restore", "--backup", "latest", "--to", copy);
