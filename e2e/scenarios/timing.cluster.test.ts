@@ -97,6 +97,8 @@ scenario.slow("a declared switchover makes the target primary", async () => {
 
 scenario("the successor takes over when the node of the primary is disconnected", async () => {
   const { name, node } = await meta.primaryAndNode();
+  const restarts = async (): Promise<number> => (await meta.pods()).get(name)?.restarts ?? NaN;
+  const before = await restarts();
   let next = "";
   await whileServing(
     meta,
@@ -110,6 +112,8 @@ scenario("the successor takes over when the node of the primary is disconnected"
     },
     { goalMs: 7500 },
   );
+  // The kubelet's connection recovers seconds after the member's, and only then reports this.
+  await eventually(`the master of ${name} has restarted`, async () => (await restarts()) > before);
   await meta.untilStable(3);
   expect(await meta.untilFailoverTo(next)).toBe("PrimarySilent");
 });
