@@ -72,6 +72,7 @@ import {
 import {
   ignoreProgress,
   overlookRefusedPuts,
+  overlookRemovedDatabase,
   raceOldPrimary,
   restartHeldMaster,
   stayOnFailingDisk,
@@ -196,6 +197,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustSegments,
   raceOldPrimary,
   overlookRefusedPuts,
+  overlookRemovedDatabase,
   ...successorBugs,
   ...tailBugs,
   ...uploadBugs,

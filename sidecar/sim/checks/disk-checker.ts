@@ -29,6 +29,14 @@ export function localPath(layout: Layout, file: string): string {
   return rest === "" ? directory : `${directory}/${rest}`;
 }
 
+/** The master may put a new shard in the place of one that the image still has. */
+function isOfReplacedShard({ disk, layout, files }: DiskCheck, file: string): boolean {
+  const name = file.replace(/\/.*/, "/IDENTITY");
+  const [identity, path] = [files.get(name), localPath(layout, name)];
+  if (!file.startsWith("shards:") || identity === undefined || !disk.exists(path)) return false;
+  return Buffer.compare(disk.file(path).data.view(), bytesOf(identity)) !== 0;
+}
+
 export function checkDisk(check: DiskCheck): void {
   const { disk, layout, who, files, slot, how } = check;
   const bad = (what: string): Violation =>
@@ -39,7 +47,7 @@ export function checkDisk(check: DiskCheck): void {
     expected.add(path);
     const stat = disk.stat(path);
     const mayDiffer = stat === undefined || file.kind !== "bytes";
-    if (how === "Ahead" && mayDiffer) continue;
+    if (how === "Ahead" && (mayDiffer || isOfReplacedShard(check, name))) continue;
     if (stat === undefined) throw bad(`${path} is missing`);
     if (file.kind === "directory") continue;
     const have = disk.file(path).data.view();

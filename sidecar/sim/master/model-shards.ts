@@ -62,7 +62,7 @@ export class ModelShards {
       if (name !== this.#current?.name) yield* this.#remove(name);
   }
 
-  *job(): Step {
+  *job(isKept = false): Step {
     const { random, note } = this.#deps;
     const shard = this.#current ?? (yield* this.#create());
     for (let count = random.between(1, 6); count > 0; count--) {
@@ -73,7 +73,7 @@ export class ModelShards {
       yield;
     }
     if (random.chance(0.3)) yield* shard.database.flush();
-    if (random.chance(0.3)) yield* this.#drop(shard);
+    if (random.chance(0.3) && !isKept) yield* this.#drop(shard);
   }
 
   /** Removes the current shard, and writes to a new one. */

@@ -35,6 +35,8 @@ export interface WorkloadConfig {
   readonly ringBytes: number;
   /** Creates and removes further databases. */
   readonly shards: boolean;
+  /** Removes one only if a scenario asks for it. */
+  readonly keepsShards?: boolean;
   /** Refuses to open a WAL with a torn tail that another process left, like MyRocks. */
   readonly refusesTornTail: boolean;
   /** Share of rows that are larger than a log entry. */
@@ -206,7 +208,8 @@ export class Workload {
       note: this.#config.note ? 2 : 0,
       hold: this.#twoPhase ? 2 : 0,
     };
-    if (this.shards !== undefined && random.chance(0.6)) return this.shards.job();
+    if (this.shards !== undefined && random.chance(0.6))
+      return this.shards.job(this.#config.keepsShards);
     switch (random.weighted(jobs)) {
       case "flush":
         return this.journal.flush();

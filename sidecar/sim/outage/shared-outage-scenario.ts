@@ -40,8 +40,8 @@ export function withSharedOutage(
     network: { ...profile.network, deadlineMs: transferDefaults.callMs },
     master: {
       ...master,
-      // A database that the master has removed before a kill can't be told from a lost one.
-      workload: { ...master.workload, shards: false },
+      // A database that is removed in the moment of a kill can't be told from a lost one.
+      workload: { ...master.workload, shards: random.chance(0.5), keepsShards: true },
       process: { ...master.process, writeEveryMs: random.pick([400, 400, 6000]) },
     },
   };
@@ -113,6 +113,7 @@ class SharedOutage {
     await this.#wait(5000 * this.#random.float());
     this.#context.environment.trace.line("world", `${JSON.stringify(this.#cell)} begins`);
     for (const machine of this.#cluster.machines) first?.(machine);
+    if (cause !== "Pause") await this.#replaceDatabase();
     for (const step of rest) {
       await this.#wait(
         this.#random.pick([6000, 6000, 20_000, 20_000, 150_000]) * this.#random.float(),
@@ -126,6 +127,15 @@ class SharedOutage {
     await this.#writesReturn(this.#context.profile.leaseMs + (isLost ? TAKEOVER_MS : RETURN_MS));
     if (!isLost && this.#cluster.primaries[0] !== this.#primary)
       throw new Violation("TheOldPrimaryGoesFirst", this.#cluster.describe());
+  }
+
+  /** Before or after the shipper has begun to wait for the bucket. */
+  async #replaceDatabase(): Promise<void> {
+    if (!this.#context.profile.master.workload.shards) return;
+    await this.#wait(1500 * this.#random.float());
+    this.#primary.master?.runJob(function* ({ shards }) {
+      if (shards !== undefined) yield* shards.replace();
+    });
   }
 
   #losePrimary(): void {

@@ -17,6 +17,7 @@ import type { Damage } from "./known-damage.ts";
 import type { ImageState, ImageFile } from "../../log/format/image-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 import type { FileIdentity } from "./local-state.ts";
+import { databaseOf } from "../../log/format/database-name.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 
 /** How a disk may differ from an image. */
@@ -38,6 +39,8 @@ export interface Expectation {
   readonly tablesMs: number;
   /** Tables that have another modification time now are always read. */
   readonly identities?: ReadonlyMap<ImagePath, FileIdentity>;
+  /** The master has removed these databases of the image. Others may be in their places. */
+  readonly removed?: ReadonlySet<string> | undefined;
 }
 
 /** The disk must hold the image and nothing newer. Reads no tables. */
@@ -51,15 +54,16 @@ type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests">;
 /** Compares the bytes on the disk with the image. Reads nothing from the bucket. */
 export async function findDamage(
   replica: Deps,
-  image: ImageState,
+  whole: ImageState,
   expectation: Expectation,
   signal: AbortSignal,
 ): Promise<Damage[]> {
   const { clock, layout } = replica;
   const untilMs = clock.monotonicMs() + expectation.tablesMs;
   const found: Damage[] = [];
-  const databases = expectation.isAhead ? await readDatabases(replica, image, found) : undefined;
-  const files = [...image.files];
+  const databases = expectation.isAhead ? await readDatabases(replica, whole, found) : undefined;
+  const files = [...whole.files].filter(([path]) => !expectation.removed?.has(databaseOf(path)));
+  const image = files.length < whole.files.size ? { ...whole, files: new Map(files) } : whole;
   const isTable = ([, { kind }]: (typeof files)[number]): boolean => kind === "table";
   for (const each of [...files.filter((file) => !isTable(file)), ...files.filter(isTable)]) {
     const [path] = each;

@@ -32,6 +32,8 @@ export interface PrepareForOpenInput {
   readonly before:
     | Pick<LocalState, "image" | "identities" | "runs" | "shippedThroughMs">
     | undefined;
+  /** See `Expectation`. */
+  readonly removed?: ReadonlySet<string>;
   readonly signal: AbortSignal;
 }
 
@@ -77,6 +79,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   const expectation = {
     ...(matchesImage ? EXACT : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
     tablesMs: TABLES_BEFORE_OPEN_MS,
+    removed: input.removed,
     identities: before?.identities ?? new Map<never, never>(),
   };
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));

@@ -44,11 +44,18 @@ export class LocalReplica {
    */
   #snapshotRequired = false;
   /** Of the epoch before `prepareAhead`. If the new one can't be opened, the next one has none. */
-  coveredManifests: ManifestPositions = new Map();
+  #coveredManifests: ManifestPositions = new Map();
+  /** Set it to each term's shipper. The next reconciliation asks it, and then lets it go. */
+  shipper: { readonly removedDatabases: ReadonlySet<string> } | undefined;
 
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
     this.#reconciler = new Reconciler(deps, config);
+  }
+
+  /** What the shipper needs after `prepareAhead`. */
+  get lastEpoch(): { manifests: ManifestPositions; removed: ReadonlySet<string> } {
+    return { manifests: this.#coveredManifests, removed: this.#reconciler.removed };
   }
 
   async reconcile(signal: AbortSignal): Promise<Reconciled> {
@@ -56,7 +63,10 @@ export class LocalReplica {
     await this.#follower?.close();
     // Frees its lists of all files.
     this.#follower = undefined;
+    if (this.shipper !== undefined) this.#reconciler.removed = this.shipper.removedDatabases;
+    this.shipper = undefined;
     this.#last = await this.#reconciler.run(signal, this.#snapshotRequired);
+    if (this.#last.reconciled.state !== "Ahead") this.#reconciler.removed = new Set();
     this.#snapshotRequired = false;
     return this.#last.reconciled;
   }
@@ -129,7 +139,7 @@ export class LocalReplica {
     const found = await store.read();
     const before = found.found === "state" ? found.state.claim : undefined;
     const { slot } = image.position;
-    this.coveredManifests = await readCoveredManifests(replica, { claim: before, slot });
+    this.#coveredManifests = await readCoveredManifests(replica, { claim: before, slot });
     const claimed = claimedImage(new Image(image), claim, epoch);
     await prepareForOpen({
       replica,
@@ -140,6 +150,7 @@ export class LocalReplica {
       epoch,
       disk,
       matchesImage: false,
+      removed: this.#reconciler.removed,
       before: found.found === "state" ? found.state : undefined,
       signal,
     });

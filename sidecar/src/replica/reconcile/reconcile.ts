@@ -64,6 +64,8 @@ const END = { kind: "end" } as const;
  * lists the cases.
  */
 export class Reconciler {
+  /** The databases that the master of this process's last term has removed: see `Expectation`. */
+  removed: ReadonlySet<string> = new Set();
   readonly #deps: ReconcileDeps;
   readonly #config: ReconcileConfig;
   readonly #quarantine: Quarantine;
@@ -330,6 +332,7 @@ export class Reconciler {
       isAhead: true,
       shippedThroughMs: hasRebooted ? Infinity : (state.shippedThroughMs ?? 0),
       tablesMs: 0,
+      removed: this.removed,
     };
     const found = await findDamage(replica, image, expectation, signal);
     if (found.length > 0 || !hasRebooted) return found;

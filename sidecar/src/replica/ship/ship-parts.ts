@@ -100,6 +100,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     links,
     problems: deps.problems,
     isGroupOpen: () => appendQueue.isGroupOpen,
+    findRemovals: () => files.findRemovals(),
     restartCheckpoint: () => checkpoints.restartBackground(),
   });
   return {

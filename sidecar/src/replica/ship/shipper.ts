@@ -14,7 +14,7 @@ import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { Position, ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
-import type { ManifestPositions } from "../disk/database/covered-manifests.ts";
+import type { LastEpoch } from "./source/master-files.ts";
 import { CoveredSaver } from "./covered-saver.ts";
 import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
 import { Image } from "../../log/format/image.ts";
@@ -138,13 +138,13 @@ export class PrimaryShipper implements Shipper {
 
   /**
    * Call it before the master starts, if the disk is ahead of the image. If only by WAL and
-   * compactions, writes wait for no table. `manifests`: what the last run has saved.
+   * compactions, writes wait for no table.
    */
-  async diskIsAhead(manifests: ManifestPositions): Promise<void> {
+  async diskIsAhead(last: LastEpoch): Promise<void> {
     const { version } = this.#required;
     // The first round meets the same error, and reports it.
     this.#isResumed = await this.#files
-      .resume(this.#deps.image, manifests, this.#life.signal)
+      .resume(this.#deps.image, last, this.#life.signal)
       .catch(() => false);
     if (this.#isResumed) this.#required.satisfy(version);
   }
@@ -299,6 +299,11 @@ export class PrimaryShipper implements Shipper {
   othersStored(draft: Draft, appended: Appended): void {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
     this.#uploader.forgetTrimmed(draft.operations);
+  }
+
+  /** See `DatabaseSet.removed`. It stays valid after the epoch has ended. */
+  get removedDatabases(): ReadonlySet<string> {
+    return this.#files.removedDatabases;
   }
 
   get hasEnded(): boolean {

@@ -18,6 +18,7 @@ export interface WalRetentionDeps {
   /** While a group is being appended its files must stay. */
   readonly isGroupOpen: () => boolean;
   readonly restartCheckpoint: () => Promise<void>;
+  readonly findRemovals: () => Promise<void>;
   readonly problems: Problems;
 }
 
@@ -71,6 +72,7 @@ export class WalRetention {
     const nowMs = this.#clock.monotonicMs();
     if (nowMs - this.#lastPeekMs >= everyMs) {
       this.#lastPeekMs = nowMs;
+      await this.#deps.findRemovals();
       for (const { wals } of this.#deps.databases()) await wals.peek();
     }
     if (nowMs - this.#lastMeasuredMs < MEASURE_MS) return;

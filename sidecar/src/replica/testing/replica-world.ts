@@ -332,7 +332,8 @@ export class Member {
         : await this.follower.prepareForOpen(position, epoch + 1, deadline());
     const shipper = this.#makeShipper(image);
     const isAhead = this.follower === undefined;
-    if (isAhead) await shipper.diskIsAhead(this.localReplica.coveredManifests);
+    this.localReplica.shipper = shipper;
+    if (isAhead) await shipper.diskIsAhead(this.localReplica.lastEpoch);
     this.#running = shipper.run(this.#abort.signal).catch((error: unknown) => error);
     if (isAhead) await shipper.catchUp(deadline());
   }

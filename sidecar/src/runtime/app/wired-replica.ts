@@ -231,7 +231,8 @@ export class WiredReplica {
       pinnedKeys: () => shipper.pinnedKeys(),
       abandonedKeys: () => shipper.abandonedKeys(),
     });
-    await (ahead ? shipper.diskIsAhead(local.coveredManifests) : shipper.diskEqualsImage());
+    await (ahead ? shipper.diskIsAhead(local.lastEpoch) : shipper.diskEqualsImage());
+    local.shipper = shipper;
     this.#collector = new Collector(config.collector, collectorDeps);
     const endHint = {
       run: (ended: AbortSignal) => keepEndHint(config.member.leaseMs, shared, ended),

@@ -80,7 +80,8 @@ export class DatabaseInstance {
     // No master removes these links, but `rm -rf` of the whole data directory does.
     for (const [name, inode] of this.#inodes)
       if ((await fs.stat(this.#linkOf(name)))?.inode !== inode) return false;
-    if (!this.#inodes.has("LOCK")) return true;
+    // `forget` may have run in the meantime.
+    if (!this.#inodes.has("LOCK")) return this.#inodes.has(witness);
     // This LOCK may have been seen after the removal. Then the new database has an IDENTITY.
     if (await this.#isInPlace("LOCK"))
       return (await fs.stat(`${this.#location.path}/IDENTITY`)) !== undefined;

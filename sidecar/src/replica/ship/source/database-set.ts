@@ -1,5 +1,6 @@
 import { MetaMasterError } from "../../../base/errors.ts";
-import { databaseName } from "../../../log/format/database-name.ts";
+import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { ImageLayout } from "../../disk/files/image-layout.ts";
 import { below, type DatabaseLocation, type Layout } from "../../disk/files/layout.ts";
@@ -20,6 +21,10 @@ export class DatabaseSet {
   readonly #deps: DatabaseSetDeps;
   /** When the removal of a database was first seen. */
   readonly #removedMs = new Map<string, number>();
+  /** Databases that the master has removed since the last cut. */
+  readonly #removedSinceCut = new Set<string>();
+  /** Databases that a cut has found removed or replaced, until that is in the bucket. */
+  readonly #removedInCut = new Set<string>();
   #cut: Cut | undefined;
   #hasSeenAny = false;
 
@@ -68,7 +73,36 @@ export class DatabaseSet {
       const part = cut.databases.get(database.name);
       if (part?.manifest !== undefined) this.#removedMs.delete(database.name);
       if (part !== undefined) await database.follow(part, signal);
+      this.#removedSinceCut.delete(database.name);
+      if (database.replaced) this.#removedInCut.add(database.name);
     }
+  }
+
+  /**
+   * The databases that the master has removed or replaced, and whose old files the bucket may still
+   * have. Once the master has ended, nothing else tells them from lost ones (docs/decisions/0077).
+   */
+  get removed(): ReadonlySet<string> {
+    return new Set([...this.#removedInCut, ...this.#removedSinceCut]);
+  }
+
+  /** Continues with `removed` of the last epoch. Call it after `prepare`. */
+  async resumeRemovals(removed: ReadonlySet<string>): Promise<void> {
+    for (const database of this.all.filter(({ name }) => removed.has(name))) {
+      this.#removedInCut.add(database.name);
+      await database.replace("was removed in the last epoch");
+    }
+  }
+
+  /** Call it while no cut is taken, because a round waits for the bucket. */
+  async findRemovals(): Promise<void> {
+    for (const { name, guard } of this.all)
+      if (await guard.wasRemoved()) this.#removedSinceCut.add(name);
+  }
+
+  /** The bucket has a change of this file. A removal or replacement always has one of CURRENT. */
+  stored(file: ImagePath): void {
+    if (file.endsWith("/CURRENT")) this.#removedInCut.delete(databaseOf(file));
   }
 
   /** Forgets the databases that neither the disk nor the image has. */

@@ -114,17 +114,26 @@ export class HistoryGuard {
    */
   async checkRemoved(): Promise<void> {
     const { location } = this.#database;
-    const { hasOutlived, logger } = this.#deps;
+    const { logger } = this.#deps;
     const wasRemoved = (await this.#instance.wasRemoved()) === true || (await this.#wasMoved());
     if (!wasRemoved) throw this.withoutManifest(MISSING);
-    if ((this.#isStarting && this.#isAlone()) || !hasOutlived(location.name))
-      throw databaseGone(location);
+    if (!this.#isRemovalIntended()) throw databaseGone(location);
     logger.info(
       { database: location.name },
       `The master has removed the database ${location.name}. \`metamaster restore --time\` has it.`,
     );
     this.#floor.restart();
     await this.#instance.forget();
+  }
+
+  /** Whether the master has removed the database, by the evidence of `checkRemoved`. Needs no cut. */
+  async wasRemoved(): Promise<boolean> {
+    return (await this.#instance.wasRemoved()) === true && this.#isRemovalIntended();
+  }
+
+  #isRemovalIntended(): boolean {
+    const { name } = this.#database.location;
+    return !(this.#isStarting && this.#isAlone()) && this.#deps.hasOutlived(name);
   }
 
   /**

@@ -27,6 +27,14 @@ export interface DependentChanges {
   readonly extraFiles: boolean;
 }
 
+/** What is known of a disk that is ahead of the image. */
+export interface LastEpoch {
+  /** How much of each MANIFEST the log covers. */
+  readonly manifests: ManifestPositions;
+  /** See `DatabaseSet.removed`. */
+  readonly removed: ReadonlySet<string>;
+}
+
 /** See `ShipConfig`. */
 export interface MasterFilesConfig {
   readonly layout: Layout;
@@ -73,6 +81,15 @@ export class MasterFiles {
     return this.#databases.all;
   }
 
+  /** See `DatabaseSet.removed`. */
+  get removedDatabases(): ReadonlySet<string> {
+    return this.#databases.removed;
+  }
+
+  findRemovals(): Promise<void> {
+    return this.#databases.findRemovals();
+  }
+
   get unprotected(): UnprotectedFile[] {
     const unordered = this.#cuts.unordered.map((path) => ({ path, reason: "Unordered" as const }));
     const restless = this.#cuts.restless.paths.map((path) => ({
@@ -99,10 +116,12 @@ export class MasterFiles {
   /** See `ShippedDatabase.resume`. Throws like `takeCut`. */
   async resume(
     { sequences }: ImageState,
-    manifests: ManifestPositions,
+    { manifests, removed }: LastEpoch,
     signal: AbortSignal,
   ): Promise<boolean> {
     await this.prepare();
+    await this.#databases.resumeRemovals(removed);
+    if (this.removedDatabases.size > 0) return false;
     for (const database of this.databases) {
       const last = sequences.get(database.name);
       const known = manifests.get(database.name);
@@ -241,6 +260,7 @@ export class MasterFiles {
   durable(operations: readonly Operation[]): number {
     let bytes = 0;
     for (const operation of operations) {
+      if ("file" in operation) this.#databases.stored(operation.file);
       if (operation.type !== "append") continue;
       const database = this.#databases.get(databaseOf(operation.file));
       const parsed = parseFileName(operation.file.slice(operation.file.indexOf("/") + 1));

@@ -84,7 +84,7 @@ export class ShippedDatabase implements CutDatabase {
   #flushedBelow = 0;
   readonly #stream: WalStream;
   readonly #current: CurrentFile;
-  readonly #guard: HistoryGuard;
+  readonly guard: HistoryGuard;
   readonly #deps: ShippedDatabaseDeps;
 
   constructor(location: DatabaseLocation, given: ShippedDatabaseDeps) {
@@ -118,14 +118,14 @@ export class ShippedDatabase implements CutDatabase {
       sequenceCounter: this.#stream.sequenceCounter,
       onRecords: (file, feed) => {
         this.#stream.onRecords(file, feed);
-        if (this.#guard.read(file.cursor, feed.records)) return;
+        if (this.guard.read(file.cursor, feed.records)) return;
         // It keeps these records out of the log. The next cut finds out why they went back.
         deps.requireCheckpoint({ reason: "Reopen", message: `${location.name} went back` });
       },
     });
     this.manifest = new ManifestTracker(deps, location.path);
     this.#current = new CurrentFile(deps.fs, location.path);
-    this.#guard = new HistoryGuard(this, deps);
+    this.guard = new HistoryGuard(this, deps);
     this.#passedBelow =
       this.#newestShipped("wal")?.number ?? (this.shippedManifest() === undefined ? 0 : Infinity);
   }
@@ -145,7 +145,7 @@ export class ShippedDatabase implements CutDatabase {
 
   manifestStat(): Promise<ManifestStat | undefined> {
     return this.#current.mark().catch((error: unknown) => {
-      throw isKind(error, "corrupt") ? this.#guard.withoutManifest(damagedBy(error)) : error;
+      throw isKind(error, "corrupt") ? this.guard.withoutManifest(damagedBy(error)) : error;
     });
   }
 
@@ -181,7 +181,7 @@ export class ShippedDatabase implements CutDatabase {
     const manifest = await this.manifestStat();
     if (manifest === undefined || manifest.name !== this.shippedManifest()) return;
     await this.manifest.follow(manifest, undefined, signal);
-    await this.#guard.diskEqualsImage();
+    await this.guard.diskEqualsImage();
     for (const name of [
       newestOptions(await this.#deps.listings.list(this.location.path)),
       "IDENTITY",
@@ -324,20 +324,20 @@ export class ShippedDatabase implements CutDatabase {
     const { fs } = this.#deps;
     const shipped = this.replaced ? undefined : this.shippedManifest();
     if (manifest === undefined) {
-      if (shipped !== undefined) await this.#guard.checkRemoved();
-      if (!this.isGone) await this.#replace("was removed");
+      if (shipped !== undefined) await this.guard.checkRemoved();
+      if (!this.isGone) await this.replace("was removed");
       this.isGone = true;
       return;
     }
     this.isGone = false;
-    if (await this.#guard.isReplacedFile(manifest)) return await this.#replace();
+    if (await this.guard.isReplacedFile(manifest)) return await this.replace();
     // A WAL that went before the first MANIFEST was read may be of an earlier database in this place.
     if (
       shipped === undefined &&
       this.manifest.name === "" &&
       this.wals.files.some(({ gone }) => gone)
     )
-      return await this.#replace("may have been replaced before it was read");
+      return await this.replace("may have been replaced before it was read");
     const entries = await this.#deps.listings.list(this.location.path);
     const options = newestOptions(entries);
     this.hasNewOptions =
@@ -358,7 +358,7 @@ export class ShippedDatabase implements CutDatabase {
     await this.manifest.follow(manifest, wal, signal).catch((error: unknown) => {
       throw asDamage(this.imagePath(manifest.name), error);
     });
-    if (await this.#guard.isAnotherDatabase(manifest)) return await this.#replace();
+    if (await this.guard.isAnotherDatabase(manifest)) return await this.replace();
     this.#findLocalFamilies(entries);
     await this.#findFlushedWals();
     this.#stream.setMinimum(this.minimumWal);
@@ -422,7 +422,7 @@ export class ShippedDatabase implements CutDatabase {
     const isShipped = !this.replaced && this.manifest.name === this.shippedManifest();
     const wals = this.#walsOf(cut);
     await this.#stream.readAhead(wals, signal);
-    if (!isShipped && (await this.#guard.lacksObsoleteWals())) return await this.#replace();
+    if (!isShipped && (await this.guard.lacksObsoleteWals())) return await this.replace();
     this.#stream.confirmGaps();
     for (const { number } of wals) {
       const error = this.wals.get(number)?.readError;
@@ -460,7 +460,7 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   masterStarting(): void {
-    this.#guard.masterStarting();
+    this.guard.masterStarting();
   }
 
   /** Does the database need this file of the image, by the last cut? False if that isn't certain. */
@@ -507,7 +507,7 @@ export class ShippedDatabase implements CutDatabase {
    * The database was destroyed, and another one was created or restored in its place: names and
    * numbers are used again for other content. A checkpoint replaces all of the image.
    */
-  async #replace(what = "was replaced by another database"): Promise<void> {
+  async replace(what = "was replaced by another database"): Promise<void> {
     this.replaced = true;
     this.#flushedBelow = 0;
     this.#announced = undefined;
@@ -579,7 +579,7 @@ export class ShippedDatabase implements CutDatabase {
 
   async close(): Promise<void> {
     await this.#transactionsFound;
-    await this.#guard.close();
+    await this.guard.close();
     await this.wals.close();
     await this.manifest.close();
   }
