@@ -26,6 +26,21 @@ beforeAll(async () => {
 const verify = (master: string, directory: string): Promise<number> =>
   verifyRows(master, ["verify-journal", directory, `--flush=${FLUSH_ROWS}`]);
 
+test.each([
+  ["write DATA/db --disable-wal", "NoWal", 11, true],
+  ["write DATA/db --sync --cfs=3", "OnSync", 13, false],
+])("with OnSync, the status of `%s` is %s", async (command, reason, code, namesCause) => {
+  const member = cluster.member("alpha", { more: "durability: OnSync", lease: "15s" });
+  const words = command.replace("DATA", member.data).split(" ");
+  member.start(program ?? "", ...words, "--flush=5", "--rate=20");
+  await until(`the master has flushed, and the reason is ${reason}`, async () => {
+    const writes: { reason?: string } = (await member.status())?.["acknowledgedWrites"] ?? {};
+    return progressOf(member).acknowledged > 20 && writes.reason === reason;
+  });
+  const status = await member.cli("status");
+  expect([status.code, status.out.includes("disableWAL")]).toEqual([code, namesCause]);
+});
+
 test("a master with a journal loses no acknowledged row in kills and switchovers", async () => {
   if (program === undefined) return;
   const master = program;

@@ -66,6 +66,7 @@ export class ManifestState {
   #lastSequence = 0n;
   #largestColumnFamily = 0;
   #lastFlushEnd = 0;
+  #bypassedWal = 0;
   #first: FirstNumbers = {
     nextFileNumber: undefined,
     minLogNumberToKeep: 0,
@@ -90,6 +91,7 @@ export class ManifestState {
     copy.#lastSequence = this.#lastSequence;
     copy.#largestColumnFamily = this.#largestColumnFamily;
     copy.#lastFlushEnd = this.#lastFlushEnd;
+    copy.#bypassedWal = this.#bypassedWal;
     copy.#first = { ...this.#first, logNumbers: new Map(this.#first.logNumbers) };
     return copy;
   }
@@ -101,6 +103,15 @@ export class ManifestState {
   /** Offset after the last edit, or its atomic group, that has set a log number. */
   get lastFlushEnd(): number {
     return this.#lastFlushEnd;
+  }
+
+  /**
+   * The last WAL that was empty at two flushes in a row, so the rows were written with
+   * `disableWAL`; 0: none. RocksDB begins a new WAL for a flush unless the current one is empty
+   * (db/db_impl/db_impl_write.cc, SwitchMemtable).
+   */
+  get bypassedWal(): number {
+    return this.#bypassedWal;
   }
 
   get databaseId(): string | undefined {
@@ -272,6 +283,8 @@ export class ManifestState {
 
   #applyToColumnFamily(family: MutableColumnFamily, edit: VersionEdit, end: number): void {
     if (edit.comparator !== undefined) family.comparator = edit.comparator;
+    const isFlush = edit.addedTables.length > 0 && edit.deletedTables.length === 0;
+    if (isFlush && edit.logNumber === family.logNumber) this.#bypassedWal = family.logNumber;
     if (edit.logNumber !== undefined) family.logNumber = Math.max(family.logNumber, edit.logNumber);
     for (const { number } of edit.deletedTables) family.tables.delete(number);
     for (const table of edit.addedTables) {

@@ -18,6 +18,7 @@ const STATUS_BY_REASON = {
   NeverSyncs: "False",
   WritesOutside: "False",
   ManualWalFlush: "False",
+  NoWal: "False",
   MappedFile: "False",
   DirectClients: "False",
   FileTooLarge: "False",

@@ -184,6 +184,13 @@ test.each([
   ["Link", "OnReply", "Protected", 1],
   ["Name", "OnReply", "Unprotected", 0],
   ["Name", "Async", "Async", 1],
+  ["NoWal", "OnSync", "Unprotected", 0],
+  ["NoWal", "NoSyncYet", "Unprotected", 0],
+  ["NoWal", "OnReply", "Unprotected", 0],
+  ["NoWal", "RepliesOnly", "Unprotected", 0],
+  ["NoWal", "Barrier", "Async", 1],
+  ["NoOwnWal", "NoSyncYet", "Unknown", 1],
+  ["NoOwnWal", "OnSync", "Protected", 1],
   ["Unordered", "OnReply", "Protected", 1],
   ["Unordered", "OnSync", "Protected", 0],
 ] as const)(

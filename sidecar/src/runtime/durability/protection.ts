@@ -5,6 +5,7 @@ const FILES_SHOWN_MAX = 5;
 const PATH_SHOWN_MAX = 200;
 
 export type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
+type FileReason = UnprotectedFiles[number]["reason"];
 type State = "Protected" | "Idle" | "Unknown" | "Unprotected" | "Async";
 
 /** By the setting, not by the present successor: writes from before its drop may be in the tails. */
@@ -66,6 +67,10 @@ export const DURABILITY_REASONS = {
     "Unprotected",
     "With manual_wal_flush, the master may answer before it writes to the WAL of FILES. Use `durability: OnSync`. A statically linked master needs a dynamic build for that, or must call the barrier.",
   ],
+  NoWal: [
+    "Unprotected",
+    "The master writes to FILES with RocksDB's `disableWAL`, so its rows are only in its memory until a flush. No setting protects them. Turn its WAL on.",
+  ],
   MappedFile: [
     "Unprotected",
     "The master writes to FILES through a mapping, where a held reply may miss a change. Use `durability: OnSync`. If a failover doesn't need a file, add it to `exclude`.",
@@ -123,7 +128,7 @@ export function protectionOf(
 ): Protection {
   const named = (why: string): string[] =>
     unprotected.filter((file) => file.reason === why).map(({ path }) => path);
-  const found = verdictOf(mechanism, inspection, named("TooLarge"), named("Name"));
+  const found = verdictOf(mechanism, inspection, named);
   const blind = whyBlind(found.reason, mechanism.failure, inspection);
   const { reason, files = [] }: Verdict = blind.length > 0 ? { reason: "NotInspected" } : found;
   const [usual, text] = DURABILITY_REASONS[reason];
@@ -176,14 +181,15 @@ export function withoutWalText(files: readonly string[]): string {
 }
 
 /** False if `reason` says it already, or makes it harmless. */
-function cautionsFor(
-  reason: Verdict["reason"],
-): Record<UnprotectedFiles[number]["reason"], string | false> {
+function cautionsFor(reason: Verdict["reason"]): Record<FileReason, string | false> {
   // With held syncs, a power failure can leave the same state.
   const isHeld = reason === "OnSync";
   return {
     TooLarge: reason !== "FileTooLarge" && DURABILITY_REASONS.FileTooLarge[1],
     Name: reason !== "FileNameUnsupported" && DURABILITY_REASONS.FileNameUnsupported[1],
+    NoWal: reason !== "NoWal" && DURABILITY_REASONS.NoWal[1],
+    NoOwnWal:
+      "The master writes to FILES with RocksDB's `disableWAL`. Unless it recovers those rows from a journal in the data directory, turn its WAL on.",
     Restless:
       "Files come and go in FILES faster than the sidecar can list them. After a failover, one that was created or renamed in the last milliseconds can be missing. If they are temporary, add them to `exclude`.",
     Link: "FILES is a symbolic link, which is not replicated. If the master needs it after a failover, create it on every member. Then add it to `exclude`.",
@@ -199,9 +205,9 @@ function cautionsFor(
 function verdictOf(
   mechanism: Verdict,
   inspection: Inspection | undefined,
-  tooLarge: readonly string[],
-  misnamed: readonly string[],
+  named: (why: FileReason) => readonly string[],
 ): Verdict {
+  const [tooLarge, misnamed] = [named("TooLarge"), named("Name")];
   const { reason } = mechanism;
   const [state] = DURABILITY_REASONS[reason];
   if (state === "Async" && inspection?.hasDatabase === false) return { reason: "MasterStarting" };
@@ -211,6 +217,7 @@ function verdictOf(
   if (state === "Async" || state === "Unprotected") return mechanism;
   if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
   if (misnamed.length > 0) return { reason: "FileNameUnsupported", files: misnamed };
+  if (named("NoWal").length > 0) return { reason: "NoWal", files: named("NoWal") };
   if (inspection === undefined) return { reason: "MasterStarting" };
   const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;
   if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };
@@ -218,6 +225,8 @@ function verdictOf(
     if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
     if (mapped.length > 0) return { reason: "MappedFile", files: mapped };
   }
+  if (reason === "NoSyncYet" && named("NoOwnWal").length > 0)
+    return { reason, files: [...(mechanism.files ?? []), ...named("NoOwnWal")] };
   // `NoSyncYet` is as unknown, and raises no alert for an idle master that opens nothing yet.
   return hasDatabase || reason === "NoSyncYet" ? mechanism : { reason: "MasterStarting" };
 }

@@ -17,9 +17,6 @@ import { ManifestTracker } from "./manifest-tracker.ts";
 import { WalSet } from "./wal-set.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 
-/** Up to this size a file holds a process ID or the like, and no journal. */
-const MARKER_BYTES_MAX = 64;
-
 /** What the guard reads of a `ShippedDatabase`. */
 interface Guarded {
   readonly location: DatabaseLocation;
@@ -235,11 +232,7 @@ export class HistoryGuard {
   /** The log has no other file from which a master could rebuild this database. */
   #isAlone(): boolean {
     const { shipped } = this.#deps;
-    const mayHaveRows = (path: string): boolean => {
-      const file = shipped.files.get(path);
-      return file !== undefined && file.kind !== "directory" && file.size > MARKER_BYTES_MAX;
-    };
-    return shipped.databases.length === 1 && !shipped.filesOf("").some(mayHaveRows);
+    return shipped.databases.length === 1 && !shipped.mayHaveJournal;
   }
 
   /** The master has closed the database, renamed its directory, and opened it there. */

@@ -1,3 +1,4 @@
+import { posix } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
 import type { ImagePath, Operation } from "../../../log/format/entry.ts";
@@ -99,8 +100,19 @@ export class MasterFiles {
     const skipped = this.#listing?.skipped ?? [];
     return [
       ...this.extraFiles.unprotected,
-      ...firstOfEach([...unordered, ...restless, ...skipped]),
+      ...firstOfEach([...unordered, ...restless, ...skipped, ...this.#withoutWal()]),
     ];
+  }
+
+  #withoutWal(): UnprotectedFile[] {
+    const found = this.databases.filter(bypassesWal);
+    if (found.length === 0) return [];
+    const mayHaveJournal =
+      found.length < this.databases.length || this.#deps.shipped.mayHaveJournal;
+    return found.map(({ location }) => ({
+      path: `${posix.relative(this.#layout.dataDirectory, location.path) || "."}/`,
+      reason: mayHaveJournal ? "NoOwnWal" : "NoWal",
+    }));
   }
 
   /** The master has not started yet. */
@@ -305,6 +317,12 @@ export class MasterFiles {
     this.#listing = listing;
     return listing.extraFiles;
   }
+}
+
+/** The master has flushed rows that it wrote without the WAL, and has not used the WAL since. */
+function bypassesWal({ wals, manifest }: ShippedDatabase): boolean {
+  const newest = wals.files.at(-1);
+  return newest?.number === manifest.state.bypassedWal && newest.cursor.batches === 0;
 }
 
 function firstOfEach(files: readonly UnprotectedFile[]): UnprotectedFile[] {

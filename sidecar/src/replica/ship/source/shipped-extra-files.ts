@@ -37,8 +37,18 @@ export interface UnprotectedFile {
    * - `Unordered`: the last cut could not measure it and the other files at one instant.
    * - `Restless`: files come and go in this directory so fast that a cut may lack one.
    * - `Link`, `Name`: it is not replicated.
+   * - `NoWal`: this database is written with `disableWAL`, and no other file can have its rows.
+   * - `NoOwnWal`: the same, but another database or an extra file may be its journal.
    */
-  readonly reason: "TooLarge" | "ChangesWhileRead" | "Unordered" | "Restless" | "Link" | "Name";
+  readonly reason:
+    | "TooLarge"
+    | "ChangesWhileRead"
+    | "Unordered"
+    | "Restless"
+    | "Link"
+    | "Name"
+    | "NoWal"
+    | "NoOwnWal";
 }
 
 interface Seen {

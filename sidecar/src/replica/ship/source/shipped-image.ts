@@ -13,6 +13,9 @@ import { accessOf } from "../../../log/format/image.ts";
 import type { ChunkedFile, ImageState } from "../../../log/format/image-state.ts";
 import { sameOwner } from "../../disk/files/file-access.ts";
 
+/** Up to this size a file holds a process ID or the like, and no journal. */
+const MARKER_BYTES_MAX = 64;
+
 export type ShippedFile = { readonly access: Access } & (
   | { readonly kind: "append"; readonly size: number }
   | { readonly kind: "table"; readonly size: number; readonly sha256: Digest; readonly key: string }
@@ -66,6 +69,14 @@ export class ShippedImage {
   /** The names of the databases that have any file. */
   get databases(): string[] {
     return [...this.#byDatabase.keys()].filter((name) => name !== "");
+  }
+
+  /** Whether a master could rebuild a database from an extra file. */
+  get mayHaveJournal(): boolean {
+    return this.filesOf("").some((path) => {
+      const file = this.#files.get(path);
+      return file !== undefined && file.kind !== "directory" && file.size > MARKER_BYTES_MAX;
+    });
   }
 
   filesOf(database: string): ImagePath[] {
