@@ -79,3 +79,26 @@ test.each([
   expect(text).toContain(`failed on m-1: ${shown}.`);
   expect(text?.includes("spec.update.startTimeout")).toBe(isSlow);
 });
+
+const crashed = { terminated: { exitCode: 7, message: "a mistake\n" } };
+
+test.each<[string, object[]]>([
+  [
+    "its next container was stopped",
+    [{ lastState: crashed, state: { terminated: { exitCode: 143 } } }],
+  ],
+  ["they are reported late", [{ state: { terminated: { exitCode: 7 } } }, { lastState: crashed }]],
+])("the status has the last lines of a master if %s", (_what, states) => {
+  const name = testCluster().spec.masterContainer;
+  const container = { name, image: "", imageID: "", ready: false, restartCount: 1 };
+  const failedCanary = { member: "m-1", epoch: 2, cause: "Ended", reason: "" };
+  const report = { role: "Primary", reason: "", epoch: 3, since: "", failedCanary } as const;
+  const observations = states.map((state) => {
+    const pod = { metadata, status: { containerStatuses: [{ ...container, ...state }] } };
+    return [member(0, 3, true, { report }), member(1, 3, false, { pod })];
+  });
+  expect(statusAfter(old(1), leading(2), ...observations)).toMatchObject({
+    reason: "it exited with code 7",
+    lastLines: "a mistake",
+  });
+});

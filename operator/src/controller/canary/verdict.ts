@@ -158,9 +158,12 @@ function withLastLines(status: RolloutStatus, facts: VerdictFacts): RolloutStatu
   const container = failed?.pod.status?.containerStatuses?.find(
     ({ name }) => name === cluster.spec.masterContainer,
   );
-  const ended = container?.state?.terminated ?? container?.lastState?.terminated;
-  if (status.lastLines !== undefined || ended === undefined) return status;
-  const lastLines = (ended.message ?? "").trim().slice(-LINES_CHARS_MAX);
+  const ends = [container?.state, container?.lastState].flatMap((each) => each?.terminated ?? []);
+  // The next container only waits at the gate, and ends without a line when the pod is replaced.
+  const ended = ends.find(({ message }) => message) ?? ends[0];
+  const lastLines = (ended?.message ?? "").trim().slice(-LINES_CHARS_MAX);
+  const isNew = status.lastLines === undefined || (status.lastLines === "" && lastLines !== "");
+  if (ended === undefined || !isNew) return status;
   return { ...status, reason: withExit(status, ended), lastLines };
 }
 
