@@ -25,13 +25,29 @@ async function untilState(state: string): Promise<RunStatus | undefined> {
   return (await fixture.cluster()).status?.backup;
 }
 
+/** Only a resource that has led its cluster makes backups. */
+async function applyToStoppedCluster(): Promise<void> {
+  await fixture.apply({ replicas: 0 });
+  await fixture.untilCondition("Ready", /ScaledToZero/);
+  const lastSnapshot = { slot: 1, time: "2026-01-01T00:00:00Z" };
+  await fixture.patchStatus("mmc", fixture.name, { lastSnapshot });
+  await fixture.apply({ replicas: 0, backup });
+}
+
 async function endJob(job: string, time: string, reason?: string): Promise<void> {
   await fixture.server.kubectl(["create", "job", job, `--from=cronjob/${fixture.name}-backup`]);
   await finishJob(fixture, job, time, reason);
 }
 
-test("the status keeps the results of deleted Jobs, but not those of another store", async () => {
+test("a new resource without members makes no backups, because it may be a copy", async () => {
   await fixture.apply({ replicas: 0, backup });
+  await untilState("Pending");
+  const cronJob = await fixture.get("cronjob", `${fixture.name}-backup`);
+  expect(cronJob).toHaveProperty("spec.suspend", true);
+});
+
+test("the status keeps the results of deleted Jobs, but not those of another store", async () => {
+  await applyToStoppedCluster();
   expect(await untilState("Pending")).toHaveProperty("dueBy");
   await endJob("good", "2100-01-01T00:00:00Z");
   await untilState("Succeeded");
@@ -58,7 +74,7 @@ test("the status keeps the results of deleted Jobs, but not those of another sto
 });
 
 test("a drill fails if its master has crashed, although its Job is complete", async () => {
-  await fixture.apply({ replicas: 0, backup });
+  await applyToStoppedCluster();
   await untilState("Pending");
   expect(await fixture.get("cronjob", `${fixture.name}-drill`)).toHaveProperty(
     "spec.suspend",
@@ -99,7 +115,7 @@ test("a drill fails if its master has crashed, although its Job is complete", as
 });
 
 test("a stuck Job that is deleted counts as failed", async () => {
-  await fixture.apply({ replicas: 0, backup });
+  await applyToStoppedCluster();
   const before = await untilState("Pending");
   const active = { job: "stuck", problem: "Container backup can't start." };
   await fixture.patchStatus("mmc", fixture.name, { backup: { ...before, active } });

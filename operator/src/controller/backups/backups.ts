@@ -34,6 +34,7 @@ import {
 } from "../../objects/stores/cron-jobs.ts";
 import { locationOf } from "../../objects/stores/store-access.ts";
 import type { ClusterState } from "../cluster-state.ts";
+import { isLedElsewhere } from "../conditions/no-primary.ts";
 import { RetryBackoff } from "../retry-backoff.ts";
 import { crashOf, endOf, failureOf, podProblem, type JobEnd } from "./job-result.ts";
 import { nextStartMs, settingsError } from "./run-settings.ts";
@@ -84,7 +85,9 @@ export class Backups {
     for (const kind of runKinds) {
       // Until this cluster has made a backup, a drill would fail, or test those of another one.
       const isSuspended =
-        founding !== undefined || (kind === "drill" && statuses.backup?.lastSuccess === undefined);
+        founding !== undefined ||
+        !ownsBackups({ cluster, members }) ||
+        (kind === "drill" && statuses.backup?.lastSuccess === undefined);
       const asked = runOf(cluster, kind);
       const run = asked && { ...asked, isSuspended };
       const rejection = await this.#apply(cluster, kind, run);
@@ -313,6 +316,17 @@ export class Backups {
   #warn(job: V1Job, error: unknown): undefined {
     this.#deps.logger.warn({ err: error, key: keyOf(job) }, "Can't read the pod of a Job");
   }
+}
+
+/**
+ * Whether this resource has led the cluster last. A copy in another namespace has the same bucket
+ * and timeline, so its runs would expire the original's backups by its own `keep`.
+ */
+function ownsBackups({ cluster, members }: Pick<ClusterState, "cluster" | "members">): boolean {
+  if (hasSnapshot(members)) return true;
+  const { backup, lastSnapshot } = cluster.status ?? {};
+  // Without members, only the status remembers it. `since` is unset during a suspension.
+  return !members.some(isLedElsewhere) && (backup ? backup.since : lastSnapshot) !== undefined;
 }
 
 function earlier(time: string, other = time): string {
