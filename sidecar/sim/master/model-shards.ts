@@ -77,9 +77,9 @@ export class ModelShards {
   }
 
   /** Removes the current shard, and writes to a new one. */
-  *replace(): Step {
+  *replace(isKept = false): Step {
     if (this.#current !== undefined) yield* this.#drop(this.#current);
-    yield* this.job();
+    yield* this.job(isKept);
   }
 
   *#drop(shard: Shard): Step {

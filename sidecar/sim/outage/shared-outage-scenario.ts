@@ -134,7 +134,7 @@ class SharedOutage {
     if (!this.#context.profile.master.workload.shards) return;
     await this.#wait(1500 * this.#random.float());
     this.#primary.master?.runJob(function* ({ shards }) {
-      if (shards !== undefined) yield* shards.replace();
+      if (shards !== undefined) yield* shards.replace(true);
     });
   }
 

@@ -19,6 +19,7 @@ import type { ReplicaDeps } from "./replica-deps.ts";
 import type { FileIdentity } from "./local-state.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
+import { instanceAt, type RemovedDatabases } from "./database/removed-databases.ts";
 
 /** How a disk may differ from an image. */
 export interface Expectation {
@@ -39,8 +40,7 @@ export interface Expectation {
   readonly tablesMs: number;
   /** Tables that have another modification time now are always read. */
   readonly identities?: ReadonlyMap<ImagePath, FileIdentity>;
-  /** The master has removed these databases of the image. Others may be in their places. */
-  readonly removed?: ReadonlySet<string> | undefined;
+  readonly removed?: RemovedDatabases | undefined;
 }
 
 /** The disk must hold the image and nothing newer. Reads no tables. */
@@ -62,8 +62,8 @@ export async function findDamage(
   const untilMs = clock.monotonicMs() + expectation.tablesMs;
   const found: Damage[] = [];
   const databases = expectation.isAhead ? await readDatabases(replica, whole, found) : undefined;
-  const files = [...whole.files].filter(([path]) => !expectation.removed?.has(databaseOf(path)));
-  const image = files.length < whole.files.size ? { ...whole, files: new Map(files) } : whole;
+  const image = await withoutRemoved(replica, whole, expectation);
+  const files = [...image.files];
   const isTable = ([, { kind }]: (typeof files)[number]): boolean => kind === "table";
   for (const each of [...files.filter((file) => !isTable(file)), ...files.filter(isTable)]) {
     const [path] = each;
@@ -84,6 +84,19 @@ export async function findDamage(
     found.push(...(await checkNewTables(replica, database, { image, untilMs }, signal)));
   }
   return found;
+}
+
+async function withoutRemoved(
+  { fs, layout }: Deps,
+  image: ImageState,
+  { removed }: Expectation,
+): Promise<ImageState> {
+  if (!removed?.size) return image;
+  const names = new Set<string>();
+  for (const location of layout.databasesOf(image.files))
+    if (removed.get(location.name) === (await instanceAt(fs, location))) names.add(location.name);
+  const files = [...image.files].filter(([path]) => !names.has(databaseOf(path)));
+  return { ...image, files: new Map(files) };
 }
 
 /** By name. Those that RocksDB could not open are added to `found` instead. */

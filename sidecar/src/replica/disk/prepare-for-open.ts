@@ -16,6 +16,7 @@ import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
 import { addRequiredWals } from "./required-wal.ts";
 import { findTornWals, truncateTornWals } from "./torn-wals.ts";
 import { removeLinks } from "./files/own-folders.ts";
+import type { RemovedDatabases } from "./database/removed-databases.ts";
 
 export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
@@ -32,8 +33,7 @@ export interface PrepareForOpenInput {
   readonly before:
     | Pick<LocalState, "image" | "identities" | "runs" | "shippedThroughMs">
     | undefined;
-  /** See `Expectation`. */
-  readonly removed?: ReadonlySet<string>;
+  readonly removed?: RemovedDatabases;
   readonly signal: AbortSignal;
 }
 

@@ -182,20 +182,6 @@ test("a master that keeps running may remove its last database", async () => {
   expect(names()).toEqual([]);
 });
 
-describe("in the next term, a database is not taken for removed", () => {
-  test.each<[string, () => Promise<unknown>]>([
-    ["that was lost after the master had ended", async () => undefined],
-    ["whose predecessor's removal is in the log", changes["removes one"]!],
-  ])("%s", async (_, before) => {
-    await before();
-    const { path } = await shard("s");
-    await primary.die();
-    await remove(path);
-    expect(await primary.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
-    expect(existsSync(`${path}/CURRENT`)).toBe(true);
-  });
-});
-
 test("a database that one entry replaces leaves no file beside the next", async () => {
   const old = await shard("s");
   standby = world.member("b");

@@ -28,6 +28,7 @@ import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";
 import { listDataDirectory } from "../disk/local-files.ts";
 import { findTornWals, truncateTornWals } from "../disk/torn-wals.ts";
 import { walTorn } from "./reconcile-errors.ts";
+import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 
 /**
  * One member's disk: compares it with the log, follows the log, or prepares the disk for the
@@ -46,7 +47,7 @@ export class LocalReplica {
   /** Of the epoch before `prepareAhead`. If the new one can't be opened, the next one has none. */
   #coveredManifests: ManifestPositions = new Map();
   /** Set it to each term's shipper. The next reconciliation asks it, and then lets it go. */
-  shipper: { readonly removedDatabases: ReadonlySet<string> } | undefined;
+  shipper: { readonly removedDatabases: RemovedDatabases } | undefined;
 
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
@@ -54,7 +55,7 @@ export class LocalReplica {
   }
 
   /** What the shipper needs after `prepareAhead`. */
-  get lastEpoch(): { manifests: ManifestPositions; removed: ReadonlySet<string> } {
+  get lastEpoch(): { manifests: ManifestPositions; removed: RemovedDatabases } {
     return { manifests: this.#coveredManifests, removed: this.#reconciler.removed };
   }
 
@@ -66,7 +67,7 @@ export class LocalReplica {
     if (this.shipper !== undefined) this.#reconciler.removed = this.shipper.removedDatabases;
     this.shipper = undefined;
     this.#last = await this.#reconciler.run(signal, this.#snapshotRequired);
-    if (this.#last.reconciled.state !== "Ahead") this.#reconciler.removed = new Set();
+    if (this.#last.reconciled.state !== "Ahead") this.#reconciler.removed = new Map();
     this.#snapshotRequired = false;
     return this.#last.reconciled;
   }
@@ -175,6 +176,7 @@ export class LocalReplica {
       shippedThroughMs: isShipped ? Infinity : (state?.shippedThroughMs ?? 0),
       tablesMs: TABLES_BEFORE_OPEN_MS,
       identities: identitiesIn(image, state),
+      removed: this.shipper?.removedDatabases,
     };
     replica.damage.throwIfAny(await findDamage(replica, image, expectation, signal));
     const { databases } = await listDataDirectory(replica, image);

@@ -32,6 +32,7 @@ import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts"
 import { findSequenceGap } from "./sequence-gap.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
+import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 
 export interface ReconcileConfig {
   readonly beginning: Beginning;
@@ -64,8 +65,8 @@ const END = { kind: "end" } as const;
  * lists the cases.
  */
 export class Reconciler {
-  /** The databases that the master of this process's last term has removed: see `Expectation`. */
-  removed: ReadonlySet<string> = new Set();
+  /** From the last term of this process. */
+  removed: RemovedDatabases = new Map();
   readonly #deps: ReconcileDeps;
   readonly #config: ReconcileConfig;
   readonly #quarantine: Quarantine;

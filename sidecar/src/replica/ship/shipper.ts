@@ -26,6 +26,7 @@ import { makeShipParts, type ShipParts } from "./ship-parts.ts";
 import { barrierFailed } from "./ship-errors.ts";
 import type { CheckpointReason, ShippedCut, Shipper, ShipStatus } from "./ship-types.ts";
 import { type ChangingFile, type Cut } from "./source/cut.ts";
+import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 
 /** Less than this is encoded and cut in a fraction of the time that a put takes. */
 const GATHER_BYTES_MAX = 256 * 1024;
@@ -301,8 +302,8 @@ export class PrimaryShipper implements Shipper {
     this.#uploader.forgetTrimmed(draft.operations);
   }
 
-  /** See `DatabaseSet.removed`. It stays valid after the epoch has ended. */
-  get removedDatabases(): ReadonlySet<string> {
+  /** It stays valid after the epoch has ended. */
+  get removedDatabases(): RemovedDatabases {
     return this.#files.removedDatabases;
   }
 
@@ -511,7 +512,7 @@ export class PrimaryShipper implements Shipper {
     this.#apply(draft, appended);
     if (draft.isAcknowledged !== true)
       this.#groupCommit.putTook(this.#deps.clock.monotonicMs() - appended.sentMs);
-    this.#lag.settled(this.#files.durable(draft.operations));
+    this.#lag.settled(this.#files.durable(draft));
   }
 
   #apply(draft: Draft, appended: Appended): void {

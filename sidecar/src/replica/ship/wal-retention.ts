@@ -33,6 +33,7 @@ export class WalRetention {
   readonly #deps: WalRetentionDeps;
   readonly #stopping = new Notify();
   #lastPeekMs: number;
+  #lastRoundMs = Infinity;
   #lastMeasuredMs = Number.NEGATIVE_INFINITY;
   #isStopped = false;
   retainedBytes = 0;
@@ -46,7 +47,8 @@ export class WalRetention {
 
   /** A round finds and links WALs itself. */
   roundBegins(): void {
-    this.#lastPeekMs = this.#clock.monotonicMs();
+    this.#lastRoundMs = this.#clock.monotonicMs();
+    this.#lastPeekMs = this.#lastRoundMs;
   }
 
   stop(): void {
@@ -58,7 +60,7 @@ export class WalRetention {
   async run(signal: AbortSignal): Promise<void> {
     while (!this.#isStopped) {
       const everyMs = Math.max(PEEK_MS_MIN, this.#config.maxDelayMs);
-      await sleepOrNotified(this.#clock, everyMs, { notify: this.#stopping, since: 0 }, signal);
+      await sleepOrNotified(this.#clock, PEEK_MS_MIN, { notify: this.#stopping, since: 0 }, signal);
       signal.throwIfAborted();
       try {
         await this.#retain(everyMs);
@@ -70,9 +72,10 @@ export class WalRetention {
 
   async #retain(everyMs: number): Promise<void> {
     const nowMs = this.#clock.monotonicMs();
+    // Whatever `maxDelay` is: only this shows that a database was still open after its removal.
+    if (nowMs - this.#lastRoundMs >= PEEK_MS_MIN) await this.#deps.findRemovals();
     if (nowMs - this.#lastPeekMs >= everyMs) {
       this.#lastPeekMs = nowMs;
-      await this.#deps.findRemovals();
       for (const { wals } of this.#deps.databases()) await wals.peek();
     }
     if (nowMs - this.#lastMeasuredMs < MEASURE_MS) return;

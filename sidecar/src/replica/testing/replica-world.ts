@@ -304,8 +304,11 @@ export class Member {
     }
   }
 
-  /** Claims the next epoch and ships what its model database writes. */
-  async lead(): Promise<void> {
+  /**
+   * Claims the next epoch and ships what its model database writes. `openEnd`: of an unfinished
+   * group.
+   */
+  async lead(openEnd?: Position): Promise<void> {
     const reconciled = await this.reconcile();
     let end = EMPTY_IMAGE.position;
     let epoch = 0;
@@ -317,7 +320,7 @@ export class Member {
       end = this.follower.seen;
       epoch = this.follower.image.epoch;
     } else ({ position: end, epoch } = reconciled.image);
-    this.writer = await this.claim(end, epoch + 1);
+    this.writer = await this.claim(openEnd ?? end, epoch + 1);
     const { position } = this.writer;
     const image =
       this.follower === undefined

@@ -96,6 +96,11 @@ export class DatabaseInstance {
     return !wasLeftOpen && (await fs.stat(this.#linkOf("LOCK"))) !== undefined;
   }
 
+  /** `wasRemoved` has found the database still open after its removal, for however short a time. */
+  get wasHeld(): boolean {
+    return this.#held !== undefined;
+  }
+
   /** Does this directory have the LOCK of the database now? */
   async hasMovedTo(directory: string): Promise<boolean> {
     const stat = await this.#deps.fs.stat(`${directory}/LOCK`);

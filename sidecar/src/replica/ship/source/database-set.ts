@@ -1,11 +1,12 @@
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { Draft } from "../../../log/log-types.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { ImageLayout } from "../../disk/files/image-layout.ts";
 import { below, type DatabaseLocation, type Layout } from "../../disk/files/layout.ts";
 import type { Cut } from "./cut.ts";
 import { ShippedDatabase, type ShippedDatabaseDeps } from "./shipped-database.ts";
+import { instanceAt, type RemovedDatabases } from "../../disk/database/removed-databases.ts";
 
 /** The end of a master is noticed within this time. It is shorter than that of `Suspicion`. */
 const OUTLIVED_MS = 1000;
@@ -21,10 +22,12 @@ export class DatabaseSet {
   readonly #deps: DatabaseSetDeps;
   /** When the removal of a database was first seen. */
   readonly #removedMs = new Map<string, number>();
-  /** Databases that the master has removed since the last cut. */
-  readonly #removedSinceCut = new Set<string>();
-  /** Databases that a cut has found removed or replaced, until that is in the bucket. */
+  /** See `RemovedDatabases`. */
+  readonly removed = new Map<string, string>();
+  /** Those of them that a cut has found. */
   readonly #removedInCut = new Set<string>();
+  /** The databases whose CURRENT is in the stored part of a group. */
+  readonly #inOpenGroup: string[] = [];
   #cut: Cut | undefined;
   #hasSeenAny = false;
 
@@ -73,36 +76,49 @@ export class DatabaseSet {
       const part = cut.databases.get(database.name);
       if (part?.manifest !== undefined) this.#removedMs.delete(database.name);
       if (part !== undefined) await database.follow(part, signal);
-      this.#removedSinceCut.delete(database.name);
-      if (database.replaced) this.#removedInCut.add(database.name);
+      if (database.replaced) {
+        await this.#noteRemoval(database);
+        this.#removedInCut.add(database.name);
+      } else if (!this.#removedInCut.has(database.name)) this.removed.delete(database.name);
     }
   }
 
-  /**
-   * The databases that the master has removed or replaced, and whose old files the bucket may still
-   * have. Once the master has ended, nothing else tells them from lost ones (docs/decisions/0077).
-   */
-  get removed(): ReadonlySet<string> {
-    return new Set([...this.#removedInCut, ...this.#removedSinceCut]);
-  }
-
   /** Continues with `removed` of the last epoch. Call it after `prepare`. */
-  async resumeRemovals(removed: ReadonlySet<string>): Promise<void> {
-    for (const database of this.all.filter(({ name }) => removed.has(name))) {
-      this.#removedInCut.add(database.name);
+  async resumeRemovals(removed: RemovedDatabases): Promise<void> {
+    for (const database of this.all) {
+      const { name, location } = database;
+      const instance = removed.get(name);
+      if (instance === undefined || instance !== (await instanceAt(this.#deps.fs, location)))
+        continue;
+      this.removed.set(name, instance);
+      this.#removedInCut.add(name);
       await database.replace("was removed in the last epoch");
     }
   }
 
   /** Call it while no cut is taken, because a round waits for the bucket. */
   async findRemovals(): Promise<void> {
-    for (const { name, guard } of this.all)
-      if (await guard.wasRemoved()) this.#removedSinceCut.add(name);
+    for (const database of this.all) {
+      const { name, guard } = database;
+      if (this.#deps.master() !== "Running") return;
+      if (!this.#removedInCut.has(name) && !(await guard.wasRemoved())) this.removed.delete(name);
+      // Nothing would show who has removed a replacement, so only the first one counts.
+      else if (!this.removed.get(name)) await this.#noteRemoval(database);
+    }
   }
 
-  /** The bucket has a change of this file. A removal or replacement always has one of CURRENT. */
-  stored(file: ImagePath): void {
-    if (file.endsWith("/CURRENT")) this.#removedInCut.delete(databaseOf(file));
+  async #noteRemoval({ name, location }: ShippedDatabase): Promise<void> {
+    const instance = await instanceAt(this.#deps.fs, location);
+    if (this.#deps.master() === "Running") this.removed.set(name, instance);
+  }
+
+  /** The bucket has this entry. The group with a removal or a replacement always changes CURRENT. */
+  stored({ operations, more }: Draft): void {
+    for (const each of operations)
+      if ("file" in each && each.file.endsWith("/CURRENT"))
+        this.#inOpenGroup.push(databaseOf(each.file));
+    for (const name of more ? [] : this.#inOpenGroup.splice(0))
+      if (this.#removedInCut.delete(name)) this.removed.delete(name);
   }
 
   /** Forgets the databases that neither the disk nor the image has. */

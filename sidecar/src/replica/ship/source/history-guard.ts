@@ -125,7 +125,9 @@ export class HistoryGuard {
 
   /** Whether the master has removed the database, by the evidence of `checkRemoved`. Needs no cut. */
   async wasRemoved(): Promise<boolean> {
-    return (await this.#instance.wasRemoved()) === true && this.#isRemovalIntended();
+    // It is called too rarely to measure how long the database stayed open.
+    const wasClosed = (await this.#instance.wasRemoved()) === true && !this.#instance.wasHeld;
+    return wasClosed && this.#isRemovalIntended();
   }
 
   #isRemovalIntended(): boolean {

@@ -1,7 +1,8 @@
 import { posix } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
-import type { ImagePath, Operation } from "../../../log/format/entry.ts";
+import type { ImagePath } from "../../../log/format/entry.ts";
+import type { Draft } from "../../../log/log-types.ts";
 import type { ImageState } from "../../../log/format/image-state.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
@@ -14,6 +15,7 @@ import { DatabaseSet, type DatabaseSetDeps } from "./database-set.ts";
 import type { ShippedDatabase } from "./shipped-database.ts";
 import { ShippedExtraFiles, type UnprotectedFile } from "./shipped-extra-files.ts";
 import { CutTaker } from "./take-cut.ts";
+import type { RemovedDatabases } from "../../disk/database/removed-databases.ts";
 
 /** With more files, one round for all callers costs less than a comparison for each. */
 const COMPARED_MAX = 16;
@@ -32,8 +34,7 @@ export interface DependentChanges {
 export interface LastEpoch {
   /** How much of each MANIFEST the log covers. */
   readonly manifests: ManifestPositions;
-  /** See `DatabaseSet.removed`. */
-  readonly removed: ReadonlySet<string>;
+  readonly removed: RemovedDatabases;
 }
 
 /** See `ShipConfig`. */
@@ -82,8 +83,7 @@ export class MasterFiles {
     return this.#databases.all;
   }
 
-  /** See `DatabaseSet.removed`. */
-  get removedDatabases(): ReadonlySet<string> {
+  get removedDatabases(): RemovedDatabases {
     return this.#databases.removed;
   }
 
@@ -171,6 +171,10 @@ export class MasterFiles {
     this.extraFiles.noticed(cut.extraFiles);
     this.#deps.listings.keepOnly(this.directories());
     await this.#databases.follow(cut, signal);
+    for (const { wals, manifest } of this.databases) {
+      const wal = wals.get(manifest.state.bypassedWal);
+      if (wal !== undefined) wal.wasBypassed = true;
+    }
     return cut;
   }
 
@@ -269,10 +273,10 @@ export class MasterFiles {
   }
 
   /** An entry is durable. Returns the WAL bytes that it made durable. */
-  durable(operations: readonly Operation[]): number {
+  durable(draft: Draft): number {
+    this.#databases.stored(draft);
     let bytes = 0;
-    for (const operation of operations) {
-      if ("file" in operation) this.#databases.stored(operation.file);
+    for (const operation of draft.operations) {
       if (operation.type !== "append") continue;
       const database = this.#databases.get(databaseOf(operation.file));
       const parsed = parseFileName(operation.file.slice(operation.file.indexOf("/") + 1));
@@ -320,9 +324,9 @@ export class MasterFiles {
 }
 
 /** The master has flushed rows that it wrote without the WAL, and has not used the WAL since. */
-function bypassesWal({ wals, manifest }: ShippedDatabase): boolean {
+function bypassesWal({ wals }: ShippedDatabase): boolean {
   const newest = wals.files.at(-1);
-  return newest?.number === manifest.state.bypassedWal && newest.cursor.batches === 0;
+  return newest?.wasBypassed === true && newest.cursor.batches === 0;
 }
 
 function firstOfEach(files: readonly UnprotectedFile[]): UnprotectedFile[] {

@@ -75,6 +75,8 @@ export class WalFile {
   final = false;
   /** The master has deleted or archived it. */
   gone = false;
+  /** See `ManifestState.bypassedWal`, which the next MANIFEST doesn't repeat. */
+  wasBypassed = false;
   /** Why the copy of a recycled WAL can't grow: the copy itself ends before it. */
   copyProblem: MetaMasterError | undefined;
   /** Why it is not retained yet. */

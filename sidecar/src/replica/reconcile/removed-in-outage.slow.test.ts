@@ -1,0 +1,151 @@
+import { cpSync, renameSync, rmSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { databaseNames } from "../../log/format/image-state.ts";
+import type { ModelDatabase } from "../ship/testing/model-database.ts";
+import { deadline, World, type Member } from "../testing/replica-world.ts";
+
+// The rule: the next term ships what the running master has removed, and repairs any other loss.
+
+/** The primary looks for removals several times in this time. */
+const CHECKS_MS = 1000;
+
+let world: World;
+let primary: Member;
+let main: ModelDatabase;
+let shard: ModelDatabase;
+/** So many more entries are stored. The put after them gets no answer. */
+let entriesLeft: number;
+let storesWithoutAnswer: boolean;
+
+beforeEach(async () => {
+  world = await World.open();
+  ({ member: primary, database: main } = await world.primary());
+  primary.shipper?.masterStarting();
+  await main.reopen();
+  shard = await primary.create("s");
+  await shard.put(2);
+  await primary.checkpoint();
+  [entriesLeft, storesWithoutAnswer] = [Infinity, false];
+  const put = world.bucket.putIfAbsent.bind(world.bucket);
+  world.bucket.putIfAbsent = async (key, bytes, call) => {
+    if (!key.startsWith("log/") || entriesLeft-- > 0) return await put(key, bytes, call);
+    if (storesWithoutAnswer) await put(key, bytes, call);
+    return await sleep<never>(600_000, undefined, { signal: call.signal, ref: false });
+  };
+});
+afterEach(() => world.close());
+
+const remove = (): void => rmSync(shard.path, { recursive: true, force: true });
+
+async function until(isDone: () => boolean | undefined): Promise<void> {
+  const signal = deadline();
+  while (isDone() !== true) await sleep(20, undefined, { signal });
+}
+
+const noted = (): string | undefined => primary.shipper?.removedDatabases.get("s");
+
+async function stallRounds(): Promise<void> {
+  entriesLeft = 0;
+  for (let entry = 0; entry < 4; entry++) await Promise.all([main.put(1), sleep(100)]);
+}
+
+async function replace(megabytes = 0): Promise<void> {
+  const next = await primary.create("../next");
+  await next.put(1);
+  for (let row = 0; row < megabytes; row++) await next.put(1, 1e6);
+  remove();
+  renameSync(next.path, shard.path);
+}
+
+async function endTerm(): Promise<void> {
+  await primary.die();
+  entriesLeft = Infinity;
+}
+
+async function expectRepair(): Promise<void> {
+  expect(await primary.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
+  await primary.lead();
+  expect(databaseNames(primary.shipper!.image)).toEqual(["db", "s"]);
+}
+
+const replacements: Readonly<Record<string, () => Promise<void>>> = {
+  "while the rounds wait": async () => {
+    await stallRounds();
+    await replace();
+    await until(() => Boolean(noted()));
+  },
+  "in a group of which the bucket has a part": async () => {
+    entriesLeft = 1;
+    await replace(24);
+    await until(() => entriesLeft < 0);
+  },
+  "in a group whose answer is lost": async () => {
+    [entriesLeft, storesWithoutAnswer] = [0, true];
+    await replace();
+    await until(() => entriesLeft < 0);
+    await sleep(CHECKS_MS);
+  },
+  "before the outage": async () => {
+    await replace();
+    await primary.checkpoint();
+    expect(noted()).toBeUndefined();
+  },
+};
+
+describe.each(Object.entries(replacements))("a database that is replaced %s", (_, happen) => {
+  beforeEach(async () => {
+    await happen();
+    await endTerm();
+  });
+
+  test("is no damage", async () => {
+    expect(await primary.reconcile()).toMatchObject({ state: "Ahead" });
+    await primary.lead((await world.entries()).at(-1)?.position);
+    const [ours, stored] = [await primary.disk(), await world.files()];
+    expect(stored.get("s/IDENTITY")).toEqual(ours.get("@extra/s/IDENTITY"));
+  });
+
+  test("is repaired if it is lost after the term", async () => {
+    remove();
+    await expectRepair();
+  });
+});
+
+test("a removed database is no damage at a restart of the master, or in the next term", async () => {
+  await stallRounds();
+  remove();
+  await until(() => noted() === "");
+  await primary.localReplica.checkBeforeRestart(primary.shipper!.image, false, deadline());
+  await endTerm();
+  await primary.lead();
+  expect(databaseNames(primary.shipper!.image)).toEqual(["db"]);
+});
+
+test.each([false, true])(
+  "a loss after the master's stop is repaired (an older copy: %s)",
+  async (hasCopy) => {
+    cpSync(shard.path, `${world.root}/copy`, { recursive: true });
+    await shard.put(5);
+    await primary.barrier();
+    await stallRounds();
+    const finishing = primary.shipper?.finish(deadline(), true).catch(() => undefined);
+    await sleep(CHECKS_MS);
+    remove();
+    if (hasCopy) renameSync(`${world.root}/copy`, shard.path);
+    await sleep(CHECKS_MS);
+    await Promise.all([endTerm(), finishing]);
+    await expectRepair();
+  },
+);
+
+test("a database that was away for a while is repaired if it is lost after the term", async () => {
+  await stallRounds();
+  renameSync(shard.path, `${world.root}/away`);
+  await until(() => noted() === "");
+  renameSync(`${world.root}/away`, shard.path);
+  await until(() => noted() !== "");
+  await endTerm();
+  remove();
+  await expectRepair();
+});
