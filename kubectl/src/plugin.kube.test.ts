@@ -122,6 +122,15 @@ test.each(["--slot=1", "--backup=named"])(
   },
 );
 
+test("backup create is refused for a resource that has never led its cluster", async () => {
+  const backup = { bucket: { url: "s3://backups/a" }, schedule: "@daily" };
+  await fixture.apply({ replicas: 0, backup });
+  expect(await plugin.run("backup", "create", fixture.name)).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("doesn't lead a cluster"),
+  });
+});
+
 test("members that don't answer are Unknown", async () => {
   const { name } = fixture;
   await fixture.apply();

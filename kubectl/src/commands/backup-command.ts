@@ -48,10 +48,21 @@ export async function backupCommand(
   if (container !== undefined)
     container.args = ["backup", ...args, `--output=${context.isJson ? "json" : "text"}`];
   if (args[0] !== "create") makeNoRun(job);
+  else await refuseCopy(context, cluster);
   if (options.name !== undefined) job.metadata.annotations[BACKUP_NAME_ANNOTATION] = options.name;
   const { pod } = await runJob(context, { kind: "backup", job }, options.timeout);
   show(context, await logOf(api, pod, SIDECAR_CONTAINER));
   return exitCodes.ok;
+}
+
+/** The operator has suspended the CronJob of a copy, because each run also expires backups. */
+async function refuseCopy(context: CommandContext, name: string): Promise<void> {
+  const { status } = await findCluster(await context.api(), name);
+  if ((status?.backup?.since ?? status?.primary) !== undefined) return;
+  throw new Failure(
+    `${name} doesn't lead a cluster, so the backups in its store may be those of another resource.`,
+    "Make the backup where the primary is, or wait until this resource has one.",
+  );
 }
 
 /** Neither the status nor the CronJob's history has this Job. */

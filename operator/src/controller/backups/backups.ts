@@ -319,8 +319,9 @@ export class Backups {
 }
 
 /**
- * Whether this resource has led the cluster last. A copy in another namespace has the same bucket
- * and timeline, so its runs would expire the original's backups by its own `keep`.
+ * Whether this resource has led the cluster, and has seen no other do so since. A copy in another
+ * namespace has the same bucket and timeline, so its runs would expire the original's backups by
+ * its own `keep`.
  */
 function ownsBackups({ cluster, members }: Pick<ClusterState, "cluster" | "members">): boolean {
   if (hasSnapshot(members)) return true;

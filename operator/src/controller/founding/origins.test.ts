@@ -82,6 +82,7 @@ interface Start {
   readonly folder: string;
   readonly disaster: Disaster;
   readonly bootstrap: Bootstrap;
+  readonly logger?: typeof silent;
 }
 
 function configOf({ folder, disaster }: Start, values: object) {
@@ -132,7 +133,7 @@ async function runBootstrap(start: Start, isChosen: boolean, cluster = name): Pr
   const from = config.bootstrap.from && { ...config.bootstrap.from, member: config.member };
   if (from === undefined) return await startMember(config);
   const request = { config: { ...config, bootstrap: { from } }, isChosen };
-  await bootstrapCluster(request, deps, deadline());
+  await bootstrapCluster(request, { ...deps, logger: start.logger ?? silent }, deadline());
 }
 
 const places: Record<string, (start: Start) => Promise<void>> = {
@@ -199,4 +200,16 @@ test("an old setting is refused although the newest backup is lost", async () =>
     return startMember(configOf({ folder, disaster: "second", bootstrap }, values), true);
   };
   expect(await outcomeOf(start)).toBe("BackupTimelineRefused");
+});
+
+test.each([
+  ["chosen", true],
+  ["latest", false],
+])("a setting that selects %s warns of a newer backup: %s", async (backup, warns) => {
+  const warnings: string[] = [];
+  const logger = { ...silent, warn: (_: object, text: string) => void warnings.push(text) };
+  const start = (folder: string) =>
+    runBootstrap({ folder, disaster: "first", bootstrap: { from: { backup } }, logger }, false);
+  expect(await outcomeOf(start)).toBe(backups[warns ? "chosen" : "first"].time);
+  expect(warnings.join().includes(`the newest one is ${backups.first.id}.`)).toBe(warns);
 });

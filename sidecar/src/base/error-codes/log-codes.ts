@@ -65,7 +65,7 @@ export const logErrorCodes = {
   HistoryLost: {
     kind: "transient",
     meaning: "The prefix holds no cluster, but there are backups. No other data begins a new one.",
-    remedy: `Check \`bucket.url\`, and that a shared folder is mounted. A new cluster or a copy needs a \`backup.bucket.url\` of its own. If the bucket is lost, the disk of a member may have newer data than any backup. ${KEEP_DISK} If none has, restore a backup. ${GOING_BACK_WARNING} Then stop one member and run \`metamaster bootstrap --backup latest\` there, or add \`bootstrap: { from: { backup: latest } }\` to the resource.`,
+    remedy: `Check \`bucket.url\`, and that a shared folder is mounted. A new cluster or a copy needs a \`backup.bucket.url\` of its own. If the bucket is lost, the disk of a member may have newer data than any backup. ${KEEP_DISK} If no disk has newer data, restore a backup. ${GOING_BACK_WARNING} Then stop one member and run \`metamaster bootstrap --backup latest\` there, or on Kubernetes add \`bootstrap: { from: { backup: latest } }\` to the resource.`,
   },
   LogGap: {
     kind: "corrupt",

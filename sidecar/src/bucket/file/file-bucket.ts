@@ -331,7 +331,12 @@ export class FileBucket implements Bucket {
       if (errnoOf(error) === "ENOENT") return undefined;
       throw error;
     });
-    if (found === undefined) throw rootMissing(root, true, "If it was moved, move it back.");
+    if (found === undefined)
+      throw rootMissing(
+        root,
+        true,
+        "If it was moved, move it back. If it is lost, see docs/operations/recovery.md.",
+      );
     if (found.ino !== this.#rootInode) throw rootReplaced(this.url, root);
   }
 }

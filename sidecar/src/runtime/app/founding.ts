@@ -146,7 +146,7 @@ export async function checkMayFound(
   if (bootstrap === undefined && restorer === undefined) {
     const hint =
       config.bootstrapFrom &&
-      "Check `bucket.url`, that a shared folder is mounted, and that no member's disk has newer data. To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there.";
+      "Check `bucket.url`, that a shared folder is mounted, and that no member's disk has newer data. To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there. For the newest backup, add `--backup latest`.";
     const message = `${url} holds no cluster, and this member only joins one.`;
     throw new MetaMasterError("ClusterNotFounded", message, { hint });
   }
@@ -252,7 +252,7 @@ export async function readCloneSource(
         : backups.loadAt(time, signal));
       // A copy with another name doesn't take the place of the cluster that has these backups.
       if (!isChosen && cluster.name === config.cluster)
-        await checkNewestTimeline(backups, backups.positionOf(snapshot), signal);
+        await checkNewestTimeline(backups, backups.positionOf(snapshot), logger, signal);
       return { history, target: { kind: "backup", snapshot }, backups };
     }
     if (backup !== undefined) throw unusable(`${bucket.url} holds a cluster, not its backups.`);
@@ -266,19 +266,26 @@ export async function readCloneSource(
 
 /**
  * Throws `BackupTimelineRefused` if a later timeline has a backup. The cluster has then been
- * recovered since `wanted`, and the setting that names it is probably left from that recovery.
+ * recovered since `wanted`, and the setting that names it is probably left from that recovery. A
+ * newer backup in the same timeline causes only a warning.
  */
 async function checkNewestTimeline(
   backups: BackupStore,
   wanted: BackupPosition,
+  logger: BucketWiring["logger"],
   signal: AbortSignal,
 ): Promise<void> {
   // No backup is read: the newest one may be lost, or have the format of a later version.
   const listed = (await backups.listSnapshots(signal)).at(-1)?.position;
   const recorded = (await backups.lastRun(signal))?.newest;
   const newest = compareBackups(recorded, listed) > 0 ? recorded : listed;
-  if (newest === undefined || newest.timeline <= wanted.timeline) return;
+  if (newest === undefined || compareBackups(newest, wanted) <= 0) return;
   const id = backupId(wanted);
+  if (newest.timeline === wanted.timeline)
+    return logger.warn(
+      {},
+      `\`bootstrap.from\` selects the backup ${id}, and the newest one is ${backupId(newest)}. The cluster will lack the writes between them.`,
+    );
   throw new MetaMasterError(
     "BackupTimelineRefused",
     `\`bootstrap.from\` selects the backup ${id}, which is from before the last recovery. The newest backup is ${backupId(newest)}.`,

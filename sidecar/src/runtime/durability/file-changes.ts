@@ -4,6 +4,12 @@ import { parseFileName } from "../../rocksdb/file-names.ts";
 import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
 import { walkFiles } from "./walk-files.ts";
 
+/**
+ * With `wal_compression`, RocksDB begins each WAL with a record of this size, and doesn't sync it
+ * (db/log_writer.cc, AddCompressionTypeRecord). A record with a write is longer.
+ */
+const COMPRESSION_RECORD_BYTES = 11;
+
 export interface FileChange {
   /** Relative to the data directory. */
   readonly path: string;
@@ -54,6 +60,7 @@ export class FileChanges {
     for (const [path, { inode, size, modifiedNs }] of this.#stats === undefined ? [] : files) {
       const before = this.#stats?.get(inode);
       const wal = walNumber(path);
+      if (wal !== undefined && size === COMPRESSION_RECORD_BYTES) continue;
       // RocksDB touches a WAL when it closes it, and writes a recycled one in place.
       const isClosed = wal !== undefined && wal !== newestWals.get(posix.dirname(path));
       const isTouched = size > 0 && !isClosed && modifiedNs !== before?.modifiedNs;

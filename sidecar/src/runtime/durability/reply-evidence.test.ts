@@ -10,6 +10,8 @@ import { ReplyEvidence } from "./reply-evidence.ts";
 test.each([
   ["client", "Unknown", 0],
   ["client wal", "Protected", 0],
+  ["client compression", "Unknown", 0],
+  ["client compression wal", "Protected", 0],
   ["wal client", "Unknown", 0],
   ["client 000009.sst", "Unknown", 0],
   ["client LOG", "Unknown", 0],
@@ -37,6 +39,8 @@ test.each([
     for (const event of events.split(" ")) {
       if (event === "client") evidence.clientConnected();
       else if (event === "restart" || event === "serves") isServing = event === "serves";
+      else if (event === "compression")
+        appendFileSync(join(dataDirectory, "000004.log"), Buffer.alloc(11));
       else appendFileSync(join(dataDirectory, event === "wal" ? "000004.log" : event), "x");
       if (event === "restart") evidence.masterStarting();
       await evidence.check();

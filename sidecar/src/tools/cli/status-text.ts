@@ -346,7 +346,12 @@ function backupRows({ backup, clusterUid }: Fields): Row[] {
   if (time === undefined) return [["backup", "none yet. Run `metamaster backup create`."]];
   if (clusterUid !== undefined && backup["clusterUid"] !== clusterUid) {
     const remedy = "Run `metamaster backup create`, which also says if this cluster can't continue";
-    return [["BACKUP", `The newest one, ${word(id)}, is from another cluster. ${remedy}.`]];
+    return [
+      [
+        "BACKUP",
+        `The newest one, ${word(id)}, is from another cluster, or from before a recovery. ${remedy}.`,
+      ],
+    ];
   }
   const age = approximateDuration(Number(ageSeconds));
   return [["backup", `the newest one, ${word(id)}, is ${age} old (${word(time)})`]];

@@ -6,7 +6,7 @@ import { referencePages } from "./pages.ts";
 
 const folder = join(import.meta.dirname, "../../../../docs/reference");
 
-test.each(["cli.md", "config.md", "errors.md", "metrics.md"])(
+test.each(["cli.md", "config.md", "errors.md", "metrics.md", "problems.md"])(
   "docs/reference/%s is what the sources say (else: make docs)",
   async (name) => {
     const pages = await referencePages();
