@@ -62,7 +62,7 @@ export async function findDamage(
   const untilMs = clock.monotonicMs() + expectation.tablesMs;
   const found: Damage[] = [];
   const databases = expectation.isAhead ? await readDatabases(replica, whole, found) : undefined;
-  const image = await withoutRemoved(replica, whole, expectation);
+  const image = await withoutRemoved(replica, whole, expectation, signal);
   const files = [...image.files];
   const isTable = ([, { kind }]: (typeof files)[number]): boolean => kind === "table";
   for (const each of [...files.filter((file) => !isTable(file)), ...files.filter(isTable)]) {
@@ -87,14 +87,20 @@ export async function findDamage(
 }
 
 async function withoutRemoved(
-  { fs, layout }: Deps,
+  replica: Deps,
   image: ImageState,
   { removed }: Expectation,
+  signal: AbortSignal,
 ): Promise<ImageState> {
   if (!removed?.size) return image;
   const names = new Set<string>();
-  for (const location of layout.databasesOf(image.files))
-    if (removed.get(location.name) === (await instanceAt(fs, location))) names.add(location.name);
+  for (const location of replica.layout.databasesOf(image.files)) {
+    if (removed.get(location.name) !== (await instanceAt(replica.fs, location))) continue;
+    // If only the bucket's answer was lost, the image has the replacement already.
+    const path = `${location.name}/IDENTITY`;
+    const identity = image.files.get(path);
+    if (identity && (await faultOf(replica, [path, identity], signal))) names.add(location.name);
+  }
   const files = [...image.files].filter(([path]) => !names.has(databaseOf(path)));
   return { ...image, files: new Map(files) };
 }

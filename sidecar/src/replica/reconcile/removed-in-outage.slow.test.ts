@@ -1,4 +1,4 @@
-import { cpSync, renameSync, rmSync } from "node:fs";
+import { cpSync, readdirSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { databaseNames } from "../../log/format/image-state.ts";
@@ -52,6 +52,7 @@ async function stallRounds(): Promise<void> {
 
 async function replace(megabytes = 0): Promise<void> {
   const next = await primary.create("../next");
+  writeFileSync(`${next.path}/IDENTITY`, "next");
   await next.put(1);
   for (let row = 0; row < megabytes; row++) await next.put(1, 1e6);
   remove();
@@ -102,8 +103,7 @@ describe.each(Object.entries(replacements))("a database that is replaced %s", (_
   test("is no damage", async () => {
     expect(await primary.reconcile()).toMatchObject({ state: "Ahead" });
     await primary.lead((await world.entries()).at(-1)?.position);
-    const [ours, stored] = [await primary.disk(), await world.files()];
-    expect(stored.get("s/IDENTITY")).toEqual(ours.get("@extra/s/IDENTITY"));
+    expect(Buffer.from((await world.files()).get("s/IDENTITY") ?? []).toString()).toBe("next");
   });
 
   test("is repaired if it is lost after the term", async () => {
@@ -147,5 +147,22 @@ test("a database that was away for a while is repaired if it is lost after the t
   await until(() => noted() !== "");
   await endTerm();
   remove();
+  await expectRepair();
+});
+
+test("a replacement that the bucket has stored is repaired if it loses its WAL", async () => {
+  await replacements["in a group whose answer is lost"]?.();
+  await endTerm();
+  for (const name of readdirSync(shard.path))
+    if (name.endsWith(".log")) truncateSync(`${shard.path}/${name}`);
+  await expectRepair();
+});
+
+test("a database that has lost only some files during the outage is repaired", async () => {
+  await stallRounds();
+  rmSync(`${shard.path}/IDENTITY`);
+  await sleep(CHECKS_MS);
+  await endTerm();
+  truncateSync(shard.walFile);
   await expectRepair();
 });

@@ -12,6 +12,6 @@ export type RemovedDatabases = ReadonlyMap<string, string>;
 
 /** Differs for each database that a directory has had, also for a copy. "": it has none. */
 export async function instanceAt(fs: FileSystem, { path }: DatabaseLocation): Promise<string> {
-  const stat = await fs.stat(`${path}/IDENTITY`);
+  const stat = (await fs.stat(`${path}/IDENTITY`)) ?? (await fs.stat(`${path}/CURRENT`));
   return stat === undefined ? "" : `${stat.inode} ${stat.modifiedNs}`;
 }

@@ -96,9 +96,11 @@ export class DatabaseInstance {
     return !wasLeftOpen && (await fs.stat(this.#linkOf("LOCK"))) !== undefined;
   }
 
-  /** `wasRemoved` has found the database still open after its removal, for however short a time. */
-  get wasHeld(): boolean {
-    return this.#held !== undefined;
+  /** Whether its LOCK is gone too, and `wasRemoved` has never found that held since. */
+  async isLockGone(): Promise<boolean> {
+    return (
+      this.#held === undefined && !(this.#inodes.has("LOCK") && (await this.#isInPlace("LOCK")))
+    );
   }
 
   /** Does this directory have the LOCK of the database now? */

@@ -99,15 +99,18 @@ export class DatabaseSet {
   /** Call it while no cut is taken, because a round waits for the bucket. */
   async findRemovals(): Promise<void> {
     for (const database of this.all) {
-      const { name, guard } = database;
+      const { name, guard, location } = database;
       if (this.#deps.master() !== "Running") return;
       if (!this.#removedInCut.has(name) && !(await guard.wasRemoved())) this.removed.delete(name);
-      // Nothing would show who has removed a replacement, so only the first one counts.
-      else if (!this.removed.get(name)) await this.#noteRemoval(database);
+      else await this.#noteRemoval(database);
+      if (this.#removedMs.has(name) && (await instanceAt(this.#deps.fs, location)) !== "")
+        this.#removedMs.delete(name);
     }
   }
 
   async #noteRemoval({ name, location }: ShippedDatabase): Promise<void> {
+    // Nothing would show who has removed a replacement, so only the first one counts.
+    if (this.removed.get(name)) return;
     const instance = await instanceAt(this.#deps.fs, location);
     if (this.#deps.master() === "Running") this.removed.set(name, instance);
   }

@@ -123,11 +123,15 @@ export class HistoryGuard {
     await this.#instance.forget();
   }
 
-  /** Whether the master has removed the database, by the evidence of `checkRemoved`. Needs no cut. */
+  /**
+   * Whether the master has removed the database, without a cut. So it demands more evidence than
+   * `checkRemoved`: the old LOCK and MANIFEST must be gone.
+   */
   async wasRemoved(): Promise<boolean> {
-    // It is called too rarely to measure how long the database stayed open.
-    const wasClosed = (await this.#instance.wasRemoved()) === true && !this.#instance.wasHeld;
-    return wasClosed && this.#isRemovalIntended();
+    if (!(await this.#instance.wasRemoved()) || !(await this.#instance.isLockGone())) return false;
+    const { name, inode } = this.#database.manifest.position;
+    const stat = await this.#deps.fs.stat(`${this.#database.location.path}/${name}`);
+    return String(stat?.inode) !== inode && this.#isRemovalIntended();
   }
 
   #isRemovalIntended(): boolean {
