@@ -141,6 +141,7 @@ export const publicFiles = {
     "sliced-body",
     "system/container-memory",
     "system/free-memory",
+    "system/last-addresses",
     "system/node-file-errors",
     "system/node-http",
     "system/proc-file",

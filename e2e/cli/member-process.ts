@@ -159,8 +159,10 @@ export class MemberProcess {
     this.#launch([], ["run", "--config", this.config, ...options, "--", ...command]);
   }
 
-  startKeyValueMaster(): void {
-    this.start(process.execPath, KV_MASTER, "--db", this.database, "--port", "0");
+  /** `wrapper`: a command that runs its arguments. */
+  startKeyValueMaster(wrapper: readonly string[] = []): void {
+    const master = [process.execPath, KV_MASTER, "--db", this.database, "--port", "0"];
+    this.#launch(wrapper, ["run", "--config", this.config, "--", ...master]);
   }
 
   /** `metamaster sidecar`, next to a master that the test starts. */

@@ -119,6 +119,8 @@ spec:
                       pattern: ^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$
                       description: "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix`, `gs://bucket/prefix` or `az://account.blob.core.windows.net/container/prefix`. Each cluster needs its own prefix. Immutable."
                       x-kubernetes-validations:
+                        - rule: "!self.matches('^s3://[^/]*--xa?-s3(/|$)')"
+                          message: S3 Express One Zone is not supported; use a general purpose bucket
                         - rule: self == oldSelf
                           message: is immutable, because the cluster's log is stored there; to use another prefix, create a new MetaMasterCluster with bootstrap.from
                     region:

@@ -8,6 +8,12 @@ export const bucketUrl = z
     /^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$/,
   );
 
+/** The sidecar would refuse such a bucket only in its pod. */
+const notExpress = {
+  rule: "!self.matches('^s3://[^/]*--xa?-s3(/|$)')",
+  message: "S3 Express One Zone is not supported; use a general purpose bucket",
+};
+
 /** How to reach the store behind a URL. */
 export const storeFields = {
   region: z.string().max(64).optional().meta({
@@ -63,7 +69,7 @@ export const bucket = z
     url: bucketUrl.meta({
       description:
         "url is the bucket and prefix that store the cluster's log and snapshots: `s3://bucket/prefix`, `gs://bucket/prefix` or `az://account.blob.core.windows.net/container/prefix`. Each cluster needs its own prefix. Immutable.",
-      ...rules({
+      ...rules(notExpress, {
         rule: "self == oldSelf",
         message:
           "is immutable, because the cluster's log is stored there; to use another prefix, create a new MetaMasterCluster with bootstrap.from",

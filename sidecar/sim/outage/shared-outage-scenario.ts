@@ -14,6 +14,7 @@ const RETURN_MS = 15_000;
 const TAKEOVER_MS = 30_000;
 /** The old primary's machine may boot so much later than the others. */
 const BOOT_SKEW_MS = 10_000;
+const SHORT_MS = 2500;
 const TICK_MS = 100;
 
 export function withSharedOutage(
@@ -129,6 +130,25 @@ class SharedOutage {
       throw new Violation("TheOldPrimaryGoesFirst", this.#cluster.describe());
   }
 
+  /** Faults of the bucket that are too short to end a term, at any moment between two heartbeats. */
+  async rideOut(): Promise<void> {
+    const { cause } = this.#cell;
+    if (!/^(Bucket|Credentials|Puts)/.test(cause)) return;
+    const { machines } = this.#cluster;
+    const roles = (): string =>
+      machines.map(({ member }) => member?.roles.state.role).join() +
+      ` in epoch ${this.#primary.member?.roles.state.epoch}`;
+    const before = roles();
+    for (let times = 0; times < 4; times++) {
+      for (const [index, step] of stepsOf[cause].entries()) {
+        for (const machine of machines) step(machine);
+        await this.#wait(index === 0 ? SHORT_MS : 4000 + 3000 * this.#random.float());
+        if (roles() !== before)
+          throw new Violation("AShortFaultIsRiddenOut", `${before} became ${roles()}`);
+      }
+    }
+  }
+
   /** Before or after the shipper has begun to wait for the bucket. */
   async #replaceDatabase(): Promise<void> {
     if (!this.#context.profile.master.workload.shards) return;
@@ -176,6 +196,7 @@ export async function runSharedOutageScenario(context: ScenarioContext): Promise
     cluster.progressed(0) && cluster.isGreen() && (!profile.successor || isNamed(cluster));
   await context.until("the cluster is ready", recoveryMs, isReady);
   const outage = new SharedOutage(context, cluster);
+  await outage.rideOut();
   const times = environment.random.stream("outages").pick([1, 1, 1, 2, 3, 8]);
   const isLost = profile.sharedOutage?.primary === "Lost";
   for (let left = isLost ? 1 : times; left > 0; left--) await outage.run();

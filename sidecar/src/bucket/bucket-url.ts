@@ -20,6 +20,8 @@ export function bucketUrlFault(text: string): string | undefined {
   if (url.protocol === "az:") return azureFault(url);
   const bucket = url.hostname;
   if (bucket === "") return "it has no bucket name";
+  if (/--xa?-s3$/.test(bucket))
+    return "S3 Express One Zone is not supported. Use a general purpose bucket, and `barrier.waitFor: Standby` for fast writes";
   return /^[A-Za-z0-9][A-Za-z0-9._-]{1,220}[A-Za-z0-9]$/.test(bucket)
     ? undefined
     : `${JSON.stringify(bucket)} is not a valid bucket name`;
@@ -60,12 +62,4 @@ export function parseBucketUrl(text: string): URL {
  */
 export function redactedUrl(text: string): string {
   return redact(text.replace(/[?#].*$/s, "?***").replace(/^.*@/s, "***@"));
-}
-
-/**
- * Whether a bucket is a directory bucket, which is one in S3 Express One Zone. `name`: without the
- * scheme.
- */
-export function isDirectoryBucket(name: string): boolean {
-  return name.endsWith("--x-s3");
 }

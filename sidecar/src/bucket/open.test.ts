@@ -28,6 +28,7 @@ describe("openBucket", () => {
   test.each([
     ["nonsense", "not a URL"],
     ["http://x/y", "scheme http: is unknown"],
+    ["s3://meta--use1-az4--x-s3/meta", "S3 Express One Zone is not supported"],
     ["s3://", "has no bucket name"],
     ["s3:///prefix", "has no bucket name"],
     ["s3://bucket:9000/x", "no port"],

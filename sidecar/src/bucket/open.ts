@@ -18,7 +18,7 @@ import {
 import { FileCredentials } from "./credentials/file-credentials.ts";
 import { withReload, type Reloadable } from "./credentials/reload.ts";
 import { RenewingCredentials } from "./credentials/renewing-credentials.ts";
-import { isDirectoryBucket, parseBucketUrl, redactedUrl } from "./bucket-url.ts";
+import { parseBucketUrl, redactedUrl } from "./bucket-url.ts";
 import { EncryptedBucket, type EncryptedBucketDeps } from "./encryption/encrypted-bucket.ts";
 import { EncryptionKeys } from "./encryption/encryption-keys.ts";
 import { FileBucket } from "./file/file-bucket.ts";
@@ -67,7 +67,7 @@ export interface OpenDeps {
   readonly onRetry: RetryDeps["onRetry"];
   /** An object is not encrypted, or was changed. */
   readonly onRejected: EncryptedBucketDeps["onRejected"];
-  /** Called with each source whose files can become unusable later: credentials, CA, keys. */
+  /** Called with each source that can become unusable later: credentials, CA, keys. */
   readonly onFiles?: (files: { readonly warning: string | undefined }) => void;
 }
 
@@ -101,14 +101,13 @@ async function openFile(config: BucketConfig, url: URL, deps: OpenDeps): Promise
 async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
   const { bucket, prefix } = storePlace(config, url);
   const endpoint = checkedEndpoint(config);
-  const [{ openS3Sdk }, { multipartStore }, { withFolders }] = await Promise.all([
+  const [{ openS3Sdk }, { multipartStore }] = await Promise.all([
     import("./s3/s3-sdk.ts"),
     import("./cloud/multipart-store.ts"),
-    import("./s3/s3-folders.ts"),
   ]);
   const credentials = credentialsOf(config, S3_CREDENTIAL_FILES, s3CredentialsOf, deps);
   const ca = await caOf(config, deps);
-  const sdk = await openS3Sdk({
+  const api = await openS3Sdk({
     bucket,
     region:
       config.region ??
@@ -120,7 +119,6 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
     connectMs: 10_000,
     credentials: credentials instanceof FileCredentials ? () => credentials.get() : credentials,
   });
-  const api = isDirectoryBucket(bucket) ? withFolders(sdk) : sdk;
   const place = { url: `s3://${bucket}/${prefix}`, prefix };
   return guarded(await cloudBucket(place, deps, multipartStore(api)), ca, credentials);
 }
@@ -135,12 +133,12 @@ async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<
   ]);
   const credentials = credentialsOf(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);
   const { authenticateCustomEndpoint = false } = config;
-  const auth = await openGcsAuth({
-    endpoint,
-    authenticateCustomEndpoint,
-    credentials,
-    clock: deps.clock,
-  });
+  // The files have only a key, for which Google issues tokens.
+  const files = credentials instanceof FileCredentials ? credentials : undefined;
+  const tokens =
+    credentials instanceof FileCredentials ? new RenewingCredentials(deps.clock) : credentials;
+  deps.onFiles?.(tokens);
+  const auth = await openGcsAuth({ endpoint, authenticateCustomEndpoint, files, tokens });
   const ca = await caOf(config, deps);
   const transport = await transportOf(config, ca);
   const place = { url: `gs://${bucket}/${prefix}`, prefix };
@@ -166,7 +164,7 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
   const api = new AzureApi(
     { account, containerUrl: `${accountUrl}/${container}` },
     {
-      credentials: await azureAuth(credentials, accountUrl, deps.clock),
+      credentials: await azureAuth(credentials, accountUrl),
       transport,
     },
   );
@@ -202,8 +200,10 @@ function credentialsOf<T>(
   parse: (directory: CredentialsDirectory, files: CredentialFiles) => T,
   { clock, onFiles }: OpenDeps,
 ): FileCredentials<T> | RenewingCredentials {
-  if (path === undefined) return new RenewingCredentials(clock);
-  const credentials = new FileCredentials(new CredentialsDirectory(path, names), parse, clock);
+  const credentials =
+    path === undefined
+      ? new RenewingCredentials(clock)
+      : new FileCredentials(new CredentialsDirectory(path, names), parse, clock);
   onFiles?.(credentials);
   return credentials;
 }

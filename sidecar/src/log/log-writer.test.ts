@@ -137,7 +137,7 @@ describe("appending", () => {
     expect(await texts(a)).toEqual(["claim", "one", "two"]);
   });
 
-  test("retries refused credentials at first soon, then slowly, and reports them", async () => {
+  test("retries refused credentials as soon as other errors, and reports them", async () => {
     const { a, writer, clock } = await setUp();
     let left = 10;
     a.bucket.fate = () => (left-- > 0 ? "denied" : "right");
@@ -145,7 +145,7 @@ describe("appending", () => {
     expect(a.errors).toHaveLength(10);
     expect(a.errors[0]?.error.code).toBe("BucketAccessDenied");
     expect(clock.slept[0]).toBeLessThanOrEqual(250);
-    for (const ms of clock.slept.slice(5)) expect(ms).toBeGreaterThanOrEqual(2_500);
+    for (const ms of clock.slept) expect(ms).toBeLessThanOrEqual(2_000);
   });
 
   test("pauses grow up to their limit", async () => {

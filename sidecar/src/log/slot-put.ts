@@ -15,15 +15,12 @@ export interface PutConfig {
   /** A slower put is aborted and repeated. */
   readonly minBytesPerSecond: number;
   readonly backoff: BackoffPolicy;
-  /** After an error that usually only a person can fix (credentials, a deleted bucket). */
-  readonly invalidBackoff: BackoffPolicy;
 }
 
 export const putDefaults: PutConfig = {
   tryMs: 5_000,
   minBytesPerSecond: 256 * 1024,
   backoff: { minMs: 40, maxMs: 2_000, jitter: 1 },
-  invalidBackoff: { minMs: 250, maxMs: 5_000 },
 };
 
 /**
@@ -86,13 +83,12 @@ export async function putIntoSlot(
    */
   let exists = false;
   const deadlineMs = config.tryMs + Math.ceil((bytes.length * 1000) / config.minBytesPerSecond);
-  const transient = exponentialBackoff(config.backoff, random);
-  const invalid = exponentialBackoff(config.invalidBackoff, random);
   const outcome = await retry<PutOutcome>(
     {
       clock,
       signal,
-      pauseMs: (tries, error) => (isKind(error, "transient") ? transient : invalid)(tries),
+      // Also after a denial, which may last only while a policy is replaced.
+      pauseMs: exponentialBackoff(config.backoff, random),
       onError: (error, { attempt: tries, pauseMs }) => {
         if (!(error instanceof MetaMasterError) || NOT_RETRYABLE.has(error.code)) throw error;
         onError({ slot, error, tries, pauseMs });

@@ -132,8 +132,8 @@ export const appErrorCodes = {
   ReloadFailed: {
     kind: "invalid",
     meaning:
-      "Files with credentials, keys or settings have changed and can't be used. Their last good version stays in use.",
-    remedy: "Correct the files before a restart.",
+      "Files with credentials, keys or settings can't be used, or a token can't be renewed. The last good version stays in use.",
+    remedy: "Correct the files, or repair the token service, before a restart.",
   },
   SyncSocketInvalid: {
     kind: "invalid",

@@ -1,5 +1,3 @@
-import type { AccessToken, TokenCredential } from "@azure/identity";
-import type { Clock } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import { azureSecretOf, type AzureSecret } from "../credentials/credential-files.ts";
 import { NoCredentials } from "../credentials/credentials-directory.ts";
@@ -9,11 +7,6 @@ import type { RenewingCredentials } from "../credentials/renewing-credentials.ts
 export type AzureCredentials = AzureSecret | { readonly type: "token"; readonly value: string };
 
 const SCOPE = "https://storage.azure.com/.default";
-/** Azure's library returns its cached token until so shortly before the token expires. */
-const RENEW_BEFORE_MS = 300_000;
-const RENEW_PAUSE_MS = 10_000;
-/** A token must still be valid when its request arrives. */
-const EXPIRY_MARGIN_MS = 30_000;
 
 /**
  * Returns the function that gets the credentials for a request: from the files, else a key or SAS
@@ -23,7 +16,6 @@ const EXPIRY_MARGIN_MS = 30_000;
 export async function azureAuth(
   source: FileCredentials<AzureSecret> | RenewingCredentials,
   accountUrl: string,
-  clock: Clock,
 ): Promise<() => Promise<AzureCredentials>> {
   if (source instanceof FileCredentials) return () => source.get();
   const { AZURE_STORAGE_KEY = "", AZURE_STORAGE_SAS_TOKEN = "" } = process.env;
@@ -36,38 +28,14 @@ export async function azureAuth(
     return () => Promise.reject(new NoCredentials(why));
   }
   const { identityCredential } = await import("./azure-identity.ts");
-  const tokenOf = source.from(() => cachedToken(identityCredential, clock));
-  return async () => ({ type: "token", value: await tokenOf() });
-}
-
-/**
- * Renews the token in the background, so no request waits for it, and an outage of Entra ID matters
- * only once the token has expired.
- */
-export function cachedToken(make: () => TokenCredential, clock: Clock): () => Promise<string> {
-  let credential: TokenCredential | undefined;
-  let token: AccessToken | undefined;
-  let pending: Promise<string> | undefined;
-  let askedMs = -Infinity;
-  const fetchToken = async (): Promise<string> => {
-    askedMs = clock.monotonicMs();
+  return source.from<AzureCredentials>(async () => {
     try {
-      const next = await (credential ??= make()).getToken(SCOPE);
-      if (next === null) throw new Error("no identity was found");
-      token = next;
-      return next.token;
+      const found = await identityCredential().getToken(SCOPE);
+      if (found === null) throw new Error("no identity was found");
+      const { token: value, expiresOnTimestamp: expiresWallMs } = found;
+      return { credentials: { type: "token", value }, expiresWallMs };
     } catch (error) {
       throw new NoCredentials(`Could not get a token from Microsoft Entra ID: ${messageOf(error)}`);
     }
-  };
-  const renew = (): Promise<string> =>
-    (pending ??= fetchToken().finally(() => (pending = undefined)));
-  return async () => {
-    const nowMs = clock.wallMs();
-    if (token === undefined || nowMs >= token.expiresOnTimestamp - EXPIRY_MARGIN_MS) return renew();
-    const dueMs = token.refreshAfterTimestamp ?? token.expiresOnTimestamp - RENEW_BEFORE_MS;
-    if (nowMs >= dueMs && clock.monotonicMs() - askedMs >= RENEW_PAUSE_MS)
-      renew().catch(() => undefined);
-    return token.token;
-  };
+  });
 }

@@ -1,63 +1,76 @@
 import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { hedge } from "../../base/concurrency/hedge.ts";
+import { QUIET_ATTEMPTS } from "../../base/concurrency/retry.ts";
+import { messageOf } from "../../base/errors.ts";
+import { redact } from "../store-errors.ts";
 import { CREDENTIAL_ERRORS, type Reloadable } from "./reload.ts";
 
 /** Long enough for a `credential_process` that starts a program. */
 const REPEAT_MS = 2000;
 const DEADLINE_MS = 10_000;
-/** A missing permission must not flood the service that issues credentials. */
-const RENEW_EVERY_MS = 1000;
+/** Neither its own outage nor a missing permission may flood the service that issues credentials. */
+const PAUSE_MS = { inBackground: 10_000, afterRejection: 1000 };
 
-type Client<Options, Credentials> = (options?: Options) => Promise<Credentials>;
+/** What a token service, a file or the environment has given. */
+export interface Issued<Credentials> {
+  readonly credentials: Credentials;
+  /** Undefined: they don't expire. */
+  readonly expiresWallMs: number | undefined;
+}
 
 /**
- * The credentials that an SDK finds. Its client caches them, those from a file forever. So the
- * client is replaced when the store rejects them, if a new one finds any.
+ * Caches the credentials that an SDK finds, in the same way for all stores. They are renewed in the
+ * background after half their time, so an outage of the token service matters only once they have
+ * expired. They are also renewed when the store rejects them.
  */
 export class RenewingCredentials implements Reloadable<number> {
   readonly codes = CREDENTIAL_ERRORS;
   readonly #clock: Clock;
-  #replace: (() => Promise<void>) | undefined;
-  #renewing: Promise<void> | undefined;
-  #renewedMs = -Infinity;
+  #renew: (() => Promise<unknown>) | undefined;
+  #askedMs = -Infinity;
   #version = 0;
+  /** The renewals that have failed in a row, and the last error. */
+  #failed: { readonly count: number; readonly error: unknown } | undefined;
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
+  get warning(): string | undefined {
+    if (this.#failed === undefined || this.#failed.count <= QUIET_ATTEMPTS) return undefined;
+    return `Can't renew the bucket's credentials: ${redact(messageOf(this.#failed.error))}. The last ones stay in use until they expire. Check the service that issues them.`;
+  }
+
   /**
-   * Returns the function that gets the credentials from a client of `make`. A client shares one
-   * request between all callers, without a deadline: if that request is never answered, no call
-   * ever succeeds again. So a caller that waits for long replaces the client, too.
+   * Returns the function that gets the credentials for a request. `issue` must use a new client of
+   * the SDK each time. A client has a cache of its own, and shares one request between all callers:
+   * if that request is never answered, no call ever succeeds again.
    */
-  from<Options, Credentials>(
-    make: () => Client<Options, Credentials>,
-  ): Client<Options, Credentials> {
+  from<Credentials>(issue: () => Promise<Issued<Credentials>>): () => Promise<Credentials> {
     const clock = this.#clock;
-    const deadline = { clock, ms: DEADLINE_MS, what: "Getting credentials" };
-    let client = make();
-    let lastOptions: Options | undefined;
-    this.#replace = async () => {
-      const next = make();
-      await withDeadline(deadline, () => next(lastOptions));
-      client = next;
-      this.#version++;
+    let last: { credentials: Credentials; dueWallMs: number; expiresWallMs: number } | undefined;
+    let pending: Promise<Credentials> | undefined;
+    // An answer after the deadline still serves the next call.
+    const ask = async (): Promise<Credentials> => {
+      const { credentials, expiresWallMs = Infinity } = await issue();
+      if (last !== undefined) this.#version++;
+      last = { credentials, dueWallMs: (clock.wallMs() + expiresWallMs) / 2, expiresWallMs };
+      this.#failed = undefined;
+      return credentials;
     };
-    return (options) => {
-      lastOptions = options;
-      let asked = client;
-      const mayRepeat = (): boolean => {
-        if (client === asked) client = make();
-        return true;
-      };
-      return withDeadline(deadline, (signal) =>
-        hedge({ clock, signal, delayMs: () => REPEAT_MS, mayRepeat }, () => {
-          asked = client;
-          return asked(options);
-        }),
-      );
+    const renew = (): Promise<Credentials> =>
+      (pending ??= this.#attempt(ask).finally(() => (pending = undefined)));
+    this.#renew = renew;
+    return async () => {
+      if (last === undefined) return await renew();
+      const isDue = this.#failed !== undefined || clock.wallMs() >= last.dueWallMs;
+      if (isDue && clock.monotonicMs() - this.#askedMs >= PAUSE_MS.inBackground) {
+        // `warning` has the error. The store decides about the old ones: our clock may be wrong.
+        const renewal = renew().catch(() => undefined);
+        if (this.#failed === undefined && clock.wallMs() >= last.expiresWallMs) await renewal;
+      }
+      return last.credentials;
     };
   }
 
@@ -66,16 +79,23 @@ export class RenewingCredentials implements Reloadable<number> {
   }
 
   async rejected(version: number): Promise<boolean> {
-    const isDue = this.#clock.monotonicMs() - this.#renewedMs >= RENEW_EVERY_MS;
-    if (version === this.#version && isDue) this.#renewing ??= this.#renew();
-    await this.#renewing;
+    const isDue = this.#clock.monotonicMs() - this.#askedMs >= PAUSE_MS.afterRejection;
+    // The caller reports the store's error.
+    if (version === this.#version && isDue) await this.#renew?.().catch(() => undefined);
     return version !== this.#version;
   }
 
-  async #renew(): Promise<void> {
-    // The caller reports the store's error.
-    await Promise.resolve(this.#replace?.()).catch(() => undefined);
-    this.#renewedMs = this.#clock.monotonicMs();
-    this.#renewing = undefined;
+  async #attempt<Credentials>(ask: () => Promise<Credentials>): Promise<Credentials> {
+    const clock = this.#clock;
+    try {
+      return await withDeadline({ clock, ms: DEADLINE_MS, what: "Getting credentials" }, (signal) =>
+        hedge({ clock, signal, delayMs: () => REPEAT_MS }, ask),
+      );
+    } catch (error) {
+      this.#failed = { count: (this.#failed?.count ?? 0) + 1, error };
+      throw error;
+    } finally {
+      this.#askedMs = clock.monotonicMs();
+    }
   }
 }

@@ -1,14 +1,15 @@
 import { IdentityPoolClient, JWT, UserRefreshClient, type AuthClient } from "google-auth-library";
-import type { Clock } from "../../base/clock.ts";
 import type { GcsCredentials } from "../credentials/credential-files.ts";
-import { FileCredentials } from "../credentials/file-credentials.ts";
-import { RenewingCredentials } from "../credentials/renewing-credentials.ts";
+import type { FileCredentials } from "../credentials/file-credentials.ts";
+import type { Issued, RenewingCredentials } from "../credentials/renewing-credentials.ts";
+
+type AuthHeaders = Readonly<Record<string, string>>;
 
 export interface GcsAuth {
   /** e.g. `https://storage.googleapis.com`, without a slash at its end. */
   readonly endpoint: string;
-  /** Headers that authorize a request; cached and renewed by the SDK. */
-  headers(): Promise<Readonly<Record<string, string>>>;
+  /** Headers that authorize a request. */
+  headers(): Promise<AuthHeaders>;
 }
 
 export interface GcsAuthOptions {
@@ -16,9 +17,9 @@ export interface GcsAuthOptions {
   readonly endpoint: string | undefined;
   /** Send credentials to a custom endpoint. Emulators, and so the SDK, need none. */
   readonly authenticateCustomEndpoint: boolean;
-  /** From files, or those that the SDK finds. */
-  readonly credentials: FileCredentials<GcsCredentials> | RenewingCredentials;
-  readonly clock: Clock;
+  /** Undefined: the SDK finds the credentials. */
+  readonly files: FileCredentials<GcsCredentials> | undefined;
+  readonly tokens: RenewingCredentials;
 }
 
 /**
@@ -27,24 +28,26 @@ export interface GcsAuthOptions {
  * several forms (docs/decisions). Only GCS buckets load the SDK.
  */
 export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
-  const { endpoint, authenticateCustomEndpoint, credentials, clock } = settings;
+  const { endpoint, authenticateCustomEndpoint, files, tokens } = settings;
   const { Storage } = await import("@google-cloud/storage");
   const options = endpoint === undefined ? {} : { apiEndpoint: endpoint };
   const { apiEndpoint, customEndpoint } = new Storage(options);
-  const headersOf =
-    credentials instanceof FileCredentials
-      ? clientOf(credentials, clock)
-      : credentials.from(() => {
-          const { authClient } = new Storage(options);
-          return () => authClient.getRequestHeaders(apiEndpoint);
-        });
+  const issue = async (key: GcsCredentials | undefined): Promise<Issued<AuthHeaders>> => {
+    const client = key ? authClientOf(key) : await new Storage(options).authClient.getClient();
+    const headers = await client.getRequestHeaders(apiEndpoint);
+    const expiresWallMs = client.credentials.expiry_date ?? Date.now() + UNKNOWN_LIFE_MS;
+    return { credentials: Object.fromEntries(headers.entries()), expiresWallMs };
+  };
+  let made: { key: GcsCredentials | undefined; headers: GcsAuth["headers"] } | undefined;
   const anonymous = customEndpoint && !authenticateCustomEndpoint;
   return {
     endpoint: apiEndpoint.replace(/\/+$/, ""),
     headers: async () => {
       if (anonymous) return {};
-      const headers = await headersOf();
-      return Object.fromEntries(headers.entries());
+      const key = await files?.get();
+      if (made === undefined || made.key !== key)
+        made = { key, headers: tokens.from(() => issue(key)) };
+      return await made.headers();
     },
   };
 }
@@ -52,21 +55,8 @@ export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
 /** The scope of @google-cloud/storage for objects. */
 const SCOPE = "https://www.googleapis.com/auth/devstorage.read_write";
 
-/** Creates a new client when the credentials change. The SDK caches and renews its token. */
-function clientOf(files: FileCredentials<GcsCredentials>, clock: Clock): () => Promise<Headers> {
-  let made: { readonly of: GcsCredentials; readonly headers: () => Promise<Headers> } | undefined;
-  return async () => {
-    const credentials = await files.get();
-    if (made?.of !== credentials) {
-      const headers = new RenewingCredentials(clock).from(() => {
-        const client = authClientOf(credentials);
-        return () => client.getRequestHeaders();
-      });
-      made = { of: credentials, headers };
-    }
-    return await made.headers();
-  };
-}
+/** Some of Google's clients don't say when their token expires. It usually lasts an hour. */
+const UNKNOWN_LIFE_MS = 600_000;
 
 function authClientOf(credentials: GcsCredentials): AuthClient {
   if (credentials.type === "service_account") {

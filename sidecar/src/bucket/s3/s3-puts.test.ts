@@ -3,7 +3,7 @@ import type { IncomingHttpHeaders } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { http } from "../../base/system/node-http.ts";
-import type { S3Api } from "./s3-api.ts";
+import type { MultipartApi } from "../cloud/multipart-store.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { openS3Sdk } from "./s3-sdk.ts";
 
@@ -21,7 +21,7 @@ let accessKeyId: string;
 let statuses: number[];
 let responseBody: string;
 let storeAheadMs: number;
-let api: S3Api;
+let api: MultipartApi;
 
 const server = http.createServer((request, response) => {
   let body = "";

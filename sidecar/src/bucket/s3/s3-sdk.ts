@@ -4,12 +4,11 @@ import { connectionOptions, SecureAgent } from "../../base/http-transport.ts";
 import { http } from "../../base/system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "../../base/sliced-body.ts";
 import type { ListedObject } from "../bucket.ts";
-import type { MultipartUpload } from "../cloud/multipart-store.ts";
+import type { MultipartApi, MultipartUpload } from "../cloud/multipart-store.ts";
 import type { CaFile } from "../credentials/ca-file.ts";
 import type { S3Credentials } from "../credentials/credential-files.ts";
 import { RenewingCredentials } from "../credentials/renewing-credentials.ts";
 import { useProxy } from "../http-proxy.ts";
-import type { S3Api } from "./s3-api.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
 import { confirmPut, isHttpResponse } from "./s3-response.ts";
 import { UnexpectedResponse } from "../store-errors.ts";
@@ -37,8 +36,8 @@ const noLog = { trace: silent, debug: silent, info: silent, warn: silent, error:
 
 type Sdk = typeof import("@aws-sdk/client-s3");
 
-/** Implements S3Api with the AWS SDK. Only S3 buckets load the SDK. */
-export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
+/** Implements MultipartApi with the AWS SDK. Only S3 buckets load the SDK. */
+export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
   const sdk = await import("@aws-sdk/client-s3");
   const { defaultProvider } = await import("@aws-sdk/credential-provider-node");
   const { region, endpoint, ca, maxSockets, credentials } = settings;
@@ -48,14 +47,18 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<S3Api> {
   ca?.attach((pem) => {
     httpsAgent.options.ca = pem;
   });
-  const client = new sdk.S3Client({
+  const client: S3Client = new sdk.S3Client({
     ...(region === undefined ? {} : { region }),
     ...(endpoint === undefined ? {} : { endpoint }),
     ...(credentials instanceof RenewingCredentials
       ? {
-          // Otherwise the SDK reads the shared credentials file only once in a process.
           credentialDefaultProvider: (input: object) =>
-            credentials.from(() => defaultProvider({ ...input, ignoreCache: true })),
+            credentials.from(async () => {
+              // Otherwise the SDK reads the shared credentials file only once in a process.
+              const provider = defaultProvider({ ...input, ignoreCache: true });
+              const found = await provider({ callerClientConfig: client.config });
+              return { credentials: found, expiresWallMs: found.expiration?.getTime() };
+            }),
         }
       : // The SDK asks for expired credentials before every request, and ours are cached.
         { credentials: async () => ({ ...(await credentials()), expiration: new Date(0) }) }),
@@ -181,7 +184,7 @@ function objectsOf(listing: ListObjectsV2CommandOutput): ListedObject[] {
   }));
 }
 
-class S3SdkApi implements S3Api {
+class S3SdkApi implements MultipartApi {
   readonly #sdk: Sdk;
   readonly #client: S3Client;
   readonly #bucket: string;
@@ -199,7 +202,7 @@ class S3SdkApi implements S3Api {
     ifAbsent,
     signal,
     onProgress,
-  }: Parameters<S3Api["putObject"]>[0]): Promise<void> {
+  }: Parameters<MultipartApi["putObject"]>[0]): Promise<void> {
     const isSliced = onProgress !== undefined && body.length > SLICE_BYTES;
     const command = new this.#sdk.PutObjectCommand({
       Bucket: this.#bucket,
@@ -220,7 +223,7 @@ class S3SdkApi implements S3Api {
     key,
     range,
     signal,
-  }: Parameters<S3Api["getObject"]>[0]): ReturnType<S3Api["getObject"]> {
+  }: Parameters<MultipartApi["getObject"]>[0]): ReturnType<MultipartApi["getObject"]> {
     const command = new this.#sdk.GetObjectCommand({
       Bucket: this.#bucket,
       Key: key,
@@ -247,8 +250,8 @@ class S3SdkApi implements S3Api {
   }
 
   async listObjects(
-    request: Parameters<S3Api["listObjects"]>[0],
-  ): ReturnType<S3Api["listObjects"]> {
+    request: Parameters<MultipartApi["listObjects"]>[0],
+  ): ReturnType<MultipartApi["listObjects"]> {
     const { prefix, startAfter, limit, signal } = request;
     const command = new this.#sdk.ListObjectsV2Command({
       Bucket: this.#bucket,
@@ -258,26 +261,6 @@ class S3SdkApi implements S3Api {
     });
     const answer = await this.#client.send(command, { abortSignal: signal });
     return { objects: objectsOf(answer), more: answer.IsTruncated === true };
-  }
-
-  async listFolder({
-    folder,
-    token,
-    signal,
-  }: Parameters<S3Api["listFolder"]>[0]): ReturnType<S3Api["listFolder"]> {
-    const command = new this.#sdk.ListObjectsV2Command({
-      Bucket: this.#bucket,
-      Prefix: folder,
-      Delimiter: "/",
-      ...(token === undefined ? {} : { ContinuationToken: token }),
-    });
-    const answer = await this.#client.send(command, { abortSignal: signal });
-    const { CommonPrefixes: folders = [], IsTruncated: more, NextContinuationToken: next } = answer;
-    return {
-      objects: objectsOf(answer),
-      folders: folders.map(({ Prefix = "" }) => Prefix),
-      next: more === true ? next : undefined,
-    };
   }
 
   async deleteObject(key: string, signal: AbortSignal): Promise<void> {

@@ -104,10 +104,9 @@ async function ended(running: Promise<void>): Promise<unknown> {
   return end?.error;
 }
 
-test("retries wrong credentials only if they are read from files again, and shows the error until then", async () => {
+test("retries after a denial, and shows the error until then", async () => {
   store.failure = new MetaMasterError("BucketAccessDenied", "no", { hint: "ask" });
-  expect(await ended(checkOf().run(never))).toBe(store.failure);
-  const conformance = checkOf({ credentialsDirectory: "/c" });
+  const conformance = checkOf();
   const running = conformance.run(never);
   await until(() => problems.list().length > 0);
   expect(problems.list()).toMatchObject([

@@ -124,18 +124,19 @@ export async function storeOf(
 /** Settings that name files which are read again when they change. */
 export type RereadFiles = Pick<
   LoadedConfig["config"]["bucket"],
-  "caFile" | "credentialsDirectory" | "encryptionKeysDirectory"
+  "caFile" | "encryptionKeysDirectory"
 >;
 
 /** Whether the store may work later without a restart of this process. */
 export function isRetryable(
   error: unknown,
-  { caFile, credentialsDirectory, encryptionKeysDirectory }: RereadFiles,
+  { caFile, encryptionKeysDirectory }: RereadFiles,
 ): boolean {
   if (isKind(error, "transient")) return true;
   if (caFile !== undefined && hasCode(error, "BucketTlsInvalid")) return true;
   const needsKey =
     hasCode(error, "BucketEncryptionKeyMissing") || hasCode(error, "BucketEncryptionKeyInvalid");
   if (encryptionKeysDirectory !== undefined && needsKey) return true;
-  return credentialsDirectory !== undefined && hasCode(error, "BucketAccessDenied");
+  // A policy may be replaced just now, or the token service may start after the pod.
+  return hasCode(error, "BucketAccessDenied");
 }

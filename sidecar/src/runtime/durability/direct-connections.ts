@@ -1,9 +1,9 @@
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import { lookup } from "node:dns/promises";
 import { Socket } from "node:net";
 import type { Clock } from "../../base/clock.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import { pause } from "../../base/concurrency/scope.ts";
+import { addressesOf } from "../../base/system/last-addresses.ts";
 import { formatAddress, type Address } from "../config/address.ts";
 import { socketsOf } from "../proc/descriptors.ts";
 import { hostOf, isLoopback, tcpSocketsAt, type TcpSocket } from "../proc/sockets.ts";
@@ -211,7 +211,7 @@ async function endsAt(
   const decoded = (hex: string): string =>
     hosts.get(hex) ?? hosts.set(hex, hostOf(hex)).get(hex) ?? "";
   // The proxy or another member may use the same port at another address.
-  const configured = (await lookup(master.host, { all: true })).map(({ address }) => address);
+  const configured = await addressesOf(master.host);
   const listensAtAll = sockets.some(
     ({ state, port, address }) =>
       state === "Listen" && port === master.port && /^0+$/.test(address),

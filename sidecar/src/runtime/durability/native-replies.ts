@@ -1,12 +1,12 @@
 import { spawn, spawnSync, type ChildProcess } from "node:child_process";
-import { lookup } from "node:dns/promises";
 import { once } from "node:events";
-import { isIP, Socket, type Server } from "node:net";
+import { Socket, type Server } from "node:net";
 import { fileURLToPath } from "node:url";
 import type { Clock } from "../../base/clock.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import { addressesOf } from "../../base/system/last-addresses.ts";
 import type { Address } from "../config/address.ts";
 import type { CachedBarrier } from "../../member/cached-barrier.ts";
 
@@ -84,9 +84,7 @@ export class NativeReplies {
    * connections are reset.
    */
   async serve(listen: () => Promise<Server>, signal: AbortSignal): Promise<void> {
-    const { host } = this.#deps.master;
-    const found = isIP(host) ? [{ address: host }] : await lookup(host, { all: true });
-    const addresses = found.map(({ address }) => address);
+    const addresses = await addressesOf(this.#deps.master.host);
     const program = this.#start(await listen(), addresses);
     const end = (): void => kill(program);
     signal.addEventListener("abort", end, { once: true });

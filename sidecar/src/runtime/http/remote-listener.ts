@@ -17,6 +17,11 @@ import type {
 /** Next to this file, both in the sources (.ts) and in the bundle (.js). */
 const PROGRAM = join(import.meta.dirname, `remote-main${extname(import.meta.filename)}`);
 const HEAP = { maxYoungGenerationSizeMb: 3, maxOldGenerationSizeMb: 64 };
+/**
+ * Without `ldd`, as in our image, a native package asks `process.report` for the C library when it
+ * is imported. The member's thread would wait while this one looks up the name of each client.
+ */
+const FLAGS = ["--report-exclude-network"];
 const RESTART_MS = 1000;
 /** For the answers to calls that are waiting. */
 const CLOSE_MS_MAX = 500;
@@ -80,7 +85,7 @@ export class RemoteListener {
       hasCertificate: certificate !== undefined,
       state: this.#state,
     };
-    const worker = new Worker(PROGRAM, { workerData, resourceLimits: HEAP });
+    const worker = new Worker(PROGRAM, { workerData, resourceLimits: HEAP, execArgv: FLAGS });
     const listening = Promise.withResolvers<Address>();
     const ended = Promise.withResolvers<unknown>();
     const open = new Map<number, AbortController>();

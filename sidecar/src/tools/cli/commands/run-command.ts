@@ -1,6 +1,7 @@
 import { messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { standardError, standardOutput } from "../../../base/output.ts";
+import { keepLastAddresses } from "../../../base/system/last-addresses.ts";
 import type { MemberEnd } from "../../../member/member-end.ts";
 import type { Master } from "../../../member/master.ts";
 import type { Member } from "../../../member/member.ts";
@@ -66,6 +67,7 @@ async function runUntilStopped(
   const { isTerminal } = context.console;
   const logger = await createLogger({ ...config.logging, member: config.member }, isTerminal);
   for (const warning of warnings) logger.warn({}, warning);
+  keepLastAddresses(context.system.clock, logger);
   // The signal may have come while this code was being loaded.
   context.signal.throwIfAborted();
   const stop = new AbortController();

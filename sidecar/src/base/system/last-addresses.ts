@@ -1,0 +1,80 @@
+import dns, { type LookupAddress, type LookupOptions } from "node:dns";
+import type { LookupFunction } from "node:net";
+import type { Clock } from "../clock.ts";
+import { messageOf } from "../errors.ts";
+import type { Logger } from "../logger.ts";
+
+/** A working resolver answers sooner. Without one, a lookup takes 10 s or more. */
+const PATIENCE_MS = 100;
+
+type Resolve = (host: string, options: LookupOptions) => Promise<LookupAddress[]>;
+
+interface Name {
+  last?: LookupAddress[];
+  /** What all callers get until the running lookup ends. */
+  answer?: Promise<LookupAddress[]> | undefined;
+  isFailing?: boolean;
+}
+
+/**
+ * Wraps a resolver so that a name keeps its last addresses while its lookups fail or are slow. Each
+ * name has one lookup at a time, because Node runs only two at once and can't abort them.
+ */
+export function withLastAddresses(resolve: Resolve, clock: Clock, logger: Logger): Resolve {
+  const names = new Map<string, Name>();
+  const lookUp = async (name: Name, ...[host, options]: Parameters<Resolve>) => {
+    try {
+      name.last = await resolve(host, options);
+      name.isFailing = false;
+    } catch (error) {
+      if (name.last === undefined) throw error;
+      const text = `Can't look up ${host}: ${messageOf(error)}. Using its last addresses. Check DNS.`;
+      if (name.isFailing !== true) logger.warn({ host }, text);
+      name.isFailing = true;
+    }
+    return name.last;
+  };
+  return (host, options) => {
+    const key = `${host} ${options.family ?? 0}`;
+    const name = names.get(key) ?? {};
+    names.set(key, name);
+    return (name.answer ??= new Promise((answer, fail) => {
+      const timer = clock.after(PATIENCE_MS, () => name.last && answer(name.last));
+      const end = (): void => {
+        timer.cancel();
+        name.answer = undefined;
+      };
+      lookUp(name, host, options).finally(end).then(answer, fail);
+    }));
+  };
+}
+
+/**
+ * Applies `withLastAddresses` to every connection of this thread. An option would not reach those
+ * that the stores' libraries make to their token services, or Node to a proxy.
+ */
+export function keepLastAddresses(clock: Clock, logger: Logger): void {
+  const system: Resolve = (host, options) => dns.promises.lookup(host, { ...options, all: true });
+  const resolve = withLastAddresses(system, clock, logger);
+  const plain = dns.lookup;
+  const lookup: LookupFunction = (host, options, done) => {
+    // That is how `node:net` asks.
+    if (options.all !== true) return plain(host, options, done);
+    resolve(host, options).then(
+      (addresses) => done(null, addresses),
+      (error: NodeJS.ErrnoException) => done(error, []),
+    );
+  };
+  Object.assign(dns, { lookup });
+  // The first health check of a new primary must not queue behind two lookups that hang.
+  lookup("localhost", { all: true }, () => undefined);
+}
+
+/** The addresses that a connection to `host` would try. Rejects with Node's errors. */
+export function addressesOf(host: string): Promise<string[]> {
+  return new Promise((resolve, reject) => {
+    dns.lookup(host, { all: true }, (error, found) =>
+      error ? reject(error) : resolve(found.map(({ address }) => address)),
+    );
+  });
+}
