@@ -38,7 +38,7 @@ export interface FrozenPod {
  * What a node and its pods can be disconnected from. `host` stands for servers of the test, and
  * `members` for the port of the successor's connection. With `pods`, only the pod network fails.
  */
-export type Peer = "everything" | "api-server" | "host" | "members" | "pods";
+export type Peer = "everything" | "api-server" | "dns" | "host" | "members" | "pods";
 
 export interface ClusterNode {
   /** The name of the Node object. */

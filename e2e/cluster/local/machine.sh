@@ -132,7 +132,7 @@ network() {
 }
 
 unplug() { ip link set "$bridge-n$1" down; }
-# unplug_from NODE api-server|host|members|pods: disconnects the node and its pods. `host` stands
+# unplug_from NODE api-server|dns|host|members|pods: disconnects the node and its pods. `host` stands
 # for servers of the test process, except DNS.
 unplug_from() {
   local table=api_server there="ip daddr $host tcp dport 6443 drop" back="ip saddr $host tcp sport 6443 drop"
@@ -141,6 +141,8 @@ unplug_from() {
     table=host
     there="ip daddr $host tcp dport != { 53, 6443 } ct direction original drop"
     back="ip saddr $host tcp sport != { 53, 6443 } ct direction reply drop"
+  elif [ "$2" = dns ]; then
+    table=dns there="udp dport 53 drop" back="tcp dport 53 drop"
   elif [ "$2" = members ]; then
     table=members there="tcp dport 8399 drop" back="tcp sport 8399 drop"
   elif [ "$2" = pods ]; then
@@ -160,7 +162,7 @@ END
 plug() {
   local table
   ip link set "$bridge-n$1" up
-  for table in api_server host members pods; do ip netns exec "$prefix$1" nft delete table inet metamaster_cut_$table 2>/dev/null || true; done
+  for table in api_server dns host members pods; do ip netns exec "$prefix$1" nft delete table inet metamaster_cut_$table 2>/dev/null || true; done
 }
 # freezer NODE FROZEN|THAWED: suspends or resumes all processes of a node.
 freezer() { echo "$2" >"/sys/fs/cgroup/freezer/$prefix$1/freezer.state"; }
