@@ -28,11 +28,11 @@ async function startDns(): Promise<{ isSilent: boolean; readonly unanswered: Set
   const dns = { isSilent: false, unanswered: new Set<number>() };
   const socket = createSocket("udp4", (query, { port, address }) => {
     const type = query.readUInt16BE(query.length - 4);
-    if (dns.isSilent) return void dns.unanswered.add(type);
     const records = type === TYPE.address ? [RECORD] : [];
     query.writeUInt16BE(0x8180, 2);
     query.writeUInt16BE(records.length, 6);
-    socket.send([query, ...records], port, address);
+    if (dns.isSilent) dns.unanswered.add(type);
+    else socket.send([query, ...records], port, address);
   });
   await once(socket.bind(53, HOST), "listening");
   cluster.endsWithTest({ end: async () => void socket.close() });

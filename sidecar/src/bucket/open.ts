@@ -133,12 +133,13 @@ async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<
   ]);
   const credentials = credentialsOf(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);
   const { authenticateCustomEndpoint = false } = config;
+  const { clock } = deps;
   // The files have only a key, for which Google issues tokens.
   const files = credentials instanceof FileCredentials ? credentials : undefined;
   const tokens =
-    credentials instanceof FileCredentials ? new RenewingCredentials(deps.clock) : credentials;
+    credentials instanceof FileCredentials ? new RenewingCredentials(clock) : credentials;
   deps.onFiles?.(tokens);
-  const auth = await openGcsAuth({ endpoint, authenticateCustomEndpoint, files, tokens });
+  const auth = await openGcsAuth({ endpoint, authenticateCustomEndpoint, files, tokens, clock });
   const ca = await caOf(config, deps);
   const transport = await transportOf(config, ca);
   const place = { url: `gs://${bucket}/${prefix}`, prefix };

@@ -1,5 +1,6 @@
 import dns, { type LookupAddress, type LookupOptions } from "node:dns";
 import type { LookupFunction } from "node:net";
+import { callbackify } from "node:util";
 import type { Clock } from "../clock.ts";
 import { messageOf } from "../errors.ts";
 import type { Logger } from "../logger.ts";
@@ -8,6 +9,8 @@ import type { Logger } from "../logger.ts";
 const PATIENCE_MS = 100;
 
 type Resolve = (host: string, options: LookupOptions) => Promise<LookupAddress[]>;
+
+const system: Resolve = (host, options) => dns.promises.lookup(host, { ...options, all: true });
 
 interface Name {
   last?: LookupAddress[];
@@ -54,17 +57,11 @@ export function withLastAddresses(resolve: Resolve, clock: Clock, logger: Logger
  * that the stores' libraries make to their token services, or Node to a proxy.
  */
 export function keepLastAddresses(clock: Clock, logger: Logger): void {
-  const system: Resolve = (host, options) => dns.promises.lookup(host, { ...options, all: true });
-  const resolve = withLastAddresses(system, clock, logger);
+  const cached = callbackify(withLastAddresses(system, clock, logger));
   const plain = dns.lookup;
-  const lookup: LookupFunction = (host, options, done) => {
-    // That is how `node:net` asks.
-    if (options.all !== true) return plain(host, options, done);
-    resolve(host, options).then(
-      (addresses) => done(null, addresses),
-      (error: NodeJS.ErrnoException) => done(error, []),
-    );
-  };
+  // `node:net` asks for all addresses.
+  const lookup: LookupFunction = (host, options, done) =>
+    options.all === true ? cached(host, options, done) : plain(host, options, done);
   Object.assign(dns, { lookup });
   // The first health check of a new primary must not queue behind two lookups that hang.
   lookup("localhost", { all: true }, () => undefined);

@@ -33,14 +33,16 @@ const server = createServer(({ url = "", method, headers }, response) => {
   response.setHeader("metadata-flavor", "Google");
   if (method === "DELETE") {
     used = String(headers["x-amz-security-token"] ?? headers.authorization);
-    return void response.writeHead(204).end();
+    return response.writeHead(204).end();
   }
-  if (!url.includes("/token")) return void response.end("googleapis.com");
+  if (!url.includes("/token")) return response.end("googleapis.com");
   if (issued === undefined) refusals++;
   const Expiration = new Date(Date.now() + TOKEN_SECONDS * 1000);
   const aws = { AccessKeyId: "a", SecretAccessKey: "s", Token: issued, Expiration };
   const google = { access_token: issued, expires_in: TOKEN_SECONDS, token_type: "Bearer" };
-  response.writeHead(issued === undefined ? 503 : 200).end(JSON.stringify({ ...aws, ...google }));
+  return response
+    .writeHead(issued === undefined ? 503 : 200)
+    .end(JSON.stringify({ ...aws, ...google }));
 });
 
 afterEach(() => {

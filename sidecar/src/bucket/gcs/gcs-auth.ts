@@ -1,4 +1,5 @@
 import { IdentityPoolClient, JWT, UserRefreshClient, type AuthClient } from "google-auth-library";
+import type { Clock } from "../../base/clock.ts";
 import type { GcsCredentials } from "../credentials/credential-files.ts";
 import type { FileCredentials } from "../credentials/file-credentials.ts";
 import type { Issued, RenewingCredentials } from "../credentials/renewing-credentials.ts";
@@ -20,6 +21,7 @@ export interface GcsAuthOptions {
   /** Undefined: the SDK finds the credentials. */
   readonly files: FileCredentials<GcsCredentials> | undefined;
   readonly tokens: RenewingCredentials;
+  readonly clock: Clock;
 }
 
 /**
@@ -28,14 +30,14 @@ export interface GcsAuthOptions {
  * several forms (docs/decisions). Only GCS buckets load the SDK.
  */
 export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
-  const { endpoint, authenticateCustomEndpoint, files, tokens } = settings;
+  const { endpoint, authenticateCustomEndpoint, files, tokens, clock } = settings;
   const { Storage } = await import("@google-cloud/storage");
   const options = endpoint === undefined ? {} : { apiEndpoint: endpoint };
   const { apiEndpoint, customEndpoint } = new Storage(options);
   const issue = async (key: GcsCredentials | undefined): Promise<Issued<AuthHeaders>> => {
     const client = key ? authClientOf(key) : await new Storage(options).authClient.getClient();
     const headers = await client.getRequestHeaders(apiEndpoint);
-    const expiresWallMs = client.credentials.expiry_date ?? Date.now() + UNKNOWN_LIFE_MS;
+    const expiresWallMs = client.credentials.expiry_date ?? clock.wallMs() + UNKNOWN_LIFE_MS;
     return { credentials: Object.fromEntries(headers.entries()), expiresWallMs };
   };
   let made: { key: GcsCredentials | undefined; headers: GcsAuth["headers"] } | undefined;
