@@ -1018,6 +1018,9 @@ spec:
                           maxLength: 512
                           pattern: ^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$
                           description: url is the bucket and prefix of the backups. Each cluster needs its own prefix, outside that of any log.
+                          x-kubernetes-validations:
+                            - rule: "!self.matches('^s3://[^/]*--xa?-s3(/|$)')"
+                              message: S3 Express One Zone is not supported; use a general purpose bucket
                         region:
                           description: region is the S3 region. If unset, the AWS SDK takes it from the pod's environment.
                           type: string

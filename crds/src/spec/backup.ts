@@ -1,6 +1,6 @@
 import * as z from "zod";
-import { duration, section } from "../field-types.ts";
-import { bucketUrl, storeFields } from "./bucket.ts";
+import { duration, rules, section } from "../field-types.ts";
+import { bucketUrl, notExpress, storeFields } from "./bucket.ts";
 import { backupAccount, drillAccount } from "./service-accounts.ts";
 
 function schedule(what: string, example: string): z.ZodString {
@@ -52,6 +52,7 @@ export const backup = z
         url: bucketUrl.meta({
           description:
             "url is the bucket and prefix of the backups. Each cluster needs its own prefix, outside that of any log.",
+          ...rules(notExpress),
         }),
         ...storeFields,
       })

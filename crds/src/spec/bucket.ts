@@ -9,7 +9,7 @@ export const bucketUrl = z
   );
 
 /** The sidecar would refuse such a bucket only in its pod. */
-const notExpress = {
+export const notExpress = {
   rule: "!self.matches('^s3://[^/]*--xa?-s3(/|$)')",
   message: "S3 Express One Zone is not supported; use a general purpose bucket",
 };

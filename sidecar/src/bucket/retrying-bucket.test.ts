@@ -159,3 +159,17 @@ test("a range of a table may take minutes on a slow link, but fails for only two
   expect(clock.monotonicMs() - startMs).toBeLessThanOrEqual(124_000);
   expect(new Set(deadlines)).toEqual(new Set([266_000]));
 });
+
+test.each([
+  { when: "at the first call", from: 1, to: 1, result: "BucketAccessDenied", waitsMs: 0 },
+  { when: "for a second", from: 2, to: 6, result: undefined, waitsMs: 1150 },
+  { when: "for good", from: 2, to: Infinity, result: "BucketAccessDenied", waitsMs: 2350 },
+])("a denial $when is retried for $waitsMs ms", async ({ from, to, result, waitsMs }) => {
+  const denied = new MetaMasterError("BucketAccessDenied", "403");
+  const { bucket, clock } = new Failing((call) =>
+    call >= from && call <= to ? denied : undefined,
+  );
+  if (from > 1) await bucket.head("k", {});
+  expect(await bucket.head("k", {}).catch(({ code }: MetaMasterError) => code)).toBe(result);
+  expect(clock.slept.reduce((sum, ms) => sum + ms, 0)).toBe(waitsMs);
+});

@@ -1,7 +1,7 @@
 import type { Clock } from "../base/clock.ts";
 import { exponentialBackoff, type BackoffPolicy } from "../base/concurrency/backoff.ts";
 import { retry } from "../base/concurrency/retry.ts";
-import { MetaMasterError, isKind } from "../base/errors.ts";
+import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "./bucket.ts";
 import { transferDefaults, transferMs, type TransferConfig } from "./transfer.ts";
@@ -28,6 +28,9 @@ export const retryDefaults: RetryPolicy = {
   backoff: { minMs: 50, maxMs: 5_000, jitter: 1 },
 };
 
+/** While a policy is replaced, a store can deny all requests for a moment. */
+const DENIED_MS = 2000;
+
 export interface Retry extends CallInfo {
   readonly url: string;
   /** 1 for the first failure. */
@@ -52,15 +55,18 @@ export interface RetryDeps {
  */
 export function retrying(bucket: Bucket, deps: RetryDeps): Bucket {
   const { policy = retryDefaults, isFinal = () => false } = deps;
-  return new WrappedBucket(bucket, (info, call, work) => {
+  let hasWorked = false;
+  return new WrappedBucket(bucket, async (info, call, work) => {
     const attemptMs = transferMs(policy.attempt, info.bytes);
     const twoMs = 2 * (attemptMs - policy.attempt.callMs);
     const totalMs = call.deadlineMs ?? policy.totalMs + twoMs;
     const retryMs = call.deadlineMs ?? policy.totalMs + twoMs / policy.speedup;
-    const limits = { signal: call.signal, attemptMs, totalMs, retryMs, isFinal };
-    return retryCall({ ...info, url: bucket.url }, limits, deps, (deadlineMs) =>
+    const limits = { signal: call.signal, attemptMs, totalMs, retryMs, isFinal, hasWorked };
+    const result = await retryCall({ ...info, url: bucket.url }, limits, deps, (deadlineMs) =>
       work({ signal: call.signal, deadlineMs }),
     );
+    hasWorked = true;
+    return result;
   });
 }
 
@@ -70,6 +76,8 @@ export interface CallLimits {
   readonly totalMs: number;
   /** No attempt begins later. */
   readonly retryMs: number;
+  /** The store has accepted an earlier call, so a denial is retried for a moment. */
+  readonly hasWorked?: boolean;
   /** True for a transient error that only the caller can repair. */
   readonly isFinal?: (error: MetaMasterError) => boolean;
 }
@@ -77,19 +85,24 @@ export interface CallLimits {
 /** Retries `work` after transient errors. It gets the deadline of each attempt, milliseconds. */
 export async function retryCall<T>(
   info: CallInfo & { readonly url: string },
-  { signal, attemptMs, totalMs, retryMs, isFinal = () => false }: CallLimits,
+  { signal, attemptMs, totalMs, retryMs, isFinal = () => false, hasWorked = false }: CallLimits,
   { clock, random, onRetry, policy = retryDefaults }: RetryDeps,
   work: (deadlineMs: number, attempt: number) => Promise<T>,
 ): Promise<T> {
   const startMs = clock.monotonicMs();
   const spentMs = (): number => clock.monotonicMs() - startMs;
+  let deniedMs: number | undefined;
+  const mayPass = (error: unknown): error is MetaMasterError =>
+    hasCode(error, "BucketAccessDenied") && hasWorked
+      ? spentMs() - (deniedMs ??= spentMs()) < DENIED_MS
+      : isKind(error, "transient");
   return await retry(
     {
       clock,
       signal,
       pauseMs: exponentialBackoff(policy.backoff, random),
       onError: (error, { attempt, pauseMs }) => {
-        if (!isKind(error, "transient") || isFinal(error)) throw error;
+        if (!mayPass(error) || isFinal(error)) throw error;
         if (spentMs() + pauseMs >= retryMs) throw givenUp(error, attempt, spentMs());
         onRetry({ ...info, attempt, pauseMs, error });
       },

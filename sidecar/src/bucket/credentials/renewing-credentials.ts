@@ -19,17 +19,25 @@ export interface Issued<Credentials> {
   readonly expiresWallMs: number | undefined;
 }
 
+/** One answer of the SDK. */
+interface Version {
+  readonly expiresWallMs: number;
+  /** Makes the next requests use it. */
+  readonly use: () => void;
+}
+
 /**
  * Caches the credentials that an SDK finds, in the same way for all stores. They are renewed in the
  * background after half their time, so an outage of the token service matters only once they have
  * expired. They are also renewed when the store rejects them.
  */
-export class RenewingCredentials implements Reloadable<number> {
+export class RenewingCredentials implements Reloadable<Version | undefined> {
   readonly codes = CREDENTIAL_ERRORS;
   readonly #clock: Clock;
   #renew: (() => Promise<unknown>) | undefined;
   #askedMs = -Infinity;
-  #version = 0;
+  #inUse: Version | undefined;
+  #accepted: Version | undefined;
   /** The renewals that have failed in a row, and the last error. */
   #failed: { readonly count: number; readonly error: unknown } | undefined;
 
@@ -54,9 +62,14 @@ export class RenewingCredentials implements Reloadable<number> {
     // An answer after the deadline still serves the next call.
     const ask = async (): Promise<Credentials> => {
       const { credentials, expiresWallMs = Infinity } = await issue();
-      if (last !== undefined) this.#version++;
-      last = { credentials, dueWallMs: (clock.wallMs() + expiresWallMs) / 2, expiresWallMs };
-      this.#failed = undefined;
+      const next = { credentials, dueWallMs: (clock.wallMs() + expiresWallMs) / 2, expiresWallMs };
+      const version: Version = {
+        expiresWallMs,
+        use: () => void ([last, this.#inUse] = [next, version]),
+      };
+      version.use();
+      // Otherwise the renewal has succeeded only once the store has accepted its result.
+      if (this.#accepted === undefined) this.#failed = undefined;
       return credentials;
     };
     const renew = (): Promise<Credentials> =>
@@ -74,15 +87,30 @@ export class RenewingCredentials implements Reloadable<number> {
     };
   }
 
-  current(): number {
-    return this.#version;
+  current(): Version | undefined {
+    return this.#inUse;
   }
 
-  async rejected(version: number): Promise<boolean> {
-    const isDue = this.#clock.monotonicMs() - this.#askedMs >= PAUSE_MS.afterRejection;
-    // The caller reports the store's error.
-    if (version === this.#version && isDue) await this.#renew?.().catch(() => undefined);
-    return version !== this.#version;
+  accepted(used: Version | undefined): void {
+    if (used === this.#inUse && used !== this.#accepted)
+      [this.#accepted, this.#failed] = [used, undefined];
+  }
+
+  async rejected(used = this.#inUse): Promise<boolean> {
+    if (used !== this.#inUse) return true;
+    const accepted = this.#accepted;
+    if (accepted && accepted !== used && this.#clock.wallMs() < accepted.expiresWallMs) {
+      // When one source fails, an SDK goes to the next, which may be the identity of the machine.
+      accepted.use();
+      this.#fail("the store rejects the new ones");
+    } else if (this.#clock.monotonicMs() - this.#askedMs >= PAUSE_MS.afterRejection)
+      // The caller reports the store's error.
+      await this.#renew?.().catch(() => undefined);
+    return used !== this.#inUse;
+  }
+
+  #fail(error: unknown): void {
+    this.#failed = { count: (this.#failed?.count ?? 0) + 1, error };
   }
 
   async #attempt<Credentials>(ask: () => Promise<Credentials>): Promise<Credentials> {
@@ -92,7 +120,7 @@ export class RenewingCredentials implements Reloadable<number> {
         hedge({ clock, signal, delayMs: () => REPEAT_MS }, ask),
       );
     } catch (error) {
-      this.#failed = { count: (this.#failed?.count ?? 0) + 1, error };
+      this.#fail(error);
       throw error;
     } finally {
       this.#askedMs = clock.monotonicMs();

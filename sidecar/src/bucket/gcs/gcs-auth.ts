@@ -1,4 +1,10 @@
-import { IdentityPoolClient, JWT, UserRefreshClient, type AuthClient } from "google-auth-library";
+import {
+  gcpMetadata,
+  IdentityPoolClient,
+  JWT,
+  UserRefreshClient,
+  type AuthClient,
+} from "google-auth-library";
 import type { Clock } from "../../base/clock.ts";
 import type { GcsCredentials } from "../credentials/credential-files.ts";
 import type { FileCredentials } from "../credentials/file-credentials.ts";
@@ -35,6 +41,8 @@ export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
   const options = endpoint === undefined ? {} : { apiEndpoint: endpoint };
   const { apiEndpoint, customEndpoint } = new Storage(options);
   const issue = async (key: GcsCredentials | undefined): Promise<Issued<AuthHeaders>> => {
+    // The library would remember for good that the metadata server did not answer.
+    gcpMetadata.resetIsAvailableCache();
     const client = key ? authClientOf(key) : await new Storage(options).authClient.getClient();
     const headers = await client.getRequestHeaders(apiEndpoint);
     const expiresWallMs = client.credentials.expiry_date ?? clock.wallMs() + UNKNOWN_LIFE_MS;

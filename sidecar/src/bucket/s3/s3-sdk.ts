@@ -47,6 +47,9 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
   ca?.attach((pem) => {
     httpsAgent.options.ca = pem;
   });
+  const agents = { httpAgent: new http.Agent(agent), httpsAgent };
+  // We can't abort the requests for a token, and unanswered ones would use up the connections.
+  const clientConfig = { requestHandler: { ...agents, socketTimeout: 30_000, logger: noLog } };
   const client: S3Client = new sdk.S3Client({
     ...(region === undefined ? {} : { region }),
     ...(endpoint === undefined ? {} : { endpoint }),
@@ -55,7 +58,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
           credentialDefaultProvider: (input: object) =>
             credentials.from(async () => {
               // Otherwise the SDK reads the shared credentials file only once in a process.
-              const provider = defaultProvider({ ...input, ignoreCache: true });
+              const provider = defaultProvider({ ...input, clientConfig, ignoreCache: true });
               const found = await provider({ callerClientConfig: client.config });
               return { credentials: found, expiresWallMs: found.expiration?.getTime() };
             }),
@@ -72,8 +75,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
     expectContinueHeader: false,
     logger: noLog,
     requestHandler: {
-      httpAgent: new http.Agent(agent),
-      httpsAgent,
+      ...agents,
       connectionTimeout: settings.connectMs,
       // We abort late requests ourselves. This timeout would only log a warning.
       requestTimeout: 0,
