@@ -1,4 +1,4 @@
-import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -105,6 +105,19 @@ test("a standby with a full disk does not take over before it has every acknowle
   disk.grow(64);
   await beta.untilRole("Primary");
   expect(await listKeys(await beta.masterUrl())).toEqual(rows);
+});
+
+test("a member starts although downloads have taken the last byte of its disk", async () => {
+  if (!mountable) return;
+  await cluster.start("alpha", "Primary");
+  const beta = cluster.member("beta");
+  cluster.smallDisk(beta.data, 8);
+  const incoming = join(beta.data, ".metamaster/incoming");
+  mkdirSync(incoming, { recursive: true });
+  const part = join(incoming, `${"0".repeat(64)}.part`);
+  expect(() => writeFileSync(part, Buffer.alloc(9 << 20))).toThrow("ENOSPC");
+  beta.startKeyValueMaster();
+  await beta.untilRole("Standby");
 });
 
 test("a restore of a new member waits while the disk is full, then completes", async () => {

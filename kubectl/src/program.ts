@@ -153,7 +153,7 @@ function addChanges(program: Command, invoke: Invoke): void {
     )
     .argument(...name)
     .option("--to <member>", "the standby to hand over to, such as meta-1; default: the best one")
-    .addOption(waitOption(120))
+    .addOption(waitOption(600))
     .action((cluster: string, options: CommonOptions & SwitchoverOptions) =>
       invoke(options, (context) => switchoverCommand(context, cluster, options)),
     );

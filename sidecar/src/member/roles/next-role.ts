@@ -1,11 +1,11 @@
-import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Candidacy } from "../election/election.ts";
 import { haltFor, type Halt } from "../failures/halt-reasons.ts";
 import type { Resync } from "../failures/repeated-failures.ts";
 import type { MemberDeps } from "../member-deps.ts";
 import type { MemberEnd } from "../member-end.ts";
-import { afterFollowError } from "../rules/decisions.ts";
+import { afterFollowError, type ErrorAction } from "../rules/decisions.ts";
 import type { Standby } from "../standby/standby-state.ts";
 import type { StatusRecord } from "../status/status-record.ts";
 import type { Term } from "../term/term.ts";
@@ -49,7 +49,8 @@ export function afterPollError(
   { slot }: Position,
   error: unknown,
 ): Next | undefined {
-  const decided = afterFollowError(error);
+  const needsRestore = hasCode(error, "DiskFull") && error.details["needsRestore"] === true;
+  const decided: ErrorAction = needsRestore ? { action: "Resync" } : afterFollowError(error);
   switch (decided.action) {
     case "Halt":
       return { to: "Halted", halt: haltFor(error, decided.reason, clock.wallMs()) };

@@ -19,6 +19,7 @@ import {
   leaveFailingDisk,
   stopWatchingDisk,
 } from "../switchover/failing-disk.ts";
+import { mayWaitForTables } from "../switchover/handover-progress.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
 import { FAILED_GRACE_MS } from "../rules/decisions.ts";
@@ -186,7 +187,8 @@ async function stop(
     "Stopping: the master ends, its last writes are shipped, and the epoch is released",
   );
   if (!forceStop.aborted && deps.master.running) {
-    await announce(context, handover).catch((error: unknown) => {
+    const mayWait = mayWaitForTables(context, term);
+    await announce(context, { ...handover, mayWait }).catch((error: unknown) => {
       deps.logger.warn(
         { err: error },
         `Can't announce the stop, stopping anyway: ${messageOf(error)}`,
@@ -242,7 +244,7 @@ async function switchOver(
   );
   let target: string;
   try {
-    target = await announce(context, handover);
+    target = await announce(context, { ...handover, mayWait: mayWaitForTables(context, term) });
   } catch (error) {
     term.signal.throwIfAborted();
     if (hasCode(error, "SwitchoverRefused")) {

@@ -1,5 +1,5 @@
 import { hasCode, messageOf } from "../../base/errors.ts";
-import { writeLagBytes } from "../../replica/ship/ship-types.ts";
+import { watchShipping, watchUploads } from "./handover-progress.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { FailedMember } from "../rules/failed-terms.ts";
 import type { MemberDeps } from "../member-deps.ts";
@@ -28,6 +28,8 @@ export interface Handover {
   readonly graceMsMax?: number | undefined;
   /** With `ANY_STANDBY`: these may not take over. */
   readonly except?: readonly string[] | undefined;
+  /** See `mayWaitForTables`. Without it, tables get `stop.shipTimeout`. */
+  readonly mayWait?: (target: string) => boolean;
   /** Called when everything is shipped. Must not reject. */
   readonly beforeRelease?: () => Promise<void>;
   /** Called at the end of each step, to measure it. */
@@ -62,7 +64,7 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
       to === "" ? to : await waitForAnswer(context, { to, except, slot, ms: answerMs }, signal);
     const sinceMs = clock.monotonicMs();
     const canShip = context.disk.error === undefined;
-    if (canShip) await shipCheckpoint(context, handover, signal);
+    if (canShip) await shipCheckpoint(context, { ...handover, to: target }, signal);
     if (to === "") return to;
     await withDeadline({ clock, ms, signal, what: `the answer of ${target}` }, (inner) =>
       confirmAnswer(context, target, slot, inner),
@@ -71,10 +73,12 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
     // A standby answers when it has applied all earlier entries. It downloads while this member
     // uploads, so it needs at most as long again.
     const limitMs = answerMs + clock.monotonicMs() - sinceMs;
-    return await waitForAnswer(
-      context,
-      { to: target, slot: await ask(target), ms: limitMs },
-      signal,
+    const question = { to: target, slot: await ask(target), ms: limitMs };
+    // That may be hours, in which the primary would not act on a stop or a failure.
+    const hasProgressed = (): boolean => handover.mayWait?.(target) === true;
+    return await withDeadline(
+      { clock, ms: 2 * answerMs + ms, signal, hasProgressed, what: `the answer of ${target}` },
+      (inner) => waitForAnswer(context, question, inner),
     );
   } finally {
     scope.close();
@@ -83,19 +87,23 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
 }
 
 /**
- * The checkpoint only saves work for the next master, so one that takes long is left out. A
- * switchover still waits for the writes that are not durable, for as long as they make progress.
+ * Without the checkpoint this member must download what it has compacted, before it can take over
+ * again. So it is left out only if it takes long and the handover can't wait. A switchover still
+ * waits for the writes that are not durable, for as long as they make progress.
  */
 async function shipCheckpoint(
   { deps, config, stop }: HandoverDeps,
-  { term, to }: Handover,
+  { term, to, mayWait }: Handover,
   signal: AbortSignal,
 ): Promise<void> {
   const limit = { clock: deps.clock, ms: config.stop.shipTimeoutMs, signal };
-  const isUploading = watchUploads(term);
+  const [isUploading, hasUploaded] = [watchUploads(term), watchUploads(term)];
   try {
-    await withDeadline({ ...limit, what: "the checkpoint before the handover" }, (inner) =>
-      term.track(term.shipper.checkpoint("Stop", inner)),
+    const hasProgressed = (): boolean =>
+      (hasUploaded() || term.downloads.isWaiting) && mayWait?.(to) === true;
+    await withDeadline(
+      { ...limit, hasProgressed, what: "the checkpoint before the handover" },
+      (inner) => term.track(term.shipper.checkpoint("Stop", inner)),
     );
   } catch (error) {
     const isAdvancing = isUploading() || term.downloads.isWaiting;
@@ -103,34 +111,12 @@ async function shipCheckpoint(
     deps.logger.info({}, "Handing over without a checkpoint, because its tables take too long");
     if (to === "") return;
     // The primary acts on a stop or a failure only afterwards.
-    let hasFailed = false;
-    void term.failed.then(() => (hasFailed = true));
     const isShipping = watchShipping(term);
-    const hasProgressed = (): boolean => isShipping() && !hasFailed && !stop.aborted;
+    const hasProgressed = (): boolean => isShipping() && !term.hasFailed && !stop.aborted;
     await withDeadline({ ...limit, hasProgressed, what: "shipping before the handover" }, (inner) =>
       term.ship(inner),
     );
   }
-}
-
-/** The result says whether tables have advanced since it was last called. */
-function watchUploads(term: Term): () => boolean {
-  return watch(() => term.shipStatus?.uploadedBytes ?? 0);
-}
-
-/** The same for tables and WAL. */
-function watchShipping(term: Term): () => boolean {
-  const watches = [watchUploads(term), watch(() => -writeLagBytes(term.shipStatus))];
-  return () => watches.map((hasGrown) => hasGrown()).includes(true);
-}
-
-function watch(read: () => number): () => boolean {
-  let value = read();
-  return () => {
-    const before = value;
-    value = read();
-    return value > before;
-  };
 }
 
 /**

@@ -155,18 +155,94 @@ function failToOpen(): never {
   throw new MetaMasterError("FileSystemFailure", "EIO in 000004.log");
 }
 
-test.each([
-  ["is left out while its upload advances", 1, undefined],
-  ["fails the switchover if nothing advances", 0, "SwitchoverFailed"],
-])("a checkpoint that takes too long %s", async (_, bytes, code) => {
-  const [old] = await start(false);
-  const { shipper } = old;
-  if (shipper === undefined) throw new Error("no shipper");
-  shipper.checkpoint = async (_reason, signal) => {
-    for (;;) await old.clock.sleep(1000, signal).then(() => (shipper.uploadedBytes += bytes));
+interface Primary {
+  readonly old: Machine;
+  readonly damage: KnownDamage;
+  bytesPerSecond: number;
+  isHung: boolean;
+  /** For how long the handover has waited. */
+  seconds: number;
+}
+
+async function startSlow(election: "Log" | "Lease" = "Log"): Promise<Primary> {
+  world = new World(LEASE_MS);
+  const [old, damage] = [world.machine("old"), new KnownDamage(silent)];
+  const primary = { old, damage, bytesPerSecond: 1, isHung: false, seconds: 0 };
+  old.start(
+    { settings: { election, leaseMs: LEASE_MS, durability: "Async" } },
+    { damage, hooks: { isMasterHung: () => primary.isHung } },
+  );
+  await world.until(() => old.role === "Primary");
+  const next = world.machine("new").start();
+  await world.until(() => next.member.status.canTakeOver);
+  const shipper = old.shipper!;
+  const checkpoint = shipper.checkpoint.bind(shipper);
+  shipper.checkpoint = async (reason, signal) => {
+    for (; primary.seconds < 600; primary.seconds++) {
+      await old.clock.sleep(1000, signal);
+      shipper.uploadedBytes += primary.bytesPerSecond;
+    }
+    return await checkpoint(reason, signal);
   };
-  const outcome = old.member.switchover({}, never).then(() => undefined, codeOf);
-  expect(await world.settle(outcome)).toBe(code);
+  return primary;
+}
+
+const switchOver = ({ old }: Primary): Promise<string | undefined> =>
+  old.member.switchover({}, never).then(() => undefined, codeOf);
+
+describe("a checkpoint of ten minutes", () => {
+  test("is completed while it advances and the master serves", async () => {
+    const primary = await startSlow();
+    expect(await world.settle(switchOver(primary), 700_000)).toBeUndefined();
+    expect(primary.seconds).toBe(600);
+  });
+
+  test("fails the switchover if nothing advances", async () => {
+    const primary = await startSlow();
+    primary.bytesPerSecond = 0;
+    expect(await world.settle(switchOver(primary))).toBe("SwitchoverFailed");
+  });
+
+  test.each<[string, (primary: Primary) => unknown]>([
+    ["the upload stalls", (it) => (it.bytesPerSecond = 0)],
+    ["the master accepts no connections", (it) => (it.isHung = true)],
+    ["the master fails its health check", ({ old }) => (old.master.sick = true)],
+    ["the term fails", ({ old }) => old.member.failTerm({ cause: "DiskFailed", reason: "x" })],
+    ["a file is damaged", ({ damage }) => damage.report({ path: "meta/000004.sst", fault: "x" })],
+    [
+      "the master is on probation",
+      ({ old }) => old.member.setProbation(() => ({ fallback: "new" })),
+    ],
+    ["the member is stopped", ({ old }) => old.stop.abort(new Error("SIGTERM"))],
+  ])("is left out `stop.shipTimeout` after %s", async (_, inject) => {
+    const primary = await startSlow();
+    void switchOver(primary);
+    await world.until(() => primary.seconds === 100, 110_000);
+    inject(primary);
+    await world.until(() => world.machine("new").role === "Primary", 40_000);
+    expect(primary.seconds).toBeGreaterThan(120);
+  });
+
+  test("keeps no stop waiting for a target that has ended in the meantime", async () => {
+    const primary = await startSlow();
+    void switchOver(primary);
+    await world.pass(5000);
+    world.machine("new").crash();
+    await world.pass(610_000);
+    primary.old.stop.abort(new Error("SIGTERM"));
+    await world.until(() => primary.old.end !== undefined, 45_000);
+    expect(primary.old.end).toMatchObject({ unshipped: false });
+  });
+
+  test.each([
+    ["a supervisor", "Log", 60],
+    ["a pod", "Lease", 30],
+  ] as const)("gets the time of a stop that %s allows for", async (_, election, seconds) => {
+    const primary = await startSlow(election);
+    primary.old.stop.abort(new Error("SIGTERM"));
+    await world.until(() => primary.old.end !== undefined, 1000 * seconds + 1000);
+    expect(primary.seconds).toBeGreaterThan(seconds - 5);
+  });
 });
 
 test("the last writes are shipped for as long as that makes progress", async () => {

@@ -113,6 +113,8 @@ export class Term implements Primary {
   isShipped = true;
   /** The master's last health checks have failed. */
   isMasterFailing = false;
+  /** `failed` has resolved. */
+  hasFailed = false;
   /** After a switchover, until the master has shown that it serves: the previous primary. */
   switchedOverBy: string | undefined;
   /** Set if this term begins the history with databases whose master waits for barriers. */
@@ -181,6 +183,7 @@ export class Term implements Primary {
 
   /** The primary steps down, so that another member takes over. */
   fail(failure: Failure): void {
+    this.hasFailed = true;
     this.#failure.resolve(failure);
   }
 

@@ -8,7 +8,7 @@ import { Directories } from "./files/directories.ts";
 import { FileAccess } from "./files/file-access.ts";
 import type { EffectiveEntry } from "./image-builder.ts";
 import { Staging } from "./staging.ts";
-import { TableFetcher, type FetchRequest } from "./table-fetch.ts";
+import { bytesToFetch, checkFits, TableFetcher, type FetchRequest } from "./table-fetch.ts";
 import { localFilesOf, removeIfUnused } from "./local-files.ts";
 import { OwnFiles, type NewFile } from "./own-files.ts";
 import type { FileIdentity } from "./local-state.ts";
@@ -92,6 +92,14 @@ export class DiskImage {
       wanted.set(operation.sha256, operation);
       total += operation.size;
     }
+    if (wanted.size === 0) return;
+    const { dataDirectory } = this.#replica.layout.layout;
+    const { freeBytes: free } = await this.#replica.fs.space(dataDirectory);
+    if (total > free)
+      checkFits(dataDirectory, {
+        needed: await bytesToFetch(this.#replica, wanted.values()),
+        free,
+      });
     let done = 0;
     await this.fetcher.fetchAll([...wanted.values()], signal, (bytes) => {
       done += bytes;

@@ -8,6 +8,7 @@ import { sha256Hex } from "../../base/sha256.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { MIB, type Digest } from "../../log/format/entry.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import { RangePool } from "./range-pool.ts";
@@ -291,7 +292,7 @@ export class TableFetcher {
         // On a slow link, the parallel ranges all end late.
         onReceived: (count) => (this.receivedBytes += count),
       });
-      if (bytes === undefined) throw missing(wanted);
+      if (bytes === undefined) throw tableMissing(wanted);
       if (bytes.length !== length) {
         throw corrupt(
           wanted,
@@ -307,6 +308,32 @@ export class TableFetcher {
   }
 }
 
+/** The digests of the tables among these files, which are the names of their downloads. */
+export function tableDigests(files: ImageState["files"]): ReadonlySet<Digest> {
+  return new Set([...files.values()].flatMap((it) => (it.kind === "table" ? [it.sha256] : [])));
+}
+
+/** The space that these downloads need, apart from what earlier attempts have left. */
+export async function bytesToFetch(
+  { fs, folders }: FetchDeps,
+  wanted: Iterable<FetchRequest>,
+): Promise<number> {
+  let bytes = 0;
+  for (const { sha256, size } of wanted) {
+    const path = `${folders.incoming}/${sha256}`;
+    const stat = (await fs.stat(`${path}.part`)) ?? (await fs.stat(path));
+    bytes += Math.max(0, size - (stat?.size ?? 0));
+  }
+  return bytes;
+}
+
+/** Throws `DiskFull` before a download that would fill the disk and then fail. */
+export function checkFits(path: string, { needed, free }: Record<"needed" | "free", number>): void {
+  if (needed <= free) return;
+  const message = `${path} has ${free} bytes free, but the download needs ${needed}.`;
+  throw new MetaMasterError("DiskFull", message, { details: { path, needed, free } });
+}
+
 function corrupt({ key, size, sha256 }: FetchRequest, why: string): MetaMasterError {
   return new MetaMasterError(
     "TableCorrupt",
@@ -315,7 +342,8 @@ function corrupt({ key, size, sha256 }: FetchRequest, why: string): MetaMasterEr
   );
 }
 
-function missing({ key, size, sha256 }: FetchRequest): MetaMasterError {
+/** The error for an object that the bucket lacks. */
+export function tableMissing({ key, size, sha256 }: FetchRequest): MetaMasterError {
   return new MetaMasterError(
     "TableMissing",
     `The object ${key} is missing from the bucket, but the log refers to it.`,

@@ -14,6 +14,7 @@ import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";
 import { Mutex } from "../../base/concurrency/mutex.ts";
 import type { FileIdentity, StateStore } from "../disk/local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
+import { tableDigests } from "../disk/table-fetch.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 
 /** Limits of one poll, so that its caller learns about new entries while a long log is applied. */
@@ -34,6 +35,8 @@ export interface FollowerDeps {
    * the newest snapshot.
    */
   readonly onSnapshotRequired: () => void;
+  /** Whether a restore would end a `DiskFull`, because it removes old files first. */
+  readonly restoreHelps: (signal: AbortSignal) => Promise<boolean>;
 }
 
 function isManifest(file: ImagePath): boolean {
@@ -62,6 +65,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
   #image: ImageState;
   #savedSlot: number;
   #hasDownloads = true;
+  /** The last save has found the disk full. A poll repeats it, because only that makes room. */
+  #isSaveDue = false;
   /** Where the log last ended. */
   #endSlot: number | undefined;
   #manifestChanges = 0;
@@ -111,6 +116,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
         // table. And the primary stores a snapshot that doesn't need a damaged object.
         if (hasCode(error, "TrimmedAway") || isUnreadableObject(error))
           this.#deps.onSnapshotRequired();
+        if (this.#unreported.length === 0 && hasCode(error, "DiskFull"))
+          await this.#makeRoom(error, signal);
         // Return the entries that were read. The next call repeats what failed, and throws then.
         if (this.#unreported.length === 0 || signal.aborted) throw error;
         this.#deps.replica.logger.debug({ err: error }, `a poll ended early: ${messageOf(error)}`);
@@ -122,7 +129,12 @@ export class DiskFollower implements Follower, VerifiedDisk {
   }
 
   save(): Promise<void> {
-    return this.#mutex.runExclusive(() => this.#save());
+    return this.#mutex
+      .runExclusive(() => this.#save())
+      .catch((error: unknown) => {
+        this.#isSaveDue = hasCode(error, "DiskFull");
+        throw error;
+      });
   }
 
   confirm(path: ImagePath, signal: AbortSignal): Promise<void> {
@@ -265,6 +277,18 @@ export class DiskFollower implements Follower, VerifiedDisk {
   async #atEnd(): Promise<void> {
     this.#endSlot = this.#stream.position.slot;
     await this.#removeUnused();
+    if (this.#isSaveDue) await this.#save();
+    this.#isSaveDue = false;
+  }
+
+  /** Removes the downloads that no entry needs yet. Throws if the old tables must go too. */
+  async #makeRoom(cause: MetaMasterError, signal: AbortSignal): Promise<void> {
+    this.#prefetcher.giveUp();
+    await this.#disk.fetcher.clear(tableDigests(this.#builder.image.files));
+    if (!(await this.#deps.restoreHelps(signal))) return;
+    this.#deps.onSnapshotRequired();
+    const message = `The disk has no room for the new files beside the old ones. This member removes the old ones first, and can't take over until it has the new ones. A larger disk avoids that. ${cause.message}`;
+    throw new MetaMasterError("DiskFull", message, { cause, details: { needsRestore: true } });
   }
 
   /** Outside a group, downloads that are no uploads were discarded, or their group was. */

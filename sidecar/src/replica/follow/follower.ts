@@ -30,7 +30,8 @@ export interface Follower {
    * the end of the log.
    *
    * Throws `TrimmedAway` (conflict) if the next entries were deleted, and errors of the log, the
-   * bucket and the disk. Reconcile again after an error that is not transient.
+   * bucket and the disk. Reconcile again after an error that is not transient, and after a
+   * `DiskFull` with `details.needsRestore`.
    */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]>;
   /** Makes the applied entries durable and saves the local state. */

@@ -56,6 +56,12 @@ export class Prefetcher {
     this.#start(signal);
   }
 
+  /** Leaves the present uploads to the entry that adds them, because their space is needed. */
+  giveUp(): void {
+    this.#done.clear();
+    for (const key of this.#image.uploads.keys()) this.#retryMs.set(key, Infinity);
+  }
+
   /** Aborts at once, and resolves when no download uses the disk any more. Never rejects. */
   async stop(): Promise<void> {
     this.#stopped.abort(new Error("this member no longer follows the log"));

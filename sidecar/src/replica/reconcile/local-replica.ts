@@ -2,6 +2,8 @@ import {
   readCoveredManifests,
   type ManifestPositions,
 } from "../disk/database/covered-manifests.ts";
+import { hasCode } from "../../base/errors.ts";
+import { FullDisk } from "./full-disk.ts";
 import { identitiesIn } from "../disk/local-state.ts";
 import { TABLES_BEFORE_OPEN_MS, findDamage } from "../disk/damage.ts";
 import type { Position } from "../../log/format/entry.ts";
@@ -37,6 +39,9 @@ import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 export class LocalReplica {
   readonly #deps: ReconcileDeps;
   readonly #reconciler: Reconciler;
+  #fullDisk: FullDisk;
+  /** The `DiskFull` that has ended the last reconciliation. */
+  #noRoom: Error | undefined;
   #last: ReconcileResult | undefined;
   #follower: DiskFollower | undefined;
   /**
@@ -52,6 +57,7 @@ export class LocalReplica {
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
     this.#reconciler = new Reconciler(deps, config);
+    this.#fullDisk = new FullDisk(deps);
   }
 
   /** What the shipper needs after `prepareAhead`. */
@@ -66,7 +72,18 @@ export class LocalReplica {
     this.#follower = undefined;
     if (this.shipper !== undefined) this.#reconciler.removed = this.shipper.removedDatabases;
     this.shipper = undefined;
-    this.#last = await this.#reconciler.run(signal, this.#snapshotRequired);
+    if (this.#noRoom !== undefined && (await this.#fullDisk.isTooSmall(signal))) throw this.#noRoom;
+    this.#noRoom = undefined;
+    try {
+      this.#last = await this.#reconciler.run(signal, this.#snapshotRequired);
+    } catch (error) {
+      if (!hasCode(error, "DiskFull")) throw error;
+      await this.#fullDisk.makeRoom(signal);
+      this.#noRoom = error;
+      throw error;
+    }
+    // Frees its image.
+    this.#fullDisk = new FullDisk(this.#deps);
     if (this.#last.reconciled.state !== "Ahead") this.#reconciler.removed = new Map();
     this.#snapshotRequired = false;
     return this.#last.reconciled;
@@ -115,6 +132,7 @@ export class LocalReplica {
       image,
       identities,
       onSnapshotRequired,
+      restoreHelps: async (signal) => (await this.#fullDisk.room(signal)) !== undefined,
     });
     return this.#follower;
   }

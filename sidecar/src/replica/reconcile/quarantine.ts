@@ -4,7 +4,7 @@ import { dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
 import { MIB, type ImagePath, type Position } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
-import { parseFileName } from "../../rocksdb/file-names.ts";
+import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { findObsoleteFiles } from "./obsolete-files.ts";
 import { EXTRA_FILES } from "../disk/files/extra-files.ts";
@@ -71,8 +71,9 @@ export class Quarantine {
   async keep(diverged: Diverged, signal: AbortSignal): Promise<QuarantineReport | undefined> {
     const listed = await listLocalFiles(this.#replica, diverged.image);
     const files = listed.filter(({ kind }) => kind === "file");
-    const kept = await this.#findUnshipped(files, diverged, signal);
+    const unshipped = await this.#findUnshipped(files, diverged, signal);
     const covered = await this.#findCovered(files, diverged);
+    const kept = withoutRewritten(unshipped, covered, diverged);
     const report = kept.some((file) => !covered.has(file.path) && holdsData(file, diverged.image))
       ? ((await this.#findEarlier(diverged, kept)) ?? (await this.#save(diverged, kept, signal)))
       : undefined;
@@ -269,8 +270,33 @@ export class Quarantine {
 function holdsData({ path, size, from }: UnshippedFile, image: ImageState): boolean {
   if (size === from) return false;
   if (path.startsWith(`${EXTRA_FILES}/`)) return true;
-  const type = parseFileName(path.slice(path.indexOf("/") + 1))?.type;
-  return type !== "options" && !((type === "table" || type === "blob") && !image.files.has(path));
+  return typeOf(path) !== "options" && !isNewTable(path, image);
+}
+
+/**
+ * Leaves out what a covered MANIFEST's flushes and compactions have written. The image and the WALs
+ * have those rows, and links to the tables could take the space of a second database.
+ */
+function withoutRewritten(
+  files: readonly UnshippedFile[],
+  covered: ReadonlySet<ImagePath>,
+  { image, different }: Diverged,
+): readonly UnshippedFile[] {
+  const databases = new Set(different.size > 0 ? [] : [...covered].map(databaseOf));
+  for (const { path } of files)
+    if (typeOf(path) === "manifest" && !covered.has(path)) databases.delete(databaseOf(path));
+  return files.filter(
+    ({ path }) =>
+      !databases.has(databaseOf(path)) || !(covered.has(path) || isNewTable(path, image)),
+  );
+}
+
+function isNewTable(path: ImagePath, image: ImageState): boolean {
+  return (typeOf(path) === "table" || typeOf(path) === "blob") && !image.files.has(path);
+}
+
+function typeOf(path: ImagePath): FileName["type"] | undefined {
+  return parseFileName(path.slice(path.indexOf("/") + 1))?.type;
 }
 
 interface Total {

@@ -79,7 +79,8 @@ export class Reconciler {
 
   /**
    * `snapshotRequired`: the bucket no longer holds what a follower needs to continue from the saved
-   * position, although the entry at that position may exist (claims are never deleted).
+   * position, although the entry at that position may exist (claims are never deleted). Or the disk
+   * has no room for that.
    */
   async run(signal: AbortSignal, snapshotRequired = false): Promise<ReconcileResult> {
     try {
@@ -155,7 +156,7 @@ export class Reconciler {
     if (found === "trimmed" || snapshotRequired) {
       replica.logger.info(
         { slot: position.slot },
-        `the log entries after slot ${position.slot} were deleted, restoring the newest snapshot`,
+        `can't follow the log from slot ${position.slot}, restoring the newest snapshot`,
       );
       return await this.#restore("Restored", signal);
     }

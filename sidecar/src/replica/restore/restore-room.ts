@@ -1,17 +1,35 @@
 import { basename } from "node:path";
-import { MetaMasterError, hasCode } from "../../base/errors.ts";
+import { eachParallel } from "../../base/concurrency/each-parallel.ts";
+import { hasCode } from "../../base/errors.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { objectsOf } from "../../log/format/image.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import type { DiskImage } from "../disk/disk-image.ts";
-import { removeUnknownFiles } from "../disk/local-files.ts";
+import { DOWNLOAD_NAME } from "../disk/files/own-folders.ts";
+import { listLocalFiles, localFilesOf, removeUnknownFiles } from "../disk/local-files.ts";
+import { OwnFiles } from "../disk/own-files.ts";
+import { bytesToFetch, checkFits, tableDigests, tableMissing } from "../disk/table-fetch.ts";
+import type { FetchRequest } from "../disk/table-fetch.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { KnownFiles } from "./restore-tables.ts";
 
 /** Old rows stay only on a disk that has this many times the size of the download free. */
 const SPARE_TIMES = 2;
+
+/** What a disk lacks of an image. All numbers are bytes. */
+interface Space {
+  readonly missing: readonly FetchRequest[];
+  readonly needed: number;
+  readonly free: number;
+}
+
+export interface Room extends Space {
+  /** The local paths of our files and downloads that the image doesn't need. */
+  readonly replaced: readonly string[];
+  readonly replacedBytes: number;
+}
 
 interface Restoring {
   readonly replica: ReplicaDeps;
@@ -26,26 +44,25 @@ interface Restoring {
  */
 export async function withRoom<T>(
   { replica, disk, image, known }: Restoring,
+  signal: AbortSignal,
   download: () => Promise<T>,
 ): Promise<T> {
-  const wanted = new Set<string>();
-  for (const file of image.files.values()) if (file.kind === "table") wanted.add(file.sha256);
-  const isReused = (path: ImagePath): boolean => {
-    const file = known.image.files.get(path);
-    return file?.kind === "table" && wanted.has(file.sha256);
-  };
+  const isReused = reusedBy(image, known.image);
   const { needed, free } = await spaceFor(replica, image);
   const keepsRows = needed > 0 && free >= SPARE_TIMES * needed;
+  const makeRoom = async (): Promise<void> =>
+    await removeReplaced(replica, await findRoom(replica, image, known.image), signal);
+  if (needed > 0 && !keepsRows) await makeRoom();
   const own = await disk.own.names();
   const isKept = (path: ImagePath): boolean =>
     keepsRows && hasRows(path, image) && own.has(replica.layout.toLocal(path));
   await removeUnknown(replica, disk, image, (path) => isReused(path) || isKept(path));
-  if (!keepsRows) await checkSpace(replica, image);
+  if (!keepsRows) checkFits(replica.layout.layout.dataDirectory, await spaceFor(replica, image));
   try {
     return await download();
   } catch (error) {
     // The free space doesn't show every quota. The next attempt gets the room.
-    if (hasCode(error, "DiskFull")) await removeUnknown(replica, disk, image, isReused);
+    if (hasCode(error, "DiskFull")) await makeRoom();
     throw error;
   }
 }
@@ -67,35 +84,78 @@ function hasRows(path: ImagePath, { files }: ImageState): boolean {
   return isData && files.has(`${databaseOf(path)}/CURRENT`);
 }
 
-/** In bytes. */
-async function spaceFor(
-  { fs, layout }: ReplicaDeps,
-  image: ImageState,
-): Promise<{ readonly needed: number; readonly free: number }> {
-  const missing = new Map<string, number>();
+/** Selects the tables of `saved` whose content `image` has, under any name. */
+function reusedBy(image: ImageState, saved: ImageState): (path: ImagePath) => boolean {
+  const wanted = tableDigests(image.files);
+  return (path) => {
+    const file = saved.files.get(path);
+    return file?.kind === "table" && wanted.has(file.sha256);
+  };
+}
+
+async function spaceFor(replica: ReplicaDeps, image: ImageState): Promise<Space> {
+  const { fs, layout } = replica;
+  const absent = new Map<string, FetchRequest>();
   const present = new Set<string>();
   let needed = 0;
   for (const [path, file] of image.files) {
-    if (file.kind !== "table" && file.kind !== "chunked") continue;
+    if (file.kind === "small" || file.kind === "directory") continue;
     const stat = await fs.stat(layout.toLocal(path));
-    if (file.kind === "chunked") {
-      const stored = objectsOf(file).reduce((sum, { size }) => sum + size, 0);
-      needed += Math.max(0, stored - (stat?.size ?? 0));
+    if (file.kind !== "table") {
+      const parts = file.kind === "append" ? [file] : objectsOf(file);
+      needed += Math.max(0, parts.reduce((sum, { size }) => sum + size, 0) - (stat?.size ?? 0));
     } else if (stat?.size === file.size) present.add(file.sha256);
-    else missing.set(file.sha256, file.size);
+    else absent.set(file.sha256, file);
   }
-  for (const [sha256, size] of missing) if (!present.has(sha256)) needed += size;
-  return { needed, free: (await fs.space(layout.layout.dataDirectory)).freeBytes };
+  const missing = [...absent.values()].filter(({ sha256 }) => !present.has(sha256));
+  needed += await bytesToFetch(replica, missing);
+  return { missing, needed, free: (await fs.space(layout.layout.dataDirectory)).freeBytes };
 }
 
-/** Fails before the download if the disk is too small. */
-async function checkSpace(replica: ReplicaDeps, image: ImageState): Promise<void> {
-  const { needed, free } = await spaceFor(replica, image);
-  if (needed <= free) return;
-  const { dataDirectory } = replica.layout.layout;
-  throw new MetaMasterError(
-    "DiskFull",
-    `${dataDirectory} has ${free} bytes free, but the restore needs ${needed}.`,
-    { details: { path: dataDirectory, needed, free } },
+/** Compares the disk with `image`. `saved`: the image of its state, which is not a primary's. */
+export async function findRoom(
+  replica: ReplicaDeps,
+  image: ImageState,
+  saved: ImageState,
+): Promise<Room> {
+  const { fs, layout, folders } = replica;
+  const own = await new OwnFiles(replica, localFilesOf(layout, saved)).names();
+  const [isReused, wanted] = [reusedBy(image, saved), tableDigests(image.files)];
+  const replaced: string[] = [];
+  for (const { path, local, kind, size } of await listLocalFiles(replica, image)) {
+    const file = image.files.get(path);
+    // The masters of two members give the same numbers to different tables.
+    const isOther = file ? file.kind === "table" && file.size !== size : !isReused(path);
+    if (kind === "file" && isOther && own.has(local)) replaced.push(local);
+  }
+  for (const { name } of (await fs.stat(folders.incoming)) ? await fs.list(folders.incoming) : [])
+    if (DOWNLOAD_NAME.test(name) && !wanted.has(basename(name, ".part")))
+      replaced.push(`${folders.incoming}/${name}`);
+  let replacedBytes = 0;
+  // Only the last name of a file frees its space, and a quarantine may have one.
+  const names = new Map<bigint, number>();
+  for (const local of replaced) {
+    const stat = await fs.stat(local);
+    if (stat === undefined) continue;
+    names.set(stat.inode, (names.get(stat.inode) ?? 0) + 1);
+    if (names.get(stat.inode) === stat.links) replacedBytes += stat.size;
+  }
+  return { ...(await spaceFor(replica, image)), replaced, replacedBytes };
+}
+
+/** Throws `TableMissing` (corrupt) and removes nothing, unless the bucket has all new tables. */
+export async function removeReplaced(
+  { fs, bucket, fetch, logger }: ReplicaDeps,
+  { missing, replaced, replacedBytes: bytes }: Room,
+  signal: AbortSignal,
+): Promise<void> {
+  if (replaced.length === 0) return;
+  await eachParallel(missing, fetch.parallelRanges, signal, async (table, inner) => {
+    if ((await bucket.head(table.key, { signal: inner })) === undefined) throw tableMissing(table);
+  });
+  for (const local of replaced) await fs.unlink(local);
+  logger.info(
+    { bytes },
+    `Removed ${replaced.length} files that the log has replaced, to make room`,
   );
 }

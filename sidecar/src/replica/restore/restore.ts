@@ -74,7 +74,7 @@ export async function restore(
     await disk.own.claim(newFilesOf(replica, image));
     await sink.finish(image);
     const tables = new TableRestore(replica, disk, new FileDigests(replica.fs), known);
-    const chunkBytes = await withRoom({ replica, disk, image, known }, async () => {
+    const chunkBytes = await withRoom({ replica, disk, image, known }, signal, async () => {
       await tables.run(image, signal, () =>
         writeRestoring(deps, { image, identities: tables.placed }),
       );

@@ -44,7 +44,7 @@ import { checkLocalFormats } from "../../member/local-formats.ts";
 import { RunningMember } from "./running-member.ts";
 import { holdersOf, lockHolders } from "../proc/lock-holders.ts";
 import { healthCheck, layerConfigOf, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
-import { removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
+import { makeRoomToStart, removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
 import { watchQuarantines } from "./watch-quarantines.ts";
 import type { Wiring } from "./wiring.ts";
 import { productVersion, type System } from "./system.ts";
@@ -91,6 +91,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
     await checkLocalFormats(folders, { ...system, logger });
     // An undo that was killed has left its downloads.
     await removeUndoFiles(system.fs, folders);
+    await makeRoomToStart(system.fs, folders);
     if (config.peer.address !== undefined && config.failover.detection > 0)
       peers = await TlsNetwork.listen(config.peer.address, { ...system, logger });
     const end = await runServed({ ...deps, problems, kubernetes, peers, scope });

@@ -400,7 +400,7 @@ export const configSchema = z.strictObject({
       ),
       shipTimeout: advanced(
         duration(
-          "How long the last uploads of a stopped master may make no progress. The checkpoint before a stop or a switchover is left out after this time.",
+          "How long the last uploads of a stopped master may make no progress. The same holds for the checkpoint before a switchover. A stop waits for it at most twice as long.",
           {
             min: 0,
             max: DAY,

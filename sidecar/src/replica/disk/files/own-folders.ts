@@ -44,6 +44,18 @@ export async function removeNamed(
 export const STAGED_NAME = /^staged-\d+$/;
 export const DOWNLOAD_NAME = /^[0-9a-f]{64}(\.part)?$/;
 
+/** A member writes a few small files before it can compare its disk with the log. */
+const START_BYTES = 1 << 20;
+
+/** Removes downloads until a member can start. They may have taken the disk's last byte. */
+export async function makeRoomToStart(fs: FileSystem, { incoming }: LocalFolders): Promise<void> {
+  if ((await fs.stat(incoming))?.kind !== "directory") return;
+  for (const { name } of await fs.list(incoming)) {
+    if ((await fs.space(incoming)).freeBytes >= START_BYTES) return;
+    if (DOWNLOAD_NAME.test(name)) await fs.unlink(`${incoming}/${name}`);
+  }
+}
+
 /** True for the names that the shipper gives to the files in `links/<folder>/`. */
 export function isLinkName(folder: string, name: string): boolean {
   if (folder === "@extra") return /^(\d+|clock)$/.test(name);
