@@ -778,7 +778,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: startTimeout is how long the canary's master may take until it serves. If unset, it is 4 s plus twice the time that the current master took. Waits for a processor extend it, to at most four times as long.
+                      description: startTimeout is how long the canary's master may take until it serves. If unset, it may take as long as it makes progress, and fails after health.startupTimeout plus the last start's time without any.
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 24h
@@ -1686,6 +1686,37 @@ spec:
                     - epoch
                     - symptom
                   description: replacement is set from when the operator replaces a primary that takes no writes until Ready has been True for ten minutes. In that time it replaces no other one.
+                switchoverAttempts:
+                  description: switchoverAttempts lists recent switchovers. The operator doesn't repeat one whose target has not stayed primary.
+                  x-kubernetes-list-type: atomic
+                  maxItems: 128
+                  type: array
+                  items:
+                    type: object
+                    properties:
+                      target:
+                        type: string
+                        maxLength: 63
+                        description: target is the member that was chosen.
+                      revision:
+                        type: string
+                        maxLength: 64
+                        description: revision identifies its pod template.
+                      epoch:
+                        type: integer
+                        minimum: 0
+                        description: epoch is the epoch of the primary at that time.
+                        format: int64
+                      generation:
+                        type: integer
+                        minimum: 0
+                        description: generation is the generation of the spec at that time.
+                        format: int64
+                    required:
+                      - target
+                      - revision
+                      - epoch
+                      - generation
                 masterStart:
                   type: object
                   properties:
@@ -1731,11 +1762,6 @@ spec:
                       type: integer
                       minimum: 0
                       description: interruptions counts the canary's terms that ended without a verdict.
-                      format: int64
-                    startMs:
-                      type: integer
-                      minimum: 0
-                      description: startMs is how long the master of the previous template took until it served.
                       format: int64
                     unreachedSince:
                       type: string

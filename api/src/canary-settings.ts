@@ -4,8 +4,10 @@ import { CANARY_ANNOTATION } from "./labels.ts";
 const canarySettings = z.object({
   /** The member that takes over if the canary fails. */
   fallback: z.string(),
-  /** The canary fails when the master has not served for this long, without waits for a processor. */
+  /** The canary fails when the master has neither served nor advanced its start for this long. */
   timeoutSeconds: z.number(),
+  /** The user has set the time, so progress doesn't extend it. */
+  isFixed: z.boolean().optional(),
   /** The master must listen on all of these. */
   ports: z.array(z.number()),
   /** The previous master had these open. */

@@ -48,6 +48,8 @@ export const VOLUME_OUTDATED_ANNOTATION = `${GROUP}/volume-outdated`;
 export const SWITCHOVER_ANNOTATION = `${GROUP}/switchover-to`;
 /** On the primary's pod: why its sidecar has refused the switchover. It replaces the request. */
 export const REFUSED_ANNOTATION = `${GROUP}/switchover-refused`;
+/** On a standby's pod: with each new value, its sidecar tries one put to the bucket. */
+export const TRY_PUT_ANNOTATION = `${GROUP}/try-put`;
 /** On the pods of the other members: the member and the epoch of the last claim. */
 export const FENCED_ANNOTATION = `${GROUP}/fenced-by`;
 /** On the resource: a new value replaces all pods. */

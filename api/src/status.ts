@@ -215,6 +215,8 @@ export const statusSchema = z.object({
   /** A standby: the size of the tables that it downloads in advance, and doesn't have yet. */
   downloadLagBytes: z.number().optional(),
   logReadSecondsAgo: z.number().optional(),
+  /** In a pod: the last put that the operator has asked for, and when it was sent. Empty: none. */
+  trialPut: z.object({ isOk: z.boolean(), secondsAgo: z.number() }).partial().optional(),
   /** A switchover to this member may still go back, because its master is only starting. */
   isCompletingSwitchover: z.boolean().optional(),
   /** The last epoch that this member has begun to end for a switchover or an undo. */

@@ -213,8 +213,8 @@ const reasons = {
   ChangeBlocked: {
     of: ["Progressing"],
     phase: "WaitingForUser",
-    meaning: "A pod or volume can't be replaced safely, or a switchover is refused.",
-    action: "Remove the obstacle that the message names. The operator keeps trying.",
+    meaning: "A pod or volume can't be replaced safely, or a switchover is refused or has failed.",
+    action: "Remove the obstacle that the message names. Only a failed switchover is not retried.",
   },
   UpdatePaused: {
     of: ["Progressing"],

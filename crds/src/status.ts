@@ -136,6 +136,13 @@ const replacement = z
       "replacement is set from when the operator replaces a primary that takes no writes until Ready has been True for ten minutes. In that time it replaces no other one.",
   });
 
+const attempt = z.object({
+  target: z.string().max(63).meta({ description: "target is the member that was chosen." }),
+  revision: z.string().max(64).meta({ description: "revision identifies its pod template." }),
+  epoch: count("epoch is the epoch of the primary at that time."),
+  generation: count("generation is the generation of the spec at that time."),
+});
+
 const masterStart = z
   .object({
     member: z.string().max(63).optional().meta({
@@ -164,9 +171,6 @@ const rollout = z
     member: z.string().max(63).optional().meta({ description: "member is the canary." }),
     epoch: count("epoch is the latest epoch of a primary with another template."),
     interruptions: count("interruptions counts the canary's terms that ended without a verdict."),
-    startMs: count(
-      "startMs is how long the master of the previous template took until it served.",
-    ).optional(),
     unreachedSince: time(
       "unreachedSince is since when the canary's master serves, but its pod is no ready endpoint.",
     ).optional(),
@@ -266,6 +270,11 @@ export const status = z
     lastUndo: lastUndo.optional(),
     lastRebalance: lastRebalance.optional(),
     replacement: replacement.optional(),
+    switchoverAttempts: z.array(attempt).max(128).optional().meta({
+      description:
+        "switchoverAttempts lists recent switchovers. The operator doesn't repeat one whose target has not stayed primary.",
+      "x-kubernetes-list-type": "atomic",
+    }),
     masterStart: masterStart.optional(),
     rollout: rollout.optional(),
     founding: founding.optional(),

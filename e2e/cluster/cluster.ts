@@ -37,8 +37,16 @@ export interface FrozenPod {
 /**
  * What a node and its pods can be disconnected from. `host` stands for servers of the test, and
  * `members` for the port of the successor's connection. With `pods`, only the pod network fails.
+ * With `pods=ADDRESS`, it fails only for that pod.
  */
-export type Peer = "everything" | "api-server" | "dns" | "host" | "members" | "pods";
+export type Peer =
+  | "everything"
+  | "api-server"
+  | "dns"
+  | "host"
+  | "members"
+  | "pods"
+  | `pods=${string}`;
 
 export interface ClusterNode {
   /** The name of the Node object. */

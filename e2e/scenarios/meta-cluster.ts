@@ -250,7 +250,7 @@ export class MetaCluster {
         },
         volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Gi" } } } },
         sidecar: { imagePullPolicy: "Never" },
-        // On a busy machine a good master may miss the default.
+        // A canary that hangs fails sooner than by default.
         update: { minReady: "2s", startTimeout: "60s" },
         ...spec,
         ...changes,

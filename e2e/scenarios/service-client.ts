@@ -142,6 +142,8 @@ export class ServiceClient {
 export interface ServingOptions {
   /** The longest interruption that meets the goal. A miss is printed, and is no failure. */
   readonly goalMs?: number;
+  /** For a failure that the members notice later than others. */
+  readonly disagreementMsMax?: number;
   /** The node of the client. Default: one without the primary. */
   readonly clientNode?: string;
   /** The scenario stops the operator, which leaves the status as it was. */
@@ -178,7 +180,7 @@ export async function whileServing(
       .toSorted((a, b) => b.ms - a.ms);
     await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
     expect(await findMissing(meta, await client.acknowledged())).toEqual([]);
-    if ((disagreement?.ms ?? 0) > DISAGREEMENT_MS_MAX)
+    if ((disagreement?.ms ?? 0) > (options.disagreementMsMax ?? DISAGREEMENT_MS_MAX))
       throw new Error(`The status disagreed with the client: ${JSON.stringify(disagreement)}`);
   } finally {
     over.abort();

@@ -16,7 +16,7 @@ export const update = section("update configures how a changed pod template is r
     "24h",
   ).default("30s"),
   startTimeout: duration(
-    "startTimeout is how long the canary's master may take until it serves. If unset, it is 4 s plus twice the time that the current master took. Waits for a processor extend it, to at most four times as long.",
+    "startTimeout is how long the canary's master may take until it serves. If unset, it may take as long as it makes progress, and fails after health.startupTimeout plus the last start's time without any.",
     "1s",
     "24h",
   ).optional(),

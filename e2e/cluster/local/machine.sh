@@ -132,8 +132,8 @@ network() {
 }
 
 unplug() { ip link set "$bridge-n$1" down; }
-# unplug_from NODE api-server|dns|host|members|pods: disconnects the node and its pods. `host` stands
-# for servers of the test process, except DNS.
+# unplug_from NODE api-server|dns|host|members|pods[=ADDRESS]: disconnects the node and its pods.
+# `host` stands for servers of the test process, except DNS.
 unplug_from() {
   local table=api_server there="ip daddr $host tcp dport 6443 drop" back="ip saddr $host tcp sport 6443 drop"
   if [ "$2" = host ]; then
@@ -145,11 +145,12 @@ unplug_from() {
     table=dns there="udp dport 53 drop" back="tcp dport 53 drop"
   elif [ "$2" = members ]; then
     table=members there="tcp dport 8399 drop" back="tcp sport 8399 drop"
-  elif [ "$2" = pods ]; then
-    local own=$net.$((64 + $1)).0/24 all=$net.64.0/18
+  elif [ "${2%=*}" = pods ]; then
+    local own=$net.$((64 + $1)).0/24 all=$net.64.0/18 cut=${2#*=}
+    [ "$cut" != pods ] || cut=$own
     table=pods
-    there="ip saddr $own ip daddr $all ip daddr != $own drop"
-    back="ip daddr $own ip saddr $all ip saddr != $own drop"
+    there="ip saddr $cut ip daddr $all ip daddr != $own drop"
+    back="ip daddr $cut ip saddr $all ip saddr != $own drop"
   fi
   ip netns exec "$prefix$1" nft -f - <<END
 table inet metamaster_cut_$table {

@@ -12,9 +12,9 @@ import {
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// A sample of the mistakes in operator/src/controller/canary/mistakes.test.ts, with the default
-// time for the master's start.
-const update = { minReady: "10s" };
+// A sample of the mistakes in operator/src/controller/canary/mistakes.test.ts. By default a
+// master that never serves would get two minutes.
+const update = { minReady: "10s", startTimeout: "8s" };
 const args = ["--db", "/data/meta", "--port", `${MASTER_PORT}`, "--host", "0.0.0.0"];
 const typo = { master: { args: [...args, "--typo"] } };
 const wrongPath = { httpGet: { path: "/typo", port: MASTER_PORT } };

@@ -31,6 +31,7 @@ export interface ClusterState {
   readonly outdatedSidecar?: string | undefined;
   /** Why the switchover of the spec has failed. */
   readonly switchoverError?: string | undefined;
+  readonly attempts?: Status["switchoverAttempts"];
   /** A move of the primary that starts once the status has it. */
   readonly rebalance?: Rebalance | undefined;
   /** A replacement of a stalled primary that starts once the status has it. */

@@ -19,6 +19,7 @@ import { newVolume } from "./new-volume.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
 import { rollout, type RolloutGoal } from "./rollout.ts";
 import { scale, type ScaleGoal } from "./scale.ts";
+import { guardRepeat } from "./switchover-attempt.ts";
 import { pendingSwitchover, requestedSwitchover } from "./switchover.ts";
 
 export interface Goal extends ScaleGoal, RolloutGoal, NodeGoal {
@@ -98,6 +99,7 @@ export function nextAction(
   const fromCanary = leaveCanary(members, goal);
   const fromNode = leaveNode(members, goal, holdBack);
   const replicas = replicasForVolumes(members, goal);
+  const updating = (): Action => update(members, goal);
   const steps: readonly (() => Action)[] = [
     () => markCanaries(members, goal),
     () => replaceStaleToken(members, goal.accounts),
@@ -106,7 +108,7 @@ export function nextAction(
     () => fromNode,
     () => newVolume(members),
     () => (goal.keepsPods === true ? nothing : scale(members, { ...goal, replicas })),
-    () => update(members, goal),
+    updating,
     () => replaceVolumes(members, goal),
   ];
   let waiting: Action = nothing;
@@ -114,7 +116,10 @@ export function nextAction(
     const wanted = step();
     const mayEndStart = wanted === requested || wanted === fromCanary;
     const allowed = mayEndStart ? wanted : guardStart(members, wanted);
-    const action = holdBack(guardVolume(members, goal.claims ?? [], allowed));
+    // A canary gets its verdict after at most two attempts, and is then replaced.
+    const isTrial = step === updating && goal.canary !== undefined;
+    const untried = wanted === requested || isTrial ? allowed : guardRepeat(members, allowed);
+    const action = holdBack(guardVolume(members, goal.claims ?? [], untried));
     if (action.type === "Nothing") continue;
     if (action.type === "Wait") {
       if (waiting.type === "Nothing") waiting = action;

@@ -42,15 +42,18 @@ import { FoundingGate } from "./founding/founding-gate.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
-import { replaceStalledPrimary, type StallStep } from "./placement/stalled-primary.ts";
+import {
+  replaceStalledPrimary,
+  requestTrialPuts,
+  type StallStep,
+} from "./placement/stalled-primary.ts";
 import { strandedCount } from "./placement/stranded-members.ts";
 import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 import { changeOf, eventsOf } from "./status-changes.ts";
 import { statusOf, withCurrentReports } from "./status.ts";
-import { pendingSwitchover } from "./switchover.ts";
-import { FailedTarget, SwitchoverAttempt } from "./switchover-attempt.ts";
+import { attemptsAfter, requestError, withFailures, type Attempts } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
 import { specError } from "./validate.ts";
 import { podNameOf } from "./volumes.ts";
@@ -90,12 +93,12 @@ interface Memory {
   readonly replacements: ReplacementCheck;
   readonly volumes: MemberVolumes;
   readonly switchovers: SwitchoverRequests;
-  readonly attempt: SwitchoverAttempt;
-  readonly failedTarget: FailedTarget;
   readonly applyBackoff: RetryBackoff;
   readonly essentials: EssentialObjects;
   readonly backups: Backups;
   readonly founding: FoundingGate;
+  /** The status has a copy for the next operator. */
+  attempts: Attempts;
   stall: StallStep;
   statusUpdatedMs: number;
   /** When something else than the progress of the log changed. */
@@ -140,7 +143,7 @@ export class Reconciler {
     if (!parsed.success)
       throw new Error(`Can't read the MetaMasterCluster ${key}: ${parsed.error.message}`);
     const cluster = parsed.data as MetaMasterCluster;
-    const memory = this.#memories.get(key) ?? this.#createMemory();
+    const memory = this.#memories.get(key) ?? this.#createMemory(cluster);
     this.#memories.set(key, memory);
     const observed = await observeMembers(cluster, {
       pods: store.listOf("Pod", cluster),
@@ -170,7 +173,7 @@ export class Reconciler {
     this.#memories.delete(key);
   }
 
-  #createMemory(): Memory {
+  #createMemory({ status }: MetaMasterCluster): Memory {
     const { clock } = this.#deps;
     return {
       lag: new ReplicationLag(clock),
@@ -180,8 +183,7 @@ export class Reconciler {
       replacements: new ReplacementCheck(this.#deps),
       volumes: new MemberVolumes(this.#deps),
       switchovers: new SwitchoverRequests(this.#deps),
-      attempt: new SwitchoverAttempt(),
-      failedTarget: new FailedTarget(),
+      attempts: status?.switchoverAttempts ?? [],
       applyBackoff: new RetryBackoff(clock),
       essentials: new EssentialObjects(this.#deps),
       backups: new Backups(this.#config.image, this.#deps),
@@ -208,8 +210,7 @@ export class Reconciler {
     const rejection = applyBackoff.rejectionOf(request);
     if (rejection !== undefined) return await this.#maintain(context, rejection);
     await this.#addFinalizer(cluster);
-    const requested = pendingSwitchover(cluster);
-    const switchoverError = memory.attempt.errorOf(requested, members);
+    const switchoverError = requestError(memory.attempts, context);
     const change = safeChange(
       context,
       render(cluster, this.#config.image),
@@ -218,7 +219,6 @@ export class Reconciler {
     const goal = set && {
       ...goalOf(cluster, set, change),
       volumes: memory.volumes.goalOf(context),
-      failedTarget: memory.failedTarget.nameIn(members),
     };
     // The next step is chosen once the status has the error.
     const next =
@@ -237,8 +237,6 @@ export class Reconciler {
     }
     applyBackoff.reset();
     const { action, shown } = switchovers.pace(next, presumedPrimary(members));
-    memory.attempt.note(requested, action, members);
-    memory.failedTarget.note(action, members);
     // After a change the next action may be another one.
     if (!changed || action.type === "SetReplicas") await this.#act(context, action, shown);
     const resize = await memory.volumes.update(context, !changed);
@@ -298,15 +296,14 @@ export class Reconciler {
     return Math.min(requeueAfterMs, memory.applyBackoff.remainingMs);
   }
 
-  async #nextAction(
-    { cluster, members, set, memory }: Context,
-    goal: Goal,
-    canarySet = set,
-  ): Promise<Action> {
-    const { store, clock } = this.#deps;
+  async #nextAction(context: Context, goal: Goal, canarySet = context.set): Promise<Action> {
+    const { cluster, set, memory } = context;
+    const { store, clock, writer } = this.#deps;
+    const members = withFailures(memory.attempts, context);
     const facts = { cluster, members, ...this.#route(cluster), nowMs: clock.monotonicMs() };
     const requested = goal.switchover?.target;
     memory.stall = replaceStalledPrimary({ ...facts, requested }, memory.stall.timer);
+    await requestTrialPuts(facts, writer);
     // Every other step needs a primary that works, and may wait for a pod's successor.
     if (memory.stall.action !== undefined) return memory.stall.action;
     const claims = store.listOf("PersistentVolumeClaim", cluster);
@@ -370,7 +367,8 @@ export class Reconciler {
     action: Action,
     shown: Action,
   ): Promise<void> {
-    const { writer, recorder } = this.#deps;
+    const { writer, recorder, clock } = this.#deps;
+    memory.attempts = attemptsAfter(memory.attempts, { cluster, members }, action, clock.wallMs());
     switch (action.type) {
       case "Nothing":
       case "Wait":
@@ -447,7 +445,7 @@ export class Reconciler {
     const founding = await memory.founding.reconcile(state);
     const runs = { ...(await memory.backups.reconcile(state, founding)), founding };
     const known = { ...state, ...this.#route(cluster), replacement: memory.stall.replacement };
-    const status = statusOf({ ...known, runs, nowMs: clock.wallMs() });
+    const status = statusOf({ ...known, runs, attempts: memory.attempts, nowMs: clock.wallMs() });
     const change = changeOf(cluster.status, status);
     const nowMs = clock.monotonicMs();
     const isDue = change === "Significant" || nowMs - memory.statusUpdatedMs >= SLOTS_EVERY_MS;

@@ -21,8 +21,6 @@ export interface RolloutGoal {
   readonly updatePolicy: "StandbysFirst" | "OnDelete" | "BrokenOnly";
   readonly isPaused?: boolean;
   readonly maxLagSeconds: number;
-  /** A switchover to this member went back to the primary. */
-  readonly failedTarget?: string | undefined;
 }
 
 /**
@@ -31,7 +29,7 @@ export interface RolloutGoal {
  * switches over to a standby and replaces the old primary.
  */
 export function rollout(members: readonly Member[], goal: RolloutGoal): Action {
-  const { currentReplicas, revision, updatePolicy, maxLagSeconds, failedTarget } = goal;
+  const { currentReplicas, revision, updatePolicy, maxLagSeconds } = goal;
   const isOld = (member: Member): boolean => member.revision !== revision;
   if (updatePolicy === "OnDelete" || !members.some(isOld)) return nothing;
   // A canary that has failed or was withdrawn must not win a failover.
@@ -68,12 +66,6 @@ export function rollout(members: readonly Member[], goal: RolloutGoal): Action {
     return wait(
       "Updating",
       `The rollout is paused, because ${failing.name} has the new pod template and reports an error. The condition Degraded has the error.`,
-    );
-  }
-  if (standbys.some((member) => !isOld(member) && member.name === failedTarget)) {
-    return wait(
-      "Updating",
-      `The rollout is paused, because the switchover to ${failedTarget}, which has the new pod template, went back to ${primary.name} twice. The log of ${failedTarget} has the cause. Correct the template, or try again with: kubectl delete pod ${failedTarget}`,
     );
   }
   // The previous template may be why an old standby can't take over, so nothing waits for it.

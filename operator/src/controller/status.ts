@@ -86,6 +86,7 @@ export function statusOf(observed: ClusterState): Status {
     ...given("lastUndo", latestUndo(members, before)),
     ...given("lastRebalance", state.rebalance ?? before?.lastRebalance),
     ...given("replacement", state.replacement ?? keptReplacement(state, current)),
+    ...given("switchoverAttempts", state.attempts?.length === 0 ? undefined : state.attempts),
     ...given("masterStart", masterStartOf(state)),
     ...given("rollout", rolloutStatusOf(state)),
     ...given("founding", (state.runs ?? before)?.founding),

@@ -1,76 +1,87 @@
+import { REFUSED_ANNOTATION } from "../../../api/src/labels.ts";
 import { firstError } from "../../../api/src/problems.ts";
+import type { Status } from "../../../crds/src/index.ts";
 import { newestEpoch, presumedPrimary, primaryOf, type Member } from "../members/member.ts";
-import type { Action } from "./action.ts";
+import { wait, type Action } from "./action.ts";
+import type { ClusterState } from "./cluster-state.ts";
+import { sentences } from "./conditions/member-text.ts";
+import { SETTLE_MS } from "./placement/rebalance.ts";
+import { pendingSwitchover } from "./switchover.ts";
 
-interface Requested {
-  readonly target: string;
-  readonly requestedAt?: string | undefined;
+// Each switchover interrupts the service, so one that has failed is not repeated, whatever its
+// reason is (docs/decisions/0081).
+
+export type Attempts = NonNullable<Status["switchoverAttempts"]>;
+type Facts = Pick<ClusterState, "cluster" | "members">;
+
+/** A new spec or template may be the remedy. A new pod is none: a failed member replaces its own. */
+function current(attempts: Attempts, { cluster, members }: Facts): Attempts {
+  return attempts.filter(
+    ({ target, revision, generation }) =>
+      generation === (cluster.metadata.generation ?? 0) &&
+      members.every((each) => each.name !== target || each.revision === revision),
+  );
 }
 
-/**
- * Finds out that the switchover of the spec has failed: a later epoch has another primary than the
- * target. Each attempt interrupts the service, so the operator makes no second one.
- */
-export class SwitchoverAttempt {
-  #attempt: (Requested & { readonly epoch: number }) | undefined;
-
-  /** Call it with the action that is carried out. */
-  note(requested: Requested | undefined, action: Action, members: readonly Member[]): void {
-    if (action.type === "Switchover" && action.target === requested?.target)
-      this.#attempt = { ...requested, epoch: newestEpoch(members) };
+/** Returns the attempts to remember once `action` is carried out. `nowMs`: the wall clock. */
+export function attemptsAfter(
+  all: Attempts,
+  facts: Facts,
+  action: Action,
+  nowMs: number,
+): Attempts {
+  const { cluster, members } = facts;
+  const [attempts, primary] = [current(all, facts), primaryOf(members)];
+  if (action.type === "Switchover") {
+    const [{ target }, { generation = 0 }, epoch] = [
+      action,
+      cluster.metadata,
+      newestEpoch(members),
+    ];
+    const { revision = "" } = members.find(({ name }) => name === target) ?? {};
+    const others = attempts.filter((each) => ![target, primary?.name].includes(each.target));
+    return [
+      ...others.filter((each) => each.epoch < epoch),
+      { target, revision, epoch, generation },
+    ];
   }
-
-  /** `requested`: undefined once the status has its result. */
-  errorOf(requested: Requested | undefined, members: readonly Member[]): string | undefined {
-    if (
-      requested?.target !== this.#attempt?.target ||
-      requested?.requestedAt !== this.#attempt?.requestedAt
-    )
-      this.#attempt = undefined;
-    const primary = presumedPrimary(members);
-    if (this.#attempt === undefined || primary === undefined) return undefined;
-    const { target, epoch } = this.#attempt;
-    if (primary.name === target || newestEpoch(members) <= epoch) return undefined;
-    const cause = firstError(
-      members.find(({ name }) => name === target)?.report?.problems,
-    )?.message;
-    const what = `${target} did not take over, and ${primary.name} is primary.`;
-    return cause === undefined ? what : `${what} ${target} reports: ${cause}`;
-  }
+  if (action.type !== "Nothing" || !primary || pendingSwitchover(cluster)) return attempts;
+  // The primary may stay. But if its master fails soon, the one that had to leave may return.
+  const isNew = nowMs - Date.parse(primary.report?.since ?? "") < SETTLE_MS;
+  return isNew && attempts.some(({ target }) => target === primary.name) ? attempts : [];
 }
 
-/**
- * Remembers a switchover that went back to the old primary, until the target's pod is replaced.
- * Otherwise a rollout would hand over to a template whose master doesn't start, again and again.
- * The first failure doesn't count: a slow node or API server may have caused it.
- */
-export class FailedTarget {
-  #attempt: { readonly from: string; readonly epoch: number; readonly to: Member } | undefined;
-  /** The UID of the pod to which the attempt before it has failed. */
-  #failedBefore: string | undefined;
+/** Sets `hasFailedSwitchover` of the members. */
+export function withFailures(attempts: Attempts, facts: Facts): readonly Member[] {
+  const { members } = facts;
+  // Without a handover, the next epoch may only be a restart of the primary.
+  const ended = current(attempts, facts).filter(({ epoch }) => {
+    const isHandedOver = members.some(({ report }) => report?.handedOverEpoch === epoch);
+    return newestEpoch(members) > epoch + Number(!isHandedOver);
+  });
+  const names = new Set(ended.map(({ target }) => target));
+  return members.map((each) => ({ ...each, hasFailedSwitchover: names.has(each.name) }));
+}
 
-  /** Call it with the action that is carried out. */
-  note(action: Action, members: readonly Member[]): void {
-    if (action.type !== "Switchover") return;
-    this.#failedBefore = this.#failedIn(members)?.pod.metadata?.uid ?? this.#failedBefore;
-    const { name: from, report } = primaryOf(members) ?? {};
-    const to = members.find(({ name }) => name === action.target);
-    if (from !== undefined && report?.epoch !== undefined && to !== undefined)
-      this.#attempt = { from, epoch: report.epoch, to };
-  }
+/** Why the switchover of the spec has failed: a later epoch has another primary than its target. */
+export function requestError(attempts: Attempts, facts: Facts): string | undefined {
+  const { cluster, members } = facts;
+  const [{ target } = {}, primary] = [pendingSwitchover(cluster), presumedPrimary(members)];
+  const { epoch = Infinity } = current(attempts, facts).find((one) => one.target === target) ?? {};
+  if (!primary || primary.name === target || newestEpoch(members) <= epoch) return undefined;
+  const cause = firstError(members.find(({ name }) => name === target)?.report?.problems)?.message;
+  const what = `${target} did not take over, and ${primary.name} is primary.`;
+  return cause === undefined ? what : `${what} ${target} reports: ${cause}`;
+}
 
-  nameIn(members: readonly Member[]): string | undefined {
-    const failed = this.#failedIn(members);
-    return failed?.pod.metadata?.uid === this.#failedBefore ? failed?.name : undefined;
-  }
-
-  #failedIn(members: readonly Member[]): Member | undefined {
-    if (this.#attempt === undefined) return undefined;
-    const { from, epoch, to } = this.#attempt;
-    const primary = primaryOf(members);
-    // The next epoch is the target's.
-    if (primary?.name !== from || (primary.report?.epoch ?? 0) < epoch + 2) return undefined;
-    const now = members.find(({ name }) => name === to.name);
-    return now?.pod.metadata?.uid === to.pod.metadata?.uid ? now : undefined;
-  }
+/** Holds back a switchover that has failed before. `bestTarget` chooses such a target last. */
+export function guardRepeat(members: readonly Member[], action: Action): Action {
+  const failed = members.filter((each) => each.hasFailedSwitchover).map(({ name }) => name);
+  if (action.type !== "Switchover" || !failed.includes(action.target)) return action;
+  const command = `kubectl metamaster switchover ${action.target.replace(/-\d+$/, "")} --to ${action.target}`;
+  const text = sentences([
+    `The switchover to ${failed.join(" and to ")} has failed, so this step is not repeated: ${action.message}`,
+    primaryOf(members)?.pod.metadata?.annotations?.[REFUSED_ANNOTATION] ?? "See the target's log",
+  ]);
+  return wait("ChangeBlocked", `${text} Remove the cause, then run: ${command}`);
 }

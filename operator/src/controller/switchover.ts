@@ -26,8 +26,8 @@ export function isOnGoodNode({ nodeDrained, nodeNotReady }: Member): boolean {
 }
 
 /**
- * The best standby to take over: first one that is no canary and has no errors, then one that has
- * caught up, then the one in the best place.
+ * The best standby to take over: first one that has not failed to, is no canary and has no errors,
+ * then one that has caught up, then the one in the best place.
  */
 export function bestTarget(
   members: readonly Member[],
@@ -39,6 +39,7 @@ export function bestTarget(
     .filter((each) => lag(each) <= maxLagSeconds && !needsConsent(each))
     .toSorted(
       (a, b) =>
+        Number(a.hasFailedSwitchover ?? false) - Number(b.hasFailedSwitchover ?? false) ||
         Number(isCanary(a)) - Number(isCanary(b)) ||
         Number(a.hasError) - Number(b.hasError) ||
         Math.max(lag(a), CAUGHT_UP_SECONDS) - Math.max(lag(b), CAUGHT_UP_SECONDS) ||

@@ -35,6 +35,8 @@ export interface Member {
   readonly zone?: string | undefined;
   /** How good the member's place is for a primary; lower is better. Set while a step is chosen. */
   readonly placementRank?: number;
+  /** A standby that has not stayed primary after a switchover. Set while a step is chosen. */
+  readonly hasFailedSwitchover?: boolean;
   /** The pod is a ready endpoint of the Service `<name>-primary`: it gets new connections. */
   readonly serving: boolean;
   /** Why the pod's node accepts no such pod now, usually because it is being drained. */

@@ -1,5 +1,5 @@
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
-import { isSilent, type Member } from "./member.ts";
+import { canTakeOver, isSilent, type Member } from "./member.ts";
 
 /** Each cluster is reconciled several times in this time. */
 const SILENCE_MS = 15_000;
@@ -23,6 +23,30 @@ export function unreachedMembers(
   return remoteMembers(members, operatorNode).filter(
     (each) => (each.maybePrimary || each.maybeStandby) && each.nodeFailure === undefined,
   );
+}
+
+/** Whether the primary's successor shows that the pod network leads to it from another node. */
+export function hasRemoteSuccessor({ pod, report }: Member, members: readonly Member[]): boolean {
+  const remote = remoteMembers(members, pod.spec?.nodeName);
+  return remote.some(({ name }) => name === report?.successor?.member);
+}
+
+/**
+ * The primary answers an operator on its own node, but no standby on another node can connect to
+ * it. An observer on the same node doesn't use the way that clients take.
+ */
+export function isSeenOnlyLocally(
+  primary: Member,
+  members: readonly Member[],
+  operatorNode: string | undefined,
+): boolean {
+  if (primary.pod.spec?.nodeName !== operatorNode || hasRemoteSuccessor(primary, members))
+    return false;
+  const standbys = remoteMembers(members, operatorNode).filter(canTakeOver);
+  const cantConnect = ({ report }: Member): boolean =>
+    report?.successor?.problem?.reason === "PrimaryUnreachable" &&
+    report.epoch === primary.report?.epoch;
+  return standbys.length > 0 && standbys.every(cantConnect);
 }
 
 /** Finds out, from all clusters, that another replica of the operator may see more than this one. */

@@ -152,7 +152,8 @@ export class RolloutModel {
     const seconds = this.#now - since;
     const hasEnded = typeof symptom === "number" && seconds >= this.startSeconds + symptom;
     if (settings === undefined || this.#isServing) return;
-    if (!hasEnded && seconds < settings.timeoutSeconds) return;
+    const busySeconds = settings.isFixed === true ? 0 : this.startSeconds;
+    if (!hasEnded && seconds < busySeconds + settings.timeoutSeconds) return;
     const cause = hasEnded ? "Exited" : "NotServing";
     this.#failedCanary = {
       member: `m-${pod.ordinal}`,

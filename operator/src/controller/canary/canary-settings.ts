@@ -8,27 +8,19 @@ import { isTcp, masterContainerOf } from "../../objects/user-pod.ts";
 import { isOnGoodNode } from "../switchover.ts";
 import { targetPorts } from "./service-ports.ts";
 
-/** The canary gets this and two starts. With the way back, a mistake costs three starts. */
-const TIMEOUT_S = 4;
 /** The default of `health.startupTimeout`, which also applies without a health check. */
 const STARTUP_TIMEOUT = "2m";
 
-interface Starts {
-  readonly startMs: number | undefined;
-  readonly lastSeconds?: number | undefined;
-}
-
 /**
  * Computes what the canary must achieve as primary, and which member takes over if it fails.
- * `proven`: the revision of the good members. `startMs`: how long their master took until it
- * served. `lastSeconds`: the same for any earlier master. Undefined: there is no member to go back
- * to.
+ * `proven`: the revision of the good members. `lastSeconds`: how long the last start took.
+ * Undefined: there is no member to go back to.
  */
 export function canarySettings(
   spec: Spec,
   canary: Member,
   members: readonly Member[],
-  { proven, ...starts }: Starts & { readonly proven: string },
+  { proven, lastSeconds = 0 }: { proven: string; lastSeconds?: number | undefined },
 ): CanarySettings | undefined {
   const present = canarySettingsIn(canary.pod.metadata?.annotations);
   const good = members.filter(({ revision }) => revision === proven);
@@ -44,20 +36,12 @@ export function canarySettings(
   // A master that starts or stops has only some of them open.
   const isComplete = servedMs !== undefined && open?.length !== 0;
   const databases = (isComplete ? open : undefined) ?? present?.databases;
-  return { fallback, timeoutSeconds: timeoutSeconds(spec, starts), ports, databases };
-}
-
-/** Without `startMs` the old master has not served, so there is no hurry. */
-function timeoutSeconds(spec: Spec, { startMs, lastSeconds = 0 }: Starts): number {
-  const { update, health, gate } = spec;
-  if (update.startTimeout !== undefined) return secondsOf(update.startTimeout);
-  if (startMs === undefined)
-    return secondsOf(health?.startupTimeout ?? STARTUP_TIMEOUT) + 2 * lastSeconds;
-  // Only the kubelet runs these probes, and the old master may have been ready just before one.
-  const { startupProbe, readinessProbe } = masterContainerOf(spec) ?? {};
-  const probes = gate === "HoldProcess" ? [] : [startupProbe, readinessProbe];
-  const periods = probes.reduce((sum, probe) => sum + (probe ? (probe.periodSeconds ?? 10) : 0), 0);
-  return TIMEOUT_S + Math.round((2 * startMs) / 1000) + periods;
+  const { startTimeout } = spec.update;
+  if (startTimeout !== undefined)
+    return { fallback, timeoutSeconds: secondsOf(startTimeout), isFixed: true, ports, databases };
+  // The last start shows how long a master may be idle, for example until its first probe.
+  const timeoutSeconds = secondsOf(spec.health?.startupTimeout ?? STARTUP_TIMEOUT) + lastSeconds;
+  return { fallback, timeoutSeconds, ports, databases };
 }
 
 function listedBy({ pod }: Member): number[] {

@@ -45,9 +45,7 @@ export function leaveCanary(members: readonly Member[], goal: CanaryStepGoal): A
   const primary = primaryOf(members);
   if (primary === undefined || !isCanary(primary)) return nothing;
   if ([goal.revision, goal.canary?.revision].includes(primary.revision)) return nothing;
-  const isGood = ({ revision, name }: Member): boolean =>
-    revision === goal.revision && name !== goal.failedTarget;
-  const target = bestTarget(members, goal.maxLagSeconds, isGood);
+  const target = bestTarget(members, goal.maxLagSeconds, (each) => each.revision === goal.revision);
   if (target === undefined) return nothing;
   const message = `Switching over to ${target.name}, because the pod template of ${primary.name} has failed or was withdrawn.`;
   return { type: "Switchover", target: target.name, message };

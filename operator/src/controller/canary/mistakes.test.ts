@@ -9,12 +9,12 @@ import { RolloutModel, type Symptom } from "../../testing/rollout-model.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { lostTemplateError } from "./safe-change.ts";
 
-// The rule: any mistake in the spec costs up to three starts, which is 10 s with this fast master.
+// The rule: any mistake in the spec costs up to `startTimeout` and a start, which is 10 s here.
 // A field may have any symptom, so one table shows that each field takes the canary's way, and
 // another one tries each symptom.
 
 const OUTAGE_S_MAX = 10;
-const update = { minReady: "8s" };
+const update = { minReady: "8s", startTimeout: "5s" };
 
 function template(master: object, pod: object = {}): Pick<Spec, "template"> {
   const containers = [{ name: "master", image: "m", ...master }];
@@ -185,8 +185,18 @@ describe.each([1, 2, 3])("with %d members", (replicas) => {
     },
   );
 
-  test("a master that takes five minutes to start is rolled out", () => {
-    const model = new RolloutModel({ replicas, update }, 300);
+  test("by default a canary that hangs costs health.startupTimeout", () => {
+    const model = new RolloutModel({ replicas });
+    model.change(template({ image: "next" }), "NeverServes");
+    model.settle(200);
+    expect(model.cluster.status?.rollout?.state).toBe("Failed");
+    expect(model.outage.total).toBeLessThanOrEqual(120 + OUTAGE_S_MAX);
+  });
+
+  test.each([1, 300])("a start of five minutes is rolled out after one of %d s", (seconds) => {
+    const model = new RolloutModel({ replicas, update: { minReady: "8s" } }, seconds);
+    model.run(300);
+    model.startSeconds = 300;
     model.change(template({ image: "next" }));
     model.settle(700);
     expect(revisionsOf(model)).toEqual(allNew(model));

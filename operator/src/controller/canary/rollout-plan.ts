@@ -75,7 +75,6 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
     settings: (member) =>
       canarySettings(cluster.spec, member, members, {
         proven: stored.revision,
-        startMs: status.startMs,
         lastSeconds: cluster.status?.masterStart?.lastSeconds,
       }),
     needsReadyMaster: cluster.spec.gate === "HoldProcess",

@@ -40,11 +40,11 @@ test.each([
   expect(
     canarySettings(testCluster().spec, members[1] as Member, members, {
       proven: "new",
-      startMs: 400,
+      lastSeconds: 1,
     }),
   ).toEqual({
     fallback: "m-0",
-    timeoutSeconds: 5,
+    timeoutSeconds: 121,
     ports,
   });
 });

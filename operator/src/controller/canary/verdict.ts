@@ -5,7 +5,7 @@ import {
   type MetaMasterCluster,
   type RolloutStatus,
 } from "../../../../crds/src/index.ts";
-import { isCanary, primaryOf, type Member } from "../../members/member.ts";
+import { primaryOf, type Member } from "../../members/member.ts";
 import { isPodReady } from "./canary-settings.ts";
 import { lostPorts } from "./service-ports.ts";
 
@@ -47,19 +47,7 @@ export function judge(facts: VerdictFacts): RolloutStatus {
   const isBack = primary !== undefined && leading === undefined && before?.member !== undefined;
   const hasGoneBack = isBack && (primary.report?.epoch ?? 0) >= epoch + 2;
   const interruptions = (before?.interruptions ?? 0) + Number(hasGoneBack);
-  const measured =
-    primary && !isCanary(primary) && leading === undefined
-      ? primary.report?.serving?.startMs
-      : undefined;
-  // An earlier change has measured it too.
-  const startMs = measured ?? facts.cluster.status?.rollout?.startMs;
-  const known = {
-    change,
-    epoch,
-    interruptions,
-    ...(member === undefined ? {} : { member }),
-    ...(startMs === undefined ? {} : { startMs: Math.max(0, Math.round(startMs)) }),
-  };
+  const known = { change, epoch, interruptions, ...(member === undefined ? {} : { member }) };
   const failure =
     reportedFailure(members, [member, ...canaries.map(({ name }) => name)], epoch) ??
     canaries.flatMap((each) => observedFailure(each, facts) ?? [])[0] ??

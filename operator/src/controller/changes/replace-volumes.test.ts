@@ -15,19 +15,13 @@ const STATES: Readonly<Record<string, VolumeState>> = {
 };
 
 /** `volumes` has a letter of `STATES` for each member. */
-function step(
-  members: readonly Member[],
-  volumes: string,
-  more: Partial<VolumeGoal> = {},
-  failedTarget?: string,
-): Action {
+function step(members: readonly Member[], volumes: string, more: Partial<VolumeGoal> = {}): Action {
   const states = new Map(members.map(({ name }, at) => [name, STATES[volumes[at] ?? ""]!]));
   const usual = { isOffered: true, isRollingOut: false, minReadyMs: 30_000, nowMs: 0 };
   return replaceVolumes(members, {
     volumes: { states, policy: "Automatic", ...usual, ...more },
     currentReplicas: volumes.length,
     maxLagSeconds: 10,
-    failedTarget,
   });
 }
 
@@ -60,7 +54,6 @@ test("a member that fails on its new volume stops the replacement", () => {
   const pending = testMembers("P0 U1").map((each) => ({ ...each, pod }));
   expect(step(pending, "oc", { nowMs: 60_000 })).toMatchObject({ reason: "Updating" });
   expect(step(pending, "oc", { nowMs: 180_000 })).toMatchObject({ reason: stopped.reason });
-  expect(step(testMembers("P0 S1 S2"), "occ", {}, "m-2")).toMatchObject(stopped);
 });
 
 test("the last old volume stays until the new primary has served for a while", () => {

@@ -26,7 +26,6 @@ interface Goal {
   readonly volumes?: VolumeGoal | undefined;
   readonly currentReplicas: number;
   readonly maxLagSeconds: number;
-  readonly failedTarget?: string | undefined;
 }
 
 /** The scheduler waits ten minutes for a volume before the pod shows a failure. */
@@ -135,11 +134,6 @@ function waitForNew(member: Member, nowMs: number): Action {
 
 /** Moves the primary to another member once only the primary has an outdated volume. */
 function leaveVolume(members: readonly Member[], { name }: Member, goal: Goal): Action {
-  if (goal.failedTarget !== undefined) {
-    const state = `The switchover to ${goal.failedTarget}, which has a new volume, went back to ${name} twice`;
-    const remedy = `To try again, run: kubectl delete pod ${goal.failedTarget}`;
-    return wait("ChangeBlocked", `${sentences([state, CORRECT])} ${remedy}`);
-  }
   const target = bestTarget(members, goal.maxLagSeconds);
   if (target === undefined)
     return wait("Updating", `Waiting for a standby that can take over from ${name}.`);

@@ -137,9 +137,11 @@ function unreachable(
   }
   // A failover loses writes, so only a read from after the primary's error is a reason for one.
   const failingSeconds = (nowMs - Date.parse(error.since ?? "")) / 1000;
-  const readers = members.filter(
-    (each) => canRead(each) && readsLog(each, cluster) && logReadSeconds(each) < failingSeconds,
-  );
+  const readers = members
+    .filter(({ report }) => report?.trialPut?.isOk !== false)
+    .filter(
+      (each) => canRead(each) && readsLog(each, cluster) && logReadSeconds(each) < failingSeconds,
+    );
   if (role !== "Primary" || readers.length === 0)
     return { status: "False", reason: "BucketFailing", message };
   const node = pod.spec?.nodeName;

@@ -1,6 +1,7 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
 import { SERVING_LABEL } from "../../../../api/src/labels.ts";
 import { firstError, problemOf } from "../../../../api/src/problems.ts";
+import { PEER_PORT } from "../../../../crds/src/index.ts";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
 import {
   isCutOff,
@@ -12,7 +13,11 @@ import {
   writesWait,
   type Member,
 } from "../../members/member.ts";
-import { unreachedMembers } from "../../members/operator-reach.ts";
+import {
+  hasRemoteSuccessor,
+  isSeenOnlyLocally,
+  unreachedMembers,
+} from "../../members/operator-reach.ts";
 import { sidecarFailure, whyNotReady } from "../../members/pod-failure.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import type { ClusterState } from "../cluster-state.ts";
@@ -148,13 +153,16 @@ function startOutage(primary: Member): Outage | undefined {
   return down("MasterNotReady", `${primary.name} is primary, but its master doesn't serve yet.`);
 }
 
-/** An answer to an operator on the same node doesn't use the pod network. A successor does. */
-function networkOutage(
-  { members, operatorNode }: ClusterState,
-  primary: Member,
-): Outage | undefined {
+/** An answer to an operator or a successor on the same node doesn't use the pod network. */
+function networkOutage(state: ClusterState, primary: Member): Outage | undefined {
+  const { members, operatorNode } = state;
+  if (isSeenOnlyLocally(primary, members, operatorNode)) {
+    const cause = `${primary.name} is primary, but the operator shares its node ${operatorNode}, and no standby on another node can connect to its port ${PEER_PORT}. Check the pod network, and the NetworkPolicies that select its pod`;
+    const message = sentences([cause, ...switchoverAdvice(state, "If clients can't write")]);
+    return { status: "Unknown", reason: "NotObserved", message };
+  }
   const names = unreachedMembers(members, operatorNode).map(({ name }) => name);
-  if (names.length === 0 || primary.report?.successor?.member !== undefined) return undefined;
+  if (names.length === 0 || hasRemoteSuccessor(primary, members)) return undefined;
   const message = `${primary.name} is primary, but the operator shares its node ${operatorNode} and doesn't reach ${names.join(" or ")}. Check the pod network of that node. If clients can't write, run: kubectl delete pod ${primary.name}`;
   return { status: "Unknown", reason: "NotObserved", message };
 }

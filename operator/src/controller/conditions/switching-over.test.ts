@@ -45,6 +45,14 @@ test.each<[string, Member[][], string]>([
     [[member(0, "Fencing", {}, { deleting: true }), standby], promoting],
     "SwitchingOver SwitchingOver",
   ],
+  [
+    "a switchover that goes back",
+    [
+      [member(0, "Fencing", {}, asked), standby],
+      [member(0, "Promoting"), member(1, "Standby", { ineligibleReason: "MasterKeepsFailing" })],
+    ],
+    "SwitchingOver NoPrimary",
+  ],
   ["a switchover whose start was missed", [unserved("Released")], "SwitchingOver"],
   [
     "a switchover that takes too long",

@@ -15,6 +15,8 @@ export const HANDOVER_MS_MAX = 30_000;
  */
 export function isSwitchingOver({ cluster, members, replicas, nowMs }: ClusterState): boolean {
   if (replicas === 0 || cluster.metadata.deletionTimestamp !== undefined) return false;
+  // The way back from a master that has failed was not planned.
+  if (members.some(({ report }) => report?.ineligibleReason === "MasterKeepsFailing")) return false;
   const before = cluster.status?.primary;
   const ready = findCondition(cluster.status, "Ready");
   if (ready?.reason === "SwitchingOver")

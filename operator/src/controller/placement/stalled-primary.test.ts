@@ -6,10 +6,15 @@ import type { MemberReport } from "../../members/status-client.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { actionText, testMember } from "../../testing/test-members.ts";
 import { bucketTimeout, cantCollect, cantShip, notDurable } from "../../testing/test-reports.ts";
-import { member, message, testRoute } from "../../testing/test-status.ts";
+import { conditions, member, message, testRoute } from "../../testing/test-status.ts";
 import { nothing } from "../action.ts";
 import { statusOf } from "../status.ts";
-import { replaceStalledPrimary, type StallStep, type StallTimer } from "./stalled-primary.ts";
+import {
+  replaceStalledPrimary,
+  requestTrialPuts,
+  type StallStep,
+  type StallTimer,
+} from "./stalled-primary.ts";
 
 type Report = Partial<MemberReport>;
 /** The members for some seconds. `Restart`: the operator forgets all but the status. */
@@ -254,4 +259,67 @@ test("a start without the bucket gets as long as it has run", () => {
     return [1, [member(0, "Promoting", report, placed(0, {})), standby()]];
   });
   expect(run(periods, { durability: "OnSync" })).toEqual(["101 DeletePod meta-0"]);
+});
+
+const putWorks = { trialPut: { isOk: true, secondsAgo: 1 } };
+const putFails = { trialPut: { isOk: false, secondsAgo: 1 } };
+
+test.each<[string, Report[], boolean]>([
+  ["succeeds", [putWorks], true],
+  ["fails", [putFails], false],
+  ["fails on all standbys", [putFails, putFails], false],
+  ["fails on one of two standbys", [putFails, putWorks], true],
+  ["was not made", [{ trialPut: {} }], false],
+  ["is from before the failure", [{ trialPut: { isOk: true, secondsAgo: 100 } }], false],
+])("a primary without the bucket, if the trial put %s", (_what, reports, isReplaced) => {
+  const members = [primary(noBucket), ...reports.map((one, at) => standby(one, {}, at + 1))];
+  for (const options of [{}, { requested: "meta-1" }])
+    expect(run([[60, members]], options)).toHaveLength(Number(isReplaced));
+});
+
+test("the primary gets its time once the bucket takes puts again", () => {
+  const [of] = symptoms.NoBucket;
+  expect(run(repeated(3, [60, of(putFails)], [12, of(putWorks)], [3, healthy]))).toEqual([]);
+});
+
+test.each(each.slice(1))("an old trial put doesn't matter for $name", ({ of, action }) => {
+  expect(run([[30, of(putFails)]])).toEqual([`16 ${action}`]);
+});
+
+test.each([
+  ["the primary works", healthy, 0],
+  ["no member reaches the bucket", reading(60), 0],
+  ["the last one has failed", symptoms.NoBucket[0](putFails), 1],
+])("requests for a trial put if %s", async (_what, members, expected) => {
+  let count = 0;
+  const facts = { cluster: base, members, slices: [], nowMs: 0 };
+  await requestTrialPuts(facts, { patch: async () => void count++ });
+  expect(count).toBe(expected);
+});
+
+const dropped = primary({ successor: { drops: 1 } });
+const withSuccessor = primary({ successor: { drops: 1, member: "meta-2" } });
+const neighbor = standby({}, { pod: dropped.pod }, 2);
+const blocked = standby(cantConnect);
+
+test.each<[string, Member[], "True" | "Unknown", number]>([
+  ["its only standby can't connect", [dropped, blocked], "Unknown", 1],
+  ["no standby can connect", [dropped, blocked, standby(cantConnect, {}, 2)], "Unknown", 1],
+  ["only a standby on its node can", [withSuccessor, blocked, neighbor], "Unknown", 1],
+  ["no standby ever could", [primary(), blocked], "Unknown", 0],
+  ["a standby on another node can", [dropped, blocked, standby({}, {}, 2)], "True", 0],
+  [
+    "its successor is on another node",
+    [withSuccessor, blocked, standby({ canTakeOver: false }, {}, 2)],
+    "True",
+    0,
+  ],
+  ["the report is about an earlier primary", [dropped, ...inEpoch(1, [blocked])], "True", 0],
+  ["all members share the node", [dropped, neighbor], "True", 0],
+])("a primary that answers the operator, if %s", (_what, members, ready, switchovers) => {
+  for (const operatorNode of ["n0", "n1", "n9"]) {
+    const isShared = operatorNode === "n0";
+    expect(conditions(members, { operatorNode })["Ready"]).toMatch(isShared ? ready : "True");
+    expect(run([[30, members]], { operatorNode })).toHaveLength(isShared ? switchovers : 0);
+  }
 });

@@ -1,5 +1,7 @@
+import { TRY_PUT_ANNOTATION } from "../../../../api/src/labels.ts";
 import { bucketFailure, problemOf } from "../../../../api/src/problems.ts";
 import type { Status } from "../../../../crds/src/index.ts";
+import type { Writer } from "../../kube/writer.ts";
 import {
   canTakeOver,
   isCanary,
@@ -10,7 +12,7 @@ import {
   writesWait,
   type Member,
 } from "../../members/member.ts";
-import { reachesOtherNode } from "../../members/operator-reach.ts";
+import { isSeenOnlyLocally, reachesOtherNode } from "../../members/operator-reach.ts";
 import { wait, type Action } from "../action.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { forcedFailoverText, logReadSeconds, readsLog } from "../conditions/bucket-reachable.ts";
@@ -22,12 +24,13 @@ import { bestTarget } from "../switchover.ts";
 
 /** After an outage of the whole bucket, the primary's next attempt ends within this time. */
 const WAIT_SECONDS_MIN = 15;
+const TRIAL_EVERY_MS = 3000;
 
 /** Failures of a path add up unless it works for `forgetMs` in between. A master's pauses don't. */
 const SYMPTOMS = {
   NoBucket: { text: "can't reach the bucket", forgetMs: 60_000 },
   NotAccepting: { text: "accepts no connections", forgetMs: 0 },
-  Unreachable: { text: "answers neither the operator nor a standby", forgetMs: 60_000 },
+  Unreachable: { text: "can't be reached from other nodes", forgetMs: 60_000 },
 } as const;
 
 export interface StallFacts extends Pick<
@@ -70,7 +73,7 @@ export function replaceStalledPrimary(facts: StallFacts, before?: StallTimer): S
     const isKept = before && nowMs - before.seenMs < SYMPTOMS[before.symptom].forgetMs;
     return isKept === true ? { timer: { ...before, sinceMs: undefined } } : {};
   }
-  const witness = witnessOf(facts);
+  const witness = witnessOf(facts, symptom === "NoBucket");
   // The failure may not be the primary's alone, so none of its time counts.
   if (witness === undefined) return {};
   const epoch = newestEpoch(members);
@@ -94,9 +97,12 @@ export function replaceStalledPrimary(facts: StallFacts, before?: StallTimer): S
   // After a short failure of the bucket, a person's request can still be a clean switchover.
   const requestedSeconds = symptom === "NoBucket" ? WAIT_SECONDS_MIN : 0;
   const seconds = isRequested ? requestedSeconds : Math.max(WAIT_SECONDS_MIN, startSeconds);
-  const hasReadSince = logReadSeconds(witness) * 1000 < nowMs - sinceMs;
+  // A sidecar of version 0.1 tries no put.
+  const trial = symptom === "NoBucket" ? witness.report?.trialPut : undefined;
+  const provenSeconds = trial ? (trial.secondsAgo ?? Infinity) : logReadSeconds(witness);
+  const isProven = provenSeconds * 1000 < nowMs - sinceMs;
   const waiting = wait("Updating", `${state}. It is replaced if that lasts for ${seconds} s.`);
-  if (totalMs < seconds * 1000 || !hasReadSince) return { timer, action: waiting };
+  if (totalMs < seconds * 1000 || !isProven) return { timer, action: waiting };
   if (!isRequested && recorded === undefined)
     return { timer, action: waiting, replacement: { member: primary.name, epoch, symptom } };
   if (symptom !== "NoBucket") {
@@ -107,6 +113,19 @@ export function replaceStalledPrimary(facts: StallFacts, before?: StallTimer): S
   const graceSeconds = primary.nodeFailure === undefined ? 1 : 0;
   const message = `${state}. Replacing the pod of ${primary.name}.`;
   return { timer, action: { type: "DeletePod", pod: primary.name, graceSeconds, message } };
+}
+
+/** While the primary's requests to the bucket fail, asks the standbys whether their puts succeed. */
+export async function requestTrialPuts(
+  { cluster, members, nowMs }: Omit<StallFacts, "requested">,
+  writer: Pick<Writer, "patch">,
+): Promise<void> {
+  const primary = presumedPrimary(members) ?? members.find(startsAsPrimary);
+  if (bucketFailure(primary?.report?.problems) === undefined) return;
+  const value = String(Math.floor(nowMs / TRIAL_EVERY_MS));
+  for (const { pod } of members.filter((each) => canTakeOver(each) && readsLog(each, cluster)))
+    if (pod.metadata?.annotations?.[TRY_PUT_ANNOTATION] !== value)
+      await writer.patch(pod, { metadata: { annotations: { [TRY_PUT_ANNOTATION]: value } } });
 }
 
 function symptomOf(primary: Member, facts: StallFacts): StallTimer["symptom"] | undefined {
@@ -120,6 +139,10 @@ function symptomOf(primary: Member, facts: StallFacts): StallTimer["symptom"] | 
   if (report.masterStart?.elapsedMs !== undefined) return undefined;
   // The member acts on a failing health check itself, with the limits of `spec.health`.
   if (problemOf(report.problems, "Master") !== undefined) return undefined;
+  // If it has never had a successor, a NetworkPolicy may block only the members' port.
+  const wasReached = (report.successor?.drops ?? 0) > 0;
+  if (wasReached && isSeenOnlyLocally(primary, facts.members, facts.operatorNode))
+    return "Unreachable";
   // Some masters open their port long before they serve.
   const hasServed = (port: number): boolean => report.serving?.usedPorts?.includes(port) === true;
   return hungPorts(facts, primary).some(hasServed) ? "NotAccepting" : undefined;
@@ -138,10 +161,13 @@ function isThirdObserver(primary: Member, { members, operatorNode }: StallFacts)
   return reachesOtherNode(members, operatorNode);
 }
 
-function witnessOf({ cluster, members, requested }: StallFacts): Member | undefined {
-  const all = members.filter(
-    (each) => canTakeOver(each) && !each.hasError && readsLog(each, cluster),
-  );
+function witnessOf(
+  { cluster, members, requested }: StallFacts,
+  needsPut: boolean,
+): Member | undefined {
+  const all = members
+    .filter((each) => !needsPut || each.report?.trialPut?.isOk !== false)
+    .filter((each) => canTakeOver(each) && !each.hasError && readsLog(each, cluster));
   return (
     all.find(({ name }) => name === requested) ??
     bestTarget(all, Infinity) ??

@@ -13,9 +13,9 @@ import { problem, type SuccessorProblem } from "./successor-status.ts";
 /** In detection times: the limit for one attempt, and the longest pause between two. */
 const ATTEMPT_MAX = 4;
 const PAUSE_MAX = 20;
-/** A primary that has just died can't be reached either, and the failover says more. */
-const QUIET_FAILURES = 1;
-/** In detection times. Refused attempts fail faster than a failover happens. */
+/** The operator acts on a report of 15 s, so an attempt that costs no put is repeated sooner. */
+const FREE_PAUSE_MS_MAX = 5000;
+/** In detection times. A primary that has just died can't be reached either. */
 const QUIET_MIN = 3;
 
 export interface PrimaryDialerDeps extends ConnectedPrimaryDeps {
@@ -35,6 +35,8 @@ export class PrimaryDialer {
   readonly #scope = new Scope();
   readonly #forgotten = new Notify();
   #isUnreachable = false;
+  /** The last attempt has stored an object in the bucket. */
+  #hasPut = false;
   #cause = "";
   #sentZone: string | undefined;
   /** It stays after its end, until `forget`, because it may give the right to release. */
@@ -76,7 +78,7 @@ export class PrimaryDialer {
     const { clock, random, logger, isReady } = this.#deps;
     const { detectionMs } = this.#config;
     const backoff = new Backoff({ minMs: detectionMs / 5, maxMs: PAUSE_MAX * detectionMs }, random);
-    let failures: { count: number; readonly sinceMs: number } | undefined;
+    let failingSinceMs: number | undefined;
     while (!signal.aborted) {
       if (!isReady()) {
         await pause(clock, detectionMs / 5, signal);
@@ -85,20 +87,19 @@ export class PrimaryDialer {
       const startMs = clock.monotonicMs();
       try {
         await this.#keepConnection(signal);
-        failures = undefined;
+        failingSinceMs = undefined;
         this.#isUnreachable = false;
         backoff.reset();
       } catch (error) {
         if (signal.aborted) return;
         this.#cause = messageOf(error);
-        const nowMs = clock.monotonicMs();
-        failures ??= { count: 0, sinceMs: startMs };
-        const isLasting =
-          ++failures.count > QUIET_FAILURES && nowMs - failures.sinceMs >= QUIET_MIN * detectionMs;
+        failingSinceMs ??= startMs;
+        const isLasting = clock.monotonicMs() - failingSinceMs >= QUIET_MIN * detectionMs;
         if (isLasting && !this.#isUnreachable)
           logger.warn({ err: error }, problem("PrimaryUnreachable", this.#cause).message);
         this.#isUnreachable = isLasting;
-        await pause(clock, backoff.nextMs(), signal);
+        const maxMs = this.#hasPut ? Infinity : FREE_PAUSE_MS_MAX;
+        await pause(clock, Math.min(backoff.nextMs(), maxMs), signal);
       }
     }
   }
@@ -107,6 +108,7 @@ export class PrimaryDialer {
   async #keepConnection(signal: AbortSignal): Promise<void> {
     const { clock, network, to, self, prove } = this.#deps;
     const { detectionMs } = this.#config;
+    this.#hasPut = false;
     const tail = await this.#tailId();
     const deadline = { clock, signal, ms: ATTEMPT_MAX * detectionMs };
     const what = `the connection to ${to.address}`;
@@ -119,6 +121,7 @@ export class PrimaryDialer {
     });
     try {
       await withDeadline({ ...deadline, what }, (inner) => prove(connection.id, inner));
+      this.#hasPut = true;
       const { node, zone } = this.#config.topology;
       this.#sentZone = zone;
       connection.send(encodeMessage({ type: "Hello", hello: { ...self, node, zone, tail } }));

@@ -15,8 +15,6 @@ import type { Master } from "../../member/master.ts";
 import { ContainerMaster } from "../pod/container-master.ts";
 import { NOT_IN_POD_HINT, notInPodReason } from "../pod/pod-check.ts";
 import { LinuxProcessTable } from "../pod/process-table.ts";
-import { ProcessorWaits } from "../master/processor-waits.ts";
-import { masterProcesses } from "../pod/container-kill.ts";
 import { DatabaseLockout } from "../pod/database-lockout.ts";
 import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
@@ -53,8 +51,6 @@ export interface MasterMaker {
      * fails.
      */
     readonly openDatabases: () => readonly string[];
-    /** For the master's processes, see `ProcessorWaits.sampleMs`. Throws if the disk fails. */
-    readonly waitedMs: () => number;
     /** See `ContainerMaster.guard`. */
     readonly guard: ContainerMaster["guard"];
   };
@@ -141,7 +137,6 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
   const gate = new Gate();
   const lockout = new DatabaseLockout(config.dataDirectory, config.exclude);
   const table = new LinuxProcessTable();
-  const waits = new ProcessorWaits();
   const hold =
     config.gate === "HoldProcess"
       ? new ProcessHold(gate, table, `${syncDirectory}/released`)
@@ -170,8 +165,6 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       watchdogReady: () => watchdog.handshake(),
       isDatabaseOpen: () => isAnyOpen(lockout),
       openDatabases: () => lockout.open(),
-      waitedMs: () =>
-        waits.sampleMs(masterProcesses(hold?.released ?? [], lockout, table).map(({ pid }) => pid)),
       guard: (problems, signal) => master.guard(problems, signal),
     },
   };

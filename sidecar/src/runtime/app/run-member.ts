@@ -400,13 +400,13 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   }
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
-    const { gate, isDatabaseOpen, openDatabases, waitedMs } = container;
-    const checked = { served, master, gate, openDatabases, waitedMs, ...pod };
+    const { gate, isDatabaseOpen, openDatabases } = container;
+    const checked = { served, master, gate, openDatabases, ...pod };
     const servingCheck = makeServingCheck(run.config, { ...tasks, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));
     inBackground((signal) =>
-      maintainPod({ ...tasks, member, gate, isDatabaseOpen, masterWasRunning, ...pod }, signal),
+      maintainPod({ ...tasks, ...checked, member, isDatabaseOpen, masterWasRunning }, signal),
     );
   }
   return true;

@@ -28,6 +28,8 @@ import type { MemberMetrics } from "../metrics/member-metrics.ts";
 import { RequestRate } from "../metrics/request-rate.ts";
 import type { Gate } from "../pod/gate.ts";
 import type { MasterProbes } from "../pod/master-probes.ts";
+import { BucketStandbyAnswers } from "../../log/standby-answers.ts";
+import type { TrialPutsDeps } from "../pod/operator-requests.ts";
 import type { ServingCheck } from "../pod/serving-check.ts";
 import { healthCheck } from "./layer-config.ts";
 import type { MadeMember } from "./make-member.ts";
@@ -79,6 +81,7 @@ export class RunningMember implements ServedMember {
   /** Set before the member starts, in a pod. */
   servingCheck: Pick<ServingCheck, "serving" | "startingMs"> | undefined;
   quarantines: Quarantines | undefined;
+  trialPut: TrialPutsDeps["served"]["trialPut"];
 
   constructor(
     made: MadeMember,
@@ -172,7 +175,16 @@ export class RunningMember implements ServedMember {
     return this.member.generation;
   }
 
+  /** Rejects unless the bucket takes a put of this member at the first attempt. */
+  async tryPut(signal: AbortSignal): Promise<void> {
+    const bucket = this.#replica()?.bucket.history.store.hedged;
+    if (bucket === undefined) throw new Error("this member has not reached the bucket yet");
+    await new BucketStandbyAnswers(bucket).tryPut(0, this.member.status.member, signal);
+  }
+
   status(): StatusDocument {
+    const { isOk, sentMs } = this.trialPut ?? {};
+    const secondsAgo = sentMs && Math.round(this.#clock.monotonicMs() - sentMs) / 1000;
     const replica = this.#replica();
     const { status } = this.member;
     const elapsedMs = status.masterStart?.elapsedMs ?? this.servingCheck?.startingMs;
@@ -186,6 +198,7 @@ export class RunningMember implements ServedMember {
       verification: replica?.verification,
       acknowledgedWrites: this.acknowledgedWrites,
       serving: this.servingCheck?.serving,
+      trialPut: this.servingCheck && { isOk, secondsAgo },
       quarantines: this.quarantines,
       requests: this.requests,
       hasHealthCheck: healthCheck(this.#live.config).type !== "None",

@@ -36,6 +36,7 @@ interface StartedFacts extends Pick<
   | "oldestSnapshotWallMs"
   | "settings"
   | "serving"
+  | "trialPut"
   | "hasHealthCheck"
   | "quarantines"
   | "requests"
@@ -56,6 +57,7 @@ export function statusDocument(
     verification,
     acknowledgedWrites,
     serving,
+    trialPut,
     quarantines,
     requests,
     hasHealthCheck,
@@ -106,6 +108,7 @@ export function statusDocument(
     handedOverEpoch: status.handedOverEpoch,
     failedCanary: status.failedRollout,
     serving,
+    trialPut,
     quarantines,
     requests,
     ineligibleReason: status.ineligibleReason,

@@ -5,13 +5,18 @@ import type { Member } from "../../member/member.ts";
 import type { MemberConfig } from "../../member/member-config.ts";
 import type { Role } from "../../member/role-board.ts";
 import type { PodWatch } from "./pod-watch.ts";
-import { obeyAnnotation, requestedPrimary } from "./switchover-annotation.ts";
+import {
+  answerTrialPuts,
+  obeyAnnotation,
+  requestedPrimary,
+  type TrialPutsDeps,
+} from "./operator-requests.ts";
 
 const BACKOFF = { minMs: 500, maxMs: 10_000 };
 const ROLE_CHECK_MS = 200;
 const BACK_OFF_CHECK_MS = 1000;
 
-interface PodMaintenanceDeps extends TaskDeps {
+interface PodMaintenanceDeps extends TaskDeps, Pick<TrialPutsDeps, "served"> {
   readonly member: Member;
   readonly gate: Gate;
   /** A process has a database open. */
@@ -26,13 +31,13 @@ interface PodMaintenanceDeps extends TaskDeps {
 
 /**
  * Deletes this pod, so that its controller creates a new one, if a restart of its containers
- * doesn't help. Also obeys the pod's switchover annotation. Runs until `signal` aborts, never
- * rejects.
+ * doesn't help. Also obeys the operator's annotations. Runs until `signal` aborts, never rejects.
  */
 export async function maintainPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
   const { gateType } = deps;
   const tasks = [
     untilDone(deps, "act on the changes of this pod", watchPod, signal),
+    untilDone(deps, "try puts for the operator", answerTrialPuts, signal),
     untilDone(
       deps,
       "replace this pod after restarts of its sidecar and watchdog",

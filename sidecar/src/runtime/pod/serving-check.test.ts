@@ -33,8 +33,6 @@ interface Pod {
   unaccepted?: () => [string, number][];
   probeFailure: string | undefined;
   ready: boolean;
-  /** The share of the time in which the master waits for a processor. */
-  waitRatio?: number;
   cpuMs?: () => number;
   /** What a request finds, if the watch is dead. */
   fresh?: Partial<Pod> | "NoAnswer";
@@ -99,7 +97,6 @@ async function start(): Promise<
       unaccepted: new Map(pod.unaccepted?.()),
       used: [8080],
     }),
-    waitedMs: () => next.clock.monotonicMs() * (pod.waitRatio ?? 0),
     probeFailure: async () => pod.probeFailure,
     clock: next.clock,
     logger: silent,
@@ -178,37 +175,49 @@ test.each([{ ready: true }, "NoAnswer"] as const)(
   },
 );
 
-// The limit is 5 s.
-test.each(
-  [0, 60_000].flatMap((afterMs) =>
-    (
-      [
-        [0, 7000, "spare"],
-        [0.5, 8000, "next"],
-        [0.5, 12_000, "spare"],
-        [1, 18_000, "next"],
-        [1, 22_000, "spare"],
-      ] as const
-    ).map((cell) => [afterMs, ...cell] as const),
-  ),
-)(
-  "if a canary waits for a processor %d ms after its start, for %d of %d ms without serving, %s is primary",
-  async (afterMs, waitRatio, forMs, primary) => {
+const fixed = JSON.stringify({ ...(JSON.parse(canary) as object), isFixed: true });
+const signsOfStart: Partial<Pod>[] = [{ ports: [] }, { probeFailure: "404" }, { ready: false }];
+// The limit is 5 s. The master works for `busyMs` of the `forMs` in which it doesn't serve.
+const starts = [
+  { busyMs: 0, forMs: 3000, primary: "next" },
+  { busyMs: 0, forMs: 7000, primary: "spare" },
+  { busyMs: 40_000, forMs: 40_000, primary: "next" },
+  { busyMs: 600_000, forMs: 600_000, primary: "next" },
+  { busyMs: 40_000, forMs: 48_000, primary: "spare" },
+  { busyMs: 7000, forMs: 7000, primary: "spare", annotation: fixed },
+  { busyMs: 8000, forMs: 8000, primary: "spare", servedMs: 60_000 },
+] as const;
+
+test.each(signsOfStart.flatMap((sign) => starts.map((cell) => ({ sign, ...cell }))))(
+  "progress extends only a canary's start, and no time that the user has set: %j",
+  async (cell) => {
     const members = await start();
     const { old, next, pod } = members;
-    const busy = { probeFailure: "its readiness probe fails: no answer" };
-    pod.waitRatio = waitRatio;
-    if (afterMs === 0) Object.assign(pod, busy);
+    if ("annotation" in cell) pod.annotation = cell.annotation;
+    const serving = { ...pod };
+    if (!("servedMs" in cell)) Object.assign(pod, cell.sign);
     old.member.switchover({ to: "next" }, never).catch(() => undefined);
     await world.until(() => next.master.running);
-    await world.pass(afterMs);
-    Object.assign(pod, busy);
-    await world.pass(forMs);
-    pod.probeFailure = undefined;
+    if ("servedMs" in cell) await world.pass(cell.servedMs);
+    const sinceMs = next.clock.monotonicMs();
+    // A tenth of a core, as on a busy node.
+    const cpuMs = (): number => Math.min(cell.busyMs, next.clock.monotonicMs() - sinceMs) / 10;
+    Object.assign(pod, cell.sign, { cpuMs });
+    await world.pass(cell.forMs);
+    Object.assign(pod, serving);
     await world.pass(30_000);
-    expect(members[primary].role).toBe("Primary");
+    expect(members[cell.primary].role).toBe("Primary");
   },
 );
+
+test("progress doesn't excuse a canary whose files can't be shipped", async () => {
+  const { old, next, spare, pod } = await start();
+  Object.assign(pod, { ready: false, cpuMs: () => next.clock.monotonicMs() });
+  await world.settle(old.member.switchover({ to: "next" }, never));
+  faults["its files can't be shipped"]?.(pod, next);
+  await world.pass(10_000);
+  expect(spare.role).toBe("Primary");
+});
 
 test("a canary that wins an unplanned failover hands over in the same way", async () => {
   const { old, next, spare, pod } = await start();

@@ -25,11 +25,6 @@ const PROBE_MS_MAX = 2000;
 const SAMPLE_MS = 3000;
 /** The kernel lists the closed connections of an earlier run for this long. */
 const TIME_WAIT_MS = 60_000;
-/**
- * Waits for a processor stretch a canary's time by at most this factor. The template may be their
- * cause, with too low a limit or with threads that spin.
- */
-const STRETCH_MAX = 4;
 /** The operator passes the names on in an annotation. */
 const DATABASE_CHARS_MAX = 4000;
 
@@ -47,16 +42,8 @@ export interface ServingCheckDeps extends TaskDeps {
   readonly gate: Pick<Gate, "isOpen">;
   readonly openDatabases: () => readonly string[];
   readonly sockets: () => Promise<Sockets | undefined>;
-  /** For the master's processes, see `ProcessorWaits.sampleMs`. */
-  readonly waitedMs: () => number;
   /** See `MasterProbes.failure`. */
   readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
-}
-
-interface Failing {
-  readonly sinceMs: number;
-  /** The value of `waitedMs` at the first check that failed on a canary. */
-  waitedBeforeMs?: number;
 }
 
 /** One run of the master as primary. Times are monotonic, unless their name says otherwise. */
@@ -65,7 +52,7 @@ interface Run {
   readonly sinceMs: number;
   readonly sinceWallMs: number;
   /** Undefined: the last check succeeded. */
-  failing: Failing | undefined;
+  failingSinceMs: number | undefined;
   startMs: number | undefined;
   readonly limit: StartLimit;
   /** It has not served yet, but makes progress. Undefined until a check has found out. */
@@ -80,8 +67,8 @@ interface Run {
 
 /**
  * Measures how long the master takes until it serves clients, and watches its ports. While the pod
- * is a canary, it hands over when the master ends or doesn't serve in time. That needs no operator
- * (docs/decisions/0035).
+ * is a canary, it hands over when the master ends or neither serves nor makes progress. That needs
+ * no operator (docs/decisions/0035).
  */
 export class ServingCheck {
   readonly #deps: ServingCheckDeps;
@@ -125,7 +112,7 @@ export class ServingCheck {
     const run = this.#run;
     if (run === undefined) return CHECK_MS;
     const isSlow = this.#deps.clock.monotonicMs() - run.sinceMs > SLOW_AFTER_MS;
-    const isServing = run.failing === undefined && this.#canary === undefined;
+    const isServing = run.failingSinceMs === undefined && this.#canary === undefined;
     return isSlow || isServing ? SLOW_CHECK_MS : CHECK_MS;
   }
 
@@ -136,7 +123,7 @@ export class ServingCheck {
   }
 
   async #check(signal: AbortSignal): Promise<void> {
-    const { watch, clock } = this.#deps;
+    const { watch, clock, member, startupTimeoutMs } = this.#deps;
     const run = this.#currentRun();
     const master = watch.view?.master;
     if (run === undefined) return;
@@ -148,7 +135,7 @@ export class ServingCheck {
     if (master === undefined) return;
     if (isSettled) {
       run.problem = undefined;
-      run.failing = undefined;
+      run.failingSinceMs = undefined;
       run.isStarting = false;
       return;
     }
@@ -169,34 +156,37 @@ export class ServingCheck {
       return;
     }
     const beforeMs = clock.monotonicMs();
-    const waitedMs = canary === undefined ? 0 : this.#deps.waitedMs();
     run.problem = wrong?.reason ?? (await this.#problem(master, run, canary, signal));
     const nowMs = clock.monotonicMs();
+    const limitMs = canary === undefined ? startupTimeoutMs : canary.timeoutSeconds * 1000;
+    // Until the first successful health check, the member itself applies the rule of progress.
+    if (member.status.masterStart?.elapsedMs !== undefined) run.limit.excuse(nowMs);
     run.isStarting =
       run.isStarting !== false &&
       run.problem !== undefined &&
-      run.limit.exceeded(nowMs, this.#deps.startupTimeoutMs) === undefined;
+      run.limit.exceeded(nowMs, limitMs) === undefined;
     if (run.problem === undefined) {
       run.startMs ??= Math.round(nowMs - run.sinceMs);
-      run.failing = undefined;
+      run.failingSinceMs = undefined;
       return;
     }
-    const failing = (run.failing ??= { sinceMs: beforeMs });
-    if (canary === undefined) return;
-    failing.waitedBeforeMs ??= waitedMs;
-    const [failingMs, limitMs] = [nowMs - failing.sinceMs, canary.timeoutSeconds * 1000];
-    if (failingMs < limitMs) return;
-    // No template is to blame for a busy node.
-    const ownMs = failingMs - (this.#deps.waitedMs() - failing.waitedBeforeMs);
-    if (ownMs < limitMs && failingMs < STRETCH_MAX * limitMs) return;
+    const failingMs = nowMs - (run.failingSinceMs ??= beforeMs);
+    if (canary === undefined || failingMs < limitMs) return;
+    // Clients can keep a master busy whose writes don't become durable.
+    if (run.isStarting && canary.isFixed !== true && this.#unshipped === undefined) return;
     // The watch may be dead. Without the API server this throws, and no member could take over.
     const fresh = await this.#deps.pod.get(signal);
-    if (run.problem === NOT_READY && fresh?.master?.isReady === true)
-      run.failing = { sinceMs: nowMs };
+    if (run.problem === NOT_READY && fresh?.master?.isReady === true) run.failingSinceMs = nowMs;
     else if (this.#currentRun() === run) {
       const reason = `it did not serve for ${Math.floor(failingMs / 1000)} s: ${run.problem}`;
       this.#fail({ cause: "NotServing", reason });
     }
+  }
+
+  /** No template is to blame for a bucket that is away. */
+  get #unshipped(): string | undefined {
+    const { problems } = this.#deps.member;
+    return problemOf(problems, "Log") ? undefined : problemOf(problems, "Shipping")?.message;
   }
 
   #fail(failure: Failure): void {
@@ -225,7 +215,7 @@ export class ServingCheck {
         epoch,
         sinceMs,
         sinceWallMs: Math.floor((clock.wallMs() - CHECK_MS) / 1000) * 1000,
-        failing: { sinceMs },
+        failingSinceMs: sinceMs,
         startMs: undefined,
         limit: new StartLimit(() => master.usage(), sinceMs),
         problem: "it is starting",
@@ -248,11 +238,8 @@ export class ServingCheck {
     // With `gate: RoleAware`, the role comes before the first health check.
     if (member.roles.state.role !== "Primary" || member.status.masterStart?.elapsedMs !== undefined)
       return "it has opened no database in the data directory, or fails spec.health";
-    const { problems } = member;
-    const unshipped = problemOf(problems, "Shipping");
-    // No template is to blame for a bucket that is away.
-    if (unshipped !== undefined && problemOf(problems, "Log") === undefined)
-      return `its files can't be shipped: ${unshipped.message}`;
+    const unshipped = this.#unshipped;
+    if (unshipped !== undefined) return `its files can't be shipped: ${unshipped}`;
     const isClosed = (port: number): boolean => listening?.includes(port) === false;
     // A container may list a port that its master never opens.
     const closed =

@@ -85,18 +85,6 @@ export function environmentOf(pid: number): string | undefined {
   return unlessGone(() => readProcFile(`/proc/${pid}/environ`));
 }
 
-/**
- * How long each thread has waited for a processor. Empty on a kernel without these figures
- * (Documentation/scheduler/sched-stats.rst).
- */
-export function waitsByThread(pid: number): [thread: string, ms: number][] {
-  return threadsOf(pid).flatMap((thread) => {
-    const line = unlessGone(() => readProcFile(`${thread}/schedstat`));
-    const waitedNs = /^\d+ (\d+)/.exec(line ?? "")?.[1];
-    return waitedNs === undefined ? [] : [[thread, Number(waitedNs) / 1e6]];
-  });
-}
-
 /** Linux reports times in hundredths of a second on all platforms that we support (USER_HZ). */
 const TICK_MS = 10;
 

@@ -2,11 +2,17 @@ import {
   REFUSED_ANNOTATION,
   ROLE_LABEL,
   SWITCHOVER_ANNOTATION,
+  TRY_PUT_ANNOTATION,
 } from "../../../../api/src/labels.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import type { TaskDeps } from "../../base/concurrency/run-task.ts";
 import { hasCode, messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Member } from "../../member/member.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
+import type { PodWatch } from "./pod-watch.ts";
+
+// What the operator asks of a member, through annotations of its pod.
 
 const REASON_LENGTH_MAX = 500;
 
@@ -83,5 +89,41 @@ async function switchOver(
     if (hasCode(error, "MemberStopped")) return undefined;
     logger.warn({ err: error, to }, `The switchover to ${to} failed: ${messageOf(error)}`);
     return messageWithHint(error);
+  }
+}
+
+/** The primary gives a put as long. */
+const PUT_MS_MAX = 5000;
+
+export interface TrialPutsDeps extends Pick<TaskDeps, "clock" | "logger"> {
+  readonly watch: Pick<PodWatch, "views">;
+  readonly served: {
+    tryPut(signal: AbortSignal): Promise<void>;
+    /** The last result. `sentMs` is monotonic. */
+    trialPut: { readonly isOk: boolean; readonly sentMs: number } | undefined;
+  };
+}
+
+/**
+ * Tries a put whenever the operator asks, which it does while the primary's puts fail. Reads can't
+ * show that this member would do better (docs/decisions/0057). Rejects with the signal's reason.
+ */
+export async function answerTrialPuts(deps: TrialPutsDeps, signal: AbortSignal): Promise<void> {
+  const { watch, clock, logger, served } = deps;
+  let handled: unknown;
+  for await (const { annotations } of watch.views(signal)) {
+    if (annotations[TRY_PUT_ANNOTATION] === handled) continue;
+    handled = annotations[TRY_PUT_ANNOTATION];
+    const sentMs = clock.monotonicMs();
+    try {
+      await withDeadline({ clock, ms: PUT_MS_MAX, signal, what: "a trial put" }, (inner) =>
+        served.tryPut(inner),
+      );
+      served.trialPut = { isOk: true, sentMs };
+    } catch (error) {
+      signal.throwIfAborted();
+      logger.warn({ err: error }, "The bucket did not take a trial put of this member");
+      served.trialPut = { isOk: false, sentMs };
+    }
   }
 }

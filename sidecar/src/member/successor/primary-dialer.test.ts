@@ -1,0 +1,34 @@
+import { expect, test } from "@jest/globals";
+import { silent } from "../../base/testing/silent-logger.ts";
+import { SystemRandom } from "../../base/system/system-random.ts";
+import { World } from "../testing/member-world.ts";
+import { PrimaryDialer, type PrimaryDialerDeps } from "./primary-dialer.ts";
+import type { SuccessorConfig } from "./successor-config.ts";
+
+// The operator acts on this report, so it must begin soon and must not outlast the failure.
+test.each([
+  ["refused", 0],
+  ["dropped", 60_000],
+])("a standby whose connections are %s reports that, and keeps trying", async (_what, waitMs) => {
+  const world = new World(15_000);
+  const { clock } = world.machine("standby").start();
+  let attempts = 0;
+  const connect = async (_to: unknown, signal: AbortSignal): Promise<never> => {
+    attempts++;
+    await clock.sleep(waitMs, signal);
+    throw new Error("refused");
+  };
+  const deps = { clock, logger: silent, random: new SystemRandom(), network: { connect } };
+  const dialer = new PrimaryDialer(
+    { detectionMs: 5000 } as SuccessorConfig,
+    { ...deps, to: {}, self: {}, isReady: () => true } as unknown as PrimaryDialerDeps,
+  );
+  await world.pass(14_000);
+  expect(dialer.problem).toBeUndefined();
+  await world.pass(7000);
+  expect(dialer.problem?.reason).toBe("PrimaryUnreachable");
+  await world.pass(600_000);
+  expect(attempts).toBeGreaterThanOrEqual(600_000 / (5000 + Math.min(waitMs, 20_000)));
+  dialer.end();
+  world.close();
+});
