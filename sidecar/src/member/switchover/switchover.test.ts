@@ -259,6 +259,28 @@ test("the last writes are shipped for as long as that makes progress", async () 
   expect(result).toMatchObject({ primary: "new" });
 });
 
+test.each(["waits", "fails"])("no success is reported while a barrier %s", async (how) => {
+  const [old, { machine }] = await start(false);
+  let [isBlocked, hasSucceeded] = [true, false];
+  machine.master.onStart = () => {
+    const shipper = machine.shipper!;
+    const barrier = shipper.barrier.bind(shipper);
+    shipper.barrier = async (signal) => {
+      if (isBlocked && how === "fails") failToOpen();
+      if (isBlocked) await machine.clock.sleep(20_000, signal);
+      return await barrier(signal);
+    };
+  };
+  const result = old.member.switchover({}, never).finally(() => (hasSucceeded = true));
+  await world.until(() => machine.role === "Primary");
+  await world.pass(10_000);
+  expect(hasSucceeded).toBe(false);
+  isBlocked = false;
+  expect(await world.settle(result)).toMatchObject({ primary: "new" });
+  await world.pass(20_000);
+  expect(world.log.entries.filter(({ header }) => header.kind === "healthy")).toHaveLength(1);
+});
+
 test("a standby that joins after the announcement still answers it", async () => {
   world = new World(LEASE_MS);
   const old = world.machine("old").start();

@@ -47,7 +47,8 @@ const lossReasons: Readonly<Record<Exclude<LeadershipEnd["reason"], "Stopped">, 
 
 /**
  * A term whose master has not proven itself goes back to another member at the first failure. After
- * a switchover that lasts until the master is healthy. In a rollout the operator ends it.
+ * a switchover that lasts until the master is healthy and its start is in the log. In a rollout the
+ * operator ends it.
  */
 export interface Probation {
   /** Undefined: any member takes over, and only after the usual restarts. */
@@ -390,13 +391,17 @@ export class Term implements Primary {
     this.#publish(this.#record);
   }
 
-  /** Completes the switchover that began this term, if one did. */
+  /** Completes the switchover that began this term, if one did, once writes can become durable. */
   reportServing(kind: "healthy" | "running"): void {
     if (this.switchedOverBy === undefined) return;
-    this.switchedOverBy = undefined;
-    const draft = { kind, operations: [], sequences: [], more: false };
-    // The writer retries for as long as the term lasts.
-    this.track(this.writer.append(draft, this.signal)).catch(() => undefined);
+    const report = async (): Promise<void> => {
+      await this.#catchUp(this.signal);
+      if (this.switchedOverBy === undefined || this.isStopping) return;
+      this.switchedOverBy = undefined;
+      await this.writer.append({ kind, operations: [], sequences: [], more: false }, this.signal);
+    };
+    // The shipper reports its errors, and the next health check tries again. The writer retries.
+    this.track(report()).catch(() => undefined);
   }
 
   /** Lets `settled` wait for this work, even if its caller no longer does. */

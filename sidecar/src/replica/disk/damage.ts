@@ -16,7 +16,7 @@ import { findLostWrites } from "./lost-writes.ts";
 import type { Damage } from "./known-damage.ts";
 import type { ImageState, ImageFile } from "../../log/format/image-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
-import type { FileIdentity } from "./local-state.ts";
+import { hasIdentity, type FileIdentity } from "./local-state.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import { instanceAt, type RemovedDatabases } from "./database/removed-databases.ts";
@@ -38,7 +38,10 @@ export interface Expectation {
    * many milliseconds. The others are compared by size.
    */
   readonly tablesMs: number;
-  /** Tables that have another modification time now are always read. */
+  /**
+   * Tables that have another modification time now are always read. Chunked files that still have
+   * their identity count as tables.
+   */
   readonly identities?: ReadonlyMap<ImagePath, FileIdentity>;
   readonly removed?: RemovedDatabases | undefined;
 }
@@ -208,9 +211,9 @@ async function faultInTime(
   const { fs, clock, layout } = replica;
   const [path, file] = each;
   const known = identities?.get(path);
-  // Only a follower, which has written and synced a chunked file, knows its identity.
-  const mayWait = file.kind === "table" || (file.kind === "chunked" && known !== undefined);
-  const stat = mayWait ? await fs.stat(layout.toLocal(path)) : undefined;
+  const isLarge = file.kind === "table" || file.kind === "chunked";
+  const stat = isLarge ? await fs.stat(layout.toLocal(path)) : undefined;
+  const mayWait = file.kind === "table" || (file.kind === "chunked" && hasIdentity(stat, known));
   const isChanged = stat?.inode === known?.inode && stat?.modifiedNs !== known?.modifiedNs;
   if (!mayWait || stat?.size !== file.size || isChanged)
     return await faultOf(replica, each, signal);

@@ -4,8 +4,8 @@ import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
-import type { ImagePath, Position } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { Digest, ImagePath, Position } from "../../log/format/entry.ts";
+import type { ChunkedFile, ImageState, TableFile } from "../../log/format/image-state.ts";
 import { Check, encodeImage, imageFromJson, joinInSlices } from "../../log/format/image-json.ts";
 import { isSealed, seal } from "../../log/format/sealed-json.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
@@ -31,6 +31,8 @@ export interface FileIdentity {
   readonly modifiedNs: bigint;
 }
 
+export type Identities = ReadonlyMap<ImagePath, FileIdentity>;
+
 /** What a member remembers about its files over a restart, in `<data>/.metamaster/state.json`. */
 export interface LocalState {
   readonly cluster: string;
@@ -52,7 +54,7 @@ export interface LocalState {
    * image. `restoring`: the disk may have some of its files.
    */
   readonly image: ImageState;
-  readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
+  readonly identities: Identities;
   /** Only for a `primary`: see `Expectation` in damage.ts. */
   readonly shippedThroughMs?: number;
   /** Only for a `primary`: the inode of `.metamaster`. A copy of the directory has another one. */
@@ -61,20 +63,49 @@ export interface LocalState {
   readonly device?: string;
 }
 
+/** Whether the file system shows no change of a file since it had the `known` identity. */
+export function hasIdentity(stat: FileIdentity | undefined, known?: FileIdentity): boolean {
+  return stat !== undefined && known !== undefined && identityKey(stat) === identityKey(known);
+}
+
+/** All hard links to a file have the same key. */
+export function identityKey({ inode, size, modifiedNs }: FileIdentity): string {
+  return `${inode}.${size}.${modifiedNs}`;
+}
+
+type Content =
+  | Pick<TableFile, "kind" | "sha256">
+  | Pick<ChunkedFile, "kind" | "size" | "chunks">
+  | { readonly kind: "append" | "small" | "directory" };
+
+/** Whether two tables, or two chunked files, have the same bytes. False for all other files. */
+export function sameContent(was: Content | undefined, is: Content | undefined): boolean {
+  if (was?.kind === "table" && is?.kind === "table") return was.sha256 === is.sha256;
+  if (was?.kind !== "chunked" || is?.kind !== "chunked") return false;
+  if (was.size !== is.size || was.chunks.size !== is.chunks.size) return false;
+  return [...was.chunks].every(([at, { digest }]) => is.chunks.get(at)?.digest === digest);
+}
+
 /**
- * Selects the saved file identities that are also valid for another image: those of the same
- * tables.
+ * Selects the saved file identities that are also valid for another image: those of the same tables
+ * and chunked files.
  */
 export function identitiesIn(
   { files }: Pick<ImageState, "files">,
   state: Pick<LocalState, "image" | "identities"> | undefined,
 ): Map<ImagePath, FileIdentity> {
-  return new Map(
-    [...(state?.identities ?? [])].filter(([path]) => {
-      const [was, is] = [state?.image.files.get(path), files.get(path)];
-      return was?.kind === "table" && is?.kind === "table" && was.sha256 === is.sha256;
-    }),
-  );
+  const all = [...(state?.identities ?? [])];
+  return new Map(all.filter(([at]) => sameContent(state?.image.files.get(at), files.get(at))));
+}
+
+/** The digests of the tables that have an identity, by `identityKey`. */
+export function tableDigests(known: Pick<LocalState, "image" | "identities">): Map<string, Digest> {
+  const digests = new Map<string, Digest>();
+  for (const [path, identity] of known.identities) {
+    const file = known.image.files.get(path);
+    if (file?.kind === "table") digests.set(identityKey(identity), file.sha256);
+  }
+  return digests;
 }
 
 export type StateFound =
@@ -88,6 +119,8 @@ export type StateFound =
  * role and slot its files belong to.
  */
 export class StateStore {
+  /** What this object has written last. */
+  written: LocalState | undefined;
   readonly #fs: FileSystem;
   readonly #folders: LocalFolders;
   #pathSynced = false;
@@ -131,6 +164,7 @@ export class StateStore {
     const bytes = await encodeState({ ...state, ...place });
     // It holds the content of small extra files.
     await this.#fs.writeFileAtomic(this.#folders.state, bytes, PRIVATE_FILE);
+    this.written = state;
   }
 
   /**

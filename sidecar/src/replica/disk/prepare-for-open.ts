@@ -17,6 +17,7 @@ import { addRequiredWals } from "./required-wal.ts";
 import { findTornWals, truncateTornWals } from "./torn-wals.ts";
 import { removeLinks } from "./files/own-folders.ts";
 import type { RemovedDatabases } from "./database/removed-databases.ts";
+import { settledAtMs } from "./files/listing.ts";
 
 export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
@@ -76,11 +77,12 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   const { databases, extraFiles } = await listDataDirectory(replica, image);
   if (matchesImage) await restoreAccess(input, extraFiles);
   for (const database of databases) await breakHardLinks(input, database);
+  const identities = identitiesIn(image, before);
   const expectation = {
     ...(matchesImage ? EXACT : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
     tablesMs: TABLES_BEFORE_OPEN_MS,
     removed: input.removed,
-    identities: before?.identities ?? new Map<never, never>(),
+    identities,
   };
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
   if (matchesImage) await checkMatchesImage(replica, image);
@@ -95,6 +97,10 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   ])
     disk.directories.changed(directory);
   await disk.sync();
+  // The master's first write may leave the time of such a new file as it is.
+  for (const { path, stat } of extraFiles)
+    if (settledAtMs(stat.modifiedNs) >= replica.clock.wallMs())
+      identities.delete(`${EXTRA_FILES}/${path}`);
   const runs = matchesImage ? [] : (before?.runs ?? []);
   await store.write({
     cluster: replica.reader.cluster.uid,
@@ -105,7 +111,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
     claim,
     bootId: run.bootId,
     image,
-    identities: identitiesIn(image, before),
+    identities,
     shippedThroughMs: 0,
   });
 }

@@ -1,9 +1,13 @@
-import type { Position } from "../../log/format/entry.ts";
+import type { ImagePath, Position } from "../../log/format/entry.ts";
 import { saveCoveredManifests, type ManifestPositions } from "./database/covered-manifests.ts";
 import { fileIdentity } from "./disk-image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
 import { StateStore, type LocalState, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
+import type { FileStat } from "../../base/file-system.ts";
+
+/** Whether the shipper knows that the file with this `stat` has the content of `file`. */
+export type IsShipped = (path: ImagePath, file: ImageFile, stat: FileStat) => boolean;
 
 /**
  * Saves a newer image in the state of a primary, which `prepareForOpen` has written. The next start
@@ -28,7 +32,7 @@ export class PrimaryState {
   }
 
   /** Throws the errors of the file system. One call at a time. */
-  async save(image: ImageState, shippedThroughMs: number): Promise<void> {
+  async save(image: ImageState, shippedThroughMs: number, isShipped: IsShipped): Promise<void> {
     const { fs, layout } = this.#replica;
     if (this.#saved === undefined) {
       const found = await this.#store.read();
@@ -38,11 +42,12 @@ export class PrimaryState {
     }
     const identities = identitiesIn(image, this.#saved);
     for (const [path, file] of image.files) {
-      // The master may change extra files at any time.
-      if (file.kind !== "table" || identities.has(path) || layout.rootOf(path) === undefined)
-        continue;
+      // The shipper may have learned of writes that the file's time doesn't show.
+      if (file.kind === "chunked") identities.delete(path);
+      else if (file.kind !== "table" || identities.has(path)) continue;
       const stat = await fs.stat(layout.toLocal(path));
-      if (stat?.size === file.size) identities.set(path, fileIdentity(stat));
+      if (stat !== undefined && isShipped(path, file, stat))
+        identities.set(path, fileIdentity(stat));
     }
     this.#saved = { ...this.#saved, image, identities, shippedThroughMs };
     await this.#store.write(this.#saved);

@@ -4,7 +4,7 @@ import {
 } from "../disk/database/covered-manifests.ts";
 import { hasCode } from "../../base/errors.ts";
 import { FullDisk } from "./full-disk.ts";
-import { identitiesIn } from "../disk/local-state.ts";
+import { identitiesIn, type Identities } from "../disk/local-state.ts";
 import { TABLES_BEFORE_OPEN_MS, findDamage } from "../disk/damage.ts";
 import type { Position } from "../../log/format/entry.ts";
 import { Image } from "../../log/format/image.ts";
@@ -63,6 +63,11 @@ export class LocalReplica {
   /** What the shipper needs after `prepareAhead`. */
   get lastEpoch(): { manifests: ManifestPositions; removed: RemovedDatabases } {
     return { manifests: this.#coveredManifests, removed: this.#reconciler.removed };
+  }
+
+  /** For the shipper, once the disk is prepared for the master. */
+  identitiesIn(image: ImageState): Identities {
+    return identitiesIn(image, this.#deps.store.written);
   }
 
   async reconcile(signal: AbortSignal): Promise<Reconciled> {

@@ -1,4 +1,4 @@
-import { copyFile } from "../disk/files/copy-file.ts";
+import { copyFile, syncFile } from "../disk/files/copy-file.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import { dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
@@ -213,12 +213,7 @@ export class Quarantine {
     const kind = databaseFileKind(file.path.slice(file.path.indexOf("/") + 1));
     if (kind !== "append") {
       // The master may not have synced its last writes.
-      const original = await fs.open(file.local, "read");
-      try {
-        await original.sync();
-      } finally {
-        await original.close();
-      }
+      await syncFile(fs, file.local);
       await fs.link(file.local, to);
       return;
     }

@@ -31,7 +31,7 @@ import { imageAt } from "../restore/image-at.ts";
 import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
-import { RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
+import { identitiesIn, RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 
 export interface ReconcileConfig {
@@ -168,7 +168,7 @@ export class Reconciler {
       return await this.#restore("Restored", signal);
     }
     const isDamaged = replica.damage.error !== undefined;
-    const identities = isDamaged ? undefined : await rollBack(replica, state, signal);
+    const identities = isDamaged ? undefined : await rollBack(this.#deps, state, signal);
     if (identities !== undefined) {
       return {
         reconciled: { state: "Following", image: state.image, how: "Followed" },
@@ -334,6 +334,7 @@ export class Reconciler {
       isAhead: true,
       shippedThroughMs: hasRebooted ? Infinity : (state.shippedThroughMs ?? 0),
       tablesMs: 0,
+      identities: identitiesIn(image, hasRebooted ? undefined : state),
       removed: this.removed,
     };
     const found = await findDamage(replica, image, expectation, signal);

@@ -2,9 +2,11 @@ import { MISSING, faultOf } from "../disk/file-fault.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import type { AppendFile, ChunkedFile, ImageFile } from "../../log/format/image-state.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
-import type { FileIdentity, LocalState } from "../disk/local-state.ts";
+import { hasIdentity, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 import { holdsSmallFile, localFilesOf, removeUnknownFiles } from "../disk/local-files.ts";
-import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
+import type { FileStat } from "../../base/file-system.ts";
+import { isSettledAt } from "../disk/files/file-clock.ts";
 
 /**
  * Returns a follower's disk to its saved state: truncates WALs and MANIFESTs, restores small files,
@@ -12,12 +14,14 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
  * replaced. Then the disk must be restored.
  */
 export async function rollBack(
-  replica: ReplicaDeps,
-  { image, identities }: LocalState,
+  { replica, run }: { readonly replica: ReplicaDeps; readonly run: RunIdentity },
+  { image, identities, bootId }: LocalState,
   signal: AbortSignal,
 ): Promise<ReadonlyMap<ImagePath, FileIdentity> | undefined> {
+  // A patch after the state shows in the file's time, unless a power failure has lost that time.
+  const saved = bootId === run.bootId ? await replica.fs.stat(replica.folders.state) : undefined;
   for (const [path, file] of image.files) {
-    const change = await changeOf(replica, [path, file], identities.get(path), signal);
+    const change = await changeOf(replica, [path, file], identities.get(path), saved, signal);
     if (change === undefined) continue;
     const { slot } = image.position;
     replica.logger.warn({ slot }, `${path} ${change}, repairing the files from the bucket`);
@@ -64,13 +68,15 @@ async function changeOf(
   replica: ReplicaDeps,
   [path, file]: readonly [ImagePath, ImageFile],
   identity: FileIdentity | undefined,
+  savedState: FileStat | undefined,
   signal: AbortSignal,
 ): Promise<string | undefined> {
   if (file.kind === "directory" || file.kind === "small") return undefined;
   const stat = await replica.fs.stat(replica.layout.toLocal(path));
   if (stat?.kind !== "file") return MISSING;
   if (stat.inode !== identity?.inode) return "was replaced";
-  if (file.kind !== "table") return await faultOf(replica, [path, file], signal);
-  const isSame = stat.size === file.size && stat.modifiedNs === identity.modifiedNs;
-  return isSame ? undefined : "was changed";
+  const isSame = stat.size === file.size && hasIdentity(stat, identity);
+  if (file.kind === "table") return isSame ? undefined : "was changed";
+  if (file.kind === "chunked" && isSame && isSettledAt(stat, savedState)) return undefined;
+  return await faultOf(replica, [path, file], signal);
 }

@@ -5,8 +5,14 @@ import type { ImageState, TableFile } from "../../log/format/image-state.ts";
 import type { DiskImage } from "../disk/disk-image.ts";
 import { fileIdentity } from "../disk/disk-image.ts";
 import type { FileDigests } from "../disk/file-digests.ts";
-import type { FileIdentity, LocalState } from "../disk/local-state.ts";
+import {
+  identityKey,
+  tableDigests,
+  type FileIdentity,
+  type LocalState,
+} from "../disk/local-state.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import { syncFile } from "../disk/files/copy-file.ts";
 
 /** Files on this disk whose content is known from an earlier run, if they have an identity. */
 export type KnownFiles = Pick<LocalState, "image" | "identities">;
@@ -25,6 +31,7 @@ export class TableRestore {
   readonly #disk: DiskImage;
   readonly #digests: FileDigests;
   readonly #known: KnownFiles;
+  readonly #knownDigests: ReadonlyMap<string, Digest>;
   /** Local paths by digest. */
   readonly #sources = new Map<Digest, string>();
   readonly placed = new Map<ImagePath, FileIdentity>();
@@ -37,6 +44,7 @@ export class TableRestore {
     this.#disk = disk;
     this.#digests = digests;
     this.#known = known;
+    this.#knownDigests = tableDigests(known);
   }
 
   /** Calls `save` from time to time, when the tables in `placed` are durable. */
@@ -101,28 +109,19 @@ export class TableRestore {
         missing.push([path, table]);
         continue;
       }
-      const known = this.#isKnown(path, table.sha256, fileIdentity(stat));
+      const known = this.#knownDigests.get(identityKey(stat)) === table.sha256;
       const sha256 = known ? table.sha256 : (await this.#digests.of(local, stat, signal)).sha256;
       if (sha256 !== table.sha256) {
         missing.push([path, table]);
         continue;
       }
       // Another process may have written it without a sync.
-      if (!known) await this.#sync(local);
+      if (!known) await syncFile(fs, local);
       this.#sources.set(sha256, local);
       this.placed.set(path, fileIdentity(stat));
       this.reusedBytes += table.size;
     }
     return missing;
-  }
-
-  async #sync(local: string): Promise<void> {
-    const file = await this.#replica.fs.open(local, "read");
-    try {
-      await file.sync();
-    } finally {
-      await file.close();
-    }
   }
 
   /** Finds unchanged tables of the saved state, also under other names. */
@@ -132,21 +131,9 @@ export class TableRestore {
       if (file.kind !== "table") continue;
       const local = layout.toLocal(path);
       const stat = await fs.stat(local);
-      if (stat?.kind === "file" && this.#isKnown(path, file.sha256, fileIdentity(stat)))
+      if (stat?.kind === "file" && this.#knownDigests.get(identityKey(stat)) === file.sha256)
         this.#sources.set(file.sha256, local);
     }
-  }
-
-  #isKnown(path: ImagePath, sha256: Digest, found: FileIdentity): boolean {
-    const file = this.#known.image.files.get(path);
-    const identity = this.#known.identities.get(path);
-    return (
-      file?.kind === "table" &&
-      file.sha256 === sha256 &&
-      identity?.inode === found.inode &&
-      identity.size === found.size &&
-      identity.modifiedNs === found.modifiedNs
-    );
   }
 
   async #place(

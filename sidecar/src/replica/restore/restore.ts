@@ -29,6 +29,7 @@ import { OwnFiles, type NewFile } from "../disk/own-files.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
+import { syncFile } from "../disk/files/copy-file.ts";
 
 export interface RestoreDeps {
   readonly replica: ReplicaDeps;
@@ -86,9 +87,9 @@ export async function restore(
     await removeUnknown(replica, disk, image);
     await disk.sync();
     await syncExisting(replica, disk, image, tables.placed);
-    replica.damage.throwIfAny(await findDamage(replica, image, EXACT, signal));
-    await checkMatchesImage(replica, image);
     const identities = await identitiesOf(replica, image);
+    replica.damage.throwIfAny(await findDamage(replica, image, { ...EXACT, identities }, signal));
+    await checkMatchesImage(replica, image);
     await store.write(stateOf(deps, { role: "follower", image, identities, epoch: image.epoch }));
     replica.damage.clear();
     await disk.own.reset();
@@ -236,12 +237,17 @@ function stateOf(
 }
 
 /** The saved state. Its tables stay valid as long as the files don't change. */
-async function knownFiles({ damage }: ReplicaDeps, store: StateStore): Promise<KnownFiles> {
+async function knownFiles(replica: ReplicaDeps, store: StateStore): Promise<KnownFiles> {
   const before = await store.read();
   if (before.found !== "state") return { image: EMPTY_IMAGE, identities: new Map() };
   const { image, identities } = before.state;
   // Several names may be hard links to one damaged file.
-  const damaged = new Set(damage.paths.map((path) => identities.get(path)?.inode));
+  const damaged = new Set<bigint | undefined>();
+  for (const path of replica.damage.paths) {
+    const isTable = /\.(sst|blob)$/.test(path);
+    const stat = isTable ? await replica.fs.stat(replica.layout.toLocal(path)) : undefined;
+    damaged.add(identities.get(path)?.inode).add(stat?.inode);
+  }
   const trusted = new Map([...identities].filter(([, { inode }]) => !damaged.has(inode)));
   return { image, identities: trusted };
 }
@@ -409,13 +415,7 @@ async function syncExisting(
     const local = layout.toLocal(path);
     await disk.directories.ensure(file.kind === "directory" ? local : dirname(local));
     disk.directories.changed(dirname(local));
-    if (file.kind === "directory" || tables.has(path)) continue;
-    const handle = await fs.open(local, "read");
-    try {
-      await handle.sync();
-    } finally {
-      await handle.close();
-    }
+    if (file.kind !== "directory" && !tables.has(path)) await syncFile(fs, local);
   }
   await disk.directories.sync();
 }

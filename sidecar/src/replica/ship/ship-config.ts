@@ -10,6 +10,7 @@ import type {
   TransferDeps,
   UntilDownloaded,
 } from "./checkpoint/checkpoint-types.ts";
+import type { Identities } from "../disk/local-state.ts";
 
 /** The user's configuration of shipping, validated. */
 export interface ShipConfig {
@@ -82,6 +83,8 @@ export interface ShipDeps extends TransferDeps {
   readonly metrics: ShipMetrics;
   /** The state of the log at this epoch's claim. */
   readonly image: ImageState;
+  /** A file that still has its identity has the content of `image`, so it is not read. */
+  readonly identities: Identities;
   readonly snapshots: SnapshotStore;
   readonly state: Pick<PrimaryState, "save" | "saveCovered">;
   readonly damage: KnownDamage;

@@ -27,6 +27,7 @@ import { barrierFailed } from "./ship-errors.ts";
 import type { CheckpointReason, ShippedCut, Shipper, ShipStatus } from "./ship-types.ts";
 import { type ChangingFile, type Cut } from "./source/cut.ts";
 import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
+import type { IsShipped } from "../disk/primary-state.ts";
 
 /** Less than this is encoded and cut in a fraction of the time that a put takes. */
 const GATHER_BYTES_MAX = 256 * 1024;
@@ -91,7 +92,11 @@ export class PrimaryShipper implements Shipper {
     problems.watch("Disk", () => this.#files.linkError);
     this.writer = writer;
     this.#image = new Image(deps.image);
-    this.#saver = new StateSaver({ ...deps, image: this.#image });
+    const isShipped: IsShipped = (path, file, stat) =>
+      file.kind === "table"
+        ? this.#uploader.digestOf(stat) === file.sha256
+        : this.#files.extraFiles.isShipped(path, file, stat);
+    this.#saver = new StateSaver({ ...deps, image: this.#image, isShipped });
     this.#coveredSaver = new CoveredSaver(deps);
     this.#suspicion = new Suspicion(fs, clock, () => this.#files.databaseDirectories());
     this.#barriers = new SharedFlush(clock);

@@ -17,6 +17,7 @@ test.each([
   const clock = new ManualClock();
   const state = { save: async () => undefined };
   const saver = new StateSaver({
+    isShipped: () => false,
     clock,
     logger: silent,
     problems: testProblems(),
@@ -44,6 +45,7 @@ describe.each([
       save: async (_image: unknown, throughMs: number) => void saved.push(throughMs),
     };
     const saver = new StateSaver({
+      isShipped: () => false,
       clock,
       logger: silent,
       problems: testProblems(),

@@ -1,6 +1,6 @@
 import type { Draft } from "../../log/log-types.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
-import { PrimaryState } from "../disk/primary-state.ts";
+import type { IsShipped, PrimaryState } from "../disk/primary-state.ts";
 import { settledAtMs } from "../disk/files/listing.ts";
 import type { Image } from "../../log/format/image.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
@@ -18,6 +18,7 @@ interface ModifiedFile {
 export interface StateSaverDeps extends TaskDeps {
   readonly image: Pick<Image, "files" | "state">;
   readonly state: Pick<PrimaryState, "save">;
+  readonly isShipped: IsShipped;
 }
 
 /** Saves the durable image soon after it has changed (see `PrimaryState`). */
@@ -87,12 +88,12 @@ export class StateSaver {
 
   /** Not while `run` runs. If it fails, the next start only takes longer. */
   async save(): Promise<void> {
-    const { image, state } = this.#deps;
+    const { image, state, isShipped } = this.#deps;
     this.#isDue = false;
     this.#unsavedSlots = 0;
     const throughMs = this.#shippedThroughMs;
     try {
-      await state.save(image.state(), throughMs);
+      await state.save(image.state(), throughMs, isShipped);
       this.#savedThroughMs = throughMs;
     } catch (error) {
       this.#isDue = true;

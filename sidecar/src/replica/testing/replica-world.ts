@@ -161,6 +161,8 @@ export interface MemberOptions {
   readonly bucket?: Bucket;
   /** For the shipper's uploads. */
   readonly tableBucket?: Bucket;
+  /** A standby that takes over begins without a checkpoint, as in the product. */
+  readonly continuesImage?: boolean;
   readonly separateWal?: boolean;
   readonly exclude?: readonly string[];
   readonly databases?: readonly string[];
@@ -337,6 +339,7 @@ export class Member {
     const isAhead = this.follower === undefined;
     this.localReplica.shipper = shipper;
     if (isAhead) await shipper.diskIsAhead(this.localReplica.lastEpoch);
+    else if (this.#options.continuesImage === true) await shipper.diskEqualsImage();
     this.#running = shipper.run(this.#abort.signal).catch((error: unknown) => error);
     if (isAhead) await shipper.catchUp(deadline());
   }
@@ -383,6 +386,7 @@ export class Member {
         ...diskDeps(this.fs, this.logged),
         damage: this.damage,
         manifests: this.#manifests,
+        identities: this.localReplica.identitiesIn(image),
         state: new PrimaryState(this.replica, this.deps.store),
         image,
         snapshots: {

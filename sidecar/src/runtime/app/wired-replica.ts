@@ -214,6 +214,7 @@ export class WiredReplica {
       progress,
       metrics,
       image,
+      identities: local.identitiesIn(image),
       state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
       damage,
       manifests,

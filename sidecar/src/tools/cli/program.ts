@@ -213,7 +213,7 @@ function addSwitchover(program: Command, invoke: Invoke): void {
     .command("switchover")
     .summary("make another member primary without losing a write")
     .description(
-      "Stops the master, uploads the rest of its WAL and hands over to a standby. Succeeds once the new master passes its health check, or without one has run for `health.interval`. If it doesn't start, this member takes over again and the command fails. The member must be primary.",
+      "Stops the master, uploads the rest of its WAL and hands over to a standby. Succeeds once writes can become durable and the new master passes its health check, or without one has run for `health.interval`. If it doesn't start, this member takes over again and the command fails. The member must be primary.",
     )
     .option("--to <member>", "the standby to hand over to; default: the first one that is ready")
     .addOption(timeoutOption(START_WAIT_SECONDS))

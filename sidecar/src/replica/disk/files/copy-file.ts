@@ -24,3 +24,13 @@ export async function copyFile(fs: FileSystem, from: string, to: string): Promis
     await source.close();
   }
 }
+
+/** Makes a file durable that another process may have written without a sync. */
+export async function syncFile(fs: FileSystem, path: string): Promise<void> {
+  const file = await fs.open(path, "read");
+  try {
+    await file.sync();
+  } finally {
+    await file.close();
+  }
+}

@@ -17,6 +17,8 @@ import type { ShippedImage } from "../source/shipped-image.ts";
 import { TableKeys, type StoredFile } from "./table-keys.ts";
 import { UploadEntries } from "./upload-entries.ts";
 import { UploadProgress } from "./upload-progress.ts";
+import { identityKey, tableDigests, type Identities } from "../../disk/local-state.ts";
+import { syncFile } from "../../disk/files/copy-file.ts";
 
 const BACKOFF = { minMs: 200, maxMs: 15_000 };
 
@@ -40,7 +42,8 @@ export interface UploaderConfig {
 
 export interface UploaderDeps extends TransferDeps {
   /** At this epoch's claim. */
-  readonly image: Pick<ImageState, "uploads">;
+  readonly image: ImageState;
+  readonly identities: Identities;
   readonly shipped: ShippedImage;
   /** Aborts when the epoch ends. */
   readonly signal: AbortSignal;
@@ -65,6 +68,8 @@ export class Uploader {
   readonly abandoned = new Set<string>();
   readonly #deps: TransferDeps;
   readonly #digests: FileDigests;
+  /** The tables that this disk had at the claim, by `identityKey`. */
+  readonly #atClaim: ReadonlyMap<string, Digest>;
   readonly #shipped: ShippedImage;
   readonly #keys: TableKeys;
   /** Uploaded, and no file uses it yet. */
@@ -92,6 +97,7 @@ export class Uploader {
     this.entries = new UploadEntries(deps.writer, backlogBytesMax, deps.signal);
     this.progress = new UploadProgress(deps.clock);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
+    this.#atClaim = tableDigests(deps);
     for (const { key, size, sha256 } of deps.image.uploads.values()) {
       const twin = this.#fresh.get(sha256);
       if (twin !== undefined) this.#twins.push(twin);
@@ -124,9 +130,14 @@ export class Uploader {
     this.#plannedChunks.clear();
   }
 
+  /** Undefined if the file would have to be read. */
+  digestOf(stat: FileStat): Digest | undefined {
+    return this.#digests.known(stat) ?? this.#atClaim.get(identityKey(stat));
+  }
+
   /** Is this file known to be in the bucket? */
   has(stat: FileStat): boolean {
-    const sha256 = this.#digests.known(stat);
+    const sha256 = this.digestOf(stat);
     return sha256 !== undefined && this.#keyOf(sha256) !== undefined;
   }
 
@@ -204,7 +215,14 @@ export class Uploader {
   /** Retries and throws like `all`. */
   async one(upload: Upload, signal: AbortSignal): Promise<Uploaded> {
     const { local: path, stat } = upload;
-    const { sha256, size } = await this.#digests.of(path, stat, signal);
+    const known = this.digestOf(stat);
+    // Its identity must hold after a power failure. RocksDB syncs its own tables, but not a copy.
+    if (known === undefined && upload.checked === undefined) await syncFile(this.#deps.fs, path);
+    // An upload needs a digest of this epoch, because the file may have been damaged since.
+    const { sha256, size } =
+      known !== undefined && this.has(stat) && this.lost.size === 0
+        ? { sha256: known, size: stat.size }
+        : await this.#digests.of(path, stat, signal);
     await this.#findInherited(upload, sha256, signal);
     return await this.#store({ ...upload, sha256 }, size, signal, async (key) => {
       await this.#retry(upload, signal, () =>

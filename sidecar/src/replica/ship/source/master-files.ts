@@ -16,6 +16,7 @@ import type { ShippedDatabase } from "./shipped-database.ts";
 import { ShippedExtraFiles, type UnprotectedFile } from "./shipped-extra-files.ts";
 import { CutTaker } from "./take-cut.ts";
 import type { RemovedDatabases } from "../../disk/database/removed-databases.ts";
+import type { Identities } from "../../disk/local-state.ts";
 
 /** With more files, one round for all callers costs less than a comparison for each. */
 const COMPARED_MAX = 16;
@@ -57,7 +58,7 @@ export class MasterFiles {
   #listing: DataListing | undefined;
   #isPrepared = false;
 
-  constructor(config: MasterFilesConfig, deps: DatabaseSetDeps) {
+  constructor(config: MasterFilesConfig, deps: DatabaseSetDeps & { identities: Identities }) {
     const { layout, chunkBytes, writeListDirectory } = config;
     this.#layout = layout;
     this.#deps = deps;
@@ -118,7 +119,7 @@ export class MasterFiles {
   /** The master has not started yet. */
   async diskEqualsImage({ sequences }: ImageState, signal: AbortSignal): Promise<void> {
     await this.prepare();
-    await this.extraFiles.begin(this.#deps.shipped);
+    await this.extraFiles.begin(true);
     for (const database of this.databases) {
       const last = sequences.get(database.name);
       await database.diskEqualsImage(last === undefined ? undefined : BigInt(last), signal);
@@ -132,6 +133,7 @@ export class MasterFiles {
     signal: AbortSignal,
   ): Promise<boolean> {
     await this.prepare();
+    await this.extraFiles.begin(false);
     await this.#databases.resumeRemovals(removed);
     if (this.removedDatabases.size > 0) return false;
     for (const database of this.databases) {

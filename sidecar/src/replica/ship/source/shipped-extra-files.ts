@@ -11,11 +11,13 @@ import {
   type ExtraFileListing,
 } from "../../disk/files/extra-files.ts";
 import { settledAfterMs } from "../../disk/files/listing.ts";
-import { FileClock, isSettledAt } from "./file-clock.ts";
+import { FileClock, isSettledAt } from "../../disk/files/file-clock.ts";
 import { comparedAtEnd, FileChanges } from "./extra-file-changes.ts";
 import type { Links } from "./links.ts";
-import { hasAccess, type ShippedImage } from "./shipped-image.ts";
+import { hasAccess, type ShippedFile, type ShippedImage } from "./shipped-image.ts";
 import { WriteLists, type WriteList } from "./write-list.ts";
+import { hasIdentity, sameContent, type Identities } from "../../disk/local-state.ts";
+import type { IsShipped } from "../../disk/primary-state.ts";
 
 /** At most once in this time, a round also compares so many chunks of files that were written. */
 const SWEEP = { everyMs: 1_000, chunks: 32 };
@@ -53,6 +55,7 @@ export interface UnprotectedFile {
 
 interface Seen {
   readonly stat: FileStat;
+  readonly content: ShippedFile | undefined;
   readonly sinceMs: number;
   /** It was read late enough: a later change shows in its modification time. */
   readonly isSettled: boolean;
@@ -62,6 +65,8 @@ export interface ShippedExtraFilesDeps {
   readonly fs: FileSystem;
   readonly clock: Clock;
   readonly links: Links;
+  readonly shipped: ShippedImage;
+  readonly identities: Identities;
   readonly dataDirectory: string;
   readonly chunkBytes: number;
   readonly writeListDirectory: string | undefined;
@@ -109,21 +114,27 @@ export class ShippedExtraFiles {
     this.lists = new WriteLists(deps, deps.writeListDirectory);
   }
 
-  /** The disk holds exactly the image, and the master has not started yet. */
-  async begin(image: ShippedImage): Promise<void> {
+  /**
+   * Finds the large files that are as the image has them, before the master starts. `equalsImage`:
+   * all chunked files are, also without an identity.
+   */
+  async begin(equalsImage: boolean): Promise<void> {
+    const { fs, shipped, identities } = this.#deps;
     const listing: ExtraFile[] = [];
-    for (const [file, known] of image.files) {
+    for (const [file, known] of shipped.files) {
       const local = this.toLocal(file);
-      if (known.kind !== "chunked" || local === undefined) continue;
-      const stat = await this.#deps.fs.stat(local);
-      if (stat?.size === known.size && hasAccess(known, stat))
+      if ((known.kind !== "chunked" && known.kind !== "table") || local === undefined) continue;
+      const stat = await fs.stat(local);
+      if (stat?.size !== known.size || !hasAccess(known, stat)) continue;
+      if (hasIdentity(stat, identities.get(file)) || (equalsImage && known.kind === "chunked"))
         listing.push({ path: file.slice(EXTRA_FILES.length + 1), local, stat });
     }
     if (listing.length > 0) await this.reading();
     this.shipped(listing);
     this.#remember(listing);
     this.#listing = undefined;
-    const newestFirst = listing.toSorted((a, b) => Number(b.stat.modifiedNs - a.stat.modifiedNs));
+    const chunked = listing.filter(({ path }) => this.#seen.get(path)?.content?.kind === "chunked");
+    const newestFirst = chunked.toSorted((a, b) => Number(b.stat.modifiedNs - a.stat.modifiedNs));
     for (const file of newestFirst) await this.listOf(file, this.#seen.get(file.path)?.isSettled);
   }
 
@@ -306,7 +317,8 @@ export class ShippedExtraFiles {
         stat.kind === "directory" ||
         isSettledAt(stat, this.#readAt) ||
         (isSame && (before.isSettled || this.#readMs - sinceMs >= settledAfterMs(stat.modifiedNs)));
-      seen.set(path, { stat, sinceMs, isSettled: isSettled && !this.missed.has(path) });
+      const content = this.#deps.shipped.files.get(`${EXTRA_FILES}/${path}`);
+      seen.set(path, { stat, content, sinceMs, isSettled: isSettled && !this.missed.has(path) });
     }
     this.#listing = listing;
     this.#seen = seen;
@@ -314,13 +326,20 @@ export class ShippedExtraFiles {
   }
 
   /** False if it may have changed. */
-  hasUnchanged(extraFile: ExtraFile): boolean {
+  hasUnchanged(extraFile: Omit<ExtraFile, "local">): boolean {
     const { due } = this.#changes.get(extraFile.path) ?? {};
     return due === undefined && this.stateOf(extraFile) === "unchanged";
   }
 
+  /** False for a file that the end of the master would have compared. */
+  readonly isShipped: IsShipped = (imagePath, file, stat) => {
+    const path = imagePath.slice(EXTRA_FILES.length + 1);
+    if (this.#changes.get(path)?.mayHaveUnseenWrites === true) return false;
+    return this.hasUnchanged({ path, stat }) && sameContent(this.#seen.get(path)?.content, file);
+  };
+
   /** What may have happened to the file since it was shipped. */
-  stateOf({ path, stat }: ExtraFile): "unchanged" | "changed" | "replaced" {
+  stateOf({ path, stat }: Omit<ExtraFile, "local">): "unchanged" | "changed" | "replaced" {
     const seen = this.#seen.get(path);
     if (seen?.stat.inode !== stat.inode) return "replaced";
     if (this.#changes.get(path)?.due?.isSynced === true) return "changed";

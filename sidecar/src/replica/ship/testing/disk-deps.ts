@@ -9,8 +9,12 @@ import { testProblems } from "../../../base/testing/test-problems.ts";
 export function diskDeps(
   fs: FileSystem,
   logger: Logger,
-): Pick<ShipDeps, "state" | "damage" | "manifests" | "onDiffers" | "isLocked" | "problems"> {
+): Pick<
+  ShipDeps,
+  "state" | "identities" | "damage" | "manifests" | "onDiffers" | "isLocked" | "problems"
+> {
   return {
+    identities: new Map(),
     state: { save: async () => undefined, saveCovered: async () => undefined },
     damage: new KnownDamage(logger),
     manifests: new ParsedManifests(fs),

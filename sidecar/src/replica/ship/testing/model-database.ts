@@ -96,11 +96,11 @@ export class ModelDatabase {
   }
 
   /**
-   * The state of now, to go on from with a copy of the files in the same place: the next thing must
-   * be a `reopen`.
+   * The state of now, to go on from with a copy of the files in `path`: the next thing must be a
+   * `reopen`.
    */
-  clone(): ModelDatabase {
-    const copy = new ModelDatabase(this.#fs, this.#options);
+  clone(path = this.path): ModelDatabase {
+    const copy = new ModelDatabase(this.#fs, { ...this.#options, path });
     copy.#nextFile = this.#nextFile;
     copy.#sequence = this.#sequence;
     copy.#wal = this.#wal;
@@ -278,9 +278,9 @@ export class ModelDatabase {
   }
 
   /** Rows that no WAL has, in a table of their own. */
-  async ingest(count = 1): Promise<void> {
+  async ingest(count = 1, bytesMin = 0): Promise<void> {
     const rows = Array.from({ length: count }, () => ++this.#sequence);
-    const table = await this.#writeTable(rows);
+    const table = await this.#writeTable(rows, bytesMin);
     this.#tables.push(table);
     await this.#edit({ added: [table] });
   }
@@ -363,9 +363,9 @@ export class ModelDatabase {
     return new WalWriter(number, this.#options);
   }
 
-  async #writeTable(rows: readonly bigint[]): Promise<Table> {
+  async #writeTable(rows: readonly bigint[], bytesMin = 0): Promise<Table> {
     const number = this.#nextFile++;
-    const bytes = Buffer.from(JSON.stringify({ number, rows: rows.map(String) }));
+    const bytes = Buffer.from(JSON.stringify({ number, rows: rows.map(String) }).padEnd(bytesMin));
     await this.#append(`${this.path}/${tableFileName(number)}`, bytes);
     return { number, size: bytes.length, rows };
   }
