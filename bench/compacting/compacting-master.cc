@@ -7,10 +7,12 @@
 //   PUT /ingest/KEY       the same with a table that has only this row
 //   POST /compact         rewrites all tables, and answers without a barrier. The body may limit
 //                         that to so many bytes a second.
+//   POST /checkpoint      makes a RocksDB checkpoint in DIR-checkpoint, and answers after a barrier
 //   GET /list?after=KEY   the next rows without those of --fill, like examples/kv-master
 #include <rocksdb/db.h>
 #include <rocksdb/listener.h>
 #include <rocksdb/sst_file_writer.h>
+#include <rocksdb/utilities/checkpoint.h>
 #include <signal.h>
 
 #include <atomic>
@@ -95,6 +97,11 @@ bool Handle(const std::string& path, const std::string& body, Barrier& barrier, 
     Ingest([&](rocksdb::SstFileWriter& table) { Check(table.Put(key, body), "table writer"); });
   } else if (path.rfind("/kv/", 0) == 0) {
     Check(db->Put({}, key, body), "put");
+  } else if (path == "/checkpoint") {
+    rocksdb::Checkpoint* checkpoint;
+    Check(rocksdb::Checkpoint::Create(db, &checkpoint), "checkpoint");
+    Check(checkpoint->CreateCheckpoint(db->GetName() + "-checkpoint"), "checkpoint");
+    delete checkpoint;
   } else {
     return false;
   }

@@ -41,6 +41,11 @@ async function ingest({ primary, writer }: Scene): Promise<void> {
   writer.acknowledged.add(INGESTED_ROW);
 }
 
+export function switchOver({ primary: { member }, standby }: Scene): Promise<void> {
+  const words = ["switchover", "--config", member.config, "--to", standby.member.name];
+  return metamaster(words, member.directory);
+}
+
 /** In an order that needs few starts of members. */
 const EVENTS: Readonly<Record<string, CompactionEvent>> = {
   ingest: { what: "the master ingests one row", run: ingest },
@@ -49,14 +54,7 @@ const EVENTS: Readonly<Record<string, CompactionEvent>> = {
     linkShare: 0.8,
     run: ingest,
   },
-  switchover: {
-    what: "a switchover",
-    run: ({ primary: { member }, standby }) =>
-      metamaster(
-        ["switchover", "--config", member.config, "--to", standby.member.name],
-        member.directory,
-      ),
-  },
+  switchover: { what: "a switchover", run: switchOver },
   kill: {
     what: "the primary is killed just after a checkpoint, without detection",
     needsDetection: true,
@@ -93,13 +91,7 @@ export async function compaction(
     return event;
   });
   const folder = mkdtempSync(join(root, "compaction-"));
-  const create = (name: string, bootstrap: string): Promise<LinkedMember> =>
-    LinkedMember.create(name, folder, bucket, sizes, [
-      `bootstrap: { type: ${bootstrap} }`,
-      `failover: { detection: ${sizes.detectionMs}ms }`,
-      `peer: { address: "127.0.0.1:0", node: ${name} }`,
-    ]);
-  const [first, second] = [await create("first", "Adopt"), await create("second", "New")];
+  const [first, second] = await createMembers(folder, bucket, sizes);
   const writer = new Writer(() => [first.masterUrl, second.masterUrl], WRITE_INTERVAL_MS);
   const [rows, failures]: [Row[], string[]] = [[], []];
   try {
@@ -129,8 +121,23 @@ export async function compaction(
   return rows;
 }
 
+/** The first one adopts its database. */
+export async function createMembers(
+  folder: string,
+  bucket: BucketConfig,
+  sizes: CompactionSizes,
+): Promise<[LinkedMember, LinkedMember]> {
+  const create = (name: string, bootstrap: string): Promise<LinkedMember> =>
+    LinkedMember.create(name, folder, bucket, sizes, [
+      `bootstrap: { type: ${bootstrap} }`,
+      `failover: { detection: ${sizes.detectionMs}ms }`,
+      `peer: { address: "127.0.0.1:0", node: ${name} }`,
+    ]);
+  return [await create("first", "Adopt"), await create("second", "New")];
+}
+
 /** Waits for a write that begins from now on. Returns the members in their new roles. */
-async function untilWritten({ primary, standby, writer }: Scene): Promise<Scene> {
+export async function untilWritten({ primary, standby, writer }: Scene): Promise<Scene> {
   const wanted = writer.acknowledged.size + 2;
   await until("the client writes", () => writer.acknowledged.size >= wanted, PATIENT);
   const probe = async (): Promise<Scene | undefined> => {
@@ -142,7 +149,10 @@ async function untilWritten({ primary, standby, writer }: Scene): Promise<Scene>
 }
 
 /** Afterwards no byte is left to move. */
-async function prepare({ primary, standby }: Scene, event: CompactionEvent): Promise<void> {
+export async function prepare(
+  { primary, standby }: Scene,
+  event: Pick<CompactionEvent, "isWithoutStandby">,
+): Promise<void> {
   for (const { link } of [primary, standby]) link.bytesPerSecond = Infinity;
   if (event.isWithoutStandby === true) await standby.member.stop();
   await primary.member.checkpoint();

@@ -36,6 +36,7 @@ import { requests } from "./requests.ts";
 import { restore } from "./restore.ts";
 import { table, type Row, timed } from "./rows.ts";
 import { successor } from "./successor.ts";
+import { switchover } from "./switchover.ts";
 import { followingMemory, lagAndMemory, writeRate } from "./write-rate.ts";
 
 const { values } = parseArgs({
@@ -152,6 +153,17 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
           ? { tables: 4, tableBytes: 250_000, bytesPerSecond: 20e6, detectionMs: 1500 }
           : { tables: 20, tableBytes: 8e6, bytesPerSecond: 8e6, detectionMs: 3000 },
         values.events?.split(",") ?? (values.quick ? ["ingest", "switchover"] : undefined),
+      ),
+    ),
+  switchover: () =>
+    withMinio(async (createBucket) =>
+      switchover(
+        root,
+        await createBucket(),
+        values.quick
+          ? { tables: 2, tableBytes: 500_000, bytesPerSecond: Infinity }
+          : { tables: 125, tableBytes: 8e6, bytesPerSecond: Infinity },
+        values.quick ? 1 : 5,
       ),
     ),
   adoption: () =>

@@ -1,4 +1,5 @@
-import { mkdirSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { metamaster } from "../bench-member.ts";
@@ -88,6 +89,18 @@ export class ScaleRun {
       });
     });
     await step("The start of the second member", () => this.#newMember());
+    await step("BGSAVE", () => this.#backgroundSave());
+  }
+
+  /** Leaves a RocksDB checkpoint in the data directories, for all events. */
+  async #backgroundSave(): Promise<void> {
+    const connection = new RedisConnection((await this.#cluster.settled()).primary.port);
+    const answer = await connection.call(["BGSAVE"]).finally(() => connection.end());
+    if (answer !== "+OK") throw new Error(`Kvrocks has refused BGSAVE: ${answer}`);
+    const running = this.#cluster.machines.filter(({ member }) => member.isRunning);
+    await this.#cluster.until("each member has the checkpoint", () =>
+      running.every(({ dataDirectory }) => existsSync(join(dataDirectory, "backup/CURRENT"))),
+    );
   }
 
   /** The next event begins after a gap, and not before `notBeforeMs`. */
