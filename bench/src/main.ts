@@ -35,6 +35,7 @@ import { rejoin } from "./rejoin.ts";
 import { requests } from "./requests.ts";
 import { restore } from "./restore.ts";
 import { table, type Row, timed } from "./rows.ts";
+import { smallFiles } from "./small-files.ts";
 import { successor } from "./successor.ts";
 import { switchover } from "./switchover.ts";
 import { followingMemory, lagAndMemory, writeRate } from "./write-rate.ts";
@@ -102,6 +103,14 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
         values.quick
           ? { bytes: 160 << 20, dataBytes: 1 << 20, writes: 10 }
           : { bytes: 1 << 30, dataBytes: 1 << 30, writes: 500 },
+      ),
+    ),
+  smallFiles: () =>
+    withMinio((createBucket) =>
+      smallFiles(
+        root,
+        createBucket,
+        values.quick ? { files: 5, writes: 5 } : { files: 250, writes: 200 },
       ),
     ),
   reply: () => nearAndDistantMinio((directory, bucket) => reply(directory, bucket, samples)),

@@ -115,8 +115,13 @@ export class AppendFiles {
       await breakLink(this.#fs, this.#staging, this.#directories, path, this.#access);
       this.#copies++;
     }
+    // Only root can open a read-only file for writing.
+    const permissions = stat?.permissions ?? PRIVATE_FILE;
+    const writable = permissions | PRIVATE_FILE;
+    if (writable !== permissions) await this.#access.apply(path, { permissions: writable });
     const file = await this.#fs.open(path, "readWrite", PRIVATE_FILE);
     this.#open.set(path, file);
+    if (writable !== permissions) await this.#access.apply(path, { permissions });
     if (this.#open.size > OPEN_MAX) await this.#closeOldest();
     return file;
   }

@@ -8,8 +8,16 @@ import type { AppendFiles } from "./append-files.ts";
 import type { TableFetcher } from "./table-fetch.ts";
 
 const PARALLEL_CHUNKS = 8;
+/** Fewer than `AppendFiles` keeps open, so that it closes none that is in use. */
+const FILES_AT_ONCE = 32;
 
-type Extent = Pick<ChunkedFile, "size" | "chunkBytes">;
+type FileChunk = readonly [file: LocalChunks, index: number, chunk: Chunk];
+
+/** Some chunks of a file on this disk. */
+export interface LocalChunks extends Pick<ChunkedFile, "size" | "chunkBytes"> {
+  readonly local: string;
+  readonly chunks: Iterable<readonly [number, Chunk]>;
+}
 
 /** Does the file begin with the bytes that the image has? `pace` is called after each chunk. */
 export async function holdsChunks(
@@ -35,19 +43,18 @@ export async function holdsChunks(
 }
 
 /**
- * Gives these chunks of a file their content. Downloads only chunks that differ and writes only
- * blocks that differ, so holes stay holes. The file must have its size. Returns the bytes written.
+ * Gives the files their sizes, and these chunks their content. Downloads only chunks that differ
+ * and writes only blocks that differ, so holes stay holes. Returns the bytes written.
  */
 export async function placeChunks(
   { appends, fetcher }: { readonly appends: AppendFiles; readonly fetcher: TableFetcher },
-  local: string,
-  file: Extent & { readonly chunks: Iterable<readonly [number, Chunk]> },
+  files: readonly LocalChunks[],
   signal: AbortSignal,
 ): Promise<number> {
-  const { chunkBytes } = file;
-  const blockBytes = chunkBytes / CHUNK_BLOCKS;
   let written = 0;
-  await eachParallel(file.chunks, PARALLEL_CHUNKS, signal, async ([index, chunk], inner) => {
+  const place = async ([file, index, chunk]: FileChunk, inner: AbortSignal): Promise<void> => {
+    const { local, chunkBytes } = file;
+    const blockBytes = chunkBytes / CHUNK_BLOCKS;
     const [start, length] = [index * chunkBytes, chunkLength(file, index)];
     const bytes = new Uint8Array(chunkBytes);
     await appends.read(local, start, bytes.subarray(0, length));
@@ -65,8 +72,17 @@ export async function placeChunks(
       if (part.length > 0) await appends.write(local, start + offset, part);
       written += part.length;
     }
-  });
+  };
+  for (let first = 0; first < files.length; first += FILES_AT_ONCE) {
+    const some = files.slice(first, first + FILES_AT_ONCE);
+    for (const { local, size } of some) await appends.resize(local, size);
+    await eachParallel(chunksOf(some), PARALLEL_CHUNKS, signal, place);
+  }
   return written;
+}
+
+function* chunksOf(files: readonly LocalChunks[]): Generator<FileChunk> {
+  for (const file of files) for (const [index, chunk] of file.chunks) yield [file, index, chunk];
 }
 
 /** All chunks of a file, including its holes. */

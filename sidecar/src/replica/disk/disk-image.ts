@@ -124,10 +124,12 @@ export class DiskImage {
     // Directories come first, so that no file is in one that is too open.
     for (const operation of operations)
       if (operation.type === "directory" && isFinal(operation)) await this.#directory(operation);
-    for (const operation of operations) {
-      if (operation.type === "patch" && last.get(operation.file)?.type === "patch")
-        await this.#patch(operation, signal);
-      if (!isFinal(operation)) continue;
+    const patches = operations.filter((operation) => operation.type === "patch");
+    for (const patch of patches)
+      if (!isFinal(patch) && last.get(patch.file)?.type === "patch")
+        await this.#patch([patch], signal);
+    await this.#patch(patches.filter(isFinal), signal);
+    for (const operation of operations.filter(isFinal)) {
       if (operation.type === "table") await this.#table(operation, signal);
       else if (operation.type === "write" && operation.file.endsWith("/CURRENT"))
         currents.push(operation);
@@ -254,21 +256,26 @@ export class DiskImage {
     this.#addTable(local, sha256);
   }
 
-  async #patch(operation: PatchOperation, signal: AbortSignal): Promise<void> {
-    const { file, size, chunkBytes, changes } = operation;
-    const local = this.#replica.layout.toLocal(file);
-    if (operation.creates) await this.#create(file);
-    await this.appends.resize(local, size);
-    const chunks = changes.filter(({ replaces }) => replaces).map((it) => [it.index, it] as const);
-    let written = await placeChunks(this, local, { size, chunkBytes, chunks }, signal);
-    for (const { index, replaces, patches } of changes) {
-      for (const { offset, bytes } of replaces ? [] : patches) {
-        await this.appends.write(local, index * chunkBytes + offset, bytes);
-        written += bytes.length;
+  /** Each operation is for another file. Their chunks are downloaded in parallel. */
+  async #patch(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
+    for (const { file, creates } of operations) if (creates) await this.#create(file);
+    const files = operations.map((operation) => ({
+      ...operation,
+      local: this.#replica.layout.toLocal(operation.file),
+      chunks: operation.changes.filter((it) => it.replaces).map((it) => [it.index, it] as const),
+    }));
+    let written = await placeChunks(this, files, signal);
+    for (const { file, local, chunkBytes, changes, ...access } of files) {
+      for (const { index, replaces, patches } of changes) {
+        for (const { offset, bytes } of replaces ? [] : patches) {
+          await this.appends.write(local, index * chunkBytes + offset, bytes);
+          written += bytes.length;
+        }
       }
+      await this.access.apply(local, access);
+      this.#touched.add(file);
     }
-    await this.access.apply(local, operation);
-    this.#changed(file, written);
+    this.#unsavedBytes += written;
   }
 
   /** Always a new inode: the saved state may still name a removed file of the same name. */

@@ -7,7 +7,7 @@ import type { FileSystem } from "../../base/file-system.ts";
 import { MIB, type ImagePath, type StoredPart } from "../../log/format/entry.ts";
 import { EMPTY_IMAGE, type Base, type ImageState } from "../../log/format/image-state.ts";
 import { checkMatchesImage } from "../disk/database/consistency.ts";
-import { allChunks, placeChunks } from "../disk/chunked-files.ts";
+import { allChunks, placeChunks, type LocalChunks } from "../disk/chunked-files.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
 import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
 import { DiskSink } from "./disk-sink.ts";
@@ -357,16 +357,15 @@ async function placeChunked(
   image: ImageState,
   signal: AbortSignal,
 ): Promise<number> {
-  let written = 0;
+  const files: LocalChunks[] = [];
   for (const [path, file] of image.files) {
     if (file.kind !== "chunked") continue;
     const local = layout.toLocal(path);
     const stat = await fs.stat(local);
     if (stat !== undefined && stat.kind !== "file") await disk.displace(local);
-    await disk.appends.resize(local, file.size);
-    written += await placeChunks(disk, local, { ...file, chunks: allChunks(file) }, signal);
+    files.push({ ...file, local, chunks: allChunks(file) });
   }
-  return written;
+  return await placeChunks(disk, files, signal);
 }
 
 async function placeSmall(replica: ReplicaDeps, disk: DiskImage, image: ImageState): Promise<void> {

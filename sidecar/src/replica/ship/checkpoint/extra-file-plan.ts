@@ -1,6 +1,7 @@
 import { basename } from "node:path";
+import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import { hasCode } from "../../../base/errors.ts";
-import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
+import type { FileHandle, FileStat, FileSystem } from "../../../base/file-system.ts";
 import { patchBytes } from "../../../log/format/chunks.ts";
 import {
   MIB,
@@ -28,7 +29,14 @@ import type { Uploader } from "./uploader.ts";
  * of chunks' worth, those with the most become objects. The second one is never exceeded.
  */
 const PATCHED_CHUNKS = { usual: 4, max: 8 };
-/** A round uploads at most so many chunks to get rid of their patches. */
+/**
+ * The same for small files. A file up to `free` doesn't count, because the reference to an object
+ * is almost as long. See docs/decisions/0079.
+ */
+const SMALL_CHUNKS = { usual: 1 / 4, max: 8, free: 1 / 1024 };
+/** So many small files take the place of one chunk among the parallel uploads. */
+const SMALL_UPLOADS = 4;
+/** A round uploads at most so many chunks to get rid of patches and small files. */
 const FOLDED_MAX = 16;
 const OPERATION_CHANGES_MAX = 128;
 /** After so many plans in a row, files are shipped although they have changed since the cut. */
@@ -49,9 +57,10 @@ export interface ExtraFilePlanDeps extends PlanDeps {
 interface MutablePlan {
   readonly operations: Operation[];
   readonly tables: PlannedTable[];
-  /** Chunks that must become objects. */
-  readonly folded: ReadonlyMap<ImagePath, ReadonlySet<number>>;
-  readonly room: { bytes: number };
+  /** Chunks that must become objects, and small files that must become chunked. */
+  readonly folded: Map<ImagePath, ReadonlySet<number>>;
+  /** How many more bytes of patches and of small files the image may get. */
+  readonly room: { bytes: number; smallBytes: number };
 }
 
 /**
@@ -64,21 +73,22 @@ export async function planExtraFiles(
 ): Promise<ExtraFilePlan> {
   const wanted = new Set(listing.map(({ path }) => imagePath(path)));
   const plan: MutablePlan = { operations: removals(wanted, deps), tables: [], ...folding(deps) };
+  await foldSmallFiles(listing, plan, deps);
   if (listing.length > 0) await deps.extraFiles.reading();
   await deps.extraFiles.lists.keepOnly(listing);
   deps.extraFiles.missed.clear();
-  const chunked: ExtraFile[] = [];
+  const [chunked, fleeting]: [ExtraFile[], ExtraFile[]] = [[], []];
   for (const extraFile of listing) {
     const { stat } = extraFile;
     const file = imagePath(extraFile.path);
     const known = deps.shipped.files.get(file);
-    const kind = kindOf(extraFile, known, deps);
     const isShipped = known !== undefined && deps.extraFiles.hasUnchanged(extraFile);
-    if (kind !== "directory" && isShipped && !plan.folded.has(file)) continue;
-    if (kind !== "directory" && extraFile.isFleeting === true) {
-      await planFleeting(extraFile, plan, deps);
+    if (stat.kind !== "directory" && isShipped && !plan.folded.has(file)) continue;
+    if (stat.kind !== "directory" && extraFile.isFleeting === true) {
+      fleeting.push(extraFile);
       continue;
     }
+    const kind = chooseKind(extraFile, known, plan, deps);
     if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
     if (kind === "chunked") chunked.push(extraFile);
     else if (kind !== "directory") await planFile(extraFile, file, plan, deps);
@@ -87,8 +97,29 @@ export async function planExtraFiles(
       plan.operations.push({ type: "directory", file, permissions, owner });
     }
   }
+  await eachBySize(fleeting, deps, async (file) => {
+    const operations: Operation[] = [];
+    await planFleeting(file, { ...plan, operations }, deps);
+    plan.operations.push(...operations);
+  });
   await planChunkedFiles(chunked, plan, deps);
+  const usualRoom = (SMALL_CHUNKS.max - SMALL_CHUNKS.usual) * deps.extraFiles.chunkBytes;
+  if (plan.room.smallBytes < usualRoom) deps.extraFiles.wantPlan();
   return plan;
+}
+
+/** Plans the small files in parallel, and then the others one by one. */
+async function eachBySize(
+  files: readonly ExtraFile[],
+  { extraFiles, uploader, signal }: ExtraFilePlanDeps,
+  planOne: (file: ExtraFile) => Promise<void>,
+): Promise<void> {
+  // Small files first: the master may replace one in less time than it takes to read a large one.
+  const sorted = files.toSorted((left, right) => left.stat.size - right.stat.size);
+  const small = sorted.filter(({ stat }) => stat.size <= extraFiles.chunkBytes / SMALL_UPLOADS);
+  // A failure doesn't abort the other puts: the next plan needs their objects.
+  await eachParallel(small, SMALL_UPLOADS * uploader.parallel, signal, planOne);
+  for (const each of sorted.slice(small.length)) await planOne(each);
 }
 
 /** Takes a replaced file as it is by now. If it is gone, the image keeps what it has for now. */
@@ -106,7 +137,7 @@ async function planFleeting(
       return void deps.extraFiles.missed.add(path);
     }
     const now = { path, local, stat };
-    const kind = kindOf(now, known, deps);
+    const kind = chooseKind(now, known, plan, deps);
     if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
     try {
       if (kind === "chunked") await planChunks(now, true, plan, deps);
@@ -128,9 +159,9 @@ async function planChunkedFiles(
   const { extraFiles } = deps;
   const isLastTry = extraFiles.outdatedPlans + 1 >= OUTDATED_MAX;
   const outdated: ExtraFile[] = [];
-  // Small files first: the master may replace one in less time than it takes to read a large one.
-  for (const each of files.toSorted((left, right) => left.stat.size - right.stat.size))
-    if (!(await planChunks(each, isLastTry, plan, deps))) outdated.push(each);
+  await eachBySize(files, deps, async (file) => {
+    if (!(await planChunks(file, isLastTry, plan, deps))) outdated.push(file);
+  });
   extraFiles.outdatedPlans = outdated.length > 0 ? extraFiles.outdatedPlans + 1 : 0;
   for (const { path, local } of outdated) {
     if (!isLastTry) throw new CutOutdated(`${local} changed`);
@@ -138,17 +169,60 @@ async function planChunkedFiles(
   }
 }
 
-/** A copy of a RocksDB table is stored like one, so that it shares the object of its original. */
-function kindOf(
+/**
+ * Decides how the image holds a file, and takes a small one's bytes from the plan's room. A copy of
+ * a RocksDB table is stored like one, so that it shares the object of its original.
+ */
+function chooseKind(
   { path, stat }: ExtraFile,
   known: ShippedFile | undefined,
+  { folded, room }: MutablePlan,
   { extraFiles }: ExtraFilePlanDeps,
 ): ShippedFile["kind"] {
   if (stat.kind === "directory") return "directory";
   if (known?.kind === "chunked" || extraFiles.isWritten(path)) return "chunked";
-  if (stat.size <= SMALL_FILE_BYTES_MAX) return "small";
+  if (stat.size <= SMALL_FILE_BYTES_MAX) {
+    const added = countedBytes(stat, extraFiles) - countedBytes(known, extraFiles);
+    if (added > Math.max(0, room.smallBytes) || folded.has(imagePath(path))) return "chunked";
+    room.smallBytes -= added;
+    return "small";
+  }
   const type = parseFileName(basename(path))?.type;
   return type === "table" || type === "blob" ? "table" : "chunked";
+}
+
+/** What a small file, in the image or on the disk, takes of the room. */
+function countedBytes(
+  file: ShippedFile | FileStat | undefined,
+  { chunkBytes }: ShippedExtraFiles,
+): number {
+  const size = file?.kind === "small" || file?.kind === "file" ? file.size : 0;
+  return size > SMALL_CHUNKS.free * chunkBytes ? size : 0;
+}
+
+/**
+ * Chooses some small files if the image has too many, and takes the others from the plan's room.
+ * Version 0.1.0 has stored any number of them.
+ */
+async function foldSmallFiles(
+  listing: ExtraFileListing,
+  { folded, room }: MutablePlan,
+  { fs, shipped, extraFiles }: ExtraFilePlanDeps,
+): Promise<void> {
+  let usual = SMALL_CHUNKS.usual * extraFiles.chunkBytes;
+  for (const extraFile of listing) {
+    const file = imagePath(extraFile.path);
+    const bytes = countedBytes(shipped.files.get(file), extraFiles);
+    if (bytes <= usual) usual -= bytes;
+    else if (folded.size < FOLDED_MAX) {
+      // Damage of this disk must not replace the image's bytes, so such a file stays as it is.
+      const now = await fs.readFile(extraFile.local, bytes).catch(() => undefined);
+      const isIntact = now !== undefined && sameSmall(shipped, file, now, extraFile.stat);
+      if (isIntact || !extraFiles.hasUnchanged(extraFile)) folded.set(file, new Set());
+      continue;
+    }
+    room.smallBytes -= bytes;
+  }
 }
 
 /** Chooses the chunks whose object is lost, and those with the most patches if there are too many. */
@@ -172,14 +246,15 @@ function folding(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> 
     fold(file, index);
     total -= bytes;
   }
-  return { folded, room: { bytes: PATCHED_CHUNKS.max * extraFiles.chunkBytes - total } };
+  const bytes = PATCHED_CHUNKS.max * extraFiles.chunkBytes - total;
+  return { folded, room: { bytes, smallBytes: SMALL_CHUNKS.max * extraFiles.chunkBytes } };
 }
 
 /** False if the file has changed since the cut. The plan then has it only in the last try. */
 async function planChunks(
   extraFile: ExtraFile,
   isLastTry: boolean,
-  { operations, folded, room }: MutablePlan,
+  { operations, folded, room: shared }: MutablePlan,
   { fs, shipped, extraFiles, uploader, signal }: ExtraFilePlanDeps,
 ): Promise<boolean> {
   const { path, local, stat } = extraFile;
@@ -188,6 +263,8 @@ async function planChunks(
   const creates = found?.kind !== "chunked";
   const known = creates ? { size: 0, chunkBytes: extraFiles.chunkBytes, chunks: new Map() } : found;
   const changes = extraFiles.changesOf(path);
+  // The patches of a file that the master doesn't write to would stay in the image forever.
+  const room = creates && !changes.isWritten ? { bytes: 0 } : shared;
   const state = creates ? "replaced" : extraFiles.stateOf(extraFile);
   const handle = await openOf(extraFile, fs);
   try {

@@ -14,6 +14,8 @@ class Master {
   readonly states = new Set<string>();
   readonly cuts: CutTaker;
   manifest: ManifestStat = { name: "MANIFEST-000001", size: 10, inode: 1n };
+  /** Overrides what a measurement shows of each extra file. */
+  shown: Partial<FileStat> = {};
   measurements = 0;
   onMeasure: () => void = () => undefined;
   files: readonly string[];
@@ -49,7 +51,8 @@ class Master {
 
   #stat(name: string): FileStat {
     const same = { modifiedNs: 1n, inode: 1n, device: 1n, links: 1, permissions: 0o644 };
-    return { ...same, size: this.#measure(name), owner: { uid: 0, gid: 0 }, kind: "file" };
+    const size = this.#measure(name);
+    return { ...same, size, owner: { uid: 0, gid: 0 }, kind: "file", ...this.shown };
   }
 }
 
@@ -92,6 +95,29 @@ describe("a cut", () => {
     master.onMeasure = () => ["journal", "state"].map((name) => master.write(name));
     expect(sizesOf(await master.cuts.take(signal))).toEqual([1, 2]);
     expect(master.cuts.unordered).toEqual([]);
+  });
+
+  test("measures extra files once while they rest, and sees their next change", async () => {
+    const master = new Master(["db"], named("file", 100));
+    for (let count = 0; count < 3; count++) {
+      master.measurements = 0;
+      await master.cuts.take(signal);
+    }
+    expect(master.measurements).toBe(101);
+    master.write("file0");
+    expect(sizesOf(await master.cuts.take(signal))[1]).toBe(1);
+    expect(master.cuts.unordered).toEqual([]);
+  });
+
+  test("is taken again if a file has come and gone since the last one", async () => {
+    const master = new Master(["db"], ["directory"]);
+    master.shown = { kind: "directory" };
+    for (let count = 0; count < 3; count++) await master.cuts.take(signal);
+    master.measurements = 0;
+    // The file exists while the WAL is measured. Then the master writes, and removes the file.
+    master.shown = { kind: "directory", modifiedNs: 2n };
+    master.onMeasure = () => void (master.measurements === 2 && master.write("db"));
+    expect(sizesOf(await master.cuts.take(signal))[0]).toBe(1);
   });
 
   test("names the databases that never stand still together", async () => {

@@ -2,7 +2,7 @@ import type { Clock } from "../../../base/clock.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
-import { sameFile, type ExtraFileListing } from "../../disk/files/extra-files.ts";
+import { sameFile, sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
 import { sameManifest, type Cut, type ManifestStat, type WalSizes } from "./cut.ts";
 import { RestlessDirectories } from "./restless-directories.ts";
 
@@ -56,6 +56,8 @@ export class CutTaker {
   readonly #busyFiles = new Set<string>();
   readonly restless = new RestlessDirectories();
   #cuts = 0;
+  /** The listing at the end of the last try. `isResting`: it equals the one of the try before. */
+  #last: { readonly listing: ExtraFileListing; readonly isResting: boolean } | undefined;
   /** What kept the last cut from being of one instant. Empty if it was. */
   unordered: readonly string[] = [];
 
@@ -98,7 +100,9 @@ export class CutTaker {
 
   /** A string names what appeared, disappeared or was replaced. */
   async #try(givesUp: boolean): Promise<Attempt | string> {
-    const listed = await this.#deps.list();
+    const last = this.#last;
+    // While the extra files rest, the listing after one cut is also the listing before the next.
+    const listed = last?.isResting === true ? last.listing : await this.#deps.list();
     const databases = this.#deps.databases();
     const manifests = await manifestsOf(databases);
     const wals = new Map<string, WalSizes>();
@@ -108,6 +112,9 @@ export class CutTaker {
     const edited = databases.find((_, index) => !sameManifest(manifests[index], later[index]));
     if (edited !== undefined) return `the MANIFEST of ${edited.name}`;
     const listedAgain = await this.#deps.list();
+    const isResting = last !== undefined && isUntouched(last.listing, listedAgain);
+    this.#last = { listing: listedAgain, isResting };
+    if (last?.isResting === true && !isResting) return await this.#try(givesUp);
     if (this.#deps.databases() !== databases) return "the set of databases";
     const aligned = this.restless.align(listed, listedAgain, givesUp);
     if (aligned === undefined) return "an extra file";
@@ -188,6 +195,12 @@ async function manifestsOf(
   const manifests: (ManifestStat | undefined)[] = [];
   for (const database of databases) manifests.push(await database.manifestStat());
   return manifests;
+}
+
+/** The times of directories count too, because a file may have come and gone in between. */
+function isUntouched(before: ExtraFileListing, after: ExtraFileListing): boolean {
+  if (!sameListing(before, after)) return false;
+  return before.every(({ stat }, at) => stat.modifiedNs === after[at]?.stat.modifiedNs);
 }
 
 function sameSizes(left: WalSizes, right: WalSizes): boolean {

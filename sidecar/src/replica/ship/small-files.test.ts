@@ -1,0 +1,177 @@
+import { randomBytes } from "node:crypto";
+import { renameSync, statSync, utimesSync, writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { MetaMasterError } from "../../base/errors.ts";
+import type { FileHandle } from "../../base/file-system.ts";
+import { NodeFileSystem } from "../../base/system/node-file-system.ts";
+import { encodeImage } from "../../log/format/image-json.ts";
+import { World } from "../testing/replica-world.ts";
+import { shipDefaults } from "./ship-config.ts";
+import { GatedBucket } from "./testing/gated-bucket.ts";
+import { Bench } from "./testing/harness.ts";
+
+const KIB = 1024;
+
+/** 256 KiB in base64, and a reference for each file. */
+const imageBytesMax = (files: number): number => 350 * KIB + 500 * files;
+
+/** Each file appears whole, and replaces an earlier one. Returns the contents. */
+function unpack(directory: string, count: number, bytes: number, mode = 0o644): Buffer[] {
+  return Array.from({ length: count }, (_, index) => {
+    const content = randomBytes(bytes);
+    writeFileSync(`${directory}/new`, content, { mode });
+    renameSync(`${directory}/new`, `${directory}/page.${index}`);
+    return content;
+  });
+}
+
+describe("small extra files on the primary", () => {
+  let bench: Bench;
+  let bucket: GatedBucket;
+  // Only barriers begin rounds.
+  const config = { chunkBytes: 0, wal: { ...shipDefaults.wal, maxDelayMs: 60_000 } };
+  const imageBytes = async (): Promise<number> => (await encodeImage(bench.image())).length;
+  const areShipped = async (contents: readonly Buffer[]): Promise<boolean> => {
+    const files = await bench.replay();
+    return contents.every((it, at) => it.equals(files.get(`@extra/page.${at}`) ?? Buffer.of()));
+  };
+  const start = async (chunkBytes = shipDefaults.chunkBytes): Promise<void> => {
+    config.chunkBytes = chunkBytes;
+    bucket = new GatedBucket();
+    bench = await Bench.open({ config, bucket });
+    await bench.create();
+    bench.start();
+    await bench.barrier();
+  };
+  const rounds = async (): Promise<void> => {
+    for (let round = 0; round < 6; round++) await bench.barrier();
+  };
+  afterEach(() => bench.close());
+
+  test.each([
+    [60, 200],
+    [60, 25],
+    [4, 1024 + 200],
+  ])("%i files of %i KiB leave the image small", async (count, kib) => {
+    await start();
+    const contents = unpack(bench.directory, count, kib * KIB);
+    await rounds();
+    expect(await imageBytes()).toBeLessThan(imageBytesMax(count));
+    expect(await areShipped(contents)).toBe(true);
+  });
+
+  test("leave the image small if they come one by one", async () => {
+    await start();
+    for (let index = 0; index < 8; index++) {
+      writeFileSync(`${bench.directory}/${index}`, randomBytes(100 * KIB));
+      await bench.barrier();
+    }
+    await rounds();
+    expect(await imageBytes()).toBeLessThan(imageBytesMax(8));
+  });
+
+  test("need no object if they are tiny, or if they replace a file", async () => {
+    await start();
+    unpack(bench.directory, 3, 128 * KIB);
+    await rounds();
+    bucket.shut();
+    writeFileSync(`${bench.directory}/tiny`, randomBytes(KIB));
+    const contents = unpack(bench.directory, 3, 128 * KIB);
+    await bench.barrier();
+    expect(await areShipped(contents)).toBe(true);
+  });
+
+  test("are uploaded at once and in parallel above 8 MiB", async () => {
+    await start();
+    bucket.shut();
+    bucket.waiting = 0;
+    unpack(bench.directory, 60, 200 * KIB);
+    const barrier = bench.barrier();
+    await bench.until(() => bucket.waiting >= 16);
+    expect(bucket.waiting).toBe(16);
+    expect(bench.image().files.has("@extra/page.0")).toBe(false);
+    bucket.open();
+    await barrier;
+  });
+
+  test("don't make their own barrier wait for objects, and bring no damage into them", async () => {
+    await start();
+    const contents = unpack(bench.directory, 40, 25 * KIB);
+    // The last in the order of names.
+    const damaged = `${bench.directory}/page.9`;
+    utimesSync(damaged, 1000, 1000);
+    bucket.shut();
+    await bench.barrier();
+    writeFileSync(damaged, randomBytes(25 * KIB));
+    utimesSync(damaged, 1000, 1000);
+    bucket.open();
+    await rounds();
+    expect(await areShipped(contents)).toBe(true);
+  });
+
+  test("leave an image of version 0.1.0, some in each round", async () => {
+    // With such chunks, the image has room for all.
+    await start(2 ** 30);
+    const contents = unpack(bench.directory, 60, 25 * KIB);
+    await bench.barrier();
+    expect(await imageBytes()).toBeGreaterThan(60 * 25 * KIB);
+    await bench.die();
+    config.chunkBytes = shipDefaults.chunkBytes;
+    bench.restart();
+    bench.start();
+    await rounds();
+    const moved = bench.writer.entries.map(
+      ({ operations }) => operations.filter(({ type }) => type === "patch").length,
+    );
+    expect(moved.filter((count) => count > 0)).toEqual([16, 16, 16, 2]);
+    expect(await imageBytes()).toBeLessThan(imageBytesMax(60));
+    expect(await areShipped(contents)).toBe(true);
+  });
+});
+
+/** Respects read-only files, even if root runs the test. */
+class UnprivilegedFileSystem extends NodeFileSystem {
+  override async open(...call: Parameters<NodeFileSystem["open"]>): Promise<FileHandle> {
+    const [path, mode] = call;
+    if (mode === "readWrite" && (await this.stat(path))?.permissions === 0o444)
+      throw new MetaMasterError("FileDenied", `${path} is read-only.`);
+    return await super.open(...call);
+  }
+}
+
+describe("small extra files on a standby", () => {
+  let world: World;
+  beforeEach(async () => {
+    world = await World.open();
+  });
+  afterEach(() => world.close());
+
+  test.each(["follows", "restores"])(
+    "arrive in parallel, stay read-only and leave the state small if it %s",
+    async (how) => {
+      const { member: primary } = await world.primary();
+      const standby = world.member("b", { fs: new UnprivilegedFileSystem() });
+      if (how === "follows") await standby.follow();
+      // More than a standby keeps open.
+      unpack(primary.directory, 90, 25 * KIB, 0o444);
+      for (let round = 0; round < 7; round++) await primary.barrier();
+      await primary.checkpoint();
+      const gets = { running: 0, most: 0 };
+      const get = world.bucket.get.bind(world.bucket);
+      world.bucket.get = async (...call) => {
+        gets.most = Math.max(gets.most, ++gets.running);
+        if (gets.most < 4) await sleep(50);
+        return await get(...call).finally(() => gets.running--);
+      };
+      if (how === "restores") await standby.follow();
+      await standby.catchUp();
+      await standby.follower?.save();
+      expect(gets.most).toBeGreaterThanOrEqual(4);
+      expect(await world.differencesFromLog(standby)).toEqual([]);
+      expect(statSync(`${standby.directory}/page.50`).mode & 0o222).toBe(0);
+      const { size } = statSync(`${standby.directory}/.metamaster/state.json`);
+      expect(size).toBeLessThan(imageBytesMax(90));
+    },
+  );
+});
