@@ -178,6 +178,7 @@ const KINDS: Record<string, Kind> = {
   "tables that only a checkpoint has": { fill: (it) => addFiles(it, TABLES, TABLE_BYTES, ".sst") },
   "a closed database": { fill: async (it) => addTables(await it.create("closed")) },
   "large files": { fill: (it) => addFiles(it, 3, 2 * MIB), isChunked: true },
+  "small files": { fill: (it) => addFiles(it, 80, 200_000), isChunked: true },
 };
 
 interface Step {
