@@ -23,7 +23,7 @@ export function mayWaitForTables(
     );
     if (isConnected === false || deps.election.isCutOff) return false;
     if (to !== "") return !stop.aborted;
-    // A stop is followed by SIGKILL. Supervisors allow for twice the setting, and a pod for once.
+    // A stop is followed by SIGKILL. The systemd unit leaves twice the setting, and a pod once.
     const isPod = config.settings.election === "Lease";
     return !isPod && deps.clock.monotonicMs() - sinceMs <= config.stop.shipTimeoutMs;
   };
