@@ -13,6 +13,7 @@ class Master {
   /** Every state that the files were in. */
   readonly states = new Set<string>();
   readonly cuts: CutTaker;
+  readonly clock = new JumpingClock();
   manifest: ManifestStat = { name: "MANIFEST-000001", size: 10, inode: 1n };
   /** Overrides what a measurement shows of each extra file. */
   shown: Partial<FileStat> = {};
@@ -30,7 +31,7 @@ class Master {
       walSizes: async () => [{ number: 4, size: this.#measure(name) }],
     }));
     this.cuts = new CutTaker({
-      clock: new JumpingClock(),
+      clock: this.clock,
       list: async () => this.files.map((path) => ({ path, local: path, stat: this.#stat(path) })),
       stat: async (path) => this.#stat(path),
       databases: () => databases,
@@ -112,11 +113,32 @@ describe("a cut", () => {
   test("is taken again if a file has come and gone since the last one", async () => {
     const master = new Master(["db"], ["directory"]);
     master.shown = { kind: "directory" };
-    for (let count = 0; count < 3; count++) await master.cuts.take(signal);
+    for (let count = 0; count < 3; count++) {
+      await master.clock.sleep(1000, signal);
+      master.measurements = 0;
+      await master.cuts.take(signal);
+    }
+    expect(master.measurements).toBe(2);
     master.measurements = 0;
     // The file exists while the WAL is measured. Then the master writes, and removes the file.
     master.shown = { kind: "directory", modifiedNs: 2n };
     master.onMeasure = () => void (master.measurements === 2 && master.write("db"));
+    expect(sizesOf(await master.cuts.take(signal))[0]).toBe(1);
+  });
+
+  test("misses no file that came and went without a new time of its directory", async () => {
+    const master = new Master(["db"], ["directory"]);
+    master.shown = { kind: "directory" };
+    for (let count = 0; count < 3; count++) await master.cuts.take(signal);
+    master.files = ["directory", "journal"];
+    // After the first measurement, the master moves the journal's content into the WAL.
+    master.onMeasure = () => {
+      master.onMeasure = () => undefined;
+      queueMicrotask(() => {
+        master.write("db");
+        master.files = ["directory"];
+      });
+    };
     expect(sizesOf(await master.cuts.take(signal))[0]).toBe(1);
   });
 

@@ -3,6 +3,7 @@ import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
 import { sameFile, sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
+import { settledAfterMs } from "../../disk/files/listing.ts";
 import { sameManifest, type Cut, type ManifestStat, type WalSizes } from "./cut.ts";
 import { RestlessDirectories } from "./restless-directories.ts";
 
@@ -56,8 +57,10 @@ export class CutTaker {
   readonly #busyFiles = new Set<string>();
   readonly restless = new RestlessDirectories();
   #cuts = 0;
-  /** The listing at the end of the last try. `isResting`: it equals the one of the try before. */
+  /** The listing at the end of the last try. `isResting`: any later change shows in a time. */
   #last: { readonly listing: ExtraFileListing; readonly isResting: boolean } | undefined;
+  /** Since when all listings were the same, monotonic. */
+  #sameSinceMs = 0;
   /** What kept the last cut from being of one instant. Empty if it was. */
   unordered: readonly string[] = [];
 
@@ -111,8 +114,11 @@ export class CutTaker {
     const later = await manifestsOf(databases);
     const edited = databases.find((_, index) => !sameManifest(manifests[index], later[index]));
     if (edited !== undefined) return `the MANIFEST of ${edited.name}`;
+    const sameForMs = this.#deps.clock.monotonicMs() - this.#sameSinceMs;
     const listedAgain = await this.#deps.list();
-    const isResting = last !== undefined && isUntouched(last.listing, listedAgain);
+    const isSame = last !== undefined && isUntouched(last.listing, listedAgain);
+    if (!isSame) this.#sameSinceMs = this.#deps.clock.monotonicMs();
+    const isResting = isSame && listedAgain.every(({ stat }) => showsNewFiles(stat, sameForMs));
     this.#last = { listing: listedAgain, isResting };
     if (last?.isResting === true && !isResting) return await this.#try(givesUp);
     if (this.#deps.databases() !== databases) return "the set of databases";
@@ -201,6 +207,11 @@ async function manifestsOf(
 function isUntouched(before: ExtraFileListing, after: ExtraFileListing): boolean {
   if (!sameListing(before, after)) return false;
   return before.every(({ stat }, at) => stat.modifiedNs === after[at]?.stat.modifiedNs);
+}
+
+/** Times move in steps, so a directory that has just changed can change again and keep its time. */
+function showsNewFiles({ kind, modifiedNs }: FileStat, sameForMs: number): boolean {
+  return kind !== "directory" || sameForMs >= settledAfterMs(modifiedNs);
 }
 
 function sameSizes(left: WalSizes, right: WalSizes): boolean {
