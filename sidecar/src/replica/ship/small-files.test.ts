@@ -10,6 +10,7 @@ import { World } from "../testing/replica-world.ts";
 import { shipDefaults } from "./ship-config.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
+import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 
 const KIB = 1024;
 
@@ -29,6 +30,7 @@ function unpack(directory: string, count: number, bytes: number, mode = 0o644): 
 describe("small extra files on the primary", () => {
   let bench: Bench;
   let bucket: GatedBucket;
+  let fs: HookedFileSystem;
   // Only barriers begin rounds.
   const config = { chunkBytes: 0, wal: { ...shipDefaults.wal, maxDelayMs: 60_000 } };
   const imageBytes = async (): Promise<number> => (await encodeImage(bench.image())).length;
@@ -39,7 +41,8 @@ describe("small extra files on the primary", () => {
   const start = async (chunkBytes = shipDefaults.chunkBytes): Promise<void> => {
     config.chunkBytes = chunkBytes;
     bucket = new GatedBucket();
-    bench = await Bench.open({ config, bucket });
+    fs = new HookedFileSystem(new NodeFileSystem());
+    bench = await Bench.open({ config, bucket, fs });
     await bench.create();
     bench.start();
     await bench.barrier();
@@ -108,6 +111,26 @@ describe("small extra files on the primary", () => {
     bucket.open();
     await rounds();
     expect(await areShipped(contents)).toBe(true);
+  });
+
+  test.each([
+    ["leaves the image", 2, 1],
+    ["has no room in the image", 45, 9],
+  ])("stay whole if the master rewrites one that %s", async (_, count, index) => {
+    await start();
+    const longer = randomBytes(201 * KIB);
+    fs.before = (call, path) => {
+      if (call !== "open" || !path.endsWith(`/page.${index}`)) return;
+      fs.before = () => undefined;
+      writeFileSync(path, longer);
+    };
+    const contents = unpack(bench.directory, count, 200 * KIB);
+    await rounds();
+    await bench.replay((files) => {
+      const found = files.get(`@extra/page.${index}`) ?? longer;
+      expect(longer.equals(found) || contents[index]!.equals(found)).toBe(true);
+    });
+    expect(await areShipped(contents.with(index, longer))).toBe(true);
   });
 
   test("leave an image of version 0.1.0, some in each round", async () => {

@@ -277,8 +277,11 @@ async function planChunks(
     const chunks = await plan.run(signal);
     if (stat.size < known.size) extraFiles.lists.shrank(extraFile);
     const after = await handle.stat();
+    // A small file may have been rewritten, and a first copy has no old bytes that would show it.
+    const isFirstSmall = creates && !changes.isWritten && stat.size <= SMALL_FILE_BYTES_MAX;
     // Bytes that the master has appended since the cut were not read.
-    const hasOnlyGrown = after.size > stat.size && !plan.isOverwritten && !changes.isOverwritten;
+    const hasOnlyGrown =
+      after.size > stat.size && !isFirstSmall && !plan.isOverwritten && !changes.isOverwritten;
     const isExact = !plan.isChanged || hasOnlyGrown || sameFile(stat, after);
     if (!creates && chunks.length === 0 && found.size === stat.size && hasAccess(found, stat))
       return isExact;
