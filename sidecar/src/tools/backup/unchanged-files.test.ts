@@ -275,3 +275,14 @@ describe("a power failure can change a file and keep its time", () => {
     expect(cluster.fs.syncedInodes.has(ino)).toBe(true);
   });
 });
+
+describe("a mapped page takes writes without a new time until it is synced", () => {
+  afterEach(() => cluster.world.close());
+
+  test("so the primary syncs a new file that it will know by its time", async () => {
+    cluster = new Cluster(await World.open());
+    await cluster.found((it) => addFiles(it, 1, MIB));
+    const { ino } = files.statSync(cluster.path("000000"), { bigint: true });
+    expect(cluster.fs.syncedInodes.has(ino)).toBe(true);
+  });
+});

@@ -269,6 +269,8 @@ async function planChunks(
   const handle = await openOf(extraFile, fs);
   try {
     if (!isLastTry && changes.isOverwritten && !sameFile(stat, await handle.stat())) return false;
+    // No sweep compares this file again. After a sync, a write through a mapping moves its time.
+    if (state !== "unchanged" && !changes.isWritten) await handle.sync();
     const list = await (state === "unchanged"
       ? extraFiles.lists.get(extraFile)
       : extraFiles.listOf(extraFile));
