@@ -1,4 +1,12 @@
-import { linkSync, mkdirSync, readdirSync, renameSync, statSync, writeFileSync } from "node:fs";
+import {
+  linkSync,
+  mkdirSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { basename } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globals";
@@ -10,8 +18,16 @@ import { TABLE_PREFIX } from "../../log/format/entry.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import { markRestoring } from "../restore/restore.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
-import { diskFiles, eventually, rowCount, World, type Member } from "../testing/replica-world.ts";
+import {
+  deadline,
+  diskFiles,
+  eventually,
+  rowCount,
+  World,
+  type Member,
+} from "../testing/replica-world.ts";
 import { ImageLayout } from "../disk/files/image-layout.ts";
+import { FullDisk } from "./full-disk.ts";
 
 // The rule: a member reaches the end of the log if that fits on its disk. Otherwise it keeps its
 // files and downloads nothing (docs/decisions/0080).
@@ -211,6 +227,73 @@ test("the old tables stay if the bucket lacks a new one", async () => {
     if (key.startsWith(TABLE_PREFIX)) await world.bucket.delete(key, {});
   expect(await codeOf(recovers(standby))).toBe("TableMissing");
   expect(tablesOf(standby)).toEqual(tables);
+});
+
+describe("another table has the name and the size of a new one", () => {
+  beforeEach(async () => {
+    await compact();
+    await primary.die();
+    const table = database.tableFiles[0]!;
+    writeFileSync(`${standby.directory}/db/${basename(table)}`, Buffer.alloc(statSync(table).size));
+    await markRestoring(standby.deps, standby.follower!.image);
+    await standby.restart();
+  });
+
+  test("it makes way", async () => {
+    rmSync(`${standby.directory}/db/${tablesOf(standby)[0]}`);
+    standby.fs.leave(SPARE_BYTES);
+    expect(await recovers(standby)).toBe(true);
+  });
+
+  test.each([0, SPARE_BYTES, Infinity])(
+    "the old tables stay if the bucket lacks the new one (free: %d)",
+    async (free) => {
+      const tables = tablesOf(standby);
+      standby.fs.leave(free);
+      for (const [key] of world.bucket.entries())
+        if (key.includes(".sst")) await world.bucket.delete(key, {});
+      expect(await codeOf(recovers(standby))).toBe("TableMissing");
+      expect(tablesOf(standby)).toEqual(tables);
+    },
+  );
+});
+
+test("a table that only gets another name needs no room", async () => {
+  const found = await standby.deps.store.read();
+  if (found.found !== "state") throw new Error("The standby has no state.");
+  const { state } = found;
+  const [from, to] = [`db/${tablesOf(standby)[0]}`, "db/000999.sst"];
+  const renamed = <T>(map: ReadonlyMap<string, T>): Map<string, T> =>
+    new Map([...map].map(([path, value]) => [path === from ? to : path, value]));
+  renameSync(`${standby.directory}/${from}`, `${standby.directory}/${to}`);
+  const image = { ...state.image, files: renamed(state.image.files) };
+  const identities = renamed(state.identities);
+  await standby.deps.store.write({ ...state, role: "restoring", image, identities });
+  await database.ingest();
+  await primary.checkpoint();
+  standby.fs.leave(SPARE_BYTES);
+  await standby.restart();
+  expect(await recovers(standby)).toBe(true);
+});
+
+test("a staged copy that has taken the last byte goes", async () => {
+  await database.ingest(ROWS);
+  await primary.checkpoint();
+  await markRestoring(standby.deps, standby.follower!.image);
+  writeFileSync(`${standby.replica.folders.staging}/staged-0`, Buffer.alloc(5 * SPARE_BYTES));
+  standby.fs.leave(0);
+  await standby.restart();
+  expect(await recovers(standby)).toBe(true);
+});
+
+test("a crash after making room is repaired, although the state is a follower's", async () => {
+  await compact();
+  await new FullDisk(standby.deps).makeRoom(deadline());
+  expect(tablesOf(standby)).toEqual([]);
+  expect(await standby.deps.store.read()).toMatchObject({ state: { role: "follower" } });
+  await standby.restart();
+  expect(await recovers(standby)).toBe(true);
+  expect(standby.logged.has("warn", "repairing the files")).toBe(true);
 });
 
 async function rejoins(): Promise<boolean> {

@@ -27,7 +27,10 @@ export class FullDisk {
     return room.needed <= room.free + room.replacedBytes ? room : undefined;
   }
 
-  /** For a restore that has failed before it could make room. No follower may use the disk. */
+  /**
+   * For a restore that has failed before it could make room. No follower may use the disk. The
+   * state may still name the removed files, which `rollBack` notices.
+   */
   async makeRoom(signal: AbortSignal): Promise<void> {
     const room = await this.room(signal);
     if (room !== undefined) await removeReplaced(this.#deps.replica, room, signal);

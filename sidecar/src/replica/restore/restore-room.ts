@@ -7,13 +7,13 @@ import type { ImageState } from "../../log/format/image-state.ts";
 import { objectsOf } from "../../log/format/image.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import type { DiskImage } from "../disk/disk-image.ts";
-import { DOWNLOAD_NAME } from "../disk/files/own-folders.ts";
+import { DOWNLOAD_NAME, STAGED_NAME } from "../disk/files/own-folders.ts";
 import { listLocalFiles, localFilesOf, removeUnknownFiles } from "../disk/local-files.ts";
 import { OwnFiles } from "../disk/own-files.ts";
 import { bytesToFetch, checkFits, tableDigests, tableMissing } from "../disk/table-fetch.ts";
 import type { FetchRequest } from "../disk/table-fetch.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
-import type { KnownFiles } from "./restore-tables.ts";
+import type { KnownFiles, TableRestore } from "./restore-tables.ts";
 
 /** Old rows stay only on a disk that has this many times the size of the download free. */
 const SPARE_TIMES = 2;
@@ -36,6 +36,8 @@ interface Restoring {
   readonly disk: DiskImage;
   readonly image: ImageState;
   readonly known: KnownFiles;
+  /** After `reuse`. */
+  readonly tables: TableRestore;
 }
 
 /**
@@ -43,21 +45,22 @@ interface Restoring {
  * tables that it replaces stay for now, unless the download needs their room.
  */
 export async function withRoom<T>(
-  { replica, disk, image, known }: Restoring,
+  { replica, disk, image, known, tables }: Restoring,
   signal: AbortSignal,
   download: () => Promise<T>,
 ): Promise<T> {
   const isReused = reusedBy(image, known.image);
-  const { needed, free } = await spaceFor(replica, image);
+  const { needed, free } = await spaceFor(replica, image, tables);
   const keepsRows = needed > 0 && free >= SPARE_TIMES * needed;
   const makeRoom = async (): Promise<void> =>
-    await removeReplaced(replica, await findRoom(replica, image, known.image), signal);
+    await removeReplaced(replica, await findRoom(replica, image, known.image, tables), signal);
   if (needed > 0 && !keepsRows) await makeRoom();
   const own = await disk.own.names();
   const isKept = (path: ImagePath): boolean =>
     keepsRows && hasRows(path, image) && own.has(replica.layout.toLocal(path));
   await removeUnknown(replica, disk, image, (path) => isReused(path) || isKept(path));
-  if (!keepsRows) checkFits(replica.layout.layout.dataDirectory, await spaceFor(replica, image));
+  if (!keepsRows)
+    checkFits(replica.layout.layout.dataDirectory, await spaceFor(replica, image, tables));
   try {
     return await download();
   } catch (error) {
@@ -93,10 +96,15 @@ function reusedBy(image: ImageState, saved: ImageState): (path: ImagePath) => bo
   };
 }
 
-async function spaceFor(replica: ReplicaDeps, image: ImageState): Promise<Space> {
+/** Without `tables`, a file with the name and the size of a table counts as that table. */
+async function spaceFor(
+  replica: ReplicaDeps,
+  image: ImageState,
+  tables?: TableRestore,
+): Promise<Space> {
   const { fs, layout } = replica;
   const absent = new Map<string, FetchRequest>();
-  const present = new Set<string>();
+  const present = new Set(tables?.sources.keys());
   let needed = 0;
   for (const [path, file] of image.files) {
     if (file.kind === "small" || file.kind === "directory") continue;
@@ -104,7 +112,7 @@ async function spaceFor(replica: ReplicaDeps, image: ImageState): Promise<Space>
     if (file.kind !== "table") {
       const parts = file.kind === "append" ? [file] : objectsOf(file);
       needed += Math.max(0, parts.reduce((sum, { size }) => sum + size, 0) - (stat?.size ?? 0));
-    } else if (stat?.size === file.size) present.add(file.sha256);
+    } else if (tables === undefined && stat?.size === file.size) present.add(file.sha256);
     else absent.set(file.sha256, file);
   }
   const missing = [...absent.values()].filter(({ sha256 }) => !present.has(sha256));
@@ -117,6 +125,7 @@ export async function findRoom(
   replica: ReplicaDeps,
   image: ImageState,
   saved: ImageState,
+  tables?: TableRestore,
 ): Promise<Room> {
   const { fs, layout, folders } = replica;
   const own = await new OwnFiles(replica, localFilesOf(layout, saved)).names();
@@ -125,12 +134,17 @@ export async function findRoom(
   for (const { path, local, kind, size } of await listLocalFiles(replica, image)) {
     const file = image.files.get(path);
     // The masters of two members give the same numbers to different tables.
-    const isOther = file ? file.kind === "table" && file.size !== size : !isReused(path);
+    const isOther = file
+      ? file.kind === "table" && !(tables?.placed.has(path) ?? file.size === size)
+      : !isReused(path);
     if (kind === "file" && isOther && own.has(local)) replaced.push(local);
   }
-  for (const { name } of (await fs.stat(folders.incoming)) ? await fs.list(folders.incoming) : [])
+  const list: typeof fs.list = async (path) => ((await fs.stat(path)) ? await fs.list(path) : []);
+  for (const { name } of await list(folders.incoming))
     if (DOWNLOAD_NAME.test(name) && !wanted.has(basename(name, ".part")))
       replaced.push(`${folders.incoming}/${name}`);
+  for (const { name, kind } of await list(folders.staging))
+    if (kind === "file" && STAGED_NAME.test(name)) replaced.push(`${folders.staging}/${name}`);
   let replacedBytes = 0;
   // Only the last name of a file frees its space, and a quarantine may have one.
   const names = new Map<bigint, number>();
@@ -140,7 +154,12 @@ export async function findRoom(
     names.set(stat.inode, (names.get(stat.inode) ?? 0) + 1);
     if (names.get(stat.inode) === stat.links) replacedBytes += stat.size;
   }
-  return { ...(await spaceFor(replica, image)), replaced, replacedBytes };
+  const space = await spaceFor(replica, image, tables);
+  // A size doesn't prove that the disk has a new table.
+  const [missing, old] = [new Set(space.missing), tableDigests(saved.files)];
+  for (const file of tables ? [] : image.files.values())
+    if (file.kind === "table" && !old.has(file.sha256)) missing.add(file);
+  return { ...space, missing: [...missing], replaced, replacedBytes };
 }
 
 /** Throws `TableMissing` (corrupt) and removes nothing, unless the bucket has all new tables. */

@@ -17,6 +17,8 @@ import { syncFile } from "../disk/files/copy-file.ts";
 /** Files on this disk whose content is known from an earlier run, if they have an identity. */
 export type KnownFiles = Pick<LocalState, "image" | "identities">;
 
+type Tables = (readonly [ImagePath, TableFile])[];
+
 /**
  * Progress is saved after so many downloaded bytes. An interrupted restore continues from there.
  */
@@ -33,7 +35,7 @@ export class TableRestore {
   readonly #known: KnownFiles;
   readonly #knownDigests: ReadonlyMap<string, Digest>;
   /** Local paths by digest. */
-  readonly #sources = new Map<Digest, string>();
+  readonly sources = new Map<Digest, string>();
   readonly placed = new Map<ImagePath, FileIdentity>();
   fetchedBytes = 0;
   reusedBytes = 0;
@@ -48,17 +50,8 @@ export class TableRestore {
   }
 
   /** Calls `save` from time to time, when the tables in `placed` are durable. */
-  async run(
-    image: Pick<ImageState, "files">,
-    signal: AbortSignal,
-    save: () => Promise<void>,
-  ): Promise<void> {
-    const missing = await this.#reuse(image, signal);
-    // Another table of the same size may take the place of a source before it is linked.
-    const replaced = new Set(missing.map(([path]) => this.#replica.layout.toLocal(path)));
-    for (const [sha256, local] of this.#sources)
-      if (replaced.has(local)) this.#sources.delete(sha256);
-    const wanted = new Map<Digest, (readonly [ImagePath, TableFile])[]>();
+  async run(missing: Tables, signal: AbortSignal, save: () => Promise<void>): Promise<void> {
+    const wanted = new Map<Digest, Tables>();
     let total = 0;
     for (const each of missing) {
       const [, table] = each;
@@ -85,16 +78,13 @@ export class TableRestore {
   }
 
   /** Keeps tables that are already in place, and returns the others. */
-  async #reuse(
-    image: Pick<ImageState, "files">,
-    signal: AbortSignal,
-  ): Promise<(readonly [ImagePath, TableFile])[]> {
+  async reuse(image: Pick<ImageState, "files">, signal: AbortSignal): Promise<Tables> {
     const { fs, layout, progress } = this.#replica;
     await this.#indexKnown();
     const tables = [...image.files].filter(
       (each): each is [ImagePath, TableFile] => each[1].kind === "table",
     );
-    const missing: (readonly [ImagePath, TableFile])[] = [];
+    const missing: Tables = [];
     let checked = 0;
     for (const [path, table] of tables) {
       const local = layout.toLocal(path);
@@ -117,10 +107,14 @@ export class TableRestore {
       }
       // Another process may have written it without a sync.
       if (!known) await syncFile(fs, local);
-      this.#sources.set(sha256, local);
+      this.sources.set(sha256, local);
       this.placed.set(path, fileIdentity(stat));
       this.reusedBytes += table.size;
     }
+    // Another table of the same size may take the place of a source before it is linked.
+    const replaced = new Set(missing.map(([path]) => layout.toLocal(path)));
+    for (const [sha256, local] of this.sources)
+      if (replaced.has(local)) this.sources.delete(sha256);
     return missing;
   }
 
@@ -132,7 +126,7 @@ export class TableRestore {
       const local = layout.toLocal(path);
       const stat = await fs.stat(local);
       if (stat?.kind === "file" && this.#knownDigests.get(identityKey(stat)) === file.sha256)
-        this.#sources.set(file.sha256, local);
+        this.sources.set(file.sha256, local);
     }
   }
 
@@ -147,7 +141,7 @@ export class TableRestore {
     const there = await fs.stat(local);
     if (there !== undefined && there.kind !== "file") await this.#disk.displace(local);
     await this.#disk.directories.ensure(dirname(local));
-    const source = this.#sources.get(table.sha256);
+    const source = this.sources.get(table.sha256);
     const stat = source === undefined ? undefined : await fs.stat(source);
     if (
       source !== undefined &&
@@ -167,7 +161,7 @@ export class TableRestore {
       this.fetchedBytes += table.size;
     }
     this.#disk.directories.changed(dirname(local));
-    this.#sources.set(table.sha256, local);
+    this.sources.set(table.sha256, local);
     const placed = await fs.stat(local);
     if (placed !== undefined) this.placed.set(path, fileIdentity(placed));
   }

@@ -75,8 +75,9 @@ export async function restore(
     await disk.own.claim(newFilesOf(replica, image));
     await sink.finish(image);
     const tables = new TableRestore(replica, disk, new FileDigests(replica.fs), known);
-    const chunkBytes = await withRoom({ replica, disk, image, known }, signal, async () => {
-      await tables.run(image, signal, () =>
+    const missing = await tables.reuse(image, signal);
+    const chunkBytes = await withRoom({ replica, disk, image, known, tables }, signal, async () => {
+      await tables.run(missing, signal, () =>
         writeRestoring(deps, { image, identities: tables.placed }),
       );
       return await placeChunked(replica, disk, image, signal);
