@@ -4,7 +4,7 @@ import type { Member } from "../members/member.ts";
 import { testCluster } from "../testing/test-cluster.ts";
 import { actionText, testMember, testMembers } from "../testing/test-members.ts";
 import { cantWatchPod, having } from "../testing/test-reports.ts";
-import { nothing, type Action } from "./action.ts";
+import { nothing, wait, type Action } from "./action.ts";
 import { nextAction, type Goal } from "./next-action.ts";
 import { attemptsAfter, requestError, withFailures, type Attempts } from "./switchover-attempt.ts";
 
@@ -133,6 +133,31 @@ describe.each(reasons)("a switchover for %s", (_reason, ofPrimary, goal) => {
 
   test("continues if the primary has not stopped, or has only restarted", () => {
     for (const epoch of [1, 2, 3]) expect(actionText(step(epoch))).toBe("Switchover m-0");
+  });
+
+  test.each([{ isCompletingSwitchover: true }, { masterStart: { elapsedMs: 700_000 } }])(
+    "has failed if it goes back after a long start with %j",
+    (report) => {
+      const facts = { cluster: clusterAt(1), members: membersIn(2, "P0 S1 S2", report) };
+      attempts = attemptsAfter(attempts, facts, nothing, 700_000);
+      expect(actionText(step(3))).toBe("Switchover m-1");
+    },
+  );
+
+  test("has succeeded after ten minutes, also if another step waits", () => {
+    const facts = { cluster: clusterAt(1), members: membersIn(2, "P0 S1 S2") };
+    attempts = attemptsAfter(attempts, facts, wait("UpdatePaused", ""), 600_000);
+    expect(actionText(step(3))).toBe("Switchover m-0");
+  });
+
+  test.each([5, 100])("keeps a target that its checkpoint puts %d s behind", (lagSeconds) => {
+    const [target, other, primary] = membersIn(1, "S0 S1 P2");
+    const asked = { "metamaster.io/switchover-to": "m-0" };
+    const pod = {
+      metadata: { annotations: { ...ofPrimary.pod?.metadata?.annotations, ...asked } },
+    };
+    const members = [{ ...target!, lagSeconds }, other!, { ...primary!, ...ofPrimary, pod }];
+    expect(actionText(nextAction(members, { ...usual, ...goal }))).not.toBe("Switchover m-1");
   });
 
   test("is made again with a new spec", () => {

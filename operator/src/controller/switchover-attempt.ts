@@ -45,10 +45,13 @@ export function attemptsAfter(
       { target, revision, epoch, generation },
     ];
   }
-  if (action.type !== "Nothing" || !primary || pendingSwitchover(cluster)) return attempts;
-  // The primary may stay. But if its master fails soon, the one that had to leave may return.
-  const isNew = nowMs - Date.parse(primary.report?.since ?? "") < SETTLE_MS;
-  return isNew && attempts.some(({ target }) => target === primary.name) ? attempts : [];
+  if (!primary || pendingSwitchover(cluster)) return attempts;
+  if (attempts.every(({ target }) => target !== primary.name))
+    return action.type === "Nothing" ? [] : attempts;
+  // If the target's master fails soon, the member that had to leave may return.
+  const { since = "", masterStart, isCompletingSwitchover } = primary.report ?? {};
+  const isStarting = masterStart?.elapsedMs !== undefined || isCompletingSwitchover === true;
+  return isStarting || nowMs - Date.parse(since) < SETTLE_MS ? attempts : [];
 }
 
 /** Sets `hasFailedSwitchover` of the members. */

@@ -1,3 +1,4 @@
+import { SWITCHOVER_ANNOTATION } from "../../../api/src/labels.ts";
 import type { Spec, Status } from "../../../crds/src/index.ts";
 import {
   canTakeOver,
@@ -14,8 +15,6 @@ type Completed = NonNullable<Status["switchover"]>;
 
 /** A smaller lag says nothing about a standby, because the operator measures once a second. */
 export const CAUGHT_UP_SECONDS = 2;
-
-const lag = ({ lagSeconds = Infinity }: Member): number => lagSeconds;
 
 /**
  * Whether the member's node is Ready and not being drained. Such a node keeps its pods, and
@@ -34,6 +33,10 @@ export function bestTarget(
   maxLagSeconds: number,
   isAllowed: (member: Member) => boolean = () => true,
 ): Member | undefined {
+  // A running switchover keeps its target, which falls behind while it downloads the checkpoint.
+  const asked = presumedPrimary(members)?.pod.metadata?.annotations?.[SWITCHOVER_ANNOTATION];
+  const lag = ({ name, lagSeconds = Infinity }: Member): number =>
+    name === asked ? 0 : lagSeconds;
   return members
     .filter((each) => canTakeOver(each) && isOnGoodNode(each) && isAllowed(each))
     .filter((each) => lag(each) <= maxLagSeconds && !needsConsent(each))

@@ -42,6 +42,8 @@ export function isSeenOnlyLocally(
 ): boolean {
   if (primary.pod.spec?.nodeName !== operatorNode || hasRemoteSuccessor(primary, members))
     return false;
+  // If it has never had a successor, a NetworkPolicy may block only the members' port.
+  if ((primary.report?.successor?.drops ?? 0) === 0) return false;
   const standbys = remoteMembers(members, operatorNode).filter(canTakeOver);
   const cantConnect = ({ report }: Member): boolean =>
     report?.successor?.problem?.reason === "PrimaryUnreachable" &&

@@ -69,7 +69,9 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
   const { paused, policy } = cluster.spec.update;
   const seconds = proofSeconds(cluster.spec);
   const servedMs = status.servingSince === undefined ? -1 : nowMs - Date.parse(status.servingSince);
-  if (servedMs >= seconds * 1000 && !paused) return settled(facts, accepted);
+  // Until its first barrier, nothing shows that the canary's writes become durable.
+  const mayGoBack = primaryOf(members)?.report?.isCompletingSwitchover === true;
+  if (servedMs >= seconds * 1000 && !paused && !mayGoBack) return settled(facts, accepted);
   const canary: CanaryGoal = {
     revision,
     settings: (member) =>

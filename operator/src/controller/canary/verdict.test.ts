@@ -1,9 +1,11 @@
 import { expect, test } from "@jest/globals";
 import type { RolloutStatus } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
+import { render } from "../../objects/cluster-objects.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { message } from "../../testing/test-status.ts";
+import { changeOf, planRollout } from "./rollout-plan.ts";
 import { judge } from "./verdict.ts";
 
 const settings = JSON.stringify({ fallback: "m-0", timeoutSeconds: 5, ports: [] });
@@ -101,4 +103,15 @@ test.each<[string, object[]]>([
     reason: "it exited with code 7",
     lastLines: "a mistake",
   });
+});
+
+test.each([true, false])("a canary whose switchover may go back is unproven: %s", (mayGoBack) => {
+  const base = testCluster();
+  const stored = { ...render(base, "image"), revision: "new" };
+  const candidate = { ...stored, inputs: "next", revision: "next" };
+  const rollout = { ...statusAfter(old(1), leading(2))!, change: changeOf(base, candidate) };
+  const report = { ...member(1, 2, true).report!, isCompletingSwitchover: mayGoBack };
+  const facts = { cluster: { ...base, status: { rollout } }, members: leading(2, { report }) };
+  const plan = planRollout({ ...facts, stored, candidate, currentReplicas: 2, nowMs: 600_000 });
+  expect(plan.proven.revision).toBe(mayGoBack ? "new" : "next");
 });

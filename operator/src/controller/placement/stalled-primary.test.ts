@@ -269,6 +269,8 @@ test.each<[string, Report[], boolean]>([
   ["fails", [putFails], false],
   ["fails on all standbys", [putFails, putFails], false],
   ["fails on one of two standbys", [putFails, putWorks], true],
+  ["fails, beside a standby of version 0.1", [putFails, {}], false],
+  ["succeeds, beside a standby that makes none", [{ trialPut: {} }, putWorks], true],
   ["was not made", [{ trialPut: {} }], false],
   ["is from before the failure", [{ trialPut: { isOk: true, secondsAgo: 100 } }], false],
 ])("a primary without the bucket, if the trial put %s", (_what, reports, isReplaced) => {
@@ -306,7 +308,7 @@ test.each<[string, Member[], "True" | "Unknown", number]>([
   ["its only standby can't connect", [dropped, blocked], "Unknown", 1],
   ["no standby can connect", [dropped, blocked, standby(cantConnect, {}, 2)], "Unknown", 1],
   ["only a standby on its node can", [withSuccessor, blocked, neighbor], "Unknown", 1],
-  ["no standby ever could", [primary(), blocked], "Unknown", 0],
+  ["no standby ever could", [primary(), blocked], "True", 0],
   ["a standby on another node can", [dropped, blocked, standby({}, {}, 2)], "True", 0],
   [
     "its successor is on another node",

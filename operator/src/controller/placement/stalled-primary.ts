@@ -139,10 +139,7 @@ function symptomOf(primary: Member, facts: StallFacts): StallTimer["symptom"] | 
   if (report.masterStart?.elapsedMs !== undefined) return undefined;
   // The member acts on a failing health check itself, with the limits of `spec.health`.
   if (problemOf(report.problems, "Master") !== undefined) return undefined;
-  // If it has never had a successor, a NetworkPolicy may block only the members' port.
-  const wasReached = (report.successor?.drops ?? 0) > 0;
-  if (wasReached && isSeenOnlyLocally(primary, facts.members, facts.operatorNode))
-    return "Unreachable";
+  if (isSeenOnlyLocally(primary, facts.members, facts.operatorNode)) return "Unreachable";
   // Some masters open their port long before they serve.
   const hasServed = (port: number): boolean => report.serving?.usedPorts?.includes(port) === true;
   return hungPorts(facts, primary).some(hasServed) ? "NotAccepting" : undefined;
@@ -165,9 +162,10 @@ function witnessOf(
   { cluster, members, requested }: StallFacts,
   needsPut: boolean,
 ): Member | undefined {
-  const all = members
-    .filter((each) => !needsPut || each.report?.trialPut?.isOk !== false)
-    .filter((each) => canTakeOver(each) && !each.hasError && readsLog(each, cluster));
+  const fit = members.filter((one) => canTakeOver(one) && !one.hasError && readsLog(one, cluster));
+  // One member's put says more than the reads of those that try none.
+  const isTried = needsPut && fit.some(({ report }) => report?.trialPut?.isOk !== undefined);
+  const all = fit.filter(({ report }) => !isTried || report?.trialPut?.isOk === true);
   return (
     all.find(({ name }) => name === requested) ??
     bestTarget(all, Infinity) ??

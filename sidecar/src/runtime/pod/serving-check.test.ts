@@ -219,6 +219,18 @@ test("progress doesn't excuse a canary whose files can't be shipped", async () =
   expect(spare.role).toBe("Primary");
 });
 
+test("a short failure of shipping doesn't end a long start", async () => {
+  const { old, next, pod } = await start();
+  Object.assign(pod, { ready: false, cpuMs: () => next.clock.monotonicMs() });
+  await world.settle(old.member.switchover({ to: "next" }, never));
+  await world.pass(40_000);
+  faults["its files can't be shipped"]?.(pod, next);
+  await world.pass(2000);
+  next.shipper?.problems.clear("Shipping");
+  await world.pass(20_000);
+  expect([next.role, next.master.epochs]).toEqual(["Primary", [2]]);
+});
+
 test("a canary that wins an unplanned failover hands over in the same way", async () => {
   const { old, next, spare, pod } = await start();
   pod.ports = [];

@@ -53,6 +53,8 @@ interface Run {
   readonly sinceWallMs: number;
   /** Undefined: the last check succeeded. */
   failingSinceMs: number | undefined;
+  /** When its files could last be shipped. */
+  shippedMs: number;
   startMs: number | undefined;
   readonly limit: StartLimit;
   /** It has not served yet, but makes progress. Undefined until a check has found out. */
@@ -171,9 +173,10 @@ export class ServingCheck {
       return;
     }
     const failingMs = nowMs - (run.failingSinceMs ??= beforeMs);
+    if (this.#unshipped === undefined) run.shippedMs = nowMs;
     if (canary === undefined || failingMs < limitMs) return;
     // Clients can keep a master busy whose writes don't become durable.
-    if (run.isStarting && canary.isFixed !== true && this.#unshipped === undefined) return;
+    if (run.isStarting && canary.isFixed !== true && nowMs - run.shippedMs < limitMs) return;
     // The watch may be dead. Without the API server this throws, and no member could take over.
     const fresh = await this.#deps.pod.get(signal);
     if (run.problem === NOT_READY && fresh?.master?.isReady === true) run.failingSinceMs = nowMs;
@@ -216,6 +219,7 @@ export class ServingCheck {
         sinceMs,
         sinceWallMs: Math.floor((clock.wallMs() - CHECK_MS) / 1000) * 1000,
         failingSinceMs: sinceMs,
+        shippedMs: sinceMs,
         startMs: undefined,
         limit: new StartLimit(() => master.usage(), sinceMs),
         problem: "it is starting",
