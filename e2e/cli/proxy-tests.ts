@@ -267,7 +267,7 @@ export function proxyTests(program: () => string): void {
     const { socket } = await client();
     socket.write("half of a");
     await until(() => sent > 0);
-    const [connection] = sockets.filter((each) => each !== socket);
+    const connection = sockets.find(({ localAddress }) => localAddress === MASTER_HOST);
     const reset = once(connection ?? socket, "error");
     socket.resetAndDestroy();
     expect((await reset)[0]).toMatchObject({ code: "ECONNRESET" });
