@@ -63,8 +63,9 @@ export class ConformanceCheck implements BucketConformance {
     if (!this.#passed)
       await sleepOrNotified(clock, HEAD_START_MS, { notify: this.#requested, since: 0 }, signal);
     const onError = (error: unknown): void => {
-      // The log was read from it before, so a bucket that is missing now is only unreachable.
-      if (!isRetryable(error) && !hasCode(error, "BucketNotFound")) throw error;
+      // The log was read from it before, so the bucket and the credentials are right.
+      if (!isRetryable(error) && !hasCode(error, "BucketNotFound", "BucketAccessDenied"))
+        throw error;
       problems.set("Bucket", error, "Can't reach the bucket, retrying");
     };
     await retry({ clock, signal, pauseMs: exponentialBackoff(RETRY, random), onError }, () =>

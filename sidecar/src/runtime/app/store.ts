@@ -124,19 +124,18 @@ export async function storeOf(
 /** Settings that name files which are read again when they change. */
 export type RereadFiles = Pick<
   LoadedConfig["config"]["bucket"],
-  "caFile" | "encryptionKeysDirectory"
+  "caFile" | "credentialsDirectory" | "encryptionKeysDirectory"
 >;
 
 /** Whether the store may work later without a restart of this process. */
 export function isRetryable(
   error: unknown,
-  { caFile, encryptionKeysDirectory }: RereadFiles,
+  { caFile, credentialsDirectory, encryptionKeysDirectory }: RereadFiles,
 ): boolean {
   if (isKind(error, "transient")) return true;
   if (caFile !== undefined && hasCode(error, "BucketTlsInvalid")) return true;
   const needsKey =
     hasCode(error, "BucketEncryptionKeyMissing") || hasCode(error, "BucketEncryptionKeyInvalid");
   if (encryptionKeysDirectory !== undefined && needsKey) return true;
-  // A policy may be replaced just now, or the token service may start after the pod.
-  return hasCode(error, "BucketAccessDenied");
+  return credentialsDirectory !== undefined && hasCode(error, "BucketAccessDenied");
 }
