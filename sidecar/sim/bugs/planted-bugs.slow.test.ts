@@ -38,7 +38,7 @@ const startOf: Readonly<Record<string, number>> = {
   trustSegments: 10,
   ignorePrimarySettings: 12,
   believeCopiedLease: 3,
-  countRenewalsOfCopies: 5,
+  countRenewalsOfCopies: 36,
   takeCloneForRestart: 10,
   trustRunsOfClone: 8,
   waitForHungUploads: 29,

@@ -44,8 +44,15 @@ async function startEmpty(): Promise<void> {
 /** No pod may found a cluster while another one has the previous template. */
 async function replacePods(): Promise<void> {
   for (const ordinal of [0, 1]) {
-    await fixture.until(`pod ${ordinal} is replaced`, () => fixture.isPodGone(ordinal));
-    expect(await permit()).not.toBe(backup.bucket.url);
+    const permits: (string | undefined)[] = [];
+    await fixture.until(`pod ${ordinal} is replaced`, async () => {
+      const [given, isGone] = [await permit(), await fixture.isPodGone(ordinal)];
+      // Once the last old pod is gone, the permit may come at any moment.
+      if (!isGone) permits.push(given);
+      return isGone;
+    });
+    if (ordinal === 0) permits.push(await permit());
+    expect(permits).not.toContain(backup.bucket.url);
     await fixture.pods.create(ordinal, "r2");
   }
 }
