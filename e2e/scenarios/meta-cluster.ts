@@ -221,6 +221,7 @@ export class MetaCluster {
       imagePullPolicy: "Never",
       args: ["--db", "/data/meta", "--port", `${MASTER_PORT}`, "--host", "0.0.0.0"],
       ports: [{ name: "http", containerPort: MASTER_PORT }],
+      resources: { requests: { cpu: "100m" } },
       env: [
         ...(unmodified === true ? [{ name: "METAMASTER_URL", value: "" }] : []),
         ...(masterModule === undefined

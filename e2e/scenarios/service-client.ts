@@ -91,6 +91,8 @@ export class ServiceClient {
               "--",
               `http://${meta.name}-primary:${MASTER_PORT}/kv/`,
             ],
+            // Without it, a busy node stops the client for seconds, which looks like an outage.
+            resources: { requests: { cpu: "200m" } },
             securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ["ALL"] } },
           },
         ],
@@ -180,8 +182,15 @@ export async function whileServing(
       .toSorted((a, b) => b.ms - a.ms);
     await recordMeasurement(`client: ${name}`, { goalMs, interruptions, disagreement });
     expect(await findMissing(meta, await client.acknowledged())).toEqual([]);
-    if ((disagreement?.ms ?? 0) > (options.disagreementMsMax ?? DISAGREEMENT_MS_MAX))
-      throw new Error(`The status disagreed with the client: ${JSON.stringify(disagreement)}`);
+    if (disagreement && disagreement.ms > (options.disagreementMsMax ?? DISAGREEMENT_MS_MAX)) {
+      const during = writes.filter(
+        ({ atMs }) => atMs >= disagreement.atMs && atMs <= disagreement.atMs + disagreement.ms,
+      );
+      const failed = during.filter(({ isAcknowledged }) => !isAcknowledged).length;
+      throw new Error(
+        `The status disagreed with the client, while ${failed} of ${during.length} writes failed: ${JSON.stringify(disagreement)}`,
+      );
+    }
   } finally {
     over.abort();
     await client.stop();
