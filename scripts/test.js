@@ -10,6 +10,7 @@ import { once } from "node:events";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { availableParallelism, constants, setPriority } from "node:os";
 import { resolve } from "node:path";
+import { ALL_TESTS } from "../e2e/tools/all-tests.ts";
 import { cells } from "../sidecar/sim/damage-table.ts";
 
 /**
@@ -26,6 +27,8 @@ const RESULTS = ".cache/test-results";
 const SEEDS = 464;
 /** `make test` runs so many more. */
 const SAMPLE_SEEDS = 16;
+/** These cells have each pair of the table's values. */
+const DAMAGE_SEEDS = 216;
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
 
@@ -47,7 +50,7 @@ const suites = {
   // With three, so many steps run out of time and are repeated that it takes longer.
   cluster: jest("cluster", "--maxWorkers=2"),
   sim: simulator("sim", 1, SEEDS),
-  damage: simulator("damage", 1, cells.length, "--scenario=Damage"),
+  damage: simulator("damage", 1, ALL_TESTS ? cells.length : DAMAGE_SEEDS, "--scenario=Damage"),
   bench: {
     command: ["dist/bench/src/main.js", "--quick", `--summary=${RESULTS}/bench.json`],
     result: () => JSON.parse(readFileSync(`${RESULTS}/bench.json`, "utf8")),

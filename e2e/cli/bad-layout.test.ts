@@ -2,6 +2,7 @@ import { execFileSync } from "node:child_process";
 import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, jest, test } from "@jest/globals";
+import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import { KV_MASTER, MemberProcess } from "./member-process.ts";
 import { requireMount } from "./small-disk.ts";
@@ -87,7 +88,7 @@ test("the status names the exit code and the last lines of a master that can sta
   }
 });
 
-test("a master that removes its own database is replaced at once", async () => {
+slowTest("a master that removes its own database is replaced at once", async () => {
   const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
   const broken = join(alpha.directory, "broken");
   const master = `"${process.execPath}" "${KV_MASTER}" --db "${alpha.database}" --port 0`;
@@ -123,7 +124,7 @@ test("a new member halts on a directory with other files, and leaves them alone"
   await beta.untilRole("Standby");
 });
 
-test("a database behind a symbolic link is not replicated, so its master fails", async () => {
+slowTest("a database behind a symbolic link is not replicated, so its master fails", async () => {
   const alpha = cluster.member("alpha");
   mkdirSync(alpha.data);
   mkdirSync(join(cluster.root, "elsewhere"));

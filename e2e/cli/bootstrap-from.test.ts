@@ -4,6 +4,7 @@ import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test } from "@jest/globals";
+import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import { METAMASTER, type MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -72,23 +73,26 @@ test("a cluster starts with the state of another, and the two are independent fr
   expect((await gamma.cli("bootstrap")).err).toContain("ClusterExists");
 });
 
-test("a bootstrap to a time that is killed several times still copies the rows up to it", async () => {
-  const { alpha, rows } = await startClusterA();
-  const time = new Date().toISOString();
-  await sleep(2);
-  await put(await alpha.masterUrl(), "later", "of A");
-  const beta = memberOfB("beta", undefined, `time: "${time}"`);
-  for (let kill = 1; kill <= KILLS; kill++) {
-    const command = spawn(process.execPath, [METAMASTER, "bootstrap", "--config", beta.config]);
-    const ended = once(command, "exit");
-    await sleep(kill * 120);
-    command.kill("SIGKILL");
-    await ended;
-  }
-  await bootstrapAndRun(beta);
-  expect(await keysOf(beta)).toEqual(rows);
-  expect(existsSync(join(beta.data, ".metamaster/clone"))).toBe(false);
-});
+slowTest(
+  "a bootstrap to a time that is killed several times still copies the rows up to it",
+  async () => {
+    const { alpha, rows } = await startClusterA();
+    const time = new Date().toISOString();
+    await sleep(2);
+    await put(await alpha.masterUrl(), "later", "of A");
+    const beta = memberOfB("beta", undefined, `time: "${time}"`);
+    for (let kill = 1; kill <= KILLS; kill++) {
+      const command = spawn(process.execPath, [METAMASTER, "bootstrap", "--config", beta.config]);
+      const ended = once(command, "exit");
+      await sleep(kill * 120);
+      command.kill("SIGKILL");
+      await ended;
+    }
+    await bootstrapAndRun(beta);
+    expect(await keysOf(beta)).toEqual(rows);
+    expect(existsSync(join(beta.data, ".metamaster/clone"))).toBe(false);
+  },
+);
 
 test("a mistyped source founds nothing", async () => {
   mkdirSync(join(cluster.root, "a"));
@@ -110,21 +114,24 @@ test("no member begins without the copy, and a failed bootstrap can be corrected
   expect(await keysOf(beta)).toEqual(rows);
 });
 
-test("a member that lost the copied state copies it again only when an operator allows it", async () => {
-  const { rows } = await startClusterA();
-  const beta = memberOfB("beta");
-  expect(await beta.cli("bootstrap")).toMatchObject({ code: 0 });
-  rmSync(beta.database, { recursive: true });
-  beta.startKeyValueMaster();
-  await beta.untilStatusShows(/for the first upload/);
-  await beta.stop();
-  expect((await beta.cli("bootstrap")).err).toMatch(
-    /held the restored state of file:.*databases are gone.*remove .*cloned\.json/s,
-  );
-  rmSync(join(beta.data, ".metamaster/cloned.json"));
-  await bootstrapAndRun(beta);
-  expect(await keysOf(beta)).toEqual(rows);
-});
+slowTest(
+  "a member that lost the copied state copies it again only when an operator allows it",
+  async () => {
+    const { rows } = await startClusterA();
+    const beta = memberOfB("beta");
+    expect(await beta.cli("bootstrap")).toMatchObject({ code: 0 });
+    rmSync(beta.database, { recursive: true });
+    beta.startKeyValueMaster();
+    await beta.untilStatusShows(/for the first upload/);
+    await beta.stop();
+    expect((await beta.cli("bootstrap")).err).toMatch(
+      /held the restored state of file:.*databases are gone.*remove .*cloned\.json/s,
+    );
+    rmSync(join(beta.data, ".metamaster/cloned.json"));
+    await bootstrapAndRun(beta);
+    expect(await keysOf(beta)).toEqual(rows);
+  },
+);
 
 test("a bootstrap does not overwrite existing databases", async () => {
   await startClusterA();

@@ -6,6 +6,7 @@ import { beforeEach, expect, jest, test } from "@jest/globals";
 import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import { variants } from "../tools/all-tests.ts";
 import { freePort } from "../tools/free-port.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { until } from "../tools/wait.ts";
 import type { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -113,15 +114,18 @@ test("an undo after the data node's report brings back unreadable files, as a co
   expect(await read()).toEqual(UNREADABLE);
 });
 
-test("a write between an undo and taking it back gives files the content of others", async () => {
-  await startWith("Allow");
-  const slot = await write(OLD);
-  await write(LATER);
-  const replaced = await undo(slot);
-  await write(NEW);
-  await undo(replaced);
-  expect(await read()).toEqual({ ...intact(...OLD), "later-1": "new-1", "later-2": "new-2" });
-});
+slowTest(
+  "a write between an undo and taking it back gives files the content of others",
+  async () => {
+    await startWith("Allow");
+    const slot = await write(OLD);
+    await write(LATER);
+    const replaced = await undo(slot);
+    await write(NEW);
+    await undo(replaced);
+    expect(await read()).toEqual({ ...intact(...OLD), "later-1": "new-1", "later-2": "new-2" });
+  },
+);
 
 test.each(variants(["is taken back"], ["stays"]))(
   "in the guide's order every file is intact if the undo %s",

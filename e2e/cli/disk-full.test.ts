@@ -3,6 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { beforeAll, expect, jest, test } from "@jest/globals";
+import { slowTest } from "../tools/slow-test.ts";
 import { differingFiles, listKeys, put, tryPut, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 import { requireMount } from "./small-disk.ts";
@@ -45,7 +46,7 @@ async function untilStatusShowsFull(member: MemberProcess, source: ProblemSource
 
 const unable = { role: "Standby", canTakeOver: false, ineligibleReason: "DiskFull" };
 
-test("a primary with a full disk lists that until there is space", async () => {
+slowTest("a primary with a full disk lists that until there is space", async () => {
   if (!mountable) return;
   const alpha = cluster.member("alpha", { lease: "30s" });
   const disk = cluster.smallDisk(alpha.data, 16);
@@ -74,7 +75,7 @@ test("a primary with a full disk lists that until there is space", async () => {
   expect(alpha.output.match(/"msg":"Can't save the state of this disk/g)).toHaveLength(1);
 });
 
-test("a standby with a full disk reports it, and catches up once there is space", async () => {
+slowTest("a standby with a full disk reports it, and catches up once there is space", async () => {
   if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const beta = cluster.member("beta");
@@ -120,7 +121,7 @@ test("a member starts although downloads have taken the last byte of its disk", 
   await beta.untilRole("Standby");
 });
 
-test("a restore of a new member waits while the disk is full, then completes", async () => {
+slowTest("a restore of a new member waits while the disk is full, then completes", async () => {
   if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const rows = await putRows(await alpha.masterUrl());
@@ -221,7 +222,7 @@ test("a member on a full disk exits with 1 and leaves no files behind", async ()
   await put(await alpha.masterUrl(), "key", "value");
 });
 
-test("a standby with a full disk claims at most one epoch before there is space", async () => {
+slowTest("a standby with a full disk claims at most one epoch before there is space", async () => {
   if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const beta = cluster.member("beta");

@@ -1,6 +1,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
+import { slowTest } from "../tools/slow-test.ts";
 import { until } from "../tools/wait.ts";
 import { BucketFolder } from "./damaged-bucket.ts";
 import { listKeys, put, tryPut } from "./key-value.ts";
@@ -47,7 +48,7 @@ test("after the bucket lost its newest entries and a table, and then all disks, 
   expect(await listKeys(await gamma.masterUrl())).toEqual(rows.toSorted());
 });
 
-test("a standby stores a table again that the bucket and the primary have lost", async () => {
+slowTest("a standby stores a table again that the bucket and the primary have lost", async () => {
   const bucket = new BucketFolder(join(cluster.root, "bucket"));
   const alpha = await cluster.start("alpha", "Primary", options);
   await put(await alpha.masterUrl(), "flushed", "1");

@@ -4,6 +4,7 @@ import { describeStore } from "../servers/describe-store.ts";
 import { FaultProxy, type Fault } from "../servers/fault-proxy.ts";
 import { StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import { MemberProcess, type MemberOptions } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -198,7 +199,7 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     expect(await listKeys(await alpha.masterUrl())).toHaveLength(4);
   });
 
-  test("a copy of the running primary's directory halts, and says that it is one", async () => {
+  slowTest("a copy of the running primary's directory halts, and says that it is one", async () => {
     const alpha = await startPrimary();
     const copy = make("copy", "direct");
     copy.copyDataOf(alpha);

@@ -1,6 +1,7 @@
 import { afterAll, afterEach, beforeAll, expect, jest } from "@jest/globals";
 import { podTest as test } from "../tools/pod-test.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import { MasterContainer, type PodGate } from "./master-container.ts";
 import { type MemberProcess } from "./member-process.ts";
@@ -138,24 +139,27 @@ test("a refused switchover is reported on the pod and changes nothing", async ()
   await put(await alpha.member.masterUrl(), "a", "1");
 });
 
-test("with HoldStart, a fenced member names the missing permission to delete its pod and retries", async () => {
-  await pods.allow(withoutDelete);
-  const alpha = await run(ALPHA, "Primary", "4s", "HoldStart");
-  await put(await alpha.member.masterUrl(), "a", "1");
-  const beta = await run(BETA, "Standby", "4s", "HoldStart");
-  const { pid } = alpha.master;
-  if (pid === undefined) throw new Error("no master");
-  alpha.member.signal("SIGSTOP");
-  await untilExited(pid);
-  await beta.member.untilRole("Primary");
-  alpha.member.signal("SIGCONT");
-  await alpha.member.untilLogs(/KubeAccessDenied.*delete|delete.*KubeAccessDenied/s);
-  await alpha.member.untilProblem("Pod", "KubeAccessDenied", /Can't replace this pod.*delete/);
-  expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
-  await pods.allow(rules);
-  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
-  expect(await listKeys(await beta.member.masterUrl())).toEqual(["a"]);
-});
+slowTest(
+  "with HoldStart, a fenced member names the missing permission to delete its pod and retries",
+  async () => {
+    await pods.allow(withoutDelete);
+    const alpha = await run(ALPHA, "Primary", "4s", "HoldStart");
+    await put(await alpha.member.masterUrl(), "a", "1");
+    const beta = await run(BETA, "Standby", "4s", "HoldStart");
+    const { pid } = alpha.master;
+    if (pid === undefined) throw new Error("no master");
+    alpha.member.signal("SIGSTOP");
+    await untilExited(pid);
+    await beta.member.untilRole("Primary");
+    alpha.member.signal("SIGCONT");
+    await alpha.member.untilLogs(/KubeAccessDenied.*delete|delete.*KubeAccessDenied/s);
+    await alpha.member.untilProblem("Pod", "KubeAccessDenied", /Can't replace this pod.*delete/);
+    expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
+    await pods.allow(rules);
+    await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
+    expect(await listKeys(await beta.member.masterUrl())).toEqual(["a"]);
+  },
+);
 
 test("the processes of a pod that was deleted by force end and leave a new pod of that name alone", async () => {
   const alpha = await run(ALPHA, "Primary", "60s");
@@ -196,38 +200,44 @@ function report(pod: string, status: object): Promise<string> {
   return server.kubectl(["patch", "pod", pod, "--subresource=status", "--type=merge", "-p", patch]);
 }
 
-test("with HoldStart, a sidecar that restarts next to its running master ships the last writes and replaces its pod", async () => {
-  const alpha = await run(ALPHA, "Primary", "60s", "HoldStart");
-  await put(await alpha.member.masterUrl(), "a", "1");
-  await report(ALPHA, {
-    restartCount: 0,
-    state: { running: { startedAt: "2026-01-01T00:00:00Z" } },
-  });
-  alpha.member.signal("SIGKILL");
-  await alpha.member.ended;
-  alpha.member.startSidecar();
-  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
-  expect(alpha.member.output).toContain("was started in an earlier run, replacing its pod");
-  // It wins an epoch first, so that the last writes are in the log.
-  expect(alpha.member.output).toContain("won epoch 2");
-});
+slowTest(
+  "with HoldStart, a sidecar that restarts next to its running master ships the last writes and replaces its pod",
+  async () => {
+    const alpha = await run(ALPHA, "Primary", "60s", "HoldStart");
+    await put(await alpha.member.masterUrl(), "a", "1");
+    await report(ALPHA, {
+      restartCount: 0,
+      state: { running: { startedAt: "2026-01-01T00:00:00Z" } },
+    });
+    alpha.member.signal("SIGKILL");
+    await alpha.member.ended;
+    alpha.member.startSidecar();
+    await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
+    expect(alpha.member.output).toContain("was started in an earlier run, replacing its pod");
+    // It wins an epoch first, so that the last writes are in the log.
+    expect(alpha.member.output).toContain("won epoch 2");
+  },
+);
 
-test("with HoldStart, a restarted sidecar whose master has ended too replaces its pod, but not that of the new primary", async () => {
-  const alpha = await run(ALPHA, "Primary", "4s", "HoldStart");
-  const beta = await run(BETA, "Standby", "4s", "HoldStart");
-  alpha.member.signal("SIGKILL");
-  await alpha.member.ended;
-  await alpha.master.end();
-  await beta.member.untilRole("Primary");
-  await report(ALPHA, { restartCount: 1, state: { waiting: { reason: "CrashLoopBackOff" } } });
-  await report(BETA, {
-    restartCount: 0,
-    state: { running: { startedAt: "2026-01-01T00:00:00Z" } },
-  });
-  alpha.member.startSidecar();
-  await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
-  expect(await pods.uidOf(BETA)).toBe(beta.uid);
-});
+slowTest(
+  "with HoldStart, a restarted sidecar whose master has ended too replaces its pod, but not that of the new primary",
+  async () => {
+    const alpha = await run(ALPHA, "Primary", "4s", "HoldStart");
+    const beta = await run(BETA, "Standby", "4s", "HoldStart");
+    alpha.member.signal("SIGKILL");
+    await alpha.member.ended;
+    await alpha.master.end();
+    await beta.member.untilRole("Primary");
+    await report(ALPHA, { restartCount: 1, state: { waiting: { reason: "CrashLoopBackOff" } } });
+    await report(BETA, {
+      restartCount: 0,
+      state: { running: { startedAt: "2026-01-01T00:00:00Z" } },
+    });
+    alpha.member.startSidecar();
+    await pods.untilDeleted(ALPHA, alpha.uid, () => alpha.member.output);
+    expect(await pods.uidOf(BETA)).toBe(beta.uid);
+  },
+);
 
 test("a primary replaces its pod when the kubelet backs off from restarting its master", async () => {
   const alpha = await run(ALPHA, "Primary", "60s");

@@ -13,6 +13,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test as anyTest } from "@jest/globals";
 import { podTest as test } from "../tools/pod-test.ts";
 import { variants } from "../tools/all-tests.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import { MasterContainer } from "./master-container.ts";
 import {
@@ -183,18 +184,21 @@ test("sidecar and watchdog are killed together: a new watchdog stops the master"
   expect(await rowsOf(b.member)).toEqual(["a"]);
 });
 
-test("sidecar and watchdog are killed together: a new sidecar stops the master and waits for a watchdog", async () => {
-  const a = await primary("alpha");
-  a.member.signal("SIGKILL");
-  await a.watchdog.end();
-  await a.member.ended;
-  a.member.startSidecar();
-  await untilExited(a.pid);
-  await a.member.untilLogs("can't run without a watchdog");
-  expect(isLockedOut(a.member)).toBe(true);
-  a.watchdog.start();
-  expect(await rowsOf(a.member)).toEqual(["a"]);
-});
+slowTest(
+  "sidecar and watchdog are killed together: a new sidecar stops the master and waits for a watchdog",
+  async () => {
+    const a = await primary("alpha");
+    a.member.signal("SIGKILL");
+    await a.watchdog.end();
+    await a.member.ended;
+    a.member.startSidecar();
+    await untilExited(a.pid);
+    await a.member.untilLogs("can't run without a watchdog");
+    expect(isLockedOut(a.member)).toBe(true);
+    a.watchdog.start();
+    expect(await rowsOf(a.member)).toEqual(["a"]);
+  },
+);
 
 test("a standby without a watchdog is ineligible until the watchdog is back", async () => {
   const a = await primary("alpha", { lease: "3s" });
@@ -229,7 +233,7 @@ test("a sidecar without the socket of a watchdog does not start", async () => {
   });
 });
 
-test("a crashed master restarts in place without a new epoch", async () => {
+slowTest("a crashed master restarts in place without a new epoch", async () => {
   // The default lease of these tests may expire on a busy machine, which would be a new epoch.
   const a = pod("alpha", { lease: "60s" });
   await a.member.untilRole("Primary");
@@ -244,7 +248,7 @@ test("a crashed master restarts in place without a new epoch", async () => {
   expect((await a.member.status())?.["epoch"]).toBe(before);
 });
 
-test("a deleted pod ships its last writes and hands over at once", async () => {
+slowTest("a deleted pod ships its last writes and hands over at once", async () => {
   const a = pod("alpha", { lease: "60s" });
   await a.member.untilRole("Primary");
   const b = pod("beta", { lease: "60s" });
@@ -255,19 +259,22 @@ test("a deleted pod ships its last writes and hands over at once", async () => {
   expect(await rowsOf(b.member)).toEqual(["a"]);
 });
 
-test("two switchovers return the leadership to the first member without losing a row", async () => {
-  const a = pod("alpha", { lease: "60s" });
-  await a.member.untilRole("Primary");
-  await write(a.member, "a");
-  const b = pod("beta", { lease: "60s" });
-  await b.member.untilRole("Standby");
-  expect(await a.member.cli("switchover", "--to", "beta")).toMatchObject({ code: 0 });
-  expect(await rowsOf(b.member)).toEqual(["a"]);
-  await a.member.untilRole("Standby");
-  await write(b.member, "b");
-  expect(await b.member.cli("switchover", "--to", "alpha")).toMatchObject({ code: 0 });
-  expect(await rowsOf(a.member)).toEqual(["a", "b"]);
-});
+slowTest(
+  "two switchovers return the leadership to the first member without losing a row",
+  async () => {
+    const a = pod("alpha", { lease: "60s" });
+    await a.member.untilRole("Primary");
+    await write(a.member, "a");
+    const b = pod("beta", { lease: "60s" });
+    await b.member.untilRole("Standby");
+    expect(await a.member.cli("switchover", "--to", "beta")).toMatchObject({ code: 0 });
+    expect(await rowsOf(b.member)).toEqual(["a"]);
+    await a.member.untilRole("Standby");
+    await write(b.member, "b");
+    expect(await b.member.cli("switchover", "--to", "alpha")).toMatchObject({ code: 0 });
+    expect(await rowsOf(a.member)).toEqual(["a", "b"]);
+  },
+);
 
 const asRoot = process.getuid?.() === 0 ? test : anyTest.skip;
 asRoot(

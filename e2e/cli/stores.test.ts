@@ -6,6 +6,7 @@ import { describeStore, sampledStores } from "../servers/describe-store.ts";
 import { accessKey, accountKey, secretKey, StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { TlsProxy } from "../servers/tls-proxy.ts";
+import { variants } from "../tools/all-tests.ts";
 import { listKeys, put, tryPut, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -53,12 +54,11 @@ async function expectFailure(
   what: RegExp,
   remedy: RegExp,
 ): Promise<void> {
-  for (const args of [
-    ["probe"],
+  const readers = [
     ["log", "list"],
     ["restore", "--to", join(cluster.root, "to")],
-    ["run", "--", "true"],
-  ]) {
+  ];
+  for (const args of variants([["probe"], ["run", "--", "true"]], readers)) {
     const result = await cli(member, ...args);
     expect([args, result.code, result.all]).toEqual([args, code, expect.stringMatching(what)]);
     expect(result.all).toMatch(remedy);

@@ -7,6 +7,7 @@ import { buildTestMaster } from "../rocksdb/build-program.ts";
 import { installBinding, rocksdbjni, rocksdict } from "../rocksdb/other-languages.ts";
 import { installedOrSkipped } from "../tools/installed.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { progressOf, verifyRows } from "./test-master.ts";
 import { ALL_TESTS, variants } from "../tools/all-tests.ts";
 import { until } from "../tools/wait.ts";
@@ -235,7 +236,7 @@ test("OnSync protects the rows that a master appends to a large mapped file", as
   await loseEachAfterPromotion(members, 40);
 });
 
-test("a prepared transaction survives two machines that are lost in a row", async () => {
+slowTest("a prepared transaction survives two machines that are lost in a row", async () => {
   if (program === undefined) return;
   const master = program;
   const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name));

@@ -13,6 +13,7 @@ import { describeStore } from "../servers/describe-store.ts";
 import { FaultProxy } from "../servers/fault-proxy.ts";
 import { StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { until } from "../tools/wait.ts";
 import { RoleAwareMember } from "./role-aware-member.ts";
 
@@ -90,37 +91,40 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
     }
   });
 
-  test("doesn't stay stale after it has missed a whole WAL, a repair or a restart", async () => {
-    const [primary, pod] = await primaryAndPod();
-    // RocksDB alone would keep "first" in its memtable, where it hides the table's newer value.
-    pod.signalContainer("SIGSTOP");
-    await primary.post("flush");
-    await primary.write("row", "only in a table");
-    await primary.post("compact");
-    await primary.member.cli("checkpoint");
-    await until("the standby has removed its WALs", () => walsOf(pod).length === 0);
-    pod.signalContainer("SIGCONT");
-    await pod.untilReads("row", "only in a table");
+  slowTest(
+    "doesn't stay stale after it has missed a whole WAL, a repair or a restart",
+    async () => {
+      const [primary, pod] = await primaryAndPod();
+      // RocksDB alone would keep "first" in its memtable, where it hides the table's newer value.
+      pod.signalContainer("SIGSTOP");
+      await primary.post("flush");
+      await primary.write("row", "only in a table");
+      await primary.post("compact");
+      await primary.member.cli("checkpoint");
+      await until("the standby has removed its WALs", () => walsOf(pod).length === 0);
+      pod.signalContainer("SIGCONT");
+      await pod.untilReads("row", "only in a table");
 
-    // RocksDB alone would wait at the end of the removed file.
-    await primary.write("row", "in a WAL");
-    await pod.untilReads("row", "in a WAL");
-    pod.signalContainer("SIGSTOP");
-    await pod.member.stop();
-    for (const wal of walsOf(pod)) rmSync(wal);
-    pod.member.startSidecar();
-    await primary.write("row", "in the repaired WAL");
-    await pod.member.untilRole("Standby");
-    await until("the standby may be read", async () => {
-      const role = await (await fetch(`${pod.member.url}/v1/role`)).json();
-      return Object.hasOwn(role as object, "generation");
-    });
-    pod.signalContainer("SIGCONT");
-    await pod.untilReads("row", "in the repaired WAL");
+      // RocksDB alone would wait at the end of the removed file.
+      await primary.write("row", "in a WAL");
+      await pod.untilReads("row", "in a WAL");
+      pod.signalContainer("SIGSTOP");
+      await pod.member.stop();
+      for (const wal of walsOf(pod)) rmSync(wal);
+      pod.member.startSidecar();
+      await primary.write("row", "in the repaired WAL");
+      await pod.member.untilRole("Standby");
+      await until("the standby may be read", async () => {
+        const role = await (await fetch(`${pod.member.url}/v1/role`)).json();
+        return Object.hasOwn(role as object, "generation");
+      });
+      pod.signalContainer("SIGCONT");
+      await pod.untilReads("row", "in the repaired WAL");
 
-    await pod.member.end();
-    await pod.untilReads("row", 503);
-  });
+      await pod.member.end();
+      await pod.untilReads("row", 503);
+    },
+  );
 
   test("with rows in memory takes over only once it has loaded them", async () => {
     const [old, pod] = [await create("alpha"), await create("beta")];

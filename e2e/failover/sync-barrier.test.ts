@@ -130,18 +130,22 @@ test.each(variants(["replaced by a copy"], ["removed", "moved away"]))(
 const small = "--write-buffer=65536 --table-bytes=32768";
 const masters: Readonly<Record<string, Master>> = {
   "column families": { flags: `--sync --cfs=3 --add-cf=40 --drop-cf --atomic-flush ${small}` },
-  "two-phase commit": { flags: `--sync --2pc ${small}` },
   "ingested tables and short MANIFESTs": {
     flags: `--sync --ingest=2 --max-manifest=2000 ${small}`,
   },
   "a WAL directory of its own": { flags: `--sync --wal-dir=DIR/wal ${small}` },
+};
+const otherMasters: typeof masters = {
+  "two-phase commit": { flags: `--sync --2pc ${small}` },
   "a second database that is created after the first one has rows": {
     command: "journal",
     flags: "--sync",
   },
 };
 
-test.each(Object.entries(masters))("a master with %s loses no row", async (_name, master) => {
+const sampled = variants(Object.entries(masters), Object.entries(otherMasters));
+
+test.each(sampled)("a master with %s loses no row", async (_name, master) => {
   if (program === undefined) return;
   const primary = start("alpha", master);
   await primary.untilRole("Primary");

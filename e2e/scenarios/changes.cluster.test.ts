@@ -46,7 +46,7 @@ scenario("invalid changes are refused with a remedy and change nothing", async (
   expect(await meta.pods()).toEqual(before);
 });
 
-scenario("a second cluster with the same bucket prefix halts", async () => {
+scenario.slow("a second cluster with the same bucket prefix halts", async () => {
   const before = await meta.pods();
   await whileServing(meta, "same prefix", async (client) => {
     const options = { bucket: meta.bucket, replicas: 1 };

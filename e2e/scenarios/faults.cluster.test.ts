@@ -201,7 +201,7 @@ scenario.slow("no row is lost when sidecar and watchdog are killed together", as
 
 // Each of the following scenarios has a MetaMasterCluster of its own.
 
-scenario.concurrent("a missing Secret is named, and its creation needs no restart", async () => {
+scenario.slow("a missing Secret is named, and its creation needs no restart", async () => {
   const late = await MetaCluster.create(cluster, store, "late", { replicas: 2 });
   const credentials = { secretRef: { name: "late-bucket" } };
   late.change({ spec: { bucket: { ...late.bucket, region: "us-east-1", credentials } } });
@@ -223,7 +223,7 @@ scenario.concurrent("a missing Secret is named, and its creation needs no restar
   await late.delete();
 });
 
-scenario.concurrent(
+scenario(
   "with OnReply, clients see no row of an unmodified master that a crash can lose",
   async () => {
     const options = { replicas: 2, unmodified: true };
@@ -307,7 +307,7 @@ scenario.slow(
   },
 );
 
-scenario.concurrent("with OnSync, a master without the library is reported", async () => {
+scenario.slow("with OnSync, a master without the library is reported", async () => {
   const entryPoint = ["/bin/node", "/app/dist/examples/kv-master/src/main.js"];
   const bare = await MetaCluster.create(cluster, store, "bare", {
     replicas: 1,
@@ -325,7 +325,7 @@ scenario.concurrent("with OnSync, a master without the library is reported", asy
   await bare.delete();
 });
 
-scenario.concurrent("a cluster can start with the state of another one", async () => {
+scenario.slow("a cluster can start with the state of another one", async () => {
   const rows = await readRows(meta);
   const copy = await MetaCluster.create(cluster, store, "copy", {
     replicas: 2,
