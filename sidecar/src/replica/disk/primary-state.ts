@@ -24,10 +24,7 @@ export class PrimaryState {
   }
 
   /** See `saveCoveredManifests`. Throws the errors of the file system. One call at a time. */
-  saveCovered(
-    at: { readonly claim: Position; readonly slot: number },
-    manifests: ManifestPositions,
-  ): Promise<void> {
+  saveCovered(at: Position & { claim: Position }, manifests: ManifestPositions): Promise<void> {
     return saveCoveredManifests(this.#replica, at, manifests);
   }
 

@@ -316,7 +316,7 @@ describe("a former primary that has compacted", () => {
     await database.compact();
     const { size } = statSync(database.manifestFile);
     await primary.barrier();
-    while ((await readCoveredManifests(primary.replica, at)).get("db")?.end !== size)
+    while ((await readCoveredManifests(primary.replica, at, deadline())).get("db")?.end !== size)
       await sleep(10);
     await primary.die();
     await standby.lead();

@@ -163,7 +163,7 @@ export class LocalReplica {
     const found = await store.read();
     const before = found.found === "state" ? found.state.claim : undefined;
     const { slot } = image.position;
-    this.#coveredManifests = await readCoveredManifests(replica, { claim: before, slot });
+    this.#coveredManifests = await readCoveredManifests(replica, { claim: before, slot }, signal);
     const claimed = claimedImage(new Image(image), claim, epoch);
     await prepareForOpen({
       replica,

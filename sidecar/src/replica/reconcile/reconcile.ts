@@ -427,6 +427,7 @@ export class Reconciler {
   ): Promise<ReconcileResult> {
     const { image, forkedAt, state, how, trustTables, isOwn = false } = input;
     const claim = isOwn && trustTables ? state?.claim : undefined;
+    const { slot } = forkedAt;
     const diverged: Diverged = {
       image,
       forkedAt,
@@ -434,10 +435,7 @@ export class Reconciler {
       run: state?.runs.at(-1) ?? "unknown",
       different: await findDifferentFiles(this.#deps, image, isOwn, signal),
       trustTables,
-      coveredManifests: await readCoveredManifests(this.#deps.replica, {
-        claim,
-        slot: forkedAt.slot,
-      }),
+      coveredManifests: await readCoveredManifests(this.#deps.replica, { claim, slot }, signal),
     };
     const quarantine = await this.#quarantine.keep(diverged, signal);
     const result = await this.#restore(how, signal);

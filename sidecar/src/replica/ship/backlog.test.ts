@@ -1,10 +1,12 @@
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
-import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { BEGINNINGS } from "../testing/beginnings.ts";
 import { untilAborted } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
+import { sha256Hex } from "../../base/sha256.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
-import type { Operation } from "../../log/format/entry.ts";
+import { makeRecoveryWriter } from "../../log/claim.ts";
+import { logKey, type Operation, type ReadEntry } from "../../log/format/entry.ts";
 import { writeTable } from "../../rocksdb/testing/table-writer.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import {
@@ -87,7 +89,7 @@ async function untilSaved(primary: Member, database: ModelDatabase): Promise<voi
   for (;;) {
     const found = await primary.deps.store.read();
     const claim = found.found === "state" ? found.state.claim : undefined;
-    const covered = await readCoveredManifests(primary.replica, { claim, slot: Infinity });
+    const covered = await readCoveredManifests(primary.replica, { claim, slot: Infinity }, signal);
     if (covered.get("db")?.end === length) return;
     await world.clock.sleep(20, signal);
   }
@@ -199,6 +201,74 @@ test("a stop waits for no compacted table, and the old primary keeps no quaranti
   const reconciled = await primary.reconcile();
   expect(reconciled).toMatchObject({ state: "Following", how: "Rewound" });
   expect(reconciled).not.toHaveProperty("quarantine");
+});
+
+test("what version 0.1.0 has recorded as covered still counts", async () => {
+  const { primary, database } = await checkpointed();
+  await untilSaved(primary, database);
+  await primary.restart();
+  const { covered } = primary.replica.folders;
+  const [line = ""] = (await readFile(covered, "utf8")).split("\n");
+  const text = JSON.stringify({ ...JSON.parse(line), chain: undefined });
+  await writeFile(covered, `${text}\n${sha256Hex(Buffer.from(text))}\n`);
+  await primary.lead();
+  expect(primary.localReplica.lastEpoch.manifests.size).toBe(1);
+});
+
+/** The bucket loses the entry of five rows that are flushed since. `last` is the one before it. */
+async function loseFlushedRows(): Promise<{ primary: Member; last: ReadEntry }> {
+  const { primary, database } = await checkpointed();
+  const last = (await world.entries()).at(-1)!;
+  allowedPuts = 0;
+  await database.put(5);
+  await primary.barrier();
+  await database.flush();
+  await primary.barrier();
+  await untilSaved(primary, database);
+  await primary.restart();
+  allowedPuts = Infinity;
+  for (let slot = slotOf(primary); slot > last.position.slot; slot--)
+    await world.bucket.delete(logKey(slot), {});
+  return { primary, last };
+}
+
+const REFILLS = {
+  "the next claim": async () => undefined,
+  "a successor's release": async (primary, { header, position }) => {
+    const { bucket, clock, random, compression, cluster } = world;
+    const writer = await makeRecoveryWriter(
+      { cluster: cluster.uid, writer: { member: "b", nonce: "b".repeat(32) } },
+      { bucket, clock, random, compression, onError: () => undefined },
+    )(header, position, deadline());
+    for (let left = slotOf(primary) - position.slot; left > 0; left--) {
+      const kind = left > 1 ? "heartbeat" : "release";
+      await writer.append({ kind, operations: [], sequences: [], more: false }, deadline());
+    }
+  },
+  "own claims that began no term": async (primary, { header, position }) => {
+    await primary.reconcile();
+    for (let end = position, { epoch } = header; end.slot < slotOf(primary);)
+      end = (await primary.claim(end, ++epoch)).position;
+    await primary.restart();
+  },
+} satisfies Record<string, (primary: Member, last: ReadEntry) => Promise<void>>;
+
+describe.each(Object.entries(REFILLS))("if %s took the slots of lost rows", (_, refill) => {
+  test("a former primary keeps their table in a quarantine", async () => {
+    const { primary, last } = await loseFlushedRows();
+    await refill(primary, last);
+    await world.member("b").lead();
+    await primary.reconcile();
+    const kept = await readdir(primary.replica.folders.root, { recursive: true });
+    expect(kept).toContainEqual(expect.stringMatching(/^quarantine.*\.sst$/));
+  });
+
+  test("a restarted primary ships them again", async () => {
+    const { primary, last } = await loseFlushedRows();
+    await refill(primary, last);
+    await primary.lead();
+    expect(rowCount(await world.files())).toBe(30n);
+  });
 });
 
 test("a stop makes the last checkpoint if a flush may hide a write", async () => {

@@ -44,7 +44,7 @@ export class CoveredSaver {
     const manifests = this.#manifests;
     if (manifests === this.#saved) return;
     try {
-      await state.saveCovered({ claim: image.position, slot: writer.position.slot }, manifests);
+      await state.saveCovered({ claim: image.position, ...writer.position }, manifests);
       this.#saved = manifests;
     } catch (error) {
       logger.debug({ err: error }, `Can't save what the log covers: ${messageOf(error)}`);

@@ -3,6 +3,8 @@ import { hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Position } from "../../../log/format/entry.ts";
+import { readUnlessDamaged } from "../../../log/log-positions.ts";
+import type { LogReader } from "../../../log/log-types.ts";
 import type { LocalFolders } from "../files/local-folders.ts";
 
 const BYTES_MAX = 16 * 1024 * 1024;
@@ -20,6 +22,8 @@ const fileSchema = z.object({
   /** The chain digest of the epoch's claim. */
   claim: z.string(),
   slot: z.number(),
+  /** The chain digest of that slot. Version 0.1.0 wrote none. */
+  chain: z.string().optional(),
   manifests: z.array(z.tuple([z.string(), positionSchema])),
 });
 
@@ -39,21 +43,22 @@ interface Disk {
  */
 export async function saveCoveredManifests(
   { fs, folders }: Disk,
-  { claim, slot }: { readonly claim: Position; readonly slot: number },
+  { claim, slot, chain }: Position & { readonly claim: Position },
   manifests: ManifestPositions,
 ): Promise<void> {
-  const text = JSON.stringify({ claim: claim.chain, slot, manifests: [...manifests] });
+  const text = JSON.stringify({ claim: claim.chain, slot, chain, manifests: [...manifests] });
   const digest = sha256Hex(Buffer.from(text));
   await fs.writeFileAtomic(folders.covered, Buffer.from(`${text}\n${digest}\n`));
 }
 
 /**
- * Empty unless the file is intact, is of the epoch that began with `claim`, and the log reaches its
- * slot. Without it a member only does more work.
+ * Empty unless the file is intact, is of the epoch that began with `claim`, and the log has its
+ * entry at or before `slot`. Without it a member only does more work.
  */
 export async function readCoveredManifests(
-  { fs, folders }: Disk,
+  { fs, folders, reader }: Disk & { readonly reader: LogReader },
   { claim, slot }: { readonly claim: Position | undefined; readonly slot: number },
+  signal: AbortSignal,
 ): Promise<ManifestPositions> {
   const bytes = await fs.readFile(folders.covered, BYTES_MAX).catch((error: unknown) => {
     if (!hasCode(error, "FileNotFound", "FileTooLarge")) throw error;
@@ -62,6 +67,9 @@ export async function readCoveredManifests(
   const [text = "", digest] = Buffer.from(bytes).toString().split("\n");
   if (digest !== sha256Hex(Buffer.from(text))) return new Map();
   const { data } = fileSchema.safeParse(JSON.parse(text));
-  const applies = data !== undefined && data.claim === claim?.chain && data.slot <= slot;
-  return new Map(applies ? data.manifests : []);
+  if (data === undefined || data.claim !== claim?.chain || data.slot > slot) return new Map();
+  if (data.chain === undefined) return new Map(data.manifests);
+  // If the bucket has lost the entry, a release or a claim may have its slot.
+  const entry = await readUnlessDamaged(reader, data.slot, signal);
+  return new Map(entry !== "damaged" && entry?.position.chain === data.chain ? data.manifests : []);
 }
