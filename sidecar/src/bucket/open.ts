@@ -138,7 +138,7 @@ async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<
   const files = credentials instanceof FileCredentials ? credentials : undefined;
   const tokens =
     credentials instanceof FileCredentials ? new RenewingCredentials(clock) : credentials;
-  deps.onFiles?.(tokens);
+  if (tokens !== credentials) deps.onFiles?.(tokens);
   const auth = await openGcsAuth({ endpoint, authenticateCustomEndpoint, files, tokens, clock });
   const ca = await caOf(config, deps);
   const transport = await transportOf(config, ca);

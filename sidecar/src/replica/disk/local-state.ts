@@ -99,7 +99,9 @@ export function identitiesIn(
 }
 
 /** The digests of the tables that have an identity, by `identityKey`. */
-export function tableDigests(known: Pick<LocalState, "image" | "identities">): Map<string, Digest> {
+export function digestsByIdentity(
+  known: Pick<LocalState, "image" | "identities">,
+): Map<string, Digest> {
   const digests = new Map<string, Digest>();
   for (const [path, identity] of known.identities) {
     const file = known.image.files.get(path);

@@ -7,7 +7,7 @@ import { fileIdentity } from "../disk/disk-image.ts";
 import type { FileDigests } from "../disk/file-digests.ts";
 import {
   identityKey,
-  tableDigests,
+  digestsByIdentity,
   type FileIdentity,
   type LocalState,
 } from "../disk/local-state.ts";
@@ -46,7 +46,7 @@ export class TableRestore {
     this.#disk = disk;
     this.#digests = digests;
     this.#known = known;
-    this.#knownDigests = tableDigests(known);
+    this.#knownDigests = digestsByIdentity(known);
   }
 
   /** Calls `save` from time to time, when the tables in `placed` are durable. */

@@ -1,4 +1,5 @@
 import type { Clock } from "../../base/clock.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { sharedCall } from "../../base/concurrency/shared-call.ts";
 import type { Problems } from "../../base/problems.ts";
 import { problemOf } from "../../../../api/src/problems.ts";
@@ -7,6 +8,7 @@ import {
   type Requests,
   type StatusDocument,
 } from "../../../../api/src/status.ts";
+import { putDefaults } from "../../log/slot-put.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { BarrierEvidence } from "../durability/barrier-evidence.ts";
 import type { DirectConnections } from "../durability/direct-connections.ts";
@@ -179,7 +181,10 @@ export class RunningMember implements ServedMember {
   async tryPut(signal: AbortSignal): Promise<void> {
     const bucket = this.#replica()?.bucket.history.store.hedged;
     if (bucket === undefined) throw new Error("this member has not reached the bucket yet");
-    await new BucketStandbyAnswers(bucket).tryPut(0, this.member.status.member, signal);
+    const limit = { clock: this.#clock, ms: putDefaults.tryMs, signal, what: "a trial put" };
+    await withDeadline(limit, (inner) =>
+      new BucketStandbyAnswers(bucket).tryPut(0, this.member.status.member, inner),
+    );
   }
 
   status(): StatusDocument {

@@ -4,7 +4,6 @@ import {
   SWITCHOVER_ANNOTATION,
   TRY_PUT_ANNOTATION,
 } from "../../../../api/src/labels.ts";
-import { withDeadline } from "../../base/concurrency/deadline.ts";
 import type { TaskDeps } from "../../base/concurrency/run-task.ts";
 import { hasCode, messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -92,9 +91,6 @@ async function switchOver(
   }
 }
 
-/** The primary gives a put as long. */
-const PUT_MS_MAX = 5000;
-
 export interface TrialPutsDeps extends Pick<TaskDeps, "clock" | "logger"> {
   readonly watch: Pick<PodWatch, "views">;
   readonly served: {
@@ -116,9 +112,7 @@ export async function answerTrialPuts(deps: TrialPutsDeps, signal: AbortSignal):
     handled = annotations[TRY_PUT_ANNOTATION];
     const sentMs = clock.monotonicMs();
     try {
-      await withDeadline({ clock, ms: PUT_MS_MAX, signal, what: "a trial put" }, (inner) =>
-        served.tryPut(inner),
-      );
+      await served.tryPut(signal);
       served.trialPut = { isOk: true, sentMs };
     } catch (error) {
       signal.throwIfAborted();

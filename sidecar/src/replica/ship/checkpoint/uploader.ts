@@ -17,7 +17,7 @@ import type { ShippedImage } from "../source/shipped-image.ts";
 import { TableKeys, type StoredFile } from "./table-keys.ts";
 import { UploadEntries } from "./upload-entries.ts";
 import { UploadProgress } from "./upload-progress.ts";
-import { identityKey, tableDigests, type Identities } from "../../disk/local-state.ts";
+import { identityKey, digestsByIdentity, type Identities } from "../../disk/local-state.ts";
 import { syncFile } from "../../disk/files/copy-file.ts";
 
 const BACKOFF = { minMs: 200, maxMs: 15_000 };
@@ -97,7 +97,7 @@ export class Uploader {
     this.entries = new UploadEntries(deps.writer, backlogBytesMax, deps.signal);
     this.progress = new UploadProgress(deps.clock);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
-    this.#atClaim = tableDigests(deps);
+    this.#atClaim = digestsByIdentity(deps);
     for (const { key, size, sha256 } of deps.image.uploads.values()) {
       const twin = this.#fresh.get(sha256);
       if (twin !== undefined) this.#twins.push(twin);
