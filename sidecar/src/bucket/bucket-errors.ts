@@ -40,9 +40,8 @@ export function bucketError(
   });
 }
 
-export function bucketTimeout(context: ErrorContext, ms: number, cause?: unknown): MetaMasterError {
+export function bucketTimeout(context: ErrorContext, ms: number): MetaMasterError {
   return bucketError("BucketTimeout", context, `no answer within ${Math.round(ms)} ms.`, {
-    cause,
     details: { deadlineMs: Math.round(ms) },
   });
 }

@@ -27,7 +27,6 @@ interface Racer {
 interface Race {
   readonly round: number;
   readonly key: string;
-  readonly racers: readonly Racer[];
   /** The content of the object right after the race. */
   readonly held: Buffer;
 }
@@ -84,7 +83,7 @@ async function race(
     const loser = racers.some(({ body, outcome }) => outcome === "exists" && body.equals(held));
     return `${name}: the object contained ${loser ? "the bytes of a rejected create" : "bytes that no successful create wrote"}`;
   }
-  return { round, key, racers, held };
+  return { round, key, held };
 }
 
 async function runRacer(

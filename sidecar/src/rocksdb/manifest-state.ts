@@ -59,7 +59,6 @@ export class ManifestState {
   readonly #columnFamilies = new Map<number, MutableColumnFamily>([
     [0, newColumnFamily(0, "default")],
   ]);
-  #databaseId: string | undefined;
   #minLogNumberToKeep = 0;
   #previousLogNumber = 0;
   #nextFileNumber = 0;
@@ -84,7 +83,6 @@ export class ManifestState {
       const [tables, blobs] = [new Map(family.tables), new Map(family.blobs)];
       copy.#columnFamilies.set(id, { ...family, tables, blobs });
     }
-    copy.#databaseId = this.#databaseId;
     copy.#minLogNumberToKeep = this.#minLogNumberToKeep;
     copy.#previousLogNumber = this.#previousLogNumber;
     copy.#nextFileNumber = this.#nextFileNumber;
@@ -112,10 +110,6 @@ export class ManifestState {
    */
   get bypassedWal(): number {
     return this.#bypassedWal;
-  }
-
-  get databaseId(): string | undefined {
-    return this.#databaseId;
   }
 
   get minLogNumberToKeep(): number {
@@ -155,13 +149,11 @@ export class ManifestState {
   }
 
   /**
-   * The first WAL that recovery reads (db/db_impl/db_impl_open.cc). Without two-phase commit it
+   * The first WAL that recovery reads without two-phase commit (db/db_impl/db_impl_open.cc). It
    * skips WALs that every column family has flushed.
    */
-  oldestWalToReplay(twoPhaseCommit: boolean): number {
-    return twoPhaseCommit
-      ? this.oldestWalToKeep()
-      : Math.max(this.#minLogNumberToKeep, this.#oldestUnflushedWal());
+  oldestWalToReplay(): number {
+    return Math.max(this.#minLogNumberToKeep, this.#oldestUnflushedWal());
   }
 
   /** Has each of these column families flushed its rows of the WAL, or is it dropped? */
@@ -254,7 +246,6 @@ export class ManifestState {
     } else {
       this.#applyToColumnFamily(family, edit, end);
     }
-    if (edit.databaseId !== undefined) this.#databaseId = edit.databaseId;
     if (edit.previousLogNumber !== undefined) this.#previousLogNumber = edit.previousLogNumber;
     this.#minLogNumberToKeep = Math.max(this.#minLogNumberToKeep, edit.minLogNumberToKeep ?? 0);
     const largest = Math.max(edit.columnFamily, edit.maxColumnFamily ?? 0);

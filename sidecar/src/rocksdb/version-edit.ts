@@ -36,15 +36,10 @@ export interface VersionEdit {
   lastSequence?: bigint;
   maxColumnFamily?: number;
   minLogNumberToKeep?: number;
-  compactCursors: number;
   deletedTables: { level: number; number: number }[];
   addedTables: AddedTable[];
   addedBlobs: AddedBlob[];
   blobGarbage: AddedBlob[];
-  /** WALs that were created, or synced to a size (track_and_verify_wals_in_manifest). */
-  addedWals: { number: number; syncedSize: bigint | undefined }[];
-  /** WALs with smaller numbers were deleted. */
-  walsDeletedBefore?: number;
   addedColumnFamily?: string;
   droppedColumnFamily: boolean;
   /** The number of later edits in the same atomic group. */
@@ -73,12 +68,10 @@ export function decodeVersionEdit(payload: Uint8Array, where: string): VersionEd
 function emptyVersionEdit(): VersionEdit {
   return {
     columnFamily: 0,
-    compactCursors: 0,
     deletedTables: [],
     addedTables: [],
     addedBlobs: [],
     blobGarbage: [],
-    addedWals: [],
     droppedColumnFamily: false,
     fullHistoryTimestampLow: false,
     subcompactionProgress: false,
@@ -154,7 +147,6 @@ class EditDecoder {
       case 5:
         this.#need(this.#in.varint32(), "compaction cursor's level");
         this.#internalKey("compaction cursor");
-        edit.compactCursors++;
         return true;
       case 6: {
         const level = this.#need(this.#in.varint32(), "deleted file's level");
@@ -176,19 +168,16 @@ class EditDecoder {
         edit.blobGarbage.push(this.#blob(false));
         return true;
       case 8196:
-        this.#walAddition(this.#in);
+        this.#skipWalAddition(this.#in);
         return true;
       case 8197:
-        edit.walsDeletedBefore = this.#number("WAL deletion");
+        this.#number("WAL deletion");
         return true;
       case 8199:
-        this.#walAddition(this.#field("WAL addition"));
+        this.#skipWalAddition(this.#field("WAL addition"));
         return true;
       case 8200:
-        edit.walsDeletedBefore = this.#need(
-          this.#field("WAL deletion").safeVarint64(),
-          "WAL deletion",
-        );
+        this.#need(this.#field("WAL deletion").safeVarint64(), "WAL deletion");
         return true;
       case 8198:
         this.#field("full history timestamp");
@@ -281,16 +270,14 @@ class EditDecoder {
     }
   }
 
-  #walAddition(from: ByteReader): void {
-    const number = this.#need(from.safeVarint64(), "WAL number");
-    let syncedSize: bigint | undefined;
+  #skipWalAddition(from: ByteReader): void {
+    this.#need(from.safeVarint64(), "WAL number");
     for (;;) {
       const tag = this.#need(from.varint32(), "WAL's field");
       if (tag === 1) break;
       if (tag !== 2) this.#unsupported(`field ${tag} of a WAL`);
-      syncedSize = this.#need(from.varint64(), "WAL's synced size");
+      this.#need(from.varint64(), "WAL's synced size");
     }
-    this.#edit.addedWals.push({ number, syncedSize });
   }
 
   #internalKey(what: string): void {

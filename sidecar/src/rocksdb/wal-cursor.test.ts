@@ -172,7 +172,7 @@ describe.each(kinds)("a %s WAL", (_name, options) => {
 });
 
 describe("tails", () => {
-  const { bytes, records } = write(21, {}, 20);
+  const { bytes } = write(21, {}, 20);
 
   test.each([
     ["zeros", new Uint8Array(4096), "zeros"],
@@ -248,14 +248,6 @@ describe("tails", () => {
     cursor.feed(file.subarray(cursor.nextOffset));
     expect(cursor.wholeEnd).toBe(first.length + second.length);
   });
-
-  test("finds the last record within an offset", () => {
-    const cursor = open();
-    const found = cursor.feed(bytes).records;
-    expect(found.lastEndWithin(records[4]!.end)).toBe(records[4]!.end);
-    expect(found.lastEndWithin(records[4]!.end - 1)).toBe(records[3]!.end);
-    expect(found.lastEndWithin(records[0]!.end - 1)).toBeUndefined();
-  });
 });
 
 describe("special records", () => {
@@ -275,7 +267,6 @@ describe("special records", () => {
     const cursor = open();
     expect(cursor.feed(bytes).records.length).toBe(1);
     expect([cursor.state.kind, cursor.wholeEnd]).toEqual(["clean", bytes.length]);
-    expect(cursor.predecessor).toEqual({ number: 11n, size: 4096n, lastSequence: 77n });
     expect(cursor.snapshot().timestampSizes).toEqual([[3, 8]]);
   });
 

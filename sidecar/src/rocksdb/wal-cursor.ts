@@ -12,6 +12,8 @@ import { WHOLE_FRAME_BYTES_MAX, startOfRecord } from "./zstd-record.ts";
 /** kMaxSequenceNumber is 2^56 - 1 (db/dbformat.h). */
 const SEQUENCE_HIGH_MAX = 0x00ffffff;
 const COLUMN_FAMILIES_WITH_TIMESTAMPS_MAX = 100_000;
+/** The number, size and last sequence number of the previous WAL (track_and_verify_wals). */
+const PREDECESSOR_BYTES = 3 * 8;
 
 export type WalCompression = "none" | "zstd";
 /**
@@ -30,12 +32,6 @@ export interface WalCursorOptions {
   readonly file: string;
   /** Shared by the cursors of one database, because a transaction may span several WALs. */
   readonly sequenceCounter?: SequenceCounter;
-}
-
-export interface PredecessorWal {
-  readonly number: bigint;
-  readonly size: bigint;
-  readonly lastSequence: bigint;
 }
 
 /** The state of a cursor, to continue at `wholeEnd`. Can be stored as JSON. */
@@ -94,7 +90,6 @@ export class WalCursor {
   #frameBytes = 0;
   #compression: WalCompression = "none";
   #compressionRecordSeen = false;
-  #predecessor: PredecessorWal | undefined;
   #batches = 0;
   #lastLow = 0;
   #lastHigh = 0;
@@ -195,11 +190,6 @@ export class WalCursor {
    */
   get families(): ReadonlySet<number> | undefined {
     return this.#knowsFamilies ? this.#scan.families : undefined;
-  }
-
-  /** The previous WAL, if this one names it (since RocksDB 9.11, with track_and_verify_wals). */
-  get predecessor(): PredecessorWal | undefined {
-    return this.#predecessor;
   }
 
   feed(bytes: Uint8Array): WalFeed {
@@ -338,7 +328,7 @@ export class WalCursor {
     // After a gap, a commit may be counted with an older transaction of the same name.
     this.#lastUsed = this.#scan.markers.length > 0 ? 0 : (used ?? 0);
     if (used !== 0) this.#noteNumbered(used !== undefined);
-    this.#records.push(endOffset, low, high, count, used, this.#payloadBytes);
+    this.#records.push(endOffset, low, high, count, used);
     return undefined;
   }
 
@@ -367,14 +357,9 @@ export class WalCursor {
       case recordType.recyclableTimestampSizes:
         return this.#setTimestampSizes(body);
       case recordType.predecessorWal:
-      case recordType.recyclablePredecessorWal: {
-        const [number, size, lastSequence] = [body.fixed64(), body.fixed64(), body.fixed64()];
-        if (number === undefined || size === undefined || lastSequence === undefined) {
-          return { kind: "corrupt", reason: "a predecessor record that is too short" };
-        }
-        this.#predecessor = { number, size, lastSequence };
-        return undefined;
-      }
+      case recordType.recyclablePredecessorWal:
+        if (body.remaining >= PREDECESSOR_BYTES) return undefined;
+        return { kind: "corrupt", reason: "a predecessor record that is too short" };
       default:
         return unknownType(type);
     }

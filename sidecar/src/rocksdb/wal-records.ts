@@ -16,7 +16,6 @@ export class WalRecords {
   #sequencesHigh = noIntegers;
   #counts = noIntegers;
   #used = noFloats;
-  #sizes = noFloats;
 
   get length(): number {
     return this.#length;
@@ -40,11 +39,6 @@ export class WalRecords {
     return this.#at(this.#counts, index);
   }
 
-  /** The size of the payload in the file, which may be compressed. */
-  size(index: number): number {
-    return this.#at(this.#sizes, index);
-  }
-
   /** How many sequence numbers the record uses; undefined if unknown. See `SequenceCounter`. */
   sequencesUsed(index: number): number | undefined {
     const used = this.#at(this.#used, index);
@@ -60,25 +54,12 @@ export class WalRecords {
     return next > 0n ? next - 1n : 0n;
   }
 
-  /** The end of the last record that ends at or before `offset`, or undefined. */
-  lastEndWithin(offset: number): number | undefined {
-    let low = 0;
-    let high = this.#length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.end(middle) <= offset) low = middle + 1;
-      else high = middle;
-    }
-    return low === 0 ? undefined : this.end(low - 1);
-  }
-
   push(
     end: number,
     sequenceLow: number,
     sequenceHigh: number,
     count: number,
     used: number | undefined,
-    size: number,
   ): void {
     if (this.#length === this.#ends.length) this.#grow();
     const index = this.#length++;
@@ -87,7 +68,6 @@ export class WalRecords {
     this.#sequencesHigh[index] = sequenceHigh;
     this.#counts[index] = count;
     this.#used[index] = used ?? UNKNOWN;
-    this.#sizes[index] = size;
   }
 
   /** For fast comparisons: exact up to 2^53, monotonic above. */
@@ -108,7 +88,6 @@ export class WalRecords {
     this.#sequencesHigh = grown(this.#sequencesHigh, new Uint32Array(capacity));
     this.#counts = grown(this.#counts, new Uint32Array(capacity));
     this.#used = grown(this.#used, new Float64Array(capacity));
-    this.#sizes = grown(this.#sizes, new Float64Array(capacity));
   }
 }
 

@@ -24,7 +24,7 @@ function familyRecord(tag: number, family: number, ...strings: string[]): Uint8A
   return out.done();
 }
 
-test("counts operations by column family and visits every record", () => {
+test("counts operations and visits every record", () => {
   const seen: BatchRecord[] = [];
   const batch = buildBatch(99n, [
     { type: "put", key: "a", value: "1" },
@@ -35,23 +35,12 @@ test("counts operations by column family and visits every record", () => {
   ]);
   const summary = walkBatch(batch, "here", (each) => seen.push(each));
   expect([summary.sequence, summary.count, summary.sequencesUsed]).toEqual([99n, 3, 3]);
-  expect([...summary.columnFamilies]).toEqual([
-    [0, 1],
-    [300, 1],
-    [2, 1],
-  ]);
-  expect(
-    seen.map(({ kind, columnFamily, strings }) => [
-      kind,
-      columnFamily,
-      ...strings.map((each) => Buffer.from(each).toString()),
-    ]),
-  ).toEqual([
-    ["put", 0, "a", "1"],
-    ["delete", 300, "b"],
-    ["logData", 0, "x"],
-    ["noop", 0],
-    ["deleteRange", 2, "c", "d"],
+  expect(seen.map(({ kind, columnFamily, counted }) => [kind, columnFamily, counted])).toEqual([
+    ["put", 0, true],
+    ["delete", 300, true],
+    ["logData", 0, false],
+    ["noop", 0, false],
+    ["deleteRange", 2, true],
   ]);
 });
 

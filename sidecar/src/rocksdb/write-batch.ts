@@ -7,8 +7,6 @@ export interface BatchRecord {
   readonly columnFamily: number;
   /** False for markers and log data, which the header does not count. */
   readonly counted: boolean;
-  /** Key and value, begin and end, or xid. They are views of the payload. */
-  readonly strings: readonly Uint8Array[];
 }
 
 export interface BatchSummary {
@@ -17,9 +15,7 @@ export interface BatchSummary {
   readonly count: number;
   /** How many sequence numbers the batch uses. Undefined for the commit of a prepared transaction. */
   readonly sequencesUsed: number | undefined;
-  readonly kinds: ReadonlyMap<BatchRecordKind, number>;
-  /** Operations by column family. */
-  readonly columnFamilies: ReadonlyMap<number, number>;
+  readonly kinds: ReadonlySet<BatchRecordKind>;
 }
 
 /**
@@ -36,18 +32,16 @@ export function walkBatch(
   const count = input.fixed32();
   if (sequence === undefined || count === undefined)
     throw corrupt(where, 0, "a header that is too short");
-  const kinds = new Map<BatchRecordKind, number>();
-  const columnFamilies = new Map<number, number>();
+  const kinds = new Set<BatchRecordKind>();
   let counted = 0;
   let prepared = 0;
   let preparing: BatchRecordKind | undefined;
   while (input.remaining > 0) {
     const at = input.position;
-    const { layout, columnFamily, strings } = readRecord(input, where, visit !== undefined);
-    add(kinds, layout.kind);
+    const { layout, columnFamily } = readRecord(input, where);
+    kinds.add(layout.kind);
     if (layout.counted) {
       counted++;
-      add(columnFamilies, columnFamily);
       // With the write-committed policy. With the others, prepared records use sequence numbers.
       if (preparing === "beginPrepare") prepared++;
     }
@@ -56,26 +50,17 @@ export function walkBatch(
         throw corrupt(where, at, `a misplaced ${layout.kind}`);
       preparing = layout.kind === "endPrepare" ? undefined : layout.kind;
     }
-    visit?.({ kind: layout.kind, columnFamily, counted: layout.counted, strings });
+    visit?.({ kind: layout.kind, columnFamily, counted: layout.counted });
   }
   if (counted !== count) throw corrupt(where, 8, `${counted} instead of ${count} operations`);
   const commits = kinds.has("commit") || kinds.has("commitWithTimestamp");
-  return {
-    sequence,
-    count,
-    sequencesUsed: commits ? undefined : count - prepared,
-    kinds,
-    columnFamilies,
-  };
+  return { sequence, count, sequencesUsed: commits ? undefined : count - prepared, kinds };
 }
-
-const NO_STRINGS: readonly Uint8Array[] = [];
 
 function readRecord(
   input: ByteReader,
   where: string,
-  keep: boolean,
-): { layout: BatchLayout; columnFamily: number; strings: readonly Uint8Array[] } {
+): { layout: BatchLayout; columnFamily: number } {
   const at = input.position;
   const tag = input.byte() ?? 0;
   const layout = batchLayouts.get(tag);
@@ -87,17 +72,10 @@ function readRecord(
   }
   const columnFamily = layout.family ? input.varint32() : 0;
   if (columnFamily === undefined) throw corrupt(where, at, `a ${layout.kind} that is incomplete`);
-  const strings: Uint8Array[] = [];
-  for (let index = 0; index < layout.strings; index++) {
-    const value = keep ? input.lengthPrefixed() : input.skipLengthPrefixed() || undefined;
-    if (value === undefined) throw corrupt(where, at, `a ${layout.kind} that is incomplete`);
-    if (value !== true) strings.push(value);
-  }
-  return { layout, columnFamily, strings: keep ? strings : NO_STRINGS };
-}
-
-function add<K>(counts: Map<K, number>, key: K): void {
-  counts.set(key, (counts.get(key) ?? 0) + 1);
+  for (let index = 0; index < layout.strings; index++)
+    if (!input.skipLengthPrefixed())
+      throw corrupt(where, at, `a ${layout.kind} that is incomplete`);
+  return { layout, columnFamily };
 }
 
 function corrupt(where: string, at: number, what: string): MetaMasterError {

@@ -6,7 +6,6 @@ const DEPTH_MAX = 20;
 
 /** A YAML file that knows the line of every value. */
 export class ConfigDocument {
-  readonly file: string;
   readonly problems: readonly Problem[];
   /** Empty if the file has problems. */
   readonly value: Record<string, unknown>;
@@ -14,7 +13,6 @@ export class ConfigDocument {
   readonly #lines = new LineCounter();
 
   constructor(file: string, text: string) {
-    this.file = file;
     this.#document = parseDocument(text, {
       lineCounter: this.#lines,
       prettyErrors: false,

@@ -72,7 +72,6 @@ const uptimeSlackMs = 20;
 const outsideMsMax = 2000;
 
 interface Run {
-  readonly child: ChildProcess;
   readonly group: number;
   readonly exit: Promise<MasterExit>;
   watchdog: ChildWatchdog;
@@ -157,7 +156,6 @@ export class ChildMaster implements Master {
       throw error;
     }
     const run: Run = {
-      child,
       group: child.pid,
       exit: exit.promise,
       watchdog,

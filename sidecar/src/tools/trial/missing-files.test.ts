@@ -9,7 +9,7 @@ function surveyOf(names: string): Survey {
   return new Map(
     names.split(" ").map((name) => {
       const kind = KINDS[name.at(-1) ?? ""];
-      const entry = { kind: kind ?? "file", bytes: 1, allocatedBytes: 1, version: "" };
+      const entry = { kind: kind ?? "file", allocatedBytes: 1, version: "" };
       return [kind === undefined ? name : name.slice(0, -1), entry];
     }),
   );

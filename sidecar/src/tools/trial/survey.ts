@@ -7,8 +7,7 @@ export type EntryKind = "file" | "directory" | "link" | "socket" | "special";
 
 interface SurveyEntry {
   readonly kind: EntryKind;
-  readonly bytes: number;
-  /** Less than `bytes` if the file has holes. */
+  /** Less than its size if the file has holes. */
   readonly allocatedBytes: number;
   /** Differs after a write. */
   readonly version: string;
@@ -34,7 +33,6 @@ export function survey(root: string, isWanted = (_path: string): boolean => true
       if (stat === undefined) continue;
       entries.set(path, {
         kind: kindOf(stat),
-        bytes: Number(stat.size),
         allocatedBytes: Number(stat.blocks) * 512,
         version: versionOf(stat),
       });

@@ -107,8 +107,8 @@ test("a caller gets a complete state of its own", async () => {
   expect(state.lastFlushEnd).toBe(end);
   expect(tables).toEqual([1]);
   expect(state.columnFamilies.get(0)?.logNumber).toBe(4);
-  const { databaseId, previousLogNumber, largestColumnFamily, nextFileNumber, first } = state;
-  expect([databaseId, previousLogNumber, largestColumnFamily]).toEqual(["id", 2, 5]);
+  const { previousLogNumber, largestColumnFamily, nextFileNumber, first } = state;
+  expect([previousLogNumber, largestColumnFamily]).toEqual([2, 5]);
   expect([state.minLogNumberToKeep, nextFileNumber, state.lastSequence]).toEqual([3, 9, 7n]);
   expect(first).toEqual({
     nextFileNumber: 9,

@@ -371,7 +371,7 @@ export class ShippedDatabase implements CutDatabase {
     }
     // The image's MANIFEST may be gone. Only prepared transactions need a WAL that is flushed.
     if (this.#passedBelow === Infinity && !(await hasTwoPhaseCommit(fs, this.location.path)))
-      this.#passedBelow = this.manifest.state.oldestWalToReplay(false);
+      this.#passedBelow = this.manifest.state.oldestWalToReplay();
     const mayContinue =
       this.continuesImage && (!hasRolledOver || this.newTableBytes > this.#deps.backlogBytesMax);
     if (mayContinue || manifest.name === this.#announced) return;

@@ -499,7 +499,7 @@ export function findFlushedBelow(
   const next = passedBelow === Infinity ? 0 : passedBelow;
   const coming = wals.files.map(({ number }) => number).filter((number) => number >= next);
   const isGone = (number: number): boolean => wals.get(number)?.gone ?? true;
-  const first = Math.max(minimumWal, state.oldestWalToReplay(false));
+  const first = Math.max(minimumWal, state.oldestWalToReplay());
   const hasGap = shipped.some((number) => number > minimumWal && number < first && isGone(number));
   let flushedBelow = hasGap ? first : undefined;
   for (const number of [...shipped, ...coming].toSorted((left, right) => left - right)) {
