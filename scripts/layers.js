@@ -148,6 +148,7 @@ export const publicFiles = {
     "system/system-clock",
     "system/uptime",
     "system/young-generation",
+    "text",
     "utf8",
   ],
   rocksdb: [
@@ -290,7 +291,6 @@ export const publicFiles = {
     "app/verify-local",
     "config/address",
     "config/config-schema",
-    "config/document",
     "config/explain",
     "config/listen",
     "config/live-config",

@@ -11,6 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { messageOf } from "../../sidecar/src/base/errors.ts";
+import { isObject, tryParseJson } from "../../sidecar/src/base/text/json.ts";
 import { Failure, TimeoutFailure } from "./failure.ts";
 
 /** Options that are passed to kubectl. */
@@ -177,13 +178,9 @@ function noAnswer(error: Error, timeoutMs: number): Error {
 }
 
 function statusMessage(body: string): string {
-  try {
-    const status: unknown = JSON.parse(body);
-    if (typeof status === "object" && status !== null && "message" in status)
-      return String(status.message);
-  } catch {
-    // This answer is from `kubectl proxy`.
-  }
+  const status = tryParseJson(body);
+  if (isObject(status) && "message" in status) return String(status["message"]);
+  // This answer is from `kubectl proxy`.
   return `kubectl can't reach the API server: ${body.trim().slice(0, 500)}`;
 }
 

@@ -1,7 +1,7 @@
 import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
 import { nameOf } from "../../operator/src/base/object.ts";
-import { isRecord } from "../../operator/src/base/digest.ts";
 import { messageOf } from "../../sidecar/src/base/errors.ts";
+import { isObject, tryParseJson } from "../../sidecar/src/base/text/json.ts";
 import type { KubeApi } from "./kube-api.ts";
 
 const BYTES_MAX = 4 << 20;
@@ -101,14 +101,8 @@ function compare(a: string, b: string): number {
 
 /** The sidecar logs JSON; people read its message. */
 export function readable(text: string): { readonly level: string; readonly message: string } {
-  if (text.startsWith("{")) {
-    try {
-      const line: unknown = JSON.parse(text);
-      if (isRecord(line) && typeof line["msg"] === "string")
-        return { level: String(line["level"]), message: line["msg"] };
-    } catch {
-      // Another program's line.
-    }
-  }
+  const line = text.startsWith("{") ? tryParseJson(text) : undefined;
+  if (isObject(line) && typeof line["msg"] === "string")
+    return { level: String(line["level"]), message: line["msg"] };
   return { level: "", message: text };
 }

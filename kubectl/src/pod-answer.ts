@@ -1,4 +1,5 @@
 import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
+import { tryParseJson } from "../../sidecar/src/base/text/json.ts";
 import type { ProblemBody } from "../../sidecar/src/runtime/http/problem.ts";
 import type { CommandContext } from "./command-context.ts";
 import { Failure } from "./failure.ts";
@@ -33,12 +34,8 @@ export async function answerFromPod<T>(
 
 // oxlint-disable-next-line typescript/no-unnecessary-type-parameters
 function parsed<T>(text: string): T | undefined {
-  try {
-    // oxlint-disable-next-line typescript/no-unsafe-type-assertion
-    return JSON.parse(text) as T;
-  } catch {
-    return undefined;
-  }
+  // oxlint-disable-next-line typescript/no-unsafe-type-assertion
+  return tryParseJson(text) as T | undefined;
 }
 
 export function failureOf({ error, lastLine }: Answer<unknown>): Failure {

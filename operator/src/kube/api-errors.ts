@@ -1,4 +1,5 @@
 import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../../../api/src/labels.ts";
+import { tryParseJson } from "../../../sidecar/src/base/text/json.ts";
 import type { KubeObject, Manifest } from "../base/object.ts";
 import { isRecord } from "../base/digest.ts";
 import { shortened } from "../base/heap-bytes.ts";
@@ -50,11 +51,7 @@ export function statusCodeOf(error: unknown): number | undefined {
 export function apiMessage(error: unknown): string | undefined {
   const body = isRecord(error) ? error["body"] : undefined;
   if (typeof body !== "string") return messageOf(body);
-  try {
-    return messageOf(JSON.parse(body)) ?? body;
-  } catch {
-    return body;
-  }
+  return messageOf(tryParseJson(body)) ?? body;
 }
 
 function messageOf(status: unknown): string | undefined {

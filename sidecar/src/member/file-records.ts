@@ -1,6 +1,7 @@
 import { isErrorCode } from "../base/error-codes.ts";
 import { hasCode, messageOf } from "../base/errors.ts";
 import type { FileSystem } from "../base/file-system.ts";
+import { isObject } from "../base/text/json.ts";
 import type { Logger } from "../base/logger.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
 import { isHaltReason, type Halt } from "./failures/halt-reasons.ts";
@@ -125,9 +126,7 @@ function unreadable(path: string, why: string): Halt {
 type Fields = Readonly<Record<string, unknown>>;
 
 function fieldsOf(value: unknown): Fields {
-  return typeof value === "object" && value !== null && !Array.isArray(value)
-    ? Object.fromEntries(Object.entries(value))
-    : {};
+  return isObject(value) ? value : {};
 }
 
 function haltOf(value: unknown, path: string): Halt {

@@ -1,6 +1,7 @@
 import type { V1ContainerStatus, V1Job, V1Pod } from "@kubernetes/client-node";
 import * as z from "zod";
 import { SIDECAR_CONTAINER, type RunKind, type RunStatus } from "../../../../crds/src/index.ts";
+import { tryParseJson } from "../../../../sidecar/src/base/text/json.ts";
 import { nameOf } from "../../base/object.ts";
 import { createdAt } from "../../kube/job-pods.ts";
 import type { Store } from "../../objects/stores/store-access.ts";
@@ -143,11 +144,7 @@ export function commandError(pod: V1Pod | undefined): CommandError | undefined {
 }
 
 function errorIn(log: string): CommandError | undefined {
-  try {
-    return errorOutput.parse(JSON.parse(/^\{$[^]*^\}$/m.exec(log)?.[0] ?? "")).error;
-  } catch {
-    return undefined;
-  }
+  return errorOutput.safeParse(tryParseJson(/^\{$[^]*^\}$/m.exec(log)?.[0] ?? "")).data?.error;
 }
 
 /** The command knows only the files of a Secret, and the operator may not read Secrets. */

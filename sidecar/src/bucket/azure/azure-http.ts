@@ -3,6 +3,7 @@ import { toHttpHeadersLike } from "@azure/core-http-compat";
 import { createHttpHeaders } from "@azure/core-rest-pipeline";
 import type { HttpOperationResponse, IHttpClient, WebResource } from "@azure/storage-blob";
 import type { HttpRequest, HttpTransport } from "../../base/http-transport.ts";
+import { readText } from "../../base/text/read-text.ts";
 import { failureOf, StoreRejection, UnexpectedResponse } from "../store-errors.ts";
 
 /** A page of 1,000 objects with the longest names has about 2 MB. */
@@ -64,15 +65,9 @@ async function responseOf(
 }
 
 async function textOf(answer: IncomingMessage): Promise<string> {
-  const chunks: Buffer[] = [];
-  let size = 0;
-  const source: AsyncIterable<Buffer> = answer;
-  for await (const chunk of source) {
-    size += chunk.length;
-    if (size > TEXT_BYTES_MAX) throw new UnexpectedResponse("is too long");
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString();
+  const text = await readText(answer, TEXT_BYTES_MAX);
+  if (text === undefined) throw new UnexpectedResponse("is too long");
+  return text;
 }
 
 function rejectionOf({ statusCode, headers }: IncomingMessage, text: string): StoreRejection {

@@ -1,4 +1,5 @@
 import type { IdentityPoolClientOptions } from "google-auth-library";
+import { isObject, tryParseJson } from "../../base/text/json.ts";
 import {
   NoCredentials,
   type CredentialFiles,
@@ -117,19 +118,11 @@ export function gcsCredentialsOf(
 }
 
 function parse(text: string, path: string): Readonly<Record<string, unknown>> {
-  let value: unknown;
-  try {
-    value = JSON.parse(text);
-  } catch {
-    // Node's message quotes the text, which is secret.
-    throw new NoCredentials(`${path} is not valid JSON.`);
-  }
+  // The message of `JSON.parse` would quote the text, which is secret.
+  const value = tryParseJson(text);
+  if (value === undefined) throw new NoCredentials(`${path} is not valid JSON.`);
   if (!isObject(value)) throw new NoCredentials(`${path} is not a JSON object.`);
   return value;
-}
-
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function isType(type: unknown): type is GcsCredentials["type"] {

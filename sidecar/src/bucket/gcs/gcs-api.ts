@@ -1,5 +1,7 @@
 import { createHash, randomUUID } from "node:crypto";
 import type { IncomingMessage } from "node:http";
+import { field, tryParseJson } from "../../base/text/json.ts";
+import { readText } from "../../base/text/read-text.ts";
 import type { ListPage } from "../bucket.ts";
 import type { ObjectApi } from "../cloud/cloud-store.ts";
 import type { GcsAuth } from "./gcs-auth.ts";
@@ -55,7 +57,7 @@ export class GcsApi implements ObjectApi {
       signal,
       onProgress,
     });
-    if (at(created, "name") !== key) throw new UnexpectedResponse("doesn't name the object");
+    if (field(created, "name") !== key) throw new UnexpectedResponse("doesn't name the object");
   }
 
   /** Starts a resumable upload and returns the URL of its session. */
@@ -133,7 +135,9 @@ export class GcsApi implements ObjectApi {
   async headObject(key: string, signal: AbortSignal): Promise<number> {
     const url = this.#objectUrl(key);
     url.searchParams.set("fields", "size");
-    const size = Number(at(await this.#json({ method: "GET", url, headers: {}, signal }), "size"));
+    const size = Number(
+      field(await this.#json({ method: "GET", url, headers: {}, signal }), "size"),
+    );
     if (!Number.isSafeInteger(size))
       throw new StoreRejection(unexpectedAnswer("an object without a size"));
     return size;
@@ -149,16 +153,17 @@ export class GcsApi implements ObjectApi {
     // `a` and `a!`.
     if (startAfter !== undefined) url.searchParams.set("startOffset", `${startAfter}!`);
     const answer = await this.#json({ method: "GET", url, headers: {}, signal });
-    if (at(answer, "kind") !== "storage#objects") throw new UnexpectedResponse("is not a listing");
-    const items: unknown = at(answer, "items") ?? [];
+    if (field(answer, "kind") !== "storage#objects")
+      throw new UnexpectedResponse("is not a listing");
+    const items: unknown = field(answer, "items") ?? [];
     if (!Array.isArray(items))
       throw new StoreRejection(unexpectedAnswer("a listing without items"));
     const objects = items.map((item: unknown) => ({
-      key: String(at(item, "name")),
-      size: Number(at(item, "size") ?? 0),
-      modifiedMs: Date.parse(String(at(item, "timeCreated"))),
+      key: String(field(item, "name")),
+      size: Number(field(item, "size") ?? 0),
+      modifiedMs: Date.parse(String(field(item, "timeCreated"))),
     }));
-    return { objects, more: typeof at(answer, "nextPageToken") === "string" };
+    return { objects, more: typeof field(answer, "nextPageToken") === "string" };
   }
 
   async deleteObject(key: string, signal: AbortSignal): Promise<void> {
@@ -199,7 +204,7 @@ export class GcsApi implements ObjectApi {
     if (answer.statusCode !== 308) {
       // fake-gcs-server mistakes this status request for the end of the upload, and creates the
       // object from the bytes it has.
-      const made = Number(at(parseJson(await readAnswer(answer, answerBytesMax)), "size"));
+      const made = Number(field(parseJson(await readAnswer(answer, answerBytesMax)), "size"));
       if (made !== size)
         throw new StoreRejection(
           lostUpload(410, `the store completed it after ${made} of ${size} bytes`),
@@ -264,15 +269,10 @@ function failureFrom(
   id: string | string[] | undefined,
 ): StoreFailure {
   const requestId = typeof id === "string" ? { requestId: id.slice(0, 60) } : {};
-  let error: unknown;
-  try {
-    error = at(JSON.parse(text), "error");
-  } catch {
-    error = undefined;
-  }
-  const errors = at(error, "errors");
-  const reason = at(Array.isArray(errors) ? errors[0] : undefined, "reason");
-  const given = at(error, "message");
+  const error = field(tryParseJson(text), "error");
+  const errors = field(error, "errors");
+  const reason = field(Array.isArray(errors) ? errors[0] : undefined, "reason");
+  const given = field(error, "message");
   const message = typeof given === "string" ? given : text.slice(0, 200);
   // A missing bucket has the same reason as a missing object. `CloudBucket` knows the code of S3.
   if (status === 404 && /no such object/i.test(message))
@@ -280,18 +280,8 @@ function failureFrom(
   return { status, code: typeof reason === "string" ? reason : "HttpError", message, ...requestId };
 }
 
-function at(object: unknown, key: string): unknown {
-  return typeof object === "object" && object !== null ? Reflect.get(object, key) : undefined;
-}
-
 async function readAnswer(answer: IncomingMessage, maxBytes: number): Promise<string> {
-  const chunks: Buffer[] = [];
-  let size = 0;
-  const source: AsyncIterable<Buffer> = answer;
-  for await (const chunk of source) {
-    size += chunk.length;
-    if (size > maxBytes) throw new StoreRejection(unexpectedAnswer(`more than ${maxBytes} bytes`));
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString();
+  const text = await readText(answer, maxBytes);
+  if (text === undefined) throw new StoreRejection(unexpectedAnswer(`more than ${maxBytes} bytes`));
+  return text;
 }

@@ -1,4 +1,5 @@
 import type { MetaMasterError } from "../../base/errors.ts";
+import { isObject } from "../../base/text/json.ts";
 import { parseJson } from "./image-json.ts";
 import type {
   AcceptedLoss,
@@ -84,8 +85,7 @@ class Fields {
 
   /** A name that ends with `?` may be missing. */
   constructor(value: unknown, names: readonly string[], where: string, fail: Fail) {
-    if (typeof value !== "object" || value === null || Array.isArray(value))
-      throw fail(`${where} is not an object`);
+    if (!isObject(value)) throw fail(`${where} is not an object`);
     this.#values = new Map(Object.entries(value));
     this.#fail = fail;
     this.#where = where;

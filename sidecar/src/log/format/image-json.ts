@@ -1,4 +1,5 @@
 import { inSlices } from "../../base/concurrency/slices.ts";
+import { isObject } from "../../base/text/json.ts";
 import { decodeUtf8 } from "../../base/utf8.ts";
 import type { MetaMasterError } from "../../base/errors.ts";
 import { chunksFault } from "./chunks.ts";
@@ -23,9 +24,6 @@ const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 const PERMISSIONS_MAX = 0o7777;
 const ID_MAX = 0xffff_fffe;
 const CLAIMS_MAX = 10_000_000;
-
-const isObject = (value: unknown): value is Raw =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
 
 const byName = ([a]: readonly [string, unknown], [b]: readonly [string, unknown]): number =>
   a < b ? -1 : 1;

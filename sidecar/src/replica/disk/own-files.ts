@@ -1,6 +1,7 @@
 import { basename, dirname } from "node:path";
 import { hasCode } from "../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../base/file-system.ts";
+import { tryParseJson } from "../../base/text/json.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { Directories } from "./files/directories.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "./files/file-access.ts";
@@ -220,13 +221,9 @@ export class OwnFiles {
 }
 
 function decodeLine(line: string): string[] {
-  try {
-    const path: unknown = JSON.parse(line);
-    return typeof path === "string" ? [path] : [];
-  } catch {
-    // The write of this line was not completed, so its file was never created.
-    return [];
-  }
+  // If the write of a line was not completed, its file was never created.
+  const path = tryParseJson(line);
+  return typeof path === "string" ? [path] : [];
 }
 
 /** RocksDB begins each line of its text log with the time. */

@@ -1,4 +1,5 @@
 import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
+import { isObject, tryParseJson } from "../../base/text/json.ts";
 import { databaseNames, EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
@@ -165,12 +166,8 @@ export async function copiedState(
 /** Empty if it is damaged: it only matters until the cluster has begun, and then none does. */
 async function readRecord(fs: FileSystem, path: string): Promise<Record<string, unknown>> {
   const text = Buffer.from(await fs.readFile(path, RECORD_BYTES_MAX)).toString();
-  try {
-    const record: unknown = JSON.parse(text);
-    return typeof record === "object" ? { ...record } : {};
-  } catch {
-    return {};
-  }
+  const record = tryParseJson(text);
+  return isObject(record) ? record : {};
 }
 
 function wantedOf({ url, slot, time, backup }: CloneSource): object {

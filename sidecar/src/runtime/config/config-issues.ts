@@ -1,5 +1,6 @@
 import type * as z from "zod";
 import { parseDuration } from "../../../../api/src/duration.ts";
+import { field } from "../../base/text/json.ts";
 import { redact } from "../../bucket/store-errors.ts";
 import { nodeAt, pathText, settingsBelow, type SchemaNode } from "./schema-walk.ts";
 import { nearest } from "./suggest.ts";
@@ -31,7 +32,7 @@ export function explainIssue(issue: z.core.$ZodIssue, input: unknown): PlainIssu
   }
   const path = describedPath(issue.path);
   const node = nodeAt(path);
-  const found = valueAt(input, issue.path);
+  const found = field(input, ...issue.path);
   const expected = node?.expected ?? `a section with ${keysText(node)}`;
   if (found === undefined) return [{ path, message: `missing, expected ${expected}` }];
   const message = `expected ${expected}, found ${show(found)}${hintFor(found, node)}`;
@@ -60,15 +61,6 @@ export function unknownKey(parent: readonly PropertyKey[], key: string): string 
     return `unknown setting; did you mean ${elsewhere.map(({ path }) => path).join(" or ")}?`;
   if (keys.length === 0) return "unknown setting";
   return `unknown setting; ${parent.length === 0 ? "the file" : pathText(parent)} can have ${keys.join(", ")}`;
-}
-
-export function valueAt(input: unknown, path: readonly PropertyKey[]): unknown {
-  let value = input;
-  for (const part of path) {
-    if (typeof value !== "object" || value === null) return undefined;
-    value = Reflect.get(value, part);
-  }
-  return value;
 }
 
 const SHOWN_MAX = 120;

@@ -1,5 +1,6 @@
 import { isMap, isPair, isScalar, LineCounter, parseDocument, type Document } from "yaml";
 import { messageOf } from "../../base/errors.ts";
+import { isObject } from "../../base/text/json.ts";
 import type { Problem } from "./config-issues.ts";
 
 const DEPTH_MAX = 20;
@@ -35,7 +36,7 @@ export class ConfigDocument {
         });
       }
     }
-    if (isPlainObject(value)) this.value = value;
+    if (isObject(value)) this.value = value;
     else {
       this.value = {};
       problems.push({
@@ -76,9 +77,4 @@ export class ConfigDocument {
     const offset: unknown = Array.isArray(range) ? range[0] : undefined;
     return typeof offset === "number" ? offset : undefined;
   }
-}
-
-/** Whether a value from YAML or JSON is a mapping, and not a list, a scalar or null. */
-export function isPlainObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }

@@ -1,6 +1,6 @@
+import { field } from "../../base/text/json.ts";
 import { redact } from "../../bucket/store-errors.ts";
 import type { LoadedConfig } from "./load-config.ts";
-import { valueAt } from "./config-issues.ts";
 import { pathText, schemaRoot, type SchemaNode } from "./schema-walk.ts";
 
 export interface ExplainedSetting {
@@ -24,7 +24,7 @@ function explainNode(
   if (node.children.length > 0)
     return node.children.flatMap((child) => explainNode(loaded, child, [...path, child.key]));
   const { element, advanced } = node;
-  const list = valueAt(loaded.input, path);
+  const list = field(loaded.input, ...path);
   if (element !== undefined && element.children.length > 0 && Array.isArray(list))
     return list.flatMap((_, index) => explainNode(loaded, element, [...path, index]));
   return [
@@ -43,8 +43,8 @@ function shownValue(
   { defaultValue }: SchemaNode,
   path: readonly PropertyKey[],
 ): unknown {
-  const used = valueAt(config, path);
-  const value = typeof used === "string" ? used : (valueAt(input, path) ?? defaultValue ?? null);
+  const used = field(config, ...path);
+  const value = typeof used === "string" ? used : (field(input, ...path) ?? defaultValue ?? null);
   return typeof value === "string" ? redact(value) : value;
 }
 

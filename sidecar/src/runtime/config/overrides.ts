@@ -1,6 +1,6 @@
 import { parse as parseYaml } from "yaml";
 import { messageOf } from "../../base/errors.ts";
-import { isPlainObject } from "./document.ts";
+import { isObject } from "../../base/text/json.ts";
 import { unknownKey, type Problem } from "./config-issues.ts";
 import { nodeAt, pathText, settingsBelow, type SchemaNode } from "./schema-walk.ts";
 import { nearest } from "./suggest.ts";
@@ -151,7 +151,7 @@ function setAt(
     }
     const inner: unknown = Reflect.get(holder, part);
     const next: Record<string | number, unknown> | unknown[] =
-      isPlainObject(inner) || Array.isArray(inner)
+      isObject(inner) || Array.isArray(inner)
         ? inner
         : typeof path[index + 1] === "number"
           ? []

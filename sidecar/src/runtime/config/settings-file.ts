@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { messageOf } from "../../base/errors.ts";
+import { isObject } from "../../base/text/json.ts";
 import { configSchema } from "./config-schema.ts";
-import { isPlainObject } from "./document.ts";
 import { applyOverrides, type Override } from "./overrides.ts";
 import { explainIssue } from "./config-issues.ts";
 
@@ -38,7 +38,7 @@ export async function readSettings(file: string, before?: Settings): Promise<Set
   try {
     const found: unknown = JSON.parse(await readFile(file, "utf8"));
     for (const name of RELOADED_SETTINGS) {
-      const value = isPlainObject(found) ? found[name] : undefined;
+      const value = isObject(found) ? found[name] : undefined;
       const fault = faultOf(name, value);
       if (fault === undefined) values[name] = value;
       else problems.push(`${name}: ${fault}`);

@@ -1,5 +1,7 @@
 import type { IncomingMessage } from "node:http";
 import { MetaMasterError } from "../../base/errors.ts";
+import { tryParseJson, isObject } from "../../base/text/json.ts";
+import { readText } from "../../base/text/read-text.ts";
 import { requestInvalid } from "./problem.ts";
 
 const BODY_BYTES_MAX = 16 * 1024;
@@ -10,28 +12,17 @@ export async function readJson(
   request: IncomingMessage,
   keys: readonly string[],
 ): Promise<Record<string, unknown>> {
-  const chunks: Buffer[] = [];
-  let size = 0;
-  for await (const chunk of request) {
-    if (!Buffer.isBuffer(chunk)) continue;
-    size += chunk.length;
-    if (size > BODY_BYTES_MAX) {
-      throw new MetaMasterError(
-        "HttpBodyTooLarge",
-        `The request's body is larger than ${BODY_BYTES_MAX} bytes.`,
-      );
-    }
-    chunks.push(chunk);
+  const text = await readText(request, BODY_BYTES_MAX);
+  if (text === undefined) {
+    throw new MetaMasterError(
+      "HttpBodyTooLarge",
+      `The request's body is larger than ${BODY_BYTES_MAX} bytes.`,
+    );
   }
-  if (size === 0) return {};
-  let value: unknown;
-  try {
-    value = JSON.parse(Buffer.concat(chunks).toString("utf8"));
-  } catch {
-    throw requestInvalid("the body must be JSON");
-  }
-  if (typeof value !== "object" || value === null || Array.isArray(value))
-    throw requestInvalid("the body must be a JSON object");
+  if (text === "") return {};
+  const value = tryParseJson(text);
+  if (value === undefined) throw requestInvalid("the body must be JSON");
+  if (!isObject(value)) throw requestInvalid("the body must be a JSON object");
   refuseUnknown("field", Object.keys(value), keys);
   return { ...value };
 }

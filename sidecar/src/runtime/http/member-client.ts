@@ -3,11 +3,11 @@ import type { IncomingMessage, RequestOptions } from "node:http";
 import { join } from "node:path";
 import { text as readText } from "node:stream/consumers";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { tryParseJson, isObject } from "../../base/text/json.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import { http } from "../../base/system/node-http.ts";
 import { isErrorCode } from "../../base/error-codes.ts";
 import { formatAddress, type Address } from "../config/address.ts";
-import { isPlainObject } from "../config/document.ts";
 import { realPath } from "../config/real-path.ts";
 import { readNamelessFiles } from "../proc/nameless-file.ts";
 
@@ -144,12 +144,8 @@ export class MemberClient {
 }
 
 function parse(text: string): Record<string, unknown> | undefined {
-  try {
-    const value: unknown = JSON.parse(text);
-    return isPlainObject(value) ? value : undefined;
-  } catch {
-    return undefined;
-  }
+  const value = tryParseJson(text);
+  return isObject(value) ? value : undefined;
 }
 
 /** The error that the member returned. */

@@ -3,6 +3,8 @@ import type { Clock } from "../../base/clock.ts";
 import { withDeadline, type Deadline } from "../../base/concurrency/deadline.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { HttpTransport, type HttpRequest } from "../../base/http-transport.ts";
+import { tryParseJson, isObject } from "../../base/text/json.ts";
+import { readText } from "../../base/text/read-text.ts";
 import type { KubeAccess } from "./kube-access.ts";
 import {
   responseError,
@@ -11,7 +13,6 @@ import {
   timeoutError,
   type KubeCall,
 } from "./kube-errors.ts";
-import { isObject } from "./json.ts";
 import { pathOf, type KubeResource } from "./kube-resource.ts";
 import { watchEvents, type WatchEvent } from "./watch-events.ts";
 
@@ -150,7 +151,7 @@ export class KubeClient {
     try {
       return await withDeadline(this.#deadline(call, signal), async (inner) => {
         const answer = await this.#send(call, request, inner);
-        const body = parse(await readAll(call, answer, inner));
+        const body = tryParseJson(await readAll(call, answer, inner));
         if (!isObject(body)) throw unexpectedResponse(call, "is not a JSON object");
         return body;
       });
@@ -181,7 +182,7 @@ export class KubeClient {
     const status = answer.statusCode ?? 0;
     if (status >= 200 && status < 300) return answer;
     const text = await readAll(call, answer, signal);
-    throw responseError(call, status, parse(text), answer.headers["retry-after"]);
+    throw responseError(call, status, tryParseJson(text), answer.headers["retry-after"]);
   }
 
   /** Opens new connections when the CA changes. */
@@ -202,14 +203,6 @@ interface Request {
   readonly type?: string;
 }
 
-function parse(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}
-
 async function readAll(
   call: KubeCall,
   answer: IncomingMessage,
@@ -218,16 +211,9 @@ async function readAll(
   const onAbort = (): void => void answer.destroy();
   signal.addEventListener("abort", onAbort, { once: true });
   try {
-    const chunks: Buffer[] = [];
-    let size = 0;
-    const source: AsyncIterable<Buffer> = answer;
-    for await (const chunk of source) {
-      size += chunk.length;
-      if (size > answerBytesMax)
-        throw unexpectedResponse(call, `has more than ${answerBytesMax} bytes`);
-      chunks.push(chunk);
-    }
-    return Buffer.concat(chunks).toString();
+    const text = await readText(answer, answerBytesMax);
+    if (text === undefined) throw unexpectedResponse(call, `has more than ${answerBytesMax} bytes`);
+    return text;
   } finally {
     signal.removeEventListener("abort", onAbort);
   }

@@ -1,5 +1,5 @@
 import { messageOf, MetaMasterError, type ErrorCode } from "../../base/errors.ts";
-import { field } from "./json.ts";
+import { field } from "../../base/text/json.ts";
 import { ruleOf, nameOf, type KubeResource, type KubeVerb } from "./kube-resource.ts";
 
 export interface KubeCall {

@@ -4,8 +4,8 @@ import {
   MOVE_TO_ANNOTATION,
 } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import { field, isObject } from "../../base/text/json.ts";
 import type { KubeClient, KubeObject } from "./kube-client.ts";
-import { field, isObject } from "./json.ts";
 import type {
   LeaseLocation,
   LeaseRecord,

@@ -1,8 +1,8 @@
 import type { IncomingMessage } from "node:http";
 import type { Clock } from "../../base/clock.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
+import { tryParseJson, field, isObject } from "../../base/text/json.ts";
 import { responseError, unexpectedResponse, timeoutError, type KubeCall } from "./kube-errors.ts";
-import { field, isObject } from "./json.ts";
 
 export interface WatchEvent {
   /** A `BOOKMARK` only updates the version. */
@@ -53,12 +53,8 @@ export async function* watchEvents(
 }
 
 function eventOf(call: KubeCall, line: string): WatchEvent {
-  let event: unknown;
-  try {
-    event = JSON.parse(line);
-  } catch {
-    throw unexpectedResponse(call, "is not valid JSON");
-  }
+  const event = tryParseJson(line);
+  if (event === undefined) throw unexpectedResponse(call, "is not valid JSON");
   const type = field(event, "type");
   const object = field(event, "object");
   if (type === "ERROR") {

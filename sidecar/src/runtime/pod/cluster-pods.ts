@@ -1,6 +1,6 @@
 import { CLUSTER_LABEL } from "../../../../api/src/labels.ts";
 import { hasCode } from "../../base/errors.ts";
-import { field } from "../kube/json.ts";
+import { field } from "../../base/text/json.ts";
 import type { KubeClient, KubeObject } from "../kube/kube-client.ts";
 import { isNotFound } from "../kube/kube-errors.ts";
 import type { KubeResource } from "../kube/kube-resource.ts";

@@ -1,8 +1,8 @@
 import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
+import { field, isObject } from "../../base/text/json.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
-import { field, isObject } from "../kube/json.ts";
 import type { ClusterPods, MetadataPatch, PodResource } from "./cluster-pods.ts";
 
 const EXIT_CHARS_MAX = 400;

@@ -1,5 +1,5 @@
+import { field, isObject } from "../../base/text/json.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
-import { field, isObject } from "../kube/json.ts";
 import type { ClusterPods } from "./cluster-pods.ts";
 
 /**

@@ -5,7 +5,7 @@ import {
   type ClusterMember,
   type MasterStart,
 } from "../../../../api/src/status.ts";
-import { isPlainObject } from "../../runtime/config/document.ts";
+import { isObject } from "../../base/text/json.ts";
 import { approximateDuration, approximateSize } from "../../runtime/config/units.ts";
 import { exitCodes } from "./exit-codes.ts";
 import { requestsRows, sumRequests, type ClusterRequests } from "./requests-text.ts";
@@ -74,7 +74,7 @@ const NO_STANDBY: Row = [
  */
 export function statusText(status: Fields): string {
   // The rows of a halt have its reason.
-  const reason = isPlainObject(status["halt"]) ? "" : `: ${word(status["reason"])}`;
+  const reason = isObject(status["halt"]) ? "" : `: ${word(status["reason"])}`;
   const rows: Row[] = [
     ["cluster", `${word(status["cluster"])} in ${word(status["bucket"])}`],
     ["member", word(status["member"])],
@@ -173,7 +173,7 @@ function lackOf(status: Fields): Row | undefined {
   if (failing !== undefined)
     return ["PRIMARY", `${failing.name} may not serve. Run \`metamaster status\` there.`];
   // A successor has just answered a ping, which may be before its record is stored.
-  const isPinged = isPlainObject(successor) && successor["grantAgeSeconds"] !== undefined;
+  const isPinged = isObject(successor) && successor["grantAgeSeconds"] !== undefined;
   return isPinged || present.some(({ canTakeOver }) => canTakeOver) ? undefined : NO_STANDBY;
 }
 
@@ -222,7 +222,7 @@ export function problemsOf({ problems }: Fields): readonly Problem[] {
  * has failed. Any other problem of the successor only makes failovers or writes slower.
  */
 export function successorError({ successor }: Fields): string | undefined {
-  if (!isPlainObject(successor) || !isPlainObject(successor["problem"])) return undefined;
+  if (!isObject(successor) || !isObject(successor["problem"])) return undefined;
   const { reason, message } = successor["problem"];
   const isError = Array.isArray(successor["waitsFor"]) || reason === "TailFailed";
   return isError ? word(message) : undefined;
@@ -231,17 +231,17 @@ export function successorError({ successor }: Fields): string | undefined {
 function isWorking(status: Fields): boolean {
   const { role, masterRunning, isStopping, position, ineligibleReason } = status;
   if (role === "Primary") return masterRunning === true && isStopping !== true;
-  const hasHistory = isPlainObject(position) && Number(position["slot"]) >= 0;
+  const hasHistory = isObject(position) && Number(position["slot"]) >= 0;
   return role === "Standby" && hasHistory && WAITING[word(ineligibleReason)] === undefined;
 }
 
 function positionRows(status: Fields): Row[] {
   const { position, ship } = status;
   const rows: Row[] = [];
-  if (isPlainObject(position)) rows.push(["position", `slot ${word(position["slot"])}`]);
+  if (isObject(position)) rows.push(["position", `slot ${word(position["slot"])}`]);
   const downloadBytes = Number(status["downloadLagBytes"] ?? 0);
   if (downloadBytes > 0) rows.push(["tables", `${approximateSize(downloadBytes)} to download`]);
-  if (!isPlainObject(ship)) return rows;
+  if (!isObject(ship)) return rows;
   const lagBytes = Number(ship["durableLagBytes"] ?? 0) - Number(ship["tableLagBytes"] ?? 0);
   const lagSeconds = Number(ship["durableLagSeconds"] ?? 0);
   const noLag =
@@ -263,7 +263,7 @@ function positionRows(status: Fields): Row[] {
 }
 
 function isUploadingFirst({ ship }: Fields): boolean {
-  return isPlainObject(ship) && isPlainObject(ship["firstUpload"]);
+  return isObject(ship) && isObject(ship["firstUpload"]);
 }
 
 function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): Row[] {
@@ -271,7 +271,7 @@ function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): Ro
     typeof tableSecondsLeft === "number"
       ? `, about ${approximateDuration(tableSecondsLeft)} left`
       : "";
-  if (isPlainObject(firstUpload)) {
+  if (isObject(firstUpload)) {
     const [done, total] = [firstUpload["doneBytes"], firstUpload["totalBytes"]].map((bytes) =>
       approximateSize(Number(bytes)),
     );
@@ -283,7 +283,7 @@ function tableRows({ firstUpload, tableLagBytes, tableSecondsLeft }: Fields): Ro
 }
 
 function protectionRows({ acknowledgedWrites: writes }: Fields): Row[] {
-  if (!isPlainObject(writes)) return [];
+  if (!isObject(writes)) return [];
   const { state, reason, message, cautions } = writes;
   const text = `${word(reason)}: ${word(message)}`;
   const name = state === "Unknown" ? "UNPROVEN" : "NOT PROTECTED";
@@ -299,15 +299,15 @@ function protectionRows({ acknowledgedWrites: writes }: Fields): Row[] {
  * before the first write, and with `Async`, which asks for no protection.
  */
 export function lacksProof(acknowledgedWrites: unknown): boolean {
-  if (!isPlainObject(acknowledgedWrites)) return false;
+  if (!isObject(acknowledgedWrites)) return false;
   const { durable, state } = acknowledgedWrites;
   return durable !== true && state !== "Async" && state !== "Idle";
 }
 
 function successorRows({ successor }: Fields): Row[] {
-  if (!isPlainObject(successor)) return [];
+  if (!isObject(successor)) return [];
   const { member, hasTails, problem, waitsFor } = successor;
-  const why = isPlainObject(problem)
+  const why = isObject(problem)
     ? `${word(problem["reason"])}: ${word(problem["message"])}`
     : undefined;
   if (Array.isArray(waitsFor)) {
@@ -324,7 +324,7 @@ function successorRows({ successor }: Fields): Row[] {
 }
 
 function takeoverRows({ lastFailover: failover, role }: Fields): Row[] {
-  if (!isPlainObject(failover)) return [];
+  if (!isObject(failover)) return [];
   const phases = TAKEOVER_PHASES.flatMap(([phase, text]) => {
     const ms = failover[`${phase}Ms`];
     return typeof ms === "number" ? [`${text} ${Math.round(ms)} ms`] : [];
@@ -334,13 +334,13 @@ function takeoverRows({ lastFailover: failover, role }: Fields): Row[] {
 }
 
 function undoRows({ lastUndo: undo }: Fields): Row[] {
-  if (!isPlainObject(undo)) return [];
+  if (!isObject(undo)) return [];
   const { time, fromSlot, to } = undo;
   return [["last undo", `${word(time)}, from slot ${word(fromSlot)} to ${word(to)}`]];
 }
 
 function backupRows({ backup, clusterUid }: Fields): Row[] {
-  if (!isPlainObject(backup)) return [];
+  if (!isObject(backup)) return [];
   const { id, time, ageSeconds, error } = backup;
   if (error !== undefined) return [["BACKUP", word(error)]];
   if (time === undefined) return [["backup", "none yet. Run `metamaster backup create`."]];
@@ -362,7 +362,7 @@ function backupRows({ backup, clusterUid }: Fields): Row[] {
  * attention.
  */
 export function verificationRows(verification: unknown): Row[] {
-  if (!isPlainObject(verification)) return [];
+  if (!isObject(verification)) return [];
   const { completed, damaged, repaired, lastLoss } = verification;
   const rows: Row[] = [
     ["files", completed === undefined ? "not verified yet" : `verified ${word(completed)}`],
@@ -370,26 +370,26 @@ export function verificationRows(verification: unknown): Row[] {
   if (Number(repaired) > 0) rows.push(["", `damaged files repaired: ${word(repaired)}`]);
   if (Array.isArray(damaged) && damaged.length > 0)
     rows.push(["DAMAGED", `${damaged.slice(0, 5).map(word).join(", ")} (${damaged.length} files)`]);
-  if (isPlainObject(lastLoss)) rows.push(["LOST", lossText(lastLoss)]);
+  if (isObject(lastLoss)) rows.push(["LOST", lossText(lastLoss)]);
   return rows;
 }
 
 /** Tells the user where a member has data in quarantine. Undefined if there is none. */
 export function quarantinesText(quarantines: unknown): string | undefined {
-  if (!isPlainObject(quarantines) || quarantines["count"] === 0) return undefined;
+  if (!isObject(quarantines) || quarantines["count"] === 0) return undefined;
   const older = Number(quarantines["count"]) - 1;
   return `data that the log lacks is in ${word(quarantines["newest"])}${older > 0 ? ` and ${older} more` : ""}`;
 }
 
 function lossText({ noticed, objects, isRepaired, slots }: Fields): string {
   const text = `the bucket had lost or damaged ${word(objects)} objects at ${word(noticed)}, ${isRepaired === true ? "repaired" : "being repaired"}`;
-  return isPlainObject(slots)
+  return isObject(slots)
     ? `${text}; no point in time in slots ${word(slots["from"])} to ${word(slots["through"])} can be restored`
     : text;
 }
 
 function haltRows(halt: unknown): Row[] {
-  if (!isPlainObject(halt)) return [];
+  if (!isObject(halt)) return [];
   return [
     ["HALTED", `${word(halt["reason"])}: ${word(halt["message"])}`],
     ["", `what to do: ${word(halt["advice"] ?? halt["remedy"])}`],
@@ -406,7 +406,7 @@ function word(value: unknown): string {
  * repaired loss until it restarts, but it is a problem only for a day.
  */
 export function isLossOver(verification: unknown, nowMs: number): boolean {
-  const loss = isPlainObject(verification) ? verification["lastLoss"] : undefined;
-  if (!isPlainObject(loss) || loss["isRepaired"] !== true) return false;
+  const loss = isObject(verification) ? verification["lastLoss"] : undefined;
+  if (!isObject(loss) || loss["isRepaired"] !== true) return false;
   return nowMs - Date.parse(String(loss["noticed"])) > 86_400_000;
 }

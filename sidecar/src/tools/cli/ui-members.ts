@@ -1,6 +1,6 @@
 import { messageOf } from "../../base/errors.ts";
 import { firstError } from "../../../../api/src/problems.ts";
-import { isPlainObject } from "../../runtime/config/document.ts";
+import { isObject } from "../../base/text/json.ts";
 import type { Timeline } from "../ui/timeline.ts";
 import type { LogEnd } from "../ui/ui-session.ts";
 import type { MemberRow, MembersView } from "../ui/ui-types.ts";
@@ -42,7 +42,7 @@ export async function membersView(
     ({ status }) => status["role"] === "Primary" && status["epoch"] === epoch,
   );
   const successor = primary?.status["successor"];
-  const named = isPlainObject(successor) ? rows.get(String(successor["member"])) : undefined;
+  const named = isObject(successor) ? rows.get(String(successor["member"])) : undefined;
   if (named?.role === "Standby") rows.set(named.name, { ...named, note: "successor" });
   const all = [...rows.values()].toSorted((a, b) => a.name.localeCompare(b.name));
   const answering = all.filter(({ role }) => role !== "Unknown").length;
@@ -82,9 +82,9 @@ function rowOf(
   timeline: Timeline,
   log: LogEnd | undefined,
 ): MemberRow {
-  const slot = isPlainObject(position) ? Number(position["slot"]) : undefined;
+  const slot = isObject(position) ? Number(position["slot"]) : undefined;
   const row = { name, role: String(role), slot };
-  if (role === "Primary" && isPlainObject(ship))
+  if (role === "Primary" && isObject(ship))
     return { ...row, lagSeconds: Number(ship["durableLagSeconds"]) };
   if (role !== "Standby" || slot === undefined || log === undefined) return row;
   return { ...row, lagSeconds: secondsBehind(slot, timeline, log) };
@@ -101,9 +101,9 @@ function secondsBehind(slot: number, { spans }: Timeline, log: LogEnd): number |
 
 function problemOf(status: Status): string {
   const { halt, acknowledgedWrites: writes } = status;
-  const unproven = isPlainObject(writes) && lacksProof(writes);
+  const unproven = isObject(writes) && lacksProof(writes);
   const text = [
-    isPlainObject(halt) && halt["message"],
+    isObject(halt) && halt["message"],
     successorError(status),
     firstError(problemsOf(status))?.message,
     unproven && writes["message"],

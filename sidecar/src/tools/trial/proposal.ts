@@ -1,9 +1,9 @@
 import { Document, isMap, isScalar, isSeq } from "yaml";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
+import { isObject } from "../../base/text/json.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
 import { configSchema } from "../../runtime/config/config-schema.ts";
 import { formatDuration } from "../../runtime/config/units.ts";
-import { isPlainObject } from "../../runtime/config/document.ts";
 import { isOfThisMachine, type ProxiedPort, type Recommendation } from "./recommendation.ts";
 import type { Observation } from "./watch.ts";
 
@@ -26,12 +26,12 @@ export interface Proposal {
 
 function settingsOf({ given, observation, recommendation, proxies }: Proposal): Settings {
   const { health, exclude } = given;
-  const hasCheck = isPlainObject(health) && ["exec", "http", "tcp"].some((key) => key in health);
+  const hasCheck = isObject(health) && ["exec", "http", "tcp"].some((key) => key in health);
   const excluded: unknown[] = [
     ...(Array.isArray(exclude) ? exclude : []),
     ...observation.exclusions.map(({ glob }) => glob),
   ];
-  const checks = { ...(!hasCheck && observation.health), ...(isPlainObject(health) && health) };
+  const checks = { ...(!hasCheck && observation.health), ...(isObject(health) && health) };
   return {
     ...given,
     durability: recommendation.durability,
@@ -81,7 +81,7 @@ export interface Container {
 export function resourceText(proposal: Proposal, container: Container): string {
   const settings = settingsOf(proposal);
   const { command, workingDir, dataDirectory } = container;
-  const { url, region, endpoint } = isPlainObject(settings["bucket"]) ? settings["bucket"] : {};
+  const { url, region, endpoint } = isObject(settings["bucket"]) ? settings["bucket"] : {};
   const used = proposal.observation.ports.filter(({ hasClients }) => hasClients);
   const ports = used.map(({ port }) => ({ name: `tcp-${port}`, containerPort: port }));
   const master = { name: "master", image: "YOUR-IMAGE", command, workingDir, ports };

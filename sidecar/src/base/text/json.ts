@@ -1,5 +1,5 @@
 /** A nested field of parsed JSON, or undefined if any part of the path is missing. */
-export function field(object: unknown, ...path: readonly string[]): unknown {
+export function field(object: unknown, ...path: readonly PropertyKey[]): unknown {
   let value = object;
   for (const name of path) {
     if (typeof value !== "object" || value === null || !Object.hasOwn(value, name))
@@ -9,6 +9,16 @@ export function field(object: unknown, ...path: readonly string[]): unknown {
   return value;
 }
 
+/** Whether parsed JSON or YAML is an object, and so neither null nor an array. */
 export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Parses text that may be anything. Undefined if it is not JSON. */
+export function tryParseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
 }
