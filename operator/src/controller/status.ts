@@ -6,6 +6,7 @@ import {
   type MemberStatus,
   type Status,
 } from "../../../crds/src/index.ts";
+import { timeAt } from "../base/duration.ts";
 import { latestUndo } from "../members/last-undo.ts";
 import { presumedPrimary, primaryOf, type Member } from "../members/member.ts";
 import { selectorLabels } from "../objects/metadata.ts";
@@ -164,7 +165,7 @@ function conditionOf(type: ConditionType, state: ClusterState): Condition {
     ...fieldsOf(value),
     message: value.message.slice(0, MESSAGE_CHARS_MAX),
     lastTransitionTime:
-      before?.status === value.status ? before.lastTransitionTime : conditionTime(state.nowMs),
+      before?.status === value.status ? before.lastTransitionTime : timeAt(state.nowMs),
     ...given("observedGeneration", metadata.generation),
   };
 }
@@ -198,11 +199,6 @@ function snapshotOf(
 function lagText(seconds: number): string {
   if (seconds < 1) return "<1s";
   return seconds < 60 ? `${Math.round(seconds / 5) * 5 || 1}s` : `${Math.round(seconds / 60)}m`;
-}
-
-/** Formats a time for a condition. Kubernetes uses whole seconds. */
-function conditionTime(ms: number): string {
-  return new Date(ms).toISOString().replace(/\.\d+Z$/, "Z");
 }
 
 /** Leaves out the key of an undefined value. */

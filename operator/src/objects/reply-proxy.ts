@@ -99,7 +99,7 @@ export function portsThroughProxy(
 }
 
 /** The number or the name of a container's port. */
-function targetOf({ port, targetPort = port }: V1ServicePort): number | string {
+export function targetOf({ port, targetPort = port }: V1ServicePort): number | string {
   return targetPort;
 }
 

@@ -16,6 +16,7 @@ import type { Clock } from "../../../../sidecar/src/base/clock.ts";
 import { messageOf } from "../../../../sidecar/src/base/errors.ts";
 import type { Logger } from "../../../../sidecar/src/base/logger.ts";
 import { digestOf } from "../../base/digest.ts";
+import { timeAt } from "../../base/duration.ts";
 import { keyOf, nameOf, type Manifest } from "../../base/object.ts";
 import { apiMessage, RejectedError } from "../../kube/api-errors.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
@@ -377,9 +378,4 @@ export function dueBy(
   const periodMs = lastSuccess && (nextStartMs(schedule, nextMs) ?? Infinity) - nextMs;
   const lateMs = Math.min(Math.max(periodMs ?? Infinity, LATE_MS_MIN), LATE_MS_MAX);
   return timeAt(nextMs + endMs - startMs + lateMs);
-}
-
-/** Formats a time for the status. Kubernetes uses whole seconds. */
-function timeAt(ms: number): string {
-  return new Date(ms).toISOString().replace(/\.\d+Z$/, "Z");
 }

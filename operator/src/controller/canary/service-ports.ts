@@ -1,6 +1,7 @@
 import type { V1Pod, V1ServicePort, V1ServiceSpec } from "@kubernetes/client-node";
 import type { MetaMasterCluster, Spec } from "../../../../crds/src/index.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
+import { targetOf } from "../../objects/reply-proxy.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import { isTcp } from "../../objects/user-pod.ts";
 
@@ -56,10 +57,6 @@ export function targetPorts(ports: readonly V1ServicePort[], { spec }: V1Pod): n
         ? target
         : (listed.find(({ name }) => name === target)?.containerPort ?? []),
     );
-}
-
-function targetOf({ port, targetPort = port }: V1ServicePort): number | string {
-  return targetPort;
 }
 
 /** Why the Service would lead nowhere in the canary's pod, although it does in a good one. */

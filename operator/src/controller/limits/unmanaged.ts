@@ -1,5 +1,6 @@
 import type { Condition, Phase } from "../../../../crds/src/index.ts";
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
+import { timeAt } from "../../base/duration.ts";
 import { statusCodeOf } from "../../kube/api-errors.ts";
 import type { ClusterSummary, ObjectStore } from "../../kube/object-store.ts";
 import type { Writer } from "../../kube/writer.ts";
@@ -64,7 +65,7 @@ export class Unmanaged {
     const { writer, clock } = this.#deps;
     const { primary: _p, members: _m, readyReplicas: _r, lag: _l, ...kept } = cluster.status ?? {};
     const observedGeneration = cluster.metadata.generation ?? 0;
-    const lastTransitionTime = new Date(clock.wallMs()).toISOString().replace(/\.\d+Z$/, "Z");
+    const lastTransitionTime = timeAt(clock.wallMs());
     const ready = consequence("Unknown", "The operator doesn't observe this cluster", "Degraded");
     const degraded: ConditionValue<"Degraded"> = { status: "True", reason: "TooLarge", message };
     const times = { lastTransitionTime, observedGeneration };

@@ -1,5 +1,5 @@
 import type { ImagePath } from "./entry.ts";
-import { parseFileName } from "../../rocksdb/file-names.ts";
+import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
 
 /** The first segment of the image path of every file that is not a database's. */
 export const EXTRA_FILES = "@extra";
@@ -53,8 +53,13 @@ export function databaseOf(file: ImagePath): string {
   return file.slice(0, file.search(/[@/]/));
 }
 
+/** What the name of a database's file means to RocksDB. */
+export function fileNameOf(file: ImagePath): FileName | undefined {
+  return parseFileName(file.slice(file.indexOf("/") + 1));
+}
+
 /** The number of a WAL; undefined for other files of a database. */
 export function walNumberOf(file: ImagePath): number | undefined {
-  const name = parseFileName(file.slice(file.indexOf("/") + 1));
+  const name = fileNameOf(file);
   return name?.type === "wal" ? name.number : undefined;
 }

@@ -1,4 +1,4 @@
-import { databaseOf } from "../../log/format/database-name.ts";
+import { fileNameOf, databaseOf } from "../../log/format/database-name.ts";
 import { hasCode } from "../../base/errors.ts";
 import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
@@ -28,7 +28,7 @@ export async function findObsoleteFiles(
   for (const location of replica.layout.databasesOf(image.files)) {
     const namesIn = (paths: Iterable<ImagePath>): Named[] =>
       [...paths].flatMap((path) => {
-        const name = databaseOf(path) === location.name ? nameOf(path) : undefined;
+        const name = databaseOf(path) === location.name ? fileNameOf(path) : undefined;
         return name === undefined ? [] : [{ path, name }];
       });
     const own = namesIn(files.map(({ path }) => path));
@@ -77,10 +77,6 @@ function newestOf(type: "options" | "wal", names: readonly Named[]): number {
     (newest, { name }) => (name.type === type ? Math.max(newest, name.number) : newest),
     0,
   );
-}
-
-function nameOf(path: ImagePath): FileName | undefined {
-  return parseFileName(path.slice(path.indexOf("/") + 1));
 }
 
 /** Tables and blob files share one sequence of numbers. */

@@ -1,10 +1,10 @@
 import { copyFile, syncFile } from "../disk/files/copy-file.ts";
-import { databaseOf } from "../../log/format/database-name.ts";
+import { fileNameOf, databaseOf } from "../../log/format/database-name.ts";
 import { dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
 import { MIB, type ImagePath, type Position } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
-import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
+import type { FileName } from "../../rocksdb/file-names.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { findObsoleteFiles } from "./obsolete-files.ts";
 import { EXTRA_FILES } from "../disk/files/extra-files.ts";
@@ -240,7 +240,7 @@ export class Quarantine {
           last: undefined as bigint | undefined,
         };
         for (const file of kept) {
-          const parsed = parseFileName(file.path.slice(file.path.indexOf("/") + 1));
+          const parsed = fileNameOf(file.path);
           if (databaseOf(file.path) !== database || parsed?.type !== "wal") continue;
           total.walBytes += file.size - file.from;
           await countRecords(fs, file, parsed.number, total);
@@ -291,7 +291,7 @@ function isNewTable(path: ImagePath, image: ImageState): boolean {
 }
 
 function typeOf(path: ImagePath): FileName["type"] | undefined {
-  return parseFileName(path.slice(path.indexOf("/") + 1))?.type;
+  return fileNameOf(path)?.type;
 }
 
 interface Total {

@@ -21,9 +21,14 @@ import type {
   Placement,
   StopOptions,
 } from "../../member/master.ts";
-import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { isMasterOf } from "./master-variables.ts";
-import { groupOf, livingMembers, rocksDbThreadsOf, usageOf } from "../proc/processes.ts";
+import {
+  signalProcess,
+  groupOf,
+  livingMembers,
+  rocksDbThreadsOf,
+  usageOf,
+} from "../proc/processes.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 
@@ -433,15 +438,6 @@ function isExecutable(path: string): boolean {
 }
 
 const signalGroup = (group: number, signal: NodeJS.Signals): void => signalProcess(-group, signal);
-
-/** Ignores that the process is gone, but no other error, such as a missing permission. */
-function signalProcess(pid: number, signal: NodeJS.Signals): void {
-  try {
-    process.kill(pid, signal);
-  } catch (error) {
-    if (errnoOf(error) !== "ESRCH") throw error;
-  }
-}
 
 function startFailed(command: string, message: string): MetaMasterError {
   return new MetaMasterError("MasterStartFailed", `Can't start ${command}: ${message}.`, {

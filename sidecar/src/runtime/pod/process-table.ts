@@ -1,6 +1,5 @@
-import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { descriptorsOf, fileOf, infoOf } from "../proc/descriptors.ts";
-import { allPids, cgroupOf, livingStatOf } from "../proc/processes.ts";
+import { signalProcess, allPids, cgroupOf, livingStatOf } from "../proc/processes.ts";
 
 /** The processes of a pod's containers, from /proc in a shared process namespace. */
 export interface ProcessTable {
@@ -45,13 +44,7 @@ export class LinuxProcessTable implements ProcessTable {
   }
 
   signal({ pid, startTime }: ProcessInfo, signal: NodeJS.Signals): void {
-    if (processOf(pid)?.startTime !== startTime) return;
-    try {
-      process.kill(pid, signal);
-    } catch (error) {
-      // ESRCH: it has ended. Any other error (no permission) means that it still runs.
-      if (errnoOf(error) !== "ESRCH") throw error;
-    }
+    if (processOf(pid)?.startTime === startTime) signalProcess(pid, signal);
   }
 
   openers(files: readonly FileIdentity[]): number[] {

@@ -166,3 +166,12 @@ function statIn(folder: string): ProcessStat | undefined {
 function runs(stat: ProcessStat | undefined): boolean {
   return stat !== undefined && stat.state !== "Z" && stat.state !== "X";
 }
+
+/** Ignores that the process is gone, but no other error, such as a missing permission. */
+export function signalProcess(pid: number, signal: NodeJS.Signals): void {
+  try {
+    process.kill(pid, signal);
+  } catch (error) {
+    if (errnoOf(error) !== "ESRCH") throw error;
+  }
+}

@@ -1,3 +1,4 @@
+import { fileNameOf } from "../../../log/format/database-name.ts";
 import { updatesInPlace } from "../../../rocksdb/options-file.ts";
 import { readNewestOptions } from "../../disk/database/newest-options.ts";
 import type { Damage } from "../../disk/known-damage.ts";
@@ -8,7 +9,7 @@ import type { MetaMasterError } from "../../../base/errors.ts";
 import { WalRecords } from "../../../rocksdb/wal-records.ts";
 import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
 import { readWalEnd } from "../../disk/database/wal-end.ts";
-import { walFileName, type FileName, parseFileName } from "../../../rocksdb/file-names.ts";
+import { walFileName, type FileName } from "../../../rocksdb/file-names.ts";
 import { SequenceFloor } from "./sequence-floor.ts";
 import { ShippedImage } from "./shipped-image.ts";
 import type { Logger } from "../../../base/logger.ts";
@@ -278,7 +279,7 @@ export class HistoryGuard {
   #shippedNames(): FileName[] {
     return this.#deps.shipped
       .filesOf(this.#database.location.name)
-      .flatMap((file) => parseFileName(file.slice(file.indexOf("/") + 1)) ?? []);
+      .flatMap((file) => fileNameOf(file) ?? []);
   }
 }
 
