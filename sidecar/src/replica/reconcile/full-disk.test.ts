@@ -1,3 +1,4 @@
+import { randomBytes } from "node:crypto";
 import {
   linkSync,
   mkdirSync,
@@ -5,6 +6,7 @@ import {
   renameSync,
   rmSync,
   statSync,
+  truncateSync,
   writeFileSync,
 } from "node:fs";
 import { basename } from "node:path";
@@ -172,6 +174,35 @@ test.each([false, true])(
     expect(await recovers(standby)).toBe(true);
   },
 );
+
+const shrinkings: Record<string, (path: string) => void> = {
+  removed: (path) => rmSync(path),
+  emptied: (path) => truncateSync(path),
+  shortened: (path) => truncateSync(path, 400_000),
+  "replaced by a small file": (path) => {
+    writeFileSync(`${path}.new`, "small");
+    renameSync(`${path}.new`, path);
+  },
+  "replaced by a directory": (path) => {
+    rmSync(path);
+    mkdirSync(path);
+  },
+};
+
+describe.each(["journal", "000001.sst"])("the extra file %s makes way", (name) => {
+  test.each(Object.entries(shrinkings))("if it was %s", async (_, shrink) => {
+    writeFileSync(`${primary.directory}/${name}`, randomBytes(600_000));
+    await primary.barrier();
+    expect(await recovers(standby)).toBe(true);
+    standby.fs.leave(SPARE_BYTES);
+    await database.ingest(ROWS);
+    await primary.barrier();
+    shrink(`${primary.directory}/${name}`);
+    await primary.checkpoint();
+    await primary.die();
+    expect(await recovers(standby)).toBe(true);
+  });
+});
 
 test("the old tables go if only the state doesn't fit", async () => {
   await compact();

@@ -2,8 +2,8 @@ import { basename } from "node:path";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { hasCode } from "../../base/errors.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import { SMALL_FILE_BYTES_MAX, type ImagePath } from "../../log/format/entry.ts";
+import type { ChunkedFile, ImageFile, ImageState } from "../../log/format/image-state.ts";
 import { objectsOf } from "../../log/format/image.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import type { DiskImage } from "../disk/disk-image.ts";
@@ -131,13 +131,13 @@ export async function findRoom(
   const own = await new OwnFiles(replica, localFilesOf(layout, saved)).names();
   const [isReused, wanted] = [reusedBy(image, saved), tableDigests(image.files)];
   const replaced: string[] = [];
+  const shortened = new Map<string, ChunkedFile>();
   for (const { path, local, kind, size } of await listLocalFiles(replica, image)) {
     const file = image.files.get(path);
-    // The masters of two members give the same numbers to different tables.
-    const isOther = file
-      ? file.kind === "table" && !(tables?.placed.has(path) ?? file.size === size)
-      : !isReused(path);
-    if (kind === "file" && isOther && own.has(local)) replaced.push(local);
+    if (kind !== "file" || !own.has(local)) continue;
+    if (file ? isOther(file, size, tables?.placed.has(path)) : !isReused(path))
+      replaced.push(local);
+    else if (file?.kind === "chunked" && file.size < size) shortened.set(local, file);
   }
   const list: typeof fs.list = async (path) => ((await fs.stat(path)) ? await fs.list(path) : []);
   for (const { name } of await list(folders.incoming))
@@ -159,7 +159,23 @@ export async function findRoom(
   const [missing, old] = [new Set(space.missing), tableDigests(saved.files)];
   for (const file of tables ? [] : image.files.values())
     if (file.kind === "table" && !old.has(file.sha256)) missing.add(file);
+  // These go only if the rest is not enough, because what is left of them is downloaded again.
+  for (const [local, file] of shortened) {
+    const stat = await fs.stat(local);
+    if (stat?.links !== 1 || space.needed < space.free + replacedBytes) continue;
+    replaced.push(local);
+    replacedBytes += stat.size - file.size;
+    for (const object of objectsOf(file)) missing.add(object);
+  }
   return { ...space, missing: [...missing], replaced, replacedBytes };
+}
+
+/** Whether the local file of this size has only its name in common with the image's. */
+function isOther(file: ImageFile, size: number, isPlaced: boolean | undefined): boolean {
+  // The masters of two members give the same numbers to different tables.
+  if (file.kind === "table") return !(isPlaced ?? file.size === size);
+  if (file.kind === "small") return size > Math.max(file.bytes.length, SMALL_FILE_BYTES_MAX);
+  return file.kind === "directory";
 }
 
 /** Throws `TableMissing` (corrupt) and removes nothing, unless the bucket has all new tables. */
