@@ -20,13 +20,12 @@ export class BlockDigests {
   readonly #digests = Buffer.alloc(CHUNK_BLOCKS * DIGEST_BYTES);
 
   /**
-   * These digests, with those of the blocks from `from` up to `to` computed from `chunk`. That is a
-   * whole chunk, with zeros beyond the end of its file.
+   * These digests, with those of the blocks from `from` up to `to` computed from `chunk`. That has
+   * whole blocks, with zeros beyond the end of its file.
    */
-  with(chunk: Uint8Array, from = 0, to = CHUNK_BLOCKS): BlockDigests {
+  with(chunk: Uint8Array, blockBytes: number, from = 0, to = CHUNK_BLOCKS): BlockDigests {
     const result = new BlockDigests();
     result.#digests.set(this.#digests);
-    const blockBytes = chunk.length / CHUNK_BLOCKS;
     for (let block = from; block < to; block++) {
       const bytes = chunk.subarray(block * blockBytes, (block + 1) * blockBytes);
       const digest = result.#of(block);
@@ -73,6 +72,15 @@ export function chunkCount({ size, chunkBytes }: Extent): number {
 /** How many bytes of the file are in this chunk. */
 export function chunkLength({ size, chunkBytes }: Extent, index: number): number {
   return Math.max(0, Math.min(chunkBytes, size - index * chunkBytes));
+}
+
+/**
+ * Whole blocks for any chunk of the file. A whole chunk for each of many small files would keep the
+ * garbage collector busy.
+ */
+export function chunkBuffer(file: Extent): Uint8Array {
+  const blockBytes = file.chunkBytes / CHUNK_BLOCKS;
+  return new Uint8Array(Math.ceil(chunkLength(file, 0) / blockBytes) * blockBytes);
 }
 
 /** The total size in bytes of a chunk's patches, which are the changes that its object lacks. */

@@ -1,7 +1,14 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle } from "../../base/file-system.ts";
-import { CHUNK_BLOCKS, chunkCount, chunkLength, HOLE, NO_BLOCKS } from "../../log/format/chunks.ts";
+import {
+  CHUNK_BLOCKS,
+  chunkBuffer,
+  chunkCount,
+  chunkLength,
+  HOLE,
+  NO_BLOCKS,
+} from "../../log/format/chunks.ts";
 import type { Chunk } from "../../log/format/entry.ts";
 import type { ChunkedFile } from "../../log/format/image-state.ts";
 import type { AppendFiles } from "./append-files.ts";
@@ -26,7 +33,7 @@ export async function holdsChunks(
   signal: AbortSignal,
   pace?: (bytes: number) => Promise<void>,
 ): Promise<boolean> {
-  const bytes = new Uint8Array(file.chunkBytes);
+  const bytes = chunkBuffer(file);
   const blockBytes = file.chunkBytes / CHUNK_BLOCKS;
   for (let index = 0; index < chunkCount(file); index++) {
     signal.throwIfAborted();
@@ -34,8 +41,7 @@ export async function holdsChunks(
       bytes.subarray(0, chunkLength(file, index)),
       index * file.chunkBytes,
     );
-    const blocks = Math.ceil(got / blockBytes);
-    const { digest } = NO_BLOCKS.with(bytes.fill(0, got, blocks * blockBytes), 0, blocks);
+    const { digest } = NO_BLOCKS.with(bytes.fill(0, got), blockBytes);
     if (digest !== (file.chunks.get(index) ?? HOLE).digest) return false;
     await pace?.(got);
   }
@@ -56,14 +62,14 @@ export async function placeChunks(
     const { local, chunkBytes } = file;
     const blockBytes = chunkBytes / CHUNK_BLOCKS;
     const [start, length] = [index * chunkBytes, chunkLength(file, index)];
-    const bytes = new Uint8Array(chunkBytes);
+    const bytes = chunkBuffer(file);
     await appends.read(local, start, bytes.subarray(0, length));
-    const there = NO_BLOCKS.with(bytes);
+    const there = NO_BLOCKS.with(bytes, blockBytes);
     if (there.digest === chunk.digest) return;
     bytes.fill(0);
     if (chunk.object !== undefined) bytes.set(await fetcher.read(chunk.object, inner));
     for (const patch of chunk.patches) bytes.set(patch.bytes, patch.offset);
-    const wanted = NO_BLOCKS.with(bytes);
+    const wanted = NO_BLOCKS.with(bytes, blockBytes);
     if (wanted.digest !== chunk.digest) throw wrongDigest(local, index);
     for (let block = 0; block < CHUNK_BLOCKS; block++) {
       const offset = block * blockBytes;

@@ -163,12 +163,38 @@ class UnprivilegedFileSystem extends NodeFileSystem {
   }
 }
 
+/** Records the size of each buffer into which a page is read. */
+class BufferRecorder extends NodeFileSystem {
+  readonly sizes: number[] = [];
+
+  override async open(...call: Parameters<NodeFileSystem["open"]>): Promise<FileHandle> {
+    const file = await super.open(...call);
+    const read = file.read.bind(file);
+    file.read = (target, position) => {
+      if (call[0].includes("/page.")) this.sizes.push(target.buffer.byteLength);
+      return read(target, position);
+    };
+    return file;
+  }
+}
+
 describe("small extra files on a standby", () => {
   let world: World;
   beforeEach(async () => {
     world = await World.open();
   });
   afterEach(() => world.close());
+
+  test("need no buffer of a whole chunk, here or on the primary", async () => {
+    const disks = [new BufferRecorder(), new BufferRecorder()] as const;
+    const primary = world.member("a", { fs: disks[0] });
+    await primary.lead();
+    await primary.create();
+    unpack(primary.directory, 20, 25 * KIB);
+    for (let round = 0; round < 3; round++) await primary.barrier();
+    await world.member("b", { fs: disks[1] }).follow();
+    expect(disks.map(({ sizes }) => Math.max(...sizes))).toEqual([32 * KIB, 32 * KIB]);
+  });
 
   test.each(["follows", "restores"])(
     "arrive in parallel, stay read-only and leave the state small if it %s",

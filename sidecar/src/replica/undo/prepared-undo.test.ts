@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { overriding } from "../../../sim/bugs/patching.ts";
-import { NO_BLOCKS } from "../../log/format/chunks.ts";
+import { CHUNK_BLOCKS, NO_BLOCKS } from "../../log/format/chunks.ts";
 import type { Operation } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { Draft } from "../../log/log-types.ts";
@@ -144,7 +144,8 @@ test("a chunk with more patches than one operation can hold goes back too", asyn
   const operations = Array.from({ length: 300 }, (_, index): Operation => {
     content[2 * index] = 1;
     const patches = [{ offset: 2 * index, bytes: Uint8Array.of(1) }];
-    const change = { index: 0, digest: NO_BLOCKS.with(content).digest, replaces: false, patches };
+    const { digest } = NO_BLOCKS.with(content, 1024 / CHUNK_BLOCKS);
+    const change = { index: 0, digest, replaces: false, patches };
     return { ...file, chunkBytes: 1024, creates: index === 0, changes: [change] };
   });
   const target = await append({ operations });

@@ -2,6 +2,7 @@ import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";
 import {
   CHUNK_BLOCKS,
+  chunkBuffer,
   chunkCount,
   chunkLength,
   HOLE,
@@ -79,7 +80,7 @@ export class ChunkPlan {
       const wanted = this.#wanted;
       this.#wanted = [];
       await eachParallel(wanted, uploader.parallel, signal, async (index, inner) => {
-        const bytes = this.#buffers.pop()?.fill(0) ?? new Uint8Array(known.chunkBytes);
+        const bytes = this.#buffers.pop()?.fill(0) ?? chunkBuffer(this.#file);
         await this.#compare(index, bytes, this.#parts.get(index), inner);
         this.#buffers.push(bytes);
         if (++compared % KEEP_UP_CHUNKS === 0) await list?.keepUp(listed);
@@ -178,10 +179,15 @@ export class ChunkPlan {
     const isPart = start > 0 || end < length;
     // First without the new bytes at the end, to see whether the file has only grown.
     await this.#read(index, bytes, start, Math.min(kept, end));
-    const before = (isPart && cached ? cached : NO_BLOCKS).with(bytes, first, last);
+    const before = (isPart && cached ? cached : NO_BLOCKS).with(
+      bytes,
+      this.#blockBytes,
+      first,
+      last,
+    );
     await this.#read(index, bytes, kept, end);
-    const now =
-      length > kept ? before.with(bytes, Math.floor(kept / this.#blockBytes), last) : before;
+    const grown = Math.floor(kept / this.#blockBytes);
+    const now = length > kept ? before.with(bytes, this.#blockBytes, grown, last) : before;
     const { digest } = now;
     const isIntact = before.digest === old.digest;
     // The master has not written to the file, so this disk is damaged.
@@ -201,8 +207,8 @@ export class ChunkPlan {
     const isObject =
       digest !== HOLE.digest &&
       (folded.has(index) ||
-        added > Math.min(bytes.length / 4, room.bytes) ||
-        (!replaces && patchBytes(old) + added >= bytes.length));
+        added > Math.min(known.chunkBytes / 4, room.bytes) ||
+        (!replaces && patchBytes(old) + added >= known.chunkBytes));
     if (isObject && isPart) {
       await this.#compare(index, bytes.fill(0), undefined, signal);
     } else if (isObject) {
@@ -246,7 +252,7 @@ export class ChunkPlan {
   async #read(index: number, bytes: Uint8Array, from: number, to: number): Promise<void> {
     const { handle, local } = this.#input;
     if (to <= from) return;
-    const got = await handle.read(bytes.subarray(from, to), index * bytes.length + from);
+    const got = await handle.read(bytes.subarray(from, to), index * this.#file.chunkBytes + from);
     if (got < to - from) throw new CutOutdated(`${local} shrank`);
   }
 }
