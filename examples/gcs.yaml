@@ -14,7 +14,7 @@ spec:
     url: gs://my-bucket/meta
   serviceAccount:
     annotations:
-      iam.gke.io/gcp-service-account: meta@my-project.iam.gserviceaccount.com
+      iam.gke.io/gcp-service-account: metamaster@my-project.iam.gserviceaccount.com
   template:
     spec:
       securityContext:

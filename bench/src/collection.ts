@@ -3,7 +3,7 @@ import { Problems } from "../../sidecar/src/base/problems.ts";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import { openBucket, type BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { Collector, collectorDefaults } from "../../sidecar/src/log/collector.ts";
-import { LOG_PREFIX, logKey } from "../../sidecar/src/log/format/entry.ts";
+import { LOG_PREFIX, logKey, type ReadEntry } from "../../sidecar/src/log/format/entry.ts";
 import { EMPTY_IMAGE } from "../../sidecar/src/log/format/image-state.ts";
 import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
 import { until } from "../../e2e/tools/wait.ts";
@@ -75,6 +75,8 @@ async function collect(bucket: Bucket, direct: Bucket, entries: number): Promise
     trims: [{ slot, throughSlot, keys: [] }],
   };
   const wallTimeMs = clock.wallMs();
+  const trim = { type: "trim", fromSlot: 0, throughSlot, keys: [], executedThrough: -1 } as const;
+  const entry = { operations: [trim] } as Partial<ReadEntry> as ReadEntry;
   let pauses = 0;
   const collector = new Collector(
     {
@@ -94,6 +96,7 @@ async function collect(bucket: Bucket, direct: Bucket, entries: number): Promise
         listTimes: async () => new Map([[slot, wallTimeMs]]),
         read: async () => ({ ...image, cluster: "bench", wallTimeMs }),
       },
+      reader: { read: async () => entry },
       writer: { append: () => Promise.reject(new Error("There is nothing more to trim.")) },
       image: () => image,
       pinnedKeys: () => [],

@@ -24,6 +24,11 @@ export type Fault =
   | { readonly kind: "slow"; readonly bytesPerSecond: number }
   /** The connection ends after this part of the response. */
   | { readonly kind: "cut"; readonly afterBytes: number }
+  /**
+   * Puts of objects and parts need a checksum, which MinIO and versitygw forgive
+   * (https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html, Content-MD5).
+   */
+  | { readonly kind: "objectLock" }
   /** The proxy responds instead of the server. */
   | { readonly kind: "answer"; readonly status: number; readonly body: string };
 
@@ -31,6 +36,10 @@ const LATE = { latePuts: /^PUT /, late: /^(PUT|GET|HEAD) / };
 
 function isPut(chunk: Buffer, path = ""): boolean {
   return /^PUT (\S*)/.exec(chunk.toString("latin1", 0, 1024))?.[1]?.includes(path) === true;
+}
+
+function hasChecksum(chunk: Buffer): boolean {
+  return /^(content-md5|x-amz-checksum-(crc|sha)\w+):/im.test(chunk.toString("latin1", 0, 8192));
 }
 
 /** A TCP proxy in front of an object store that injects network faults. */
@@ -129,6 +138,8 @@ export class FaultProxy {
       }
       if (fault.kind === "reset") client.resetAndDestroy();
       else if (fault.kind === "answer") answer(client, fault.status, fault.body);
+      else if (fault.kind === "objectLock" && isPut(chunk) && !hasChecksum(chunk))
+        answer(client, 400, "<Error><Code>InvalidRequest</Code></Error>");
       else upstream.write(chunk);
     });
     let passed = 0;

@@ -19,5 +19,5 @@ bucketContract(
     };
     return { bucket, other, dispose };
   },
-  { largeBytes: 2 * PART_BYTES + 1, manyObjects: 1_010, timeoutMs },
+  { largeBytes: 2 * PART_BYTES + 1, manyObjects: 1_010, timeoutMs, onlyRequired: true },
 );

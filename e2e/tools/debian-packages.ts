@@ -20,6 +20,7 @@ const PACKAGES = {
   maven: "mvn",
   "python3-pip": "pip3",
   chromium: "chromium",
+  curl: "curl",
   fish: "fish",
   zsh: "zsh",
   "busybox-static": "busybox",

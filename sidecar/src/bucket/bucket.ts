@@ -34,8 +34,8 @@ export interface Bucket {
   /** The size in bytes, or undefined if there is no object. */
   head(key: string, call: CallOptions): Promise<number | undefined>;
   /**
-   * One page of at most `limit` keys that start with `prefix` and sort after `startAfter`, in byte
-   * order.
+   * The first `limit` keys that start with `prefix` and sort after `startAfter`, in byte order.
+   * That may take many requests if deleted keys lie between, so the deadline applies to each.
    */
   list(prefix: string, call: ListOptions): Promise<ListPage>;
   /** A missing key is no error. */

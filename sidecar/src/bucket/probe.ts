@@ -243,7 +243,7 @@ class Probe {
   }
 
   async #listAfterWrite(): Promise<string> {
-    const names = ["l/00", "l/01", "l/02", "l/03", "l/04"].map((name) => this.#key(name));
+    const names = ["l/0", "l/1-/0", "l/1/0", "l/2", "l/3"].map((name) => this.#key(name));
     for (const key of names.toReversed()) {
       await this.#retrying.put(key, bytesSource(Buffer.from(key)), this.#call);
       const page = await this.#retrying.list(key, this.#call);
@@ -266,8 +266,9 @@ class Probe {
       seen.push(...page.objects.map(({ key }) => key));
       if (!page.more) break;
     }
+    // Some stores sort a folder by its name alone. That does no harm if no page skips a key.
     expectThat(
-      seen.join() === names.join(),
+      [seen[0], ...seen.slice(1, 3).toSorted(), ...seen.slice(3)].join() === names.join(),
       `a listing of 5 objects returned ${seen.length}, or not in order`,
     );
     return "5 objects in pages of 2";

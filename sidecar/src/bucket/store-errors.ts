@@ -277,10 +277,14 @@ function withAnswer(
   if (code === "InvalidObjectState") return ["ObjectArchived"];
   if (status === 401 || status === 403 || isUserUnknown || code === "InvalidToken") {
     const scheme = (["gs", "az"] as const).find((each) => context.url.startsWith(each)) ?? "s3";
-    return [
-      "BucketAccessDenied",
-      `Check the credentials. The operation needs the permission ${permissions[scheme][context.operation]}.`,
-    ];
+    const needs = `The operation needs the permission ${permissions[scheme][context.operation]}.`;
+    // S3 has other codes for an unknown key or a wrong secret.
+    if (code === "AccessDenied" && context.operation.startsWith("put"))
+      return [
+        "BucketAccessDenied",
+        `Check the policies of the credentials and of the bucket. ${needs} No policy may require the header x-amz-server-side-encryption: use the bucket's default encryption instead.`,
+      ];
+    return ["BucketAccessDenied", `Check the credentials. ${needs}`];
   }
   if ((status >= 300 && status < 400) || /region/i.test(message)) {
     return [

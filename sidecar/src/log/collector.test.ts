@@ -170,6 +170,10 @@ describe("a round", () => {
     expect(keys(store, "log/").slice(0, 2)).toEqual([logKey(0), held]);
     expect(keys(store, "snapshots/")).toHaveLength(2);
     await expectWhole(store, primary, 2);
+    // Each repeated delete would add a marker to a versioned bucket.
+    primary.side.bucket.fate = () => "right";
+    expect((await collector.round(never)).deleted).toBe(1);
+    expect(keys(store, "log/")).not.toContain(held);
   });
 
   test("reports a corrupt snapshot and does not count it as kept", async () => {
@@ -238,7 +242,7 @@ describe("a round", () => {
     await expectWhole(store, primary, 2);
   });
 
-  test("deletes a late claim in a trimmed slot with the next trim", async () => {
+  test("a late claim in a deleted slot stays, and is void", async () => {
     const { clock, primary, store } = setUp();
     await primary.claim();
     await grow(primary, 4);
@@ -248,14 +252,46 @@ describe("a round", () => {
     await collector.round(never);
     const sleeper = testMember(store, clock, "sleeper", 9);
     expect((await sleeper.claim({ slot: 1, chain: digest }, 2, never)).outcome).toBe("won");
-    expect(await sleeper.reader.findGap(3, never)).toBe("trimmed");
     await grow(primary, 1);
     await collector.round(never);
     clock.spend(graceMs);
     await collector.round(never);
-    expect(keys(store, "log/")[0]).toBe(logKey(0));
-    expect(keys(store, "log/")).not.toContain(logKey(2));
+    expect(await sleeper.reader.findGap(3, never)).toBe("trimmed");
+    await expectWhole(store, primary, 2);
   });
+
+  const handovers = [0, 1, 3, 20].flatMap((rounds) => [1, 3].map((trims) => ({ rounds, trims })));
+  test.each(handovers)(
+    "the next primary finishes $trims trims after $rounds rounds, without a listing of the log",
+    async ({ rounds, trims }) => {
+      const { store, clock, primary } = setUp();
+      await primary.claim();
+      await grow(primary);
+      const collector = primary.collector({ deletesPerRound: 5 });
+      const run = async (which: typeof collector, count: number): Promise<void> => {
+        await which.round(never);
+        clock.spend(graceMs);
+        for (let round = 0; round < count; round++) await which.round(never);
+      };
+      await run(collector, 20);
+      const longGone = logKey(primary.image.state().trimmedThrough);
+      for (let trim = 0; trim < trims; trim++) {
+        await grow(primary, 3);
+        await collector.round(never);
+      }
+      await run(collector, rounds);
+      const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
+      const calls: string[] = [];
+      next.side.bucket.fate = (call, key) => (calls.push(`${call} ${key}`), "right");
+      await run(next.collector(), 1);
+      const { trimmedThrough } = next.image.state();
+      expect(keys(store, "log/").slice(0, 2)).toEqual([logKey(0), logKey(trimmedThrough + 1)]);
+      expect(calls).toContain("list snapshots/");
+      for (const needless of ["list log/", "list segments/", `delete ${longGone}`])
+        expect(calls).not.toContain(needless);
+      await expectWhole(store, next, 2);
+    },
+  );
 
   test("keeps a base whose snapshot came late, and continues once that has expired", async () => {
     const { store, clock, primary } = setUp();

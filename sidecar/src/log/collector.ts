@@ -6,12 +6,12 @@ import { runTask, type Task } from "../base/concurrency/run-task.ts";
 import type { Problems } from "../base/problems.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { pagesOf } from "../bucket/list-pages.ts";
-import { LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX, snapshotKey } from "./format/entry.ts";
+import { SNAPSHOT_PREFIX, TABLE_PREFIX, logKey, segmentKey, snapshotKey } from "./format/entry.ts";
 import { objectKeysOf, oldestSlotNeeded, partsOf } from "./format/image.ts";
 import type { ImageState, PendingTrim } from "./format/image-state.ts";
-import type { LogWriter } from "./log-types.ts";
-import { slotOfLogKey } from "./log-reader.ts";
-import { segmentsThrough } from "./segments.ts";
+import type { LogReader, LogWriter } from "./log-types.ts";
+import { readUnlessDamaged } from "./log-positions.ts";
+import { SEGMENT_SLOTS } from "./segments.ts";
 import type { Snapshots } from "./snapshots.ts";
 import { expiredStaged, isStaged } from "./staged.ts";
 import { StoreClock } from "./store-clock.ts";
@@ -36,6 +36,7 @@ export interface CollectorConfig {
   readonly deletesPerRound: number;
   /** The log has one put in flight, so deleting is about this many times faster than writing. */
   readonly parallelDeletes: number;
+  readonly segmentSlots?: number;
 }
 
 export const collectorDefaults: Omit<CollectorConfig, "retention"> = {
@@ -54,6 +55,7 @@ export interface CollectorDeps {
   readonly logger: Logger;
   readonly problems: Problems;
   readonly snapshots: Pick<Snapshots, "listTimes" | "read">;
+  readonly reader: Pick<LogReader, "read">;
   readonly writer: Pick<LogWriter, "append">;
   /** The image at the last durable entry. */
   readonly image: () => ImageState;
@@ -91,6 +93,11 @@ export class Collector {
   /** The slot of the trim that is postponed. */
   #postponed: number | undefined;
   #executedThrough = -1;
+  /** Entries and segments before `#nextSlot` that are not deleted yet. */
+  readonly #counted = new Set<string>();
+  #nextSlot: number | undefined;
+  /** The keys that unfinished trims name, and that are deleted already. */
+  readonly #deleted = new Set<string>();
   #listedMs: number | undefined;
 
   constructor(config: CollectorConfig, deps: CollectorDeps) {
@@ -316,6 +323,7 @@ export class Collector {
     await this.#delete(keys, signal);
     if (keys.length >= this.#config.deletesPerRound) return keys.length;
     this.#executedThrough = trims.at(-1)?.slot ?? this.#executedThrough;
+    this.#deleted.clear();
     if (refusal !== undefined) throw refusal;
     return keys.length;
   }
@@ -344,6 +352,7 @@ export class Collector {
     await eachParallel(keys, parallelDeletes, signal, async (key, inner) => {
       try {
         await this.#deps.bucket.delete(key, { signal: inner });
+        if (!this.#counted.delete(key)) this.#deleted.add(key);
       } catch (error) {
         inner.throwIfAborted();
         if (errors.push(error) >= parallelDeletes) throw errors[0];
@@ -381,51 +390,37 @@ export class Collector {
 
   /**
    * What the trims still have to delete, up to the limit of a round. Entries come last, because
-   * they are many and small: a million of them must not keep the tables.
+   * they are many and small: a million of them must not keep the tables. Nothing is listed, because
+   * a listing crosses all delete markers of a versioned bucket (docs/decisions/0082).
    */
   async #keysLeft(trims: readonly PendingTrim[], signal: AbortSignal): Promise<readonly string[]> {
-    if (trims.length === 0) return [];
-    const room = this.#config.deletesPerRound;
+    if (trims[0] === undefined) return [];
+    const { deletesPerRound: room, segmentSlots = SEGMENT_SLOTS } = this.#config;
     const throughSlot = Math.max(...trims.map((trim) => trim.throughSlot));
     const claims = new Set(this.#deps.image().claims);
-    const named = trims.flatMap((trim) => trim.keys);
-    const segments = await segmentsThrough(this.#deps.bucket, throughSlot, signal);
-    const keys = [...(await this.#existingKeys(named, signal)), ...segments].slice(0, room);
-    await this.#list(LOG_PREFIX, signal, (page) => {
-      for (const key of page) {
-        const slot = slotOfLogKey(key, this.#deps.bucket.url);
-        if (slot > throughSlot || keys.length >= room) return false;
-        if (!claims.has(slot)) keys.push(key);
-      }
-      return true;
-    });
-    return keys;
+    this.#nextSlot ??= await this.#firstSlotOf(trims[0], signal);
+    for (; this.#nextSlot <= throughSlot && this.#counted.size < room; this.#nextSlot++) {
+      this.#counted.add(segmentKey(this.#nextSlot - (this.#nextSlot % segmentSlots)));
+      if (!claims.has(this.#nextSlot)) this.#counted.add(logKey(this.#nextSlot));
+    }
+    const named = trims.flatMap(({ keys }) => keys).filter((key) => !this.#deleted.has(key));
+    return [...named.filter(isDeletable), ...this.#counted].slice(0, room);
   }
 
-  /** Those of `keys` that still exist. Others must not count towards the limit of a round. */
-  async #existingKeys(keys: readonly string[], signal: AbortSignal): Promise<readonly string[]> {
-    const wanted = new Set(keys);
-    const found: string[] = [];
-    for (const prefix of [SNAPSHOT_PREFIX, TABLE_PREFIX]) {
-      if (!keys.some((key) => key.startsWith(prefix))) continue;
-      await this.#list(prefix, signal, (page) => {
-        for (const key of page) if (wanted.has(key)) found.push(key);
-        return true;
-      });
-    }
-    return found;
+  /**
+   * The image doesn't say where a trim begins, but its entry does. If that is gone, an earlier
+   * primary has deleted the slots before it, too.
+   */
+  async #firstSlotOf({ slot, throughSlot }: PendingTrim, signal: AbortSignal): Promise<number> {
+    const entry = await readUnlessDamaged(this.#deps.reader, slot, signal);
+    const operations = typeof entry === "object" ? entry.operations : [];
+    return operations.find((each) => each.type === "trim")?.fromSlot ?? throughSlot + 1;
   }
+}
 
-  /** Lists page by page until `take` returns false. */
-  async #list(
-    prefix: string,
-    signal: AbortSignal,
-    take: (keys: readonly string[]) => boolean,
-  ): Promise<void> {
-    for await (const page of pagesOf(this.#deps.bucket, prefix, signal)) {
-      if (!take(page.map(({ key }) => key))) return;
-    }
-  }
+/** No other key in a trim is obeyed, whichever version has written it. */
+function isDeletable(key: string): boolean {
+  return key.startsWith(SNAPSHOT_PREFIX) || key.startsWith(TABLE_PREFIX);
 }
 
 function refused(trim: PendingTrim, why: string): MetaMasterError {

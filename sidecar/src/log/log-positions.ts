@@ -48,7 +48,7 @@ export async function comparePosition(
  * entry whose operations are not needed.
  */
 export async function readUnlessDamaged(
-  reader: LogReader,
+  reader: Pick<LogReader, "read">,
   slot: number,
   signal: AbortSignal,
 ): Promise<ReadEntry | "damaged" | undefined> {

@@ -211,12 +211,12 @@ test("a trim deletes each segment that has a copy of one of its slots", async ()
   const { store, clock, primary } = setUp();
   await primary.claim();
   await grow(primary);
-  for (const first of [2, 9, 10]) store.poke(segmentKey(first), Buffer.from("copies"));
-  const collector = primary.collector();
+  for (const first of [3, 9, 12]) store.poke(segmentKey(first), Buffer.from("copies"));
+  const collector = primary.collector({ segmentSlots: 3 });
   await collector.round(never);
   expect(keys(store, "segments/")).toHaveLength(3);
   clock.spend(graceMs);
   await collector.round(never);
   expect(keys(store, "log/")[1]).toBe(logKey(10));
-  expect(keys(store, "segments/")).toEqual([segmentKey(10)]);
+  expect(keys(store, "segments/")).toEqual([segmentKey(12)]);
 });

@@ -6,7 +6,6 @@ import { hasCode, isKind } from "../base/errors.ts";
 import type { Logger } from "../base/logger.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
-import { pagesOf } from "../bucket/list-pages.ts";
 import { checkLinks, decodeEntry, splitEntries } from "./format/entry-codec.ts";
 import {
   MIB,
@@ -96,22 +95,6 @@ export class SegmentWriter {
       this.#queue = [];
     }
   }
-}
-
-/** The keys of the segments that have a copy of a slot up to `throughSlot`. */
-export async function segmentsThrough(
-  bucket: Bucket,
-  throughSlot: number,
-  signal: AbortSignal,
-): Promise<string[]> {
-  const keys: string[] = [];
-  for await (const page of pagesOf(bucket, SEGMENT_PREFIX, signal)) {
-    for (const { key } of page) {
-      if (throughSlot < 0 || key > segmentKey(throughSlot)) return keys;
-      keys.push(key);
-    }
-  }
-  return keys;
 }
 
 export interface SegmentReaderDeps {

@@ -3,8 +3,8 @@ import { Readable } from "node:stream";
 import { ContainerClient, StorageSharedKeyCredential, type BlobItem } from "@azure/storage-blob";
 import { messageOf } from "../../base/errors.ts";
 import type { HttpTransport } from "../../base/http-transport.ts";
-import type { ListedObject, ListPage } from "../bucket.ts";
-import type { ObjectApi } from "../cloud/cloud-store.ts";
+import type { ListedObject } from "../bucket.ts";
+import type { ObjectApi, StorePage } from "../cloud/cloud-store.ts";
 import type { MultipartApi, MultipartUpload } from "../cloud/multipart-store.ts";
 import { StoreRejection, UnexpectedResponse } from "../store-errors.ts";
 import type { AzureCredentials } from "./azure-auth.ts";
@@ -87,31 +87,23 @@ export class AzureApi implements MultipartApi {
     await this.#call(signal, (container) => container.getBlobClient(key).delete(options));
   }
 
-  /**
-   * Azure may return a short or empty page that is not the last one. `startFrom` includes its own
-   * key, and a store with an older API ignores it.
-   */
-  async listObjects(request: Request<"listObjects">): Promise<ListPage> {
-    const { prefix, startAfter = "", limit, signal } = request;
+  /** `startFrom` includes its own key, and a store with an older API ignores it. */
+  async listObjects(request: Request<"listObjects">): Promise<StorePage> {
+    const { prefix, startAfter = "", limit, token, signal } = request;
     const isInside = startAfter > prefix && startAfter.startsWith(prefix);
-    if (startAfter > prefix && !isInside) return { objects: [], more: false };
+    if (startAfter > prefix && !isInside) return { objects: [], next: undefined };
     const options = { prefix, abortSignal: signal, ...(isInside && { startFrom: startAfter }) };
-    const objects: ListedObject[] = [];
-    let from: { maxPageSize: number; continuationToken?: string } = { maxPageSize: limit + 1 };
-    for (;;) {
-      const { blobs, next } = await this.#call(signal, async (container) => {
-        for await (const page of container.listBlobsFlat(options).byPage(from)) {
-          // oxlint-disable-next-line no-underscore-dangle -- the SDK's name for the raw response
-          checkFlat(page._response.bodyAsText);
-          return { blobs: page.segment.blobItems, next: page.continuationToken ?? "" };
-        }
-        throw new Error("no page");
-      });
-      objects.push(...blobs.filter(({ name }) => name > startAfter).map(listedObject));
-      if (next === "" || objects.length >= limit)
-        return { objects: objects.slice(0, limit), more: next !== "" || objects.length > limit };
-      from = { maxPageSize: PAGE_MAX, continuationToken: next };
-    }
+    const from = token ? { maxPageSize: PAGE_MAX, continuationToken: token } : {};
+    return await this.#call(signal, async (container) => {
+      const pages = container.listBlobsFlat(options).byPage({ maxPageSize: limit + 1, ...from });
+      for await (const page of pages) {
+        // oxlint-disable-next-line no-underscore-dangle -- the SDK's name for the raw response
+        checkFlat(page._response.bodyAsText);
+        const blobs = page.segment.blobItems.filter(({ name }) => name > startAfter);
+        return { objects: blobs.map(listedObject), next: page.continuationToken || undefined };
+      }
+      throw new Error("no page");
+    });
   }
 
   /** Needs no request. The ID keeps apart the blocks of two uploads of one key. */

@@ -6,6 +6,7 @@ import type {
   ByteSource,
   CallOptions,
   GetOptions,
+  ListedObject,
   ListOptions,
   ListPage,
   PutOptions,
@@ -181,14 +182,24 @@ export class CloudBucket implements Bucket {
     const startAfter = call.startAfter === undefined ? undefined : own + call.startAfter;
     const limit = listLimit(call);
     const context: ErrorContext = { url: this.url, operation: "list", key: prefix };
-    return this.#run(context, call, this.#config.callMs, async (signal) => {
-      const request = { prefix: own + prefix, startAfter, limit, signal };
-      const { objects, more } = await this.#request(context, () => this.#api.listObjects(request));
-      return {
-        objects: objects.map((object) => ({ ...object, key: object.key.slice(own.length) })),
-        more,
-      };
-    });
+    const request = { prefix: own + prefix, startAfter, limit };
+    const objects: ListedObject[] = [];
+    // All three stores may end a page early, S3 for example among delete markers.
+    for (let token: string | undefined; ;) {
+      const { objects: found, next } = await this.#run(
+        context,
+        call,
+        this.#config.callMs,
+        (signal) =>
+          this.#request(context, () => this.#api.listObjects({ ...request, token, signal })),
+      );
+      for (const object of found) objects.push({ ...object, key: object.key.slice(own.length) });
+      const more = next !== undefined || objects.length > limit;
+      if (!more || objects.length >= limit) return { objects: objects.slice(0, limit), more };
+      if (next === "" || next === token)
+        throw bucketError("BucketUnavailable", context, "a short page has no new token.");
+      token = next;
+    }
   }
 
   async delete(key: string, call: CallOptions): Promise<void> {

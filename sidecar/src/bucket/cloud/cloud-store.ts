@@ -1,5 +1,5 @@
 import type { ErrorContext } from "../bucket-errors.ts";
-import type { ListPage } from "../bucket.ts";
+import type { ListedObject } from "../bucket.ts";
 import type { Download } from "../download.ts";
 
 /** Everything in which S3, Azure Blob Storage and Google Cloud Storage differ for `CloudBucket`. */
@@ -45,10 +45,19 @@ export interface ObjectApi {
     readonly prefix: string;
     readonly startAfter: string | undefined;
     readonly limit: number;
+    /** `next` of the page before. */
+    readonly token?: string | undefined;
     readonly signal: AbortSignal;
-  }): Promise<ListPage>;
+  }): Promise<StorePage>;
   deleteObject(key: string, signal: AbortSignal): Promise<void>;
   close(): void;
+}
+
+/** One response to a listing. It may be short or empty although it is not the last one. */
+export interface StorePage {
+  readonly objects: readonly ListedObject[];
+  /** The store's continuation token. Undefined on the last page. */
+  readonly next: string | undefined;
 }
 
 /** One put of a large object. Its functions add deadlines to a request, and convert its errors. */

@@ -2,8 +2,7 @@ import { createHash, randomUUID } from "node:crypto";
 import type { IncomingMessage } from "node:http";
 import { field, tryParseJson } from "../../base/text/json.ts";
 import { readText } from "../../base/text/read-text.ts";
-import type { ListPage } from "../bucket.ts";
-import type { ObjectApi } from "../cloud/cloud-store.ts";
+import type { ObjectApi, StorePage } from "../cloud/cloud-store.ts";
 import type { GcsAuth } from "./gcs-auth.ts";
 import type { HttpRequest, HttpTransport } from "../../base/http-transport.ts";
 import { StoreRejection, UnexpectedResponse, type StoreFailure } from "../store-errors.ts";
@@ -143,8 +142,8 @@ export class GcsApi implements ObjectApi {
     return size;
   }
 
-  async listObjects(request: Request<"listObjects">): Promise<ListPage> {
-    const { prefix, startAfter, limit, signal } = request;
+  async listObjects(request: Request<"listObjects">): Promise<StorePage> {
+    const { prefix, startAfter, limit, token, signal } = request;
     const url = new URL(`${this.#auth.endpoint}/storage/v1/b/${this.#bucket}/o`);
     url.searchParams.set("prefix", prefix);
     url.searchParams.set("maxResults", String(limit));
@@ -152,6 +151,7 @@ export class GcsApi implements ObjectApi {
     // GCS includes the offset itself. "!" is the smallest character in a key, so no key is between
     // `a` and `a!`.
     if (startAfter !== undefined) url.searchParams.set("startOffset", `${startAfter}!`);
+    if (token !== undefined) url.searchParams.set("pageToken", token);
     const answer = await this.#json({ method: "GET", url, headers: {}, signal });
     if (field(answer, "kind") !== "storage#objects")
       throw new UnexpectedResponse("is not a listing");
@@ -163,7 +163,8 @@ export class GcsApi implements ObjectApi {
       size: Number(field(item, "size") ?? 0),
       modifiedMs: Date.parse(String(field(item, "timeCreated"))),
     }));
-    return { objects, more: typeof field(answer, "nextPageToken") === "string" };
+    const next = field(answer, "nextPageToken");
+    return { objects, next: typeof next === "string" && next !== "" ? next : undefined };
   }
 
   async deleteObject(key: string, signal: AbortSignal): Promise<void> {

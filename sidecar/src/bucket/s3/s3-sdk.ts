@@ -66,8 +66,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
       : // The SDK asks for expired credentials before every request, and ours are cached.
         { credentials: async () => ({ ...(await credentials()), expiration: new Date(0) }) }),
     forcePathStyle: settings.forcePathStyle,
-    // Some stores reject the checksums that the SDK would add.
-    requestChecksumCalculation: "WHEN_REQUIRED",
+    // We have digests of our own. Puts keep the SDK's CRC32, which Object Lock requires.
     responseChecksumValidation: "WHEN_REQUIRED",
     // `retrying` and, for log entries, `putIntoSlot` make the retries.
     maxAttempts: 1,
@@ -254,15 +253,16 @@ class S3SdkApi implements MultipartApi {
   async listObjects(
     request: Parameters<MultipartApi["listObjects"]>[0],
   ): ReturnType<MultipartApi["listObjects"]> {
-    const { prefix, startAfter, limit, signal } = request;
+    const { prefix, startAfter, limit, token, signal } = request;
     const command = new this.#sdk.ListObjectsV2Command({
       Bucket: this.#bucket,
       Prefix: prefix,
       MaxKeys: limit,
-      ...(startAfter === undefined ? {} : { StartAfter: startAfter }),
+      ...(token === undefined ? { StartAfter: startAfter } : { ContinuationToken: token }),
     });
     const answer = await this.#client.send(command, { abortSignal: signal });
-    return { objects: objectsOf(answer), more: answer.IsTruncated === true };
+    const next = answer.IsTruncated === true ? (answer.NextContinuationToken ?? "") : undefined;
+    return { objects: objectsOf(answer), next };
   }
 
   async deleteObject(key: string, signal: AbortSignal): Promise<void> {

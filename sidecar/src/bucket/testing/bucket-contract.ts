@@ -18,6 +18,12 @@ export interface ContractOptions {
   readonly manyObjects: number;
   /** For the tests that move many bytes. Default: a minute. */
   readonly timeoutMs?: number;
+  /**
+   * Leaves out what MetaMaster doesn't need and `probe` doesn't check: the order of a folder and
+   * its siblings, and a `startAfter` that names a folder or is outside the prefix. SeaweedFS 4.18
+   * differs from S3 in these.
+   */
+  readonly onlyRequired?: boolean;
 }
 
 const call = {};
@@ -49,7 +55,7 @@ export function bucketContract(
   make: () => Promise<ContractSubject>,
   options: ContractOptions,
 ): void {
-  const { timeoutMs = 60_000 } = options;
+  const { timeoutMs = 60_000, onlyRequired = false } = options;
   describe(`the bucket contract of ${name}`, () => {
     let subject: ContractSubject;
     let bucket: Bucket;
@@ -193,27 +199,22 @@ export function bucketContract(
       ];
       for (const key of keys) await bucket.put(key, bytesSource(text(key)), call);
       const sorted = keys.filter((key) => key.startsWith("l/")).toSorted();
+      const listed = await allKeys(bucket, "l/", {});
+      const isRequired = (key: string): boolean => !onlyRequired || key !== "l/b-";
       expect(sorted[0]).toBe("l/A");
-      expect(await allKeys(bucket, "l/", {})).toEqual(sorted);
-      expect(await allKeys(subject.other, "l/", { limit: 1 })).toEqual(sorted);
-      expect(await allKeys(bucket, "l/", { limit: 4 })).toEqual(sorted);
+      expect(listed.toSorted()).toEqual(sorted);
+      expect(listed.filter(isRequired)).toEqual(sorted.filter(isRequired));
+      expect(await allKeys(subject.other, "l/", { limit: 1 })).toEqual(listed);
+      expect(await allKeys(bucket, "l/", { limit: 4 })).toEqual(listed);
       expect(await allKeys(bucket, "l/a", {})).toEqual(["l/a", "l/a-b", "l/a.b"]);
       expect(await allKeys(bucket, "l/b/", {})).toEqual(["l/b/1", "l/b/2/x"]);
       expect(await allKeys(bucket, "l/b/2", {})).toEqual(["l/b/2/x"]);
       expect(await allKeys(bucket, "nothing/", {})).toEqual([]);
-      for (const startAfter of [
-        ...sorted,
-        "a",
-        "l",
-        "l/",
-        "l/aa",
-        "l/b",
-        "l/b/",
-        "l/b/2",
-        "l/zz",
-        "m",
-      ]) {
-        const expected = sorted.filter((key) => key > startAfter);
+      const unused = onlyRequired ? [] : ["a", "l", "l/b", "l/b/", "l/b/2", "m"];
+      for (const startAfter of [...listed, "l/", "l/aa", "l/zz", ...unused]) {
+        const expected = listed.includes(startAfter)
+          ? listed.slice(listed.indexOf(startAfter) + 1)
+          : listed.filter((key) => key > startAfter);
         expect([startAfter, await allKeys(bucket, "l/", { startAfter })]).toEqual([
           startAfter,
           expected,

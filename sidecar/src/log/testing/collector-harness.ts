@@ -106,6 +106,7 @@ export class Primary {
       logger: this.#logger,
       problems: this.problems,
       snapshots: this.snapshots,
+      reader: this.side.reader,
       writer: { append: (entry) => this.append(entry) },
       image: () => this.image.state(),
       pinnedKeys: () => [...this.pinned],

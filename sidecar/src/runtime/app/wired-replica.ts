@@ -226,6 +226,7 @@ export class WiredReplica {
     this.verifier.use(primaryDisk(replica, shipper));
     const collectorDeps = wrapped(this.#wiring, "collectorDeps", {
       ...shared,
+      reader: replica.reader,
       // A trim that was given up could still become durable, and the image would lack it.
       writer: { append: (draft) => writer.append(draft, signal) },
       image: () => shipper.image,
@@ -234,7 +235,8 @@ export class WiredReplica {
     });
     await (ahead ? shipper.diskIsAhead(local.lastEpoch) : shipper.diskEqualsImage());
     local.shipper = shipper;
-    this.#collector = new Collector(config.collector, collectorDeps);
+    const { collector, segmentSlots } = config;
+    this.#collector = new Collector({ ...collector, segmentSlots }, collectorDeps);
     const endHint = {
       run: (ended: AbortSignal) => keepEndHint(config.member.leaseMs, shared, ended),
     };

@@ -131,6 +131,7 @@ const readers = {
         logger,
         problems: testProblems(logger),
         snapshots: history.snapshots,
+        reader: history.reader,
         writer: {
           append: async () => ({ header: header(), position: cluster.end, sentMs: 0, size: 1 }),
         },

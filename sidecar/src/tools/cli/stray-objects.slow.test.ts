@@ -158,6 +158,7 @@ async function lead({ history, logger }: OpenedMember): Promise<void> {
       logger,
       problems: testProblems(logger),
       snapshots,
+      reader,
       writer,
       image: () => image,
       pinnedKeys: () => [],
