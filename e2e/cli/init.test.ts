@@ -166,7 +166,7 @@ test("on a terminal, a master's log hides neither the prompt nor the verdict", a
   const [, log = ""] = /Its output is in (\S+)/.exec(init.out) ?? [];
   expect(readFileSync(log, "utf8")).toContain("chatter\nchatter");
   init.child.stdin.write("\n");
-  expect([await init.code, init.out]).toEqual([0, expect.not.stringContaining("chatter")]);
+  expect([await init.code, init.out]).toEqual([11, expect.not.stringContaining("chatter")]);
   expect(screen().length).toBeLessThanOrEqual(24);
   expect(screen().slice(-6).join("\n")).toMatch(
     /founded the cluster orders in .*\nNOT PROTECTED [^]*\n {2}metamaster run -- \.\/my-master$/,

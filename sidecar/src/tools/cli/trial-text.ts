@@ -12,6 +12,7 @@ import {
 import type { Durability, ProxiedPort, Recommendation } from "../trial/recommendation.ts";
 import type { Proposal } from "../trial/proposal.ts";
 import type { Observation } from "../trial/watch.ts";
+import { exitCodes } from "./exit-codes.ts";
 
 const LINES_MAX = 20;
 /** For a list that only informs. It gets one line. */
@@ -83,14 +84,21 @@ export function observationText(seen: Observation, recommendation?: Recommendati
   ]);
 }
 
-/** Whether an acknowledged write will survive the loss of a machine. */
-export function verdictText({ recommendation, observation }: Proposal): string {
+/**
+ * Says whether an acknowledged write will survive the loss of a machine, as text and as exit code.
+ * A chosen `Async` is no exception: a user also chooses it for a master that should call the
+ * barrier.
+ */
+export function verdictOf(proposal: Proposal): { text: string; code: number } {
+  const { recommendation, observation } = proposal;
   const { durability, risks } = recommendation;
-  if (risks.length > 0) return labelled([["NOT PROTECTED", risks]]);
+  const { code } = exitCodes.unprotected;
+  if (risks.length > 0) return { text: labelled([["NOT PROTECTED", risks]]), code };
   const files = changedWithoutWal(observation);
-  if (files.length > 0) return labelled([["UNPROVEN", [withoutWalText(files)]]]);
+  if (files.length > 0) return { text: labelled([["UNPROVEN", [withoutWalText(files)]]]), code };
   const outside = observation.writtenOutside.length > 0 ? ', and needs no file "outside"' : "";
-  return `Writes will be protected, if ${ASSUMPTIONS[durability]}${outside}.`;
+  const text = `Writes will be protected, if ${ASSUMPTIONS[durability]}${outside}.`;
+  return { text, code: exitCodes.ok.code };
 }
 
 export interface NextSteps {

@@ -25,8 +25,7 @@ import { databasesIn, survey } from "../../trial/survey.ts";
 import { watchMaster, type EndOfWatch } from "../../trial/watch.ts";
 import type { Observation, WatchConfig } from "../../trial/watch.ts";
 import type { CommandContext } from "../command-context.ts";
-import { exitCodes } from "../exit-codes.ts";
-import { masterCommand, nextStepsText, observationText, verdictText } from "../trial-text.ts";
+import { masterCommand, nextStepsText, observationText, verdictOf } from "../trial-text.ts";
 import type { RunSignals } from "./run-command.ts";
 import { removeOwn } from "../../../replica/disk/files/own-folders.ts";
 
@@ -74,13 +73,14 @@ export async function initCommand(
     return propose(context, config, given, observation);
   });
   const { observation, recommendation, proxies } = proposal;
+  const verdict = verdictOf(proposal);
   if (options.printsResource) {
     const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
     context.console.note(observationText(observation, recommendation));
     context.console.result(undefined, () => resourceText(proposal, container).trimEnd());
-    context.console.note(`\n${verdictText(proposal)}`);
+    context.console.note(`\n${verdict.text}`);
     context.console.note("Set the image in this resource, and give it to `kubectl apply`.");
-    return exitCodes.ok.code;
+    return verdict.code;
   }
   const { file } = context.configSource;
   await writeAndFound(context, configText(proposal), end.signal);
@@ -89,11 +89,11 @@ export async function initCommand(
     [
       `\n${observationText(observation, recommendation)}\n`,
       `Wrote ${file}, and founded the cluster ${cluster} in ${bucket.url}.`,
-      verdictText(proposal),
+      verdict.text,
       nextStepsText({ file, command, proxies }),
     ].join("\n"),
   );
-  return exitCodes.ok.code;
+  return verdict.code;
 }
 
 /** `given` goes into the file. `config` is the same as a configuration, to run the master with. */
