@@ -34,6 +34,7 @@ class Shell {
       TMPDIR: cluster.root,
       METAMASTER_MEMBER: directory.split("/").at(-1),
       METAMASTER_HTTP_ADDRESS: "127.0.0.1:0",
+      METAMASTER_HTTP_REMOTE_ADDRESS: "127.0.0.1:0",
       METAMASTER_FAILOVER_LEASE_DURATION: "2s",
     };
     const script = `exec ${line.replace(/^metamaster/, `${process.execPath} ${METAMASTER}`)}`;
@@ -103,6 +104,7 @@ test("the two commands of the README keep every acknowledged row when a machine 
     cluster: "my-master",
     durability: "OnReply",
     exclude: ["master.pid"],
+    http: { remoteAddress: "*:8400" },
     health: { http: `http://127.0.0.1:${port}/healthz` },
   });
   const { detection, leaseDuration } = configSchema.parse(parse(text)).failover;

@@ -106,7 +106,8 @@ function givenSettings(
   const below = relative(dirname(resolve(configSource.file)), resolve(data));
   const dataDirectory = isAbsolute(data) ? data : below.startsWith("..") ? below : `./${below}`;
   const cluster = clusterName(command, resolve(data));
-  const base = { cluster, dataDirectory, bucket: { url: bucket } };
+  const http = { remoteAddress: "*:8400" };
+  const base = { cluster, dataDirectory, bucket: { url: bucket }, http };
   const given = applyOverrides(base, fromFlags(set).overrides);
   if ("bootstrap" in given) {
     throw new MetaMasterError("UsageInvalid", "`metamaster init` takes no `bootstrap` setting.", {
