@@ -9,7 +9,6 @@ import { listKeys, put, tryPut } from "../cli/key-value.ts";
 import { METAMASTER, type MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { aptInstall, onPath } from "../tools/apt.ts";
-import { freePort } from "../tools/free-port.ts";
 import { installedOrSkipped } from "../tools/installed.ts";
 import { until } from "../tools/wait.ts";
 import { UiProcess } from "./ui-process.ts";
@@ -163,20 +162,11 @@ async function expectReadable(page: Page): Promise<void> {
   }
 }
 
-function startUi(
-  member: MemberProcess,
-  others: readonly MemberProcess[],
-  ...more: string[]
-): UiProcess {
-  const addresses = others.flatMap(({ url }) => ["--member", new URL(url).host]);
-  const child = spawn(
-    process.execPath,
-    [METAMASTER, "ui", "--since", "1h", ...addresses, ...more],
-    {
-      env: { ...process.env, ...member.environment, METAMASTER_CONFIG: member.config },
-      stdio: ["ignore", "pipe", "pipe"],
-    },
-  );
+function startUi(member: MemberProcess, ...more: string[]): UiProcess {
+  const child = spawn(process.execPath, [METAMASTER, "ui", "--since", "1h", ...more], {
+    env: { ...process.env, ...member.environment, METAMASTER_CONFIG: member.config },
+    stdio: ["ignore", "pipe", "pipe"],
+  });
   return cluster.endsWithTest(new UiProcess(child));
 }
 
@@ -191,8 +181,7 @@ function startUi(
       lease: "4s",
       environment,
     };
-    const address = `127.0.0.1:${await freePort()}`;
-    const first = await cluster.start("meta-0", "Primary", { ...options, address });
+    const first = await cluster.start("meta-0", "Primary", options);
     const second = await cluster.start("meta-1", "Standby", options);
     let url = await first.masterUrl();
     const rows = Array.from({ length: ROWS }, (_, row) => `users/${10_000 + row}/profile`);
@@ -205,16 +194,20 @@ function startUi(
       await workFor(1);
     }
     expect(await first.cli("backup", "create", "--name", "nightly")).toMatchObject({ code: 0 });
-    const ui = startUi(second, [first]);
+    const ui = startUi(second);
     const problems: string[] = [];
     const page = await openPage(await ui.url(), problems);
-    await untilShown(page, "#members", /meta-0\s+Primary\s+<1 s[^]*meta-1\s+Standby\s+.* behind/);
+    await untilShown(
+      page,
+      "#members",
+      /meta-0\s+Primary\s+.*reported[^]*meta-1\s+Standby\s+.* behind/,
+    );
     expect(page.url()).not.toContain("#");
 
     await workFor(10);
     await first.end();
     url = await second.masterUrl();
-    await untilShown(page, "#members", /meta-0\s+Unknown\s+Lag unknown[^]*meta-1\s+Primary/);
+    await untilShown(page, "#members", /meta-0\s+Unknown\s+Lag unknown[^]*meta-1\s+Primary\s+<1 s/);
     await untilShown(page, "#events", /Failover.*\s.*\smeta-0 to meta-1[^]*Backup[^]*nightly/);
     await untilShown(page, "#restorable", /^Restorable since/);
 
@@ -252,7 +245,7 @@ function startUi(
     expect(await page.innerText("body")).not.toContain("--yes");
     await expectReadable(page);
 
-    const forbidding = startUi(second, [], "--set=restoreInPlace=Forbid");
+    const forbidding = startUi(second, "--set=restoreInPlace=Forbid");
     const refusing = await openPage(await forbidding.url(), problems);
     await untilShown(refusing, "#connection", /Live/);
     await refusing

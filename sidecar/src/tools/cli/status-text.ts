@@ -141,7 +141,7 @@ function masterRows(status: Fields): Row[] {
 }
 
 /** Undefined on Kubernetes, and if they can't be listed. */
-function membersOf({ members }: Fields): readonly ClusterMember[] | undefined {
+export function membersOf({ members }: Fields): readonly ClusterMember[] | undefined {
   return memberListSchema.shape.members.parse(members);
 }
 
@@ -155,7 +155,7 @@ function requestsOf(status: Fields): ClusterRequests | undefined {
 }
 
 /** What the cluster lacks, as a row. */
-function lackOf(status: Fields): Row | undefined {
+export function lackOf(status: Fields): Row | undefined {
   const { membersError, successor } = status;
   if (membersError !== undefined) return ["members", `unknown: ${word(membersError)}`];
   const present = membersOf(status)?.filter(({ isSilent }) => !isSilent);
@@ -178,7 +178,10 @@ function lackOf(status: Fields): Row | undefined {
 }
 
 /** The last record of a lost primary stays for a while. */
-function isReplaced({ role, slot = -1 }: ClusterMember, all: readonly ClusterMember[]): boolean {
+export function isReplaced(
+  { role, slot = -1 }: ClusterMember,
+  all: readonly ClusterMember[],
+): boolean {
   return role === "Primary" && all.some((each) => each.role === role && (each.slot ?? -1) > slot);
 }
 

@@ -3,7 +3,7 @@ import { Timeline } from "../ui/timeline.ts";
 import { membersView } from "./ui-members.ts";
 import { problemFrom } from "../../base/testing/test-problems.ts";
 
-/** The slots 11 to 20, one each second. `old` was primary. */
+/** The slots 11 to 20, one each second. */
 const timeline = new Timeline();
 const point = (slot: number) => ({ slot, cursor: "", timeMs: slot * 1000 });
 for (let slot = 11; slot <= 20; slot++) {
@@ -13,53 +13,65 @@ for (let slot = 11; slot <= 20; slot++) {
     [],
   );
 }
-timeline.add([], [{ kind: "Start", slot: 11, timeMs: 0, text: "", member: "old" }]);
 
-const at = (member: string, status: object) => ({
-  name: "http://address",
-  status: async () => ({ member, clusterUid: "uid", epoch: 2, ...status }),
+const listed = (name: string, role: string, more: object = {}) => ({
+  name,
+  role,
+  canTakeOver: role === "Standby",
+  slot: 20,
+  ageSeconds: 0,
+  isSilent: false,
+  ...more,
 });
+const [a, b] = [listed("a", "Primary"), listed("b", "Standby")];
+const own = { member: "a", clusterUid: "uid", role: "Primary", masterRunning: true };
+const view = (status: object, log?: { quietMs: number }) =>
+  membersView({ ...own, members: [a, b], ...status }, "uid", timeline, log);
 
 test.each([
-  ["at the end", 20, { quietMs: 500 }, 0],
-  ["ahead of the timeline", 25, { quietMs: 500 }, 0],
-  ["behind", 14, { quietMs: 500 }, 5.5],
-  ["behind a log that has stopped", 19, { quietMs: 60_000 }, 60],
-  ["before the timeline", 5, { quietMs: 500 }, undefined],
-  ["of a log whose end is unknown", 20, undefined, undefined],
-])("the lag of a standby %s", async (_name, slot, log, lagSeconds) => {
-  const standby = at("a", { role: "Standby", position: { slot } });
-  const { rows } = await membersView([standby], "uid", timeline, log);
-  expect(rows.map((row) => [row.name, row.role, row.lagSeconds])).toEqual([
-    ["a", "Standby", lagSeconds],
-    ["old", "Unknown", undefined],
-  ]);
+  ["at the end", { slot: 20 }, { quietMs: 500 }, 0],
+  ["ahead of the timeline", { slot: 25 }, { quietMs: 500 }, 0],
+  ["behind", { slot: 14 }, { quietMs: 500 }, 5.5],
+  ["that was at the end when it reported", { slot: 14, ageSeconds: 6 }, { quietMs: 500 }, 0],
+  ["that was behind when it reported", { slot: 14, ageSeconds: 2 }, { quietMs: 500 }, 3.5],
+  ["behind a log that has stopped", { slot: 19 }, { quietMs: 60_000 }, 60],
+  ["before the timeline", { slot: 5 }, { quietMs: 500 }, undefined],
+  ["of a log whose end is unknown", { slot: 20 }, undefined, undefined],
+])("the lag of a standby %s", (_name, record, log, lagSeconds) => {
+  expect(view({ members: [a, { ...b, ...record }] }, log).rows[1]?.lagSeconds).toBe(lagSeconds);
 });
 
-const primary = { role: "Primary", masterRunning: true };
 const denied = problemFrom("Log", "BucketAccessDenied", "Slot 7 is not durable yet: 403");
+const third = (role: string, more?: object) => ({ members: [a, b, listed("c", role, more)] });
 
 test.each([
-  ["every member works", "Good", [at("old", primary)]],
-  ["a member is unknown", "Warning", [at("a", primary)]],
-  ["the primary has an error", "Warning", [at("old", { ...primary, problems: [denied] })]],
-  ["another cluster answers", "Unknown", [at("old", { ...primary, clusterUid: "other" })]],
-  ["the primary was replaced", "Unknown", [at("old", primary), at("a", { epoch: 3 })]],
-])("if %s, the level is %s", async (_name, level, addresses) => {
-  expect(await membersView(addresses, "uid", timeline, undefined)).toMatchObject({ level });
+  ["every member works", "Good", {}, "Primary Standby"],
+  [
+    "a member is silent",
+    "Warning",
+    third("Standby", { isSilent: true }),
+    "Primary Standby Unknown",
+  ],
+  ["a member has halted", "Warning", third("Halted"), "Primary Standby Halted"],
+  ["there is no standby", "Warning", { members: [a] }, "Primary"],
+  ["the primary has an error", "Warning", { problems: [denied] }, "Primary Standby"],
+  [
+    "the primary was replaced",
+    "Warning",
+    third("Primary", { slot: 21 }),
+    "Unknown Standby Primary",
+  ],
+  ["there is no primary", "Unknown", { members: [b] }, "Standby"],
+  ["the list fails", "Unknown", { members: undefined, membersError: "403" }, "Primary"],
+  ["another cluster answers", "Unknown", { clusterUid: "other" }, ""],
+])("if %s, the level is %s", (_name, level, status, roles) => {
+  const shown = view(status);
+  expect([shown.level, shown.rows.map(({ role }) => role).join(" ")]).toEqual([level, roles]);
 });
 
-test("the primary's successor is marked, and a standby that waits for tails says so", async () => {
-  const standby = { role: "Standby", position: { slot: 20 } };
-  const named = [at("old", { ...primary, successor: { member: "a" } }), at("a", standby)];
-  const { rows } = await membersView(named, "uid", timeline, undefined);
-  expect(rows.map(({ note }) => note)).toEqual(["successor", undefined]);
-  const successor = { waitsFor: ["old"], problem: { message: "Start one." } };
-  const { problems } = await membersView(
-    [at("a", { ...standby, successor })],
-    "uid",
-    timeline,
-    undefined,
-  );
-  expect(problems).toEqual(["a: Start one."]);
+test("the primary's successor is marked, and a standby that waits for tails says so", () => {
+  const { rows } = view({ successor: { member: "b" } });
+  expect(rows.map(({ note }) => note)).toEqual(["", expect.stringMatching(/^successor, reported/)]);
+  const successor = { waitsFor: ["a"], problem: { message: "Start one." } };
+  expect(view({ member: "b", role: "Standby", successor }).problems).toEqual(["b: Start one."]);
 });

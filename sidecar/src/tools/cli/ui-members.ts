@@ -1,93 +1,77 @@
-import { messageOf } from "../../base/errors.ts";
 import { firstError } from "../../../../api/src/problems.ts";
+import type { ClusterMember } from "../../../../api/src/status.ts";
+import { approximateDuration } from "../../runtime/config/units.ts";
 import { isObject } from "../../base/text/json.ts";
 import type { Timeline } from "../ui/timeline.ts";
 import type { LogEnd } from "../ui/ui-session.ts";
 import type { MemberRow, MembersView } from "../ui/ui-types.ts";
 import { exitCodes } from "./exit-codes.ts";
+import { isReplaced, lackOf, membersOf } from "./status-text.ts";
 import { lacksProof, statusExitCode, problemsOf, successorError } from "./status-text.ts";
-
-/**
- * The members of a cluster without Kubernetes, for `metamaster ui`. It asks them directly, so it
- * shows those whose address it has, and the primaries that the log names.
- */
 
 type Status = Record<string, unknown>;
 
-export interface MemberAddress {
-  /** The member's name, or its URL until it has answered. */
-  name: string;
-  readonly status: () => Promise<Status>;
-}
-
-export async function membersView(
-  addresses: readonly MemberAddress[],
+/**
+ * The members of a cluster without Kubernetes, for `metamaster ui`. `status` is the document of
+ * `metamaster status`, so both list the same members.
+ */
+export function membersView(
+  status: Status,
   clusterUid: string,
   timeline: Timeline,
   log: LogEnd | undefined,
-): Promise<MembersView> {
-  const answers = await Promise.all(addresses.map((address) => ask(address, clusterUid)));
-  const rows = new Map<string, MemberRow>();
-  for (const { member: name } of timeline.events)
-    if (name !== undefined) rows.set(name, unknown(name, "give its address with --member"));
-  for (const { name, error } of answers) rows.set(name, unknown(name, error));
-  const statuses = answers.flatMap(({ name, status }) => (status ? [{ name, status }] : []));
-  for (const { name, status } of statuses) rows.set(name, rowOf(name, status, timeline, log));
-  const problems = statuses
-    .filter(({ status }) => statusExitCode(status) !== exitCodes.ok.code)
-    .map(({ name, status }) => `${name}: ${problemOf(status)}`);
-  // A replaced primary may not know it yet.
-  const epoch = Math.max(...statuses.map(({ status }) => Number(status["epoch"])));
-  const primary = statuses.find(
-    ({ status }) => status["role"] === "Primary" && status["epoch"] === epoch,
-  );
-  const successor = primary?.status["successor"];
-  const named = isObject(successor) ? rows.get(String(successor["member"])) : undefined;
-  if (named?.role === "Standby") rows.set(named.name, { ...named, note: "successor" });
-  const all = [...rows.values()].toSorted((a, b) => a.name.localeCompare(b.name));
-  const answering = all.filter(({ role }) => role !== "Unknown").length;
-  const isGood = answering === all.length && problems.length === 0;
-  const who = primary ? `${primary.name} is primary.` : "No member answers as primary.";
+): MembersView {
+  const self = String(status["member"]);
+  // A member knows the uid only once it has reached the bucket.
+  if ((status["clusterUid"] ?? clusterUid) !== clusterUid)
+    return { level: "Unknown", summary: `${self} is in another cluster.`, problems: [], rows: [] };
+  const members = membersOf(status);
+  const lack = lackOf(status);
+  const own = statusExitCode({ ...status, members: undefined, membersError: undefined });
+  const problems = [
+    ...(own === exitCodes.ok.code ? [] : [`${self}: ${problemOf(status)}`]),
+    ...(lack === undefined ? [] : [lack.join(" ")]),
+  ];
+  if (members === undefined) {
+    const rows = [{ name: self, role: String(status["role"]) }];
+    return { level: "Unknown", summary: "The other members are unknown.", problems, rows };
+  }
+  const present = members.filter((each) => !each.isSilent && !isReplaced(each, members));
+  const rows = members.map((each): MemberRow => {
+    if (present.includes(each)) return rowOf(each, status, timeline, log);
+    const note = `reported ${each.role} ${approximateDuration(each.ageSeconds)} ago`;
+    return { name: each.name, role: "Unknown", note };
+  });
+  const primary = present.find(({ role }) => role === "Primary");
+  const ready = present.filter((each) => (each === primary ? !each.isFailing : each.canTakeOver));
+  const isGood = ready.length === rows.length && problems.length === 0;
+  const who = primary ? `${primary.name} is primary.` : "No member reports that it is primary.";
   return {
     level: primary === undefined ? "Unknown" : isGood ? "Good" : "Warning",
-    summary: `${who} ${answering} of ${all.length} known members answer.`,
+    summary: `${who} ${ready.length} of ${rows.length} members are ready.`,
     problems,
-    rows: all,
+    rows,
   };
 }
 
-async function ask(
-  address: MemberAddress,
-  clusterUid: string,
-): Promise<{ name: string; status?: Status; error?: string }> {
-  try {
-    const status = await address.status();
-    // A member knows the uid only once it has reached the bucket.
-    if ((status["clusterUid"] ?? clusterUid) !== clusterUid)
-      return { name: address.name, error: "a member of another cluster answers" };
-    address.name = String(status["member"]);
-    return { name: address.name, status };
-  } catch (error) {
-    return { name: address.name, error: messageOf(error) };
-  }
-}
-
-function unknown(name: string, note: string | undefined): MemberRow {
-  return { name, role: "Unknown", note };
-}
-
 function rowOf(
-  name: string,
-  { role, position, ship }: Status,
+  { name, role, slot, ageSeconds, canTakeOver }: ClusterMember,
+  { member, ship, successor }: Status,
   timeline: Timeline,
   log: LogEnd | undefined,
 ): MemberRow {
-  const slot = isObject(position) ? Number(position["slot"]) : undefined;
-  const row = { name, role: String(role), slot };
-  if (role === "Primary" && isObject(ship))
+  const notes = [
+    role === "Standby" && isObject(successor) && successor["member"] === name && "successor",
+    role === "Standby" && !canTakeOver && "can't take over",
+    name !== member && `reported ${approximateDuration(ageSeconds)} ago`,
+  ];
+  const row = { name, role, slot, note: notes.filter(Boolean).join(", ") };
+  if (role === "Primary" && name === member && isObject(ship))
     return { ...row, lagSeconds: Number(ship["durableLagSeconds"]) };
   if (role !== "Standby" || slot === undefined || log === undefined) return row;
-  return { ...row, lagSeconds: secondsBehind(slot, timeline, log) };
+  const behind = secondsBehind(slot, timeline, log);
+  // At the time of the report, which may be two leases old.
+  return { ...row, lagSeconds: behind && Math.max(0, behind - ageSeconds) };
 }
 
 /** The age of the first entry that the standby lacks. Undefined if that is before the timeline. */

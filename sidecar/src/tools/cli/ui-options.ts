@@ -1,7 +1,6 @@
 import { Option, type Command } from "commander";
-import { formatAddress } from "../../runtime/config/address.ts";
 import type { FeedRequest } from "../ui/ui-types.ts";
-import { address, collect, port, sinceOption } from "./option-parsers.ts";
+import { port, sinceOption } from "./option-parsers.ts";
 
 /** Declares what `ui` has in common with that of the kubectl plugin. */
 export function addUi(program: Command): Command {
@@ -17,17 +16,7 @@ export function addUi(program: Command): Command {
 
 /** Declares `metamaster ui`, without its action. */
 export function addLocalUi(program: Command): Command {
-  return addUi(program)
-    .option(
-      "--member <address>",
-      "also ask the member at this `http.remoteAddress`; can be repeated",
-      urls,
-    )
-    .addOption(new Option("--feed <request>").argParser(feedRequest).hideHelp());
-}
-
-function urls(text: string, previous?: readonly string[]): string[] {
-  return collect(`http://${formatAddress(address(text))}`, previous);
+  return addUi(program).addOption(new Option("--feed <request>").argParser(feedRequest).hideHelp());
 }
 
 /** Parses the value of `--feed`. Only the kubectl plugin passes it. */

@@ -155,10 +155,10 @@ class Counter {
     const { member } = writer;
     const previous = this.#previous?.header;
     if (previous === undefined || previous.writer.member === member)
-      return { kind: "Start", member, text: `${member} begins epoch ${epoch}` };
+      return { kind: "Start", text: `${member} begins epoch ${epoch}` };
     const isPlanned = previous.kind === "release" && !previous.by && !this.#hasMasterFailed;
     const text = `${previous.writer.member} to ${member}, epoch ${epoch}`;
-    return { kind: isPlanned ? "Switchover" : "Failover", member, text };
+    return { kind: isPlanned ? "Switchover" : "Failover", text };
   }
 
   send(): void {

@@ -37,8 +37,6 @@ export interface TimelineEvent {
   readonly slot: number;
   readonly timeMs: number;
   readonly text: string;
-  /** The new primary. */
-  readonly member?: string;
 }
 
 export type FeedRequest =

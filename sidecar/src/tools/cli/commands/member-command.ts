@@ -23,17 +23,24 @@ async function client(context: CommandContext): Promise<MemberClient> {
   return new MemberClient(await memberEndpoint(await configOf(context)));
 }
 
-export async function statusCommand(context: CommandContext): Promise<number> {
-  const config = await configOf(context);
+/** Asks the member on this machine for the list of all members, and for its own status. */
+export async function statusWithMembers(
+  config: LoadedConfig["config"],
+): Promise<Record<string, unknown>> {
   const member = new MemberClient(await memberEndpoint(config));
   const { members, error } = await member.get("/v1/members", STATUS_SECONDS);
+  return { ...(await member.get("/v1/status", STATUS_SECONDS)), members, membersError: error };
+}
+
+export async function statusCommand(context: CommandContext): Promise<number> {
+  const config = await configOf(context);
+  const own = await statusWithMembers(config);
   // On Kubernetes there is no list, and the operator reports the backups.
   const backup =
-    config.backup === undefined || (members ?? error) === undefined
+    config.backup === undefined || (own["members"] ?? own["membersError"]) === undefined
       ? undefined
       : await (await import("../backup-status.ts")).backupStatus(config, context);
-  const own = await member.get("/v1/status", STATUS_SECONDS);
-  const status = { ...own, members, membersError: error, backup };
+  const status = { ...own, backup };
   context.console.result(status, () => statusText(status));
   return statusExitCode(status);
 }

@@ -2,7 +2,6 @@ import { openBackupPrefix } from "../../../runtime/app/open-backups.ts";
 import { changesDeps } from "../../changes/changes-deps.ts";
 import { openHistory, type History } from "../../../runtime/app/open-history.ts";
 import type { LoadedConfig } from "../../../runtime/config/load-config.ts";
-import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
 import { openBackups } from "../../../replica/restore/backup-prefix.ts";
 import { undoRefusal } from "../../../replica/undo/undo-refusal.ts";
 import { logFeed } from "../../ui/log-feed.ts";
@@ -11,16 +10,14 @@ import type { BackupsView, Feed, FeedRequest } from "../../ui/ui-types.ts";
 import type { CommandContext, CommonOptions } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { pastWallMs, type Moment } from "../option-parsers.ts";
-import { membersView, type MemberAddress } from "../ui-members.ts";
+import { membersView } from "../ui-members.ts";
+import { statusWithMembers } from "./member-command.ts";
 
 type Config = LoadedConfig["config"];
-
-const STATUS_SECONDS = 3;
 
 export interface UiOptions extends CommonOptions {
   readonly since: Moment;
   readonly port?: number;
-  readonly member?: readonly string[];
   /** For the kubectl plugin, which serves the page itself. */
   readonly feed?: FeedRequest;
 }
@@ -59,8 +56,6 @@ export async function uiCommand(context: CommandContext, options: UiOptions): Pr
   }
 }
 
-const statusAt = (url: string) => new MemberClient({ url }).get("/v1/status", STATUS_SECONDS);
-
 function sourceOf(
   context: CommandContext,
   config: Config,
@@ -68,13 +63,6 @@ function sourceOf(
   feed: Feed,
   options: UiOptions,
 ): UiSource {
-  const addresses: MemberAddress[] = [
-    {
-      name: config.member,
-      status: async () => statusAt((await memberEndpoint(config)).url),
-    },
-    ...(options.member ?? []).map((url) => ({ name: url, status: () => statusAt(url) })),
-  ];
   const settings = [
     ...(options.config === undefined ? [] : ["--config", options.config]),
     ...(options.set ?? []).flatMap((each) => ["--set", each]),
@@ -83,7 +71,8 @@ function sourceOf(
     name: history.cluster.name,
     place: history.store.retrying.url,
     feed,
-    members: (timeline, log) => membersView(addresses, history.cluster.uid, timeline, log),
+    members: async (timeline, log) =>
+      membersView(await statusWithMembers(config), history.cluster.uid, timeline, log),
     backups: () => backupsOf(context, config),
     undoRefusal: async () => undoRefusal(config),
     command: (name, words) => ["metamaster", name, ...words, ...settings],
