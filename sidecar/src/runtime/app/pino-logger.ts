@@ -1,5 +1,6 @@
 import { pino, type Logger as PinoLogger, type DestinationStream } from "pino";
-import { MetaMasterError } from "../../base/errors.ts";
+import type { Clock } from "../../base/clock.ts";
+import { isKind, MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { standardError } from "../../base/output.ts";
 import { redact, withoutSecrets } from "../../bucket/store-errors.ts";
@@ -19,10 +20,12 @@ export interface LevelLogger extends Logger {
 export async function createLogger(
   config: LoggerConfig,
   isTerminal: boolean,
+  clock: Clock,
 ): Promise<LevelLogger> {
   const output = { write: (line: string): void => standardError.write(line) };
   const readable = config.format === "Pretty" || (config.format === "Auto" && isTerminal);
-  return adapt(pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output));
+  const all = adapt(pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output));
+  return { ...all, ...logOnce(all, clock) };
 }
 
 /**
@@ -110,5 +113,42 @@ function plainError(error: Error): object {
     hint,
     details: plainDetails(error),
     ...cause,
+  };
+}
+
+/** A failure that has not recurred for so long is new again. */
+const FORGET_MS = 300_000;
+/** Such as a slot, a duration or a digest. */
+const NUMBER = /[a-f]*\d[\da-f.]*/g;
+
+/**
+ * Logs a lasting failure once, and its repeats at the level `Debug`. A repeat has the same fields,
+ * and a message that differs at most in numbers. After its problem has ended or the member's role
+ * has changed, a failure is logged again.
+ *
+ * Events are always logged: lines without `err`, damage, and errors that are not from `Problems`.
+ */
+export function logOnce(logger: Logger, clock: Pick<Clock, "monotonicMs">): Logger {
+  const seen = new Map<string, { readonly source: unknown; readonly atMs: number }>();
+  const isRepeat = ({ err, ...rest }: { err?: unknown; source?: unknown }, message: string) => {
+    if (err === undefined || isKind(err, "corrupt")) return false;
+    const atMs = clock.monotonicMs();
+    for (const [key, last] of seen) if (atMs - last.atMs >= FORGET_MS) seen.delete(key);
+    const key = [...Object.values(rest), message.replaceAll(NUMBER, "0")].join("\n");
+    const isSeen = seen.has(key);
+    seen.set(key, { source: rest.source, atMs });
+    return isSeen;
+  };
+  return {
+    debug: (fields, message) => logger.debug(fields, message),
+    info: (fields, message) => {
+      for (const [key, { source }] of seen)
+        if ("role" in fields || ("source" in fields && fields.source === source)) seen.delete(key);
+      logger.info(fields, message);
+    },
+    warn: (fields, message) =>
+      logger[isRepeat(fields, message) ? "debug" : "warn"](fields, message),
+    error: (fields, message) =>
+      logger["source" in fields && isRepeat(fields, message) ? "debug" : "error"](fields, message),
   };
 }

@@ -65,7 +65,8 @@ async function runUntilStopped(
   const loaded = await context.config();
   const { config, warnings } = loaded;
   const { isTerminal } = context.console;
-  const logger = await createLogger({ ...config.logging, member: config.member }, isTerminal);
+  const loggerConfig = { ...config.logging, member: config.member };
+  const logger = await createLogger(loggerConfig, isTerminal, context.system.clock);
   for (const warning of warnings) logger.warn({}, warning);
   keepLastAddresses(context.system.clock, logger);
   // The signal may have come while this code was being loaded.
