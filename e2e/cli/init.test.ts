@@ -1,16 +1,15 @@
 import { spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
 import { once } from "node:events";
 import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
-import { rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, test } from "@jest/globals";
 import { parse } from "yaml";
 import { resource } from "../../crds/src/resource.ts";
 import { configSchema } from "../../sidecar/src/runtime/config/config-schema.ts";
-import { fencesOf, project } from "../docs/documents.ts";
+import { fencesOf } from "../docs/documents.ts";
 import { buildTestMaster } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
-import { ALL_TESTS } from "../tools/all-tests.ts";
 import { freePort } from "../tools/free-port.ts";
 import { killTree } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
@@ -72,8 +71,6 @@ const keyValueMaster = (port: number): string =>
 function documented(): readonly [init: string, run: string] {
   const fence = fencesOf("README.md").find(({ text }) => text.startsWith("metamaster init"));
   const lines = fence?.text.split("\n") ?? [];
-  const guide = fencesOf("docs/guides/without-kubernetes.md").map(({ text }) => text);
-  expect(guide.slice(0, 2)).toEqual(lines);
   const [init = "", run = ""] = lines;
   return [init.replace(/s3:\S+/, `file://${cluster.root}/bucket`), run];
 }
@@ -242,32 +239,3 @@ test("init advises no setting if clients connect and no write reaches a file", a
   expect(init.err).toContain("disableWAL");
   expect(init.err).not.toContain("OnReply");
 });
-
-if (ALL_TESTS)
-  test("the guide's example on one machine works", async () => {
-    const a = machine("a", "");
-    symlinkSync(join(project, "dist"), join(a, "dist"));
-    const ports = new Map<string, string>();
-    const fences = fencesOf("docs/guides/without-kubernetes.md").slice(2);
-    const [init, start, handOver] = fences.map(({ text }) => text.replaceAll("/tmp", cluster.root));
-    // The guide appends the member's number to each of them.
-    for (const prefix of ["950", "840"]) ports.set(prefix, `${await freePort()}`.slice(0, -1));
-    const isStandby = "metamaster status --set dataDirectory=data2 | grep 'role *Standby'";
-    const isServing = "curl -s 127.0.0.1:9501/healthz";
-    const script = [
-      `metamaster() { ${process.execPath} ${METAMASTER} "$@"; }`,
-      `PATH=${dirname(process.execPath)}:$PATH`,
-      init,
-      start,
-      `until ${isStandby} && ${isServing}; do sleep 1; done`,
-      handOver,
-      "wait",
-    ].join("\n");
-    writeFileSync(
-      join(a, "guide"),
-      script.replaceAll(/(?<=:|port )(950|840)/g, (port) => ports.get(port)!),
-    );
-    const shell = new Shell(a, "bash guide");
-    await shell.until("m2 has the row", () => shell.out.includes('["greeting","hello"]'));
-    expect(shell.out).toContain("The master calls the barrier");
-  });

@@ -21,6 +21,8 @@ const PACKAGES = {
   "python3-pip": "pip3",
   chromium: "chromium",
   curl: "curl",
+  haproxy: "haproxy",
+  "redis-tools": "redis-cli",
   fish: "fish",
   zsh: "zsh",
   "busybox-static": "busybox",
