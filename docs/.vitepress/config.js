@@ -17,6 +17,7 @@ const SECTIONS = {
     "guides/install",
     "guides/quick-start",
     "guides/without-kubernetes",
+    "guides/first-errors",
   ],
   Guides: [
     "guides/bring-your-own-master",
