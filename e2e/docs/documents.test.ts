@@ -109,10 +109,12 @@ test("the documentation mentions only make targets that exist", () => {
   expect(shown.filter(({ target }) => !targets.has(target))).toEqual([]);
 });
 
-test("the README is short and shows how to run the demo and the tests", () => {
+test("the README is short and shows how to run a cluster, the demo and the tests", () => {
   const words = textOf("README.md").split(/\s+/);
   expect(words.length).toBeLessThanOrEqual(400);
-  const [commands] = fencesOf("README.md");
+  const [cluster, kubernetes, commands] = fencesOf("README.md");
+  expect(cluster?.text).toContain("kind: MetaMasterCluster");
+  expect(kubernetes?.text).toMatch(/^helm install .*\nkubectl apply .*\nkubectl scale .*$/);
   expect(commands?.text).toMatch(/^make demo .*\nmake test /);
 });
 
