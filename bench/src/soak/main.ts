@@ -1,6 +1,6 @@
 /**
  * `make soak` looks for needless failovers, with real members and the default detection time.
- * bench/README.md has its scenarios and options.
+ * bench/README.md has its scenarios.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";
