@@ -12,6 +12,7 @@ import { buildTestMaster } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { freePort } from "../tools/free-port.ts";
 import { killTree } from "../tools/processes.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { until } from "../tools/wait.ts";
 import { listKeys, tryPut } from "./key-value.ts";
 import { KV_MASTER, METAMASTER } from "./member-process.ts";
@@ -80,56 +81,53 @@ const objects = (): string[] =>
     .filter((entry) => entry.isFile())
     .map(({ name }) => name);
 
-test("the two commands of the README keep every acknowledged row when a machine is lost", async () => {
-  const port = await freePort();
-  const [a, b] = [machine("a", keyValueMaster(port)), machine("b", keyValueMaster(port))];
-  const [initLine, runLine] = documented();
-  const acknowledged: string[] = [];
-  let rows = 0;
-  const write = async (to: number): Promise<boolean> => {
-    const key = `row${rows++}`;
-    const status = await tryPut(`http://127.0.0.1:${to}`, key, "value");
-    return status === 200 && acknowledged.push(key) > 0;
-  };
-  const init = new Shell(a, initLine);
-  await init.until(ENOUGH, async () => (await write(port)) && init.err.includes(ENOUGH));
-  init.child.stdin.write("\n");
-  expect([await init.code, init.err]).toEqual([0, init.err]);
-  const file = join(a, "metamaster.yaml");
-  const text = readFileSync(file, "utf8");
-  expect(parse(text)).toMatchObject({
-    cluster: "my-master",
-    durability: "OnReply",
-    exclude: ["master.pid"],
-    http: { remoteAddress: "*:8400" },
-    health: { http: `http://127.0.0.1:${port}/healthz` },
-  });
-  const { detection, leaseDuration } = configSchema.parse(parse(text)).failover;
-  expect(text).toContain(`after ${detection / 1000}s instead of ${leaseDuration / 1000}s`);
-  const proxy = Number(/CLIENTS MUST CONNECT TO 127.0.0.1:(\d+)/.exec(init.out)?.[1]);
+slowTest(
+  "the two commands of the README keep every acknowledged row when a machine is lost",
+  async () => {
+    const port = await freePort();
+    const [a, b] = [machine("a", keyValueMaster(port)), machine("b", keyValueMaster(port))];
+    const [initLine, runLine] = documented();
+    const acknowledged: string[] = [];
+    let rows = 0;
+    const write = async (to: number): Promise<boolean> => {
+      const key = `row${rows++}`;
+      const status = await tryPut(`http://127.0.0.1:${to}`, key, "value");
+      return status === 200 && acknowledged.push(key) > 0;
+    };
+    const init = new Shell(a, initLine);
+    await init.until(ENOUGH, async () => (await write(port)) && init.err.includes(ENOUGH));
+    init.child.stdin.write("\n");
+    expect([await init.code, init.err]).toEqual([0, init.err]);
+    const file = join(a, "metamaster.yaml");
+    const text = readFileSync(file, "utf8");
+    expect(parse(text)).toMatchObject({
+      cluster: "my-master",
+      durability: "OnReply",
+      exclude: ["master.pid"],
+      http: { remoteAddress: "*:8400" },
+      health: { http: `http://127.0.0.1:${port}/healthz` },
+    });
+    const { detection, leaseDuration } = configSchema.parse(parse(text)).failover;
+    expect(text).toContain(`after ${detection / 1000}s instead of ${leaseDuration / 1000}s`);
+    const proxy = Number(/CLIENTS MUST CONNECT TO 127.0.0.1:(\d+)/.exec(init.out)?.[1]);
 
-  const [again, elsewhere] = [new Shell(a, initLine), new Shell(b, initLine)];
-  expect([await again.code, await elsewhere.code]).toEqual([2, 1]);
-  expect([again.err, elsewhere.err]).toEqual([
-    expect.stringContaining("exists already"),
-    expect.stringContaining("ClusterExists"),
-  ]);
-  expect(readFileSync(file, "utf8")).toBe(text);
-
-  copyFileSync(file, join(b, "metamaster.yaml"));
-  const [second, first] = [new Shell(b, runLine), new Shell(a, runLine)];
-  await first.until("writes are protected", async () => {
-    await write(proxy);
-    const status = new Shell(a, "metamaster status");
-    await status.code;
-    return /^durability +OnReply/m.test(status.out);
-  });
-  expect(await write(proxy)).toBe(true);
-  await first.end();
-  rmSync(join(a, "data"), { recursive: true });
-  await second.until("b serves", () => write(proxy));
-  expect(await listKeys(`http://127.0.0.1:${proxy}`)).toEqual(expect.arrayContaining(acknowledged));
-});
+    copyFileSync(file, join(b, "metamaster.yaml"));
+    const [second, first] = [new Shell(b, runLine), new Shell(a, runLine)];
+    await first.until("writes are protected", async () => {
+      await write(proxy);
+      const status = new Shell(a, "metamaster status");
+      await status.code;
+      return /^durability +OnReply/m.test(status.out);
+    });
+    expect(await write(proxy)).toBe(true);
+    await first.end();
+    rmSync(join(a, "data"), { recursive: true });
+    await second.until("b serves", () => write(proxy));
+    expect(await listKeys(`http://127.0.0.1:${proxy}`)).toEqual(
+      expect.arrayContaining(acknowledged),
+    );
+  },
+);
 
 test("a master that syncs gets OnSync, and a resource founds nothing", async () => {
   const tools = await requireRocksdbTools("metamaster init");
@@ -171,6 +169,17 @@ test("on a terminal, a master's log hides neither the prompt nor the verdict", a
     /founded the cluster orders in .*\nNOT PROTECTED [^]*\n {2}metamaster run -- \.\/my-master$/,
   );
   expect(existsSync(dirname(log))).toBe(false);
+
+  // The file and the cluster exist despite that exit code, and init replaces neither.
+  const [file, b, [initLine]] = [join(a, "metamaster.yaml"), machine("b", ""), documented()];
+  const text = readFileSync(file, "utf8");
+  const [again, elsewhere] = [new Shell(a, initLine), new Shell(b, initLine)];
+  expect([await again.code, await elsewhere.code]).toEqual([2, 1]);
+  expect([again.err, elsewhere.err]).toEqual([
+    expect.stringContaining("exists already"),
+    expect.stringContaining("ClusterExists"),
+  ]);
+  expect(readFileSync(file, "utf8")).toBe(text);
 });
 
 /** Writes a file of two bytes soon after its first request, without a sync. */
