@@ -156,6 +156,26 @@ describe("a round", () => {
     expect(keys(store, "tables/")).toEqual(expect.arrayContaining([...wrong.keys, ...later.keys]));
   });
 
+  test("keeps the entries of a trim that is refused after its deletes have failed", async () => {
+    const { store, clock, primary } = setUp();
+    await primary.claim();
+    const collector = primary.collector();
+    for (let trim = 0; trim < 2; trim++) {
+      await grow(primary, 3);
+      await collector.round(never);
+    }
+    clock.spend(graceMs);
+    primary.side.bucket.fate = (call) => (call === "delete" ? "denied" : "right");
+    await expect(collector.round(never)).rejects.toMatchObject({ code: "BucketAccessDenied" });
+    primary.side.bucket.fate = () => "right";
+    const state = primary.image.state();
+    const [first, second] = state.trims;
+    const trims = [first!, { ...second!, keys: [...objectKeysOf(state)] }];
+    primary.image.state = () => ({ ...state, trims });
+    await expect(collector.round(never)).rejects.toMatchObject({ code: "TrimRefused" });
+    expect(keys(store, "log/")[1]).toBe(logKey(first!.throughSlot + 1));
+  });
+
   test("an object that can't be deleted does not keep the others", async () => {
     const { store, clock, primary } = setUp();
     await primary.claim();

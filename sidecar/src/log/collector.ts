@@ -93,8 +93,8 @@ export class Collector {
   /** The slot of the trim that is postponed. */
   #postponed: number | undefined;
   #executedThrough = -1;
-  /** Entries and segments before `#nextSlot` that are not deleted yet. */
-  readonly #counted = new Set<string>();
+  /** Entries and segments before `#nextSlot` that are not deleted yet, with their slots. */
+  readonly #counted = new Map<string, number>();
   #nextSlot: number | undefined;
   /** The keys that unfinished trims name, and that are deleted already. */
   readonly #deleted = new Set<string>();
@@ -321,9 +321,13 @@ export class Collector {
     const { trims, refusal } = this.#allowedTrims(this.#dueTrims());
     const keys = await this.#keysLeft(trims, signal);
     await this.#delete(keys, signal);
-    if (keys.length >= this.#config.deletesPerRound) return keys.length;
-    this.#executedThrough = trims.at(-1)?.slot ?? this.#executedThrough;
-    this.#deleted.clear();
+    // One by one, because the next primary repeats the deletes of each unfinished trim.
+    const leftFrom = Math.min(this.#nextSlot ?? 0, ...this.#counted.values());
+    for (const trim of trims) {
+      if (trim.throughSlot >= leftFrom || this.#namedKeysLeft(trim).length > 0) return keys.length;
+      this.#executedThrough = trim.slot;
+      for (const key of trim.keys) this.#deleted.delete(key);
+    }
     if (refusal !== undefined) throw refusal;
     return keys.length;
   }
@@ -400,16 +404,23 @@ export class Collector {
     const claims = new Set(this.#deps.image().claims);
     this.#nextSlot ??= await this.#firstSlotOf(trims[0], signal);
     for (; this.#nextSlot <= throughSlot && this.#counted.size < room; this.#nextSlot++) {
-      this.#counted.add(segmentKey(this.#nextSlot - (this.#nextSlot % segmentSlots)));
-      if (!claims.has(this.#nextSlot)) this.#counted.add(logKey(this.#nextSlot));
+      const [slot, first] = [this.#nextSlot, this.#nextSlot - (this.#nextSlot % segmentSlots)];
+      this.#counted.set(segmentKey(first), first);
+      if (!claims.has(slot)) this.#counted.set(logKey(slot), slot);
     }
-    const named = trims.flatMap(({ keys }) => keys).filter((key) => !this.#deleted.has(key));
-    return [...named.filter(isDeletable), ...this.#counted].slice(0, room);
+    const named = trims.flatMap((trim) => this.#namedKeysLeft(trim));
+    // A trim may have been postponed since its slots were counted.
+    const counted = [...this.#counted].flatMap(([key, slot]) => (slot <= throughSlot ? key : []));
+    return [...named, ...counted].slice(0, room);
+  }
+
+  #namedKeysLeft({ keys }: PendingTrim): readonly string[] {
+    return keys.filter((key) => isDeletable(key) && !this.#deleted.has(key));
   }
 
   /**
    * The image doesn't say where a trim begins, but its entry does. If that is gone, an earlier
-   * primary has deleted the slots before it, too.
+   * primary has usually deleted the slots before it, too.
    */
   async #firstSlotOf({ slot, throughSlot }: PendingTrim, signal: AbortSignal): Promise<number> {
     const entry = await readUnlessDamaged(this.#deps.reader, slot, signal);

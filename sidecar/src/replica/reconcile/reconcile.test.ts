@@ -12,7 +12,9 @@ import {
 } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
+import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX, snapshotKey } from "../../log/format/entry.ts";
+import { encodeEntry } from "../../log/format/entry-codec.ts";
+import { compression } from "../../log/testing/log-harness.ts";
 import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { loseWal } from "../testing/lost-wal.ts";
@@ -217,6 +219,25 @@ describe("a follower's disk", () => {
         await world.bucket.delete(logKey(header.slot), {});
     }
     expect(await standby.reconcile()).toMatchObject({ state: "Following", how: "Restored" });
+    expect(rowCount(await standby.disk())).toBe(35n);
+  });
+
+  test("whose slot has a void claim halts only while that slot is not trimmed", async () => {
+    const { header } = (await world.entries()).at(-1)!;
+    await database.put(5);
+    await database.flush();
+    await database.rollManifest();
+    await member.checkpoint();
+    const claim = { ...header, kind: "claim", epoch: 2, sequences: [] } as const;
+    const { bytes } = await encodeEntry({ header: claim, operations: [] }, compression);
+    await world.bucket.delete(logKey(header.slot), {});
+    await world.bucket.putIfAbsent(logKey(header.slot), bytes, {});
+    expect(await codeOf(standby.reconcile())).toBe("HistoryMismatch");
+    const newest = (await world.snapshots.list(deadline())).at(-1)!;
+    const snapshot = (await world.snapshots.read(newest, deadline()))!;
+    await world.bucket.delete(snapshotKey(newest), {});
+    await world.putSnapshot({ ...snapshot, trimmedThrough: header.slot });
+    expect(await standby.reconcile()).toMatchObject({ state: "Following" });
     expect(rowCount(await standby.disk())).toBe(35n);
   });
 

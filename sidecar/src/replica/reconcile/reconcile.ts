@@ -187,7 +187,9 @@ export class Reconciler {
     const { replica, untilConformant } = this.#deps;
     const { slot } = state.image.position;
     const image = await imageAt(this.#deps, END, signal);
-    if (image.epoch <= state.image.epoch)
+    // A void claim may have filled the slot after its deletion.
+    const isTrimmed = image.epoch === state.image.epoch && slot <= image.trimmedThrough;
+    if (image.epoch <= state.image.epoch && !isTrimmed)
       throw historyMismatch(slot, `the log ends at slot ${image.position.slot}`);
     await this.#checkSameDatabase(image);
     await untilConformant(signal);
