@@ -103,6 +103,10 @@ all-tests: ### `test` and `test-system`, with the slow tests that CI leaves out 
 bench: test-tools ### measure the figures of docs/performance.md
 	@node dist/bench/src/main.js $(ARGS)
 
+etcd-chart: deps ### draw the comparison with etcd (ARGS=bench/results/FILE for new samples)
+	@node bench/src/chart/main.ts $(ARGS)
+	@oxfmt bench/etcd-samples.json
+
 soak: test-tools ### look for needless failovers under load (over four hours, root; bench/README.md)
 	@node dist/bench/src/soak/main.js $(ARGS)
 
