@@ -435,6 +435,12 @@ spec:
                       description: metadata holds the labels and annotations of the PersistentVolumeClaims.
                       type: object
                       properties:
+                        name:
+                          type: string
+                          minLength: 1
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          description: name is the name of the volume in the pods, and begins those of the PersistentVolumeClaims. If unset, it is `data`. Immutable.
                         labels:
                           type: object
                           additionalProperties:
@@ -490,6 +496,9 @@ spec:
                   required:
                     - spec
                   description: volumeClaimTemplate describes each member's data volume. A lost volume is restored from the bucket.
+                  x-kubernetes-validations:
+                    - rule: "(self.?metadata.?name.hasValue() ? self.metadata.name : 'data') == (oldSelf.?metadata.?name.hasValue() ? oldSelf.metadata.name : 'data')"
+                      message: metadata.name is immutable, because the members' volumes are named after it
                 durability:
                   default: Async
                   description: durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
@@ -1407,7 +1416,7 @@ spec:
                       type:
                         type: string
                         maxLength: 316
-                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread, SuccessorReady, BackupsHealthy.
+                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread, SuccessorReady, BackupsHealthy, Stalled, Reconciling.
                       status:
                         type: string
                         enum:
@@ -1442,7 +1451,8 @@ spec:
                       - lastTransitionTime
                     description: One condition of the cluster.
                 observedGeneration:
-                  description: observedGeneration is the generation of the spec that the status is about.
+                  description: observedGeneration is the generation of the spec that the status is about. Defaults to 0.
+                  default: 0
                   format: int64
                   type: integer
                   minimum: 0
@@ -2061,6 +2071,8 @@ spec:
                     - target
                     - time
               description: status is the observed state of the cluster.
+              default:
+                observedGeneration: 0
           x-kubernetes-validations:
             - rule: size(self.metadata.name) <= 40
               message: metadata.name must have at most 40 characters, because pods and Services get longer names made from it
@@ -2082,7 +2094,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 spec:
   maxUnavailable: 1
@@ -2100,7 +2112,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 automountServiceAccountToken: false
 ---
@@ -2111,7 +2123,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -2133,7 +2145,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2163,7 +2175,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2354,7 +2366,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2371,7 +2383,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2390,7 +2402,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2417,7 +2429,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2436,7 +2448,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 spec:
   replicas: 2
@@ -2450,7 +2462,7 @@ spec:
       labels:
         app.kubernetes.io/name: metamaster-operator
         app.kubernetes.io/instance: metamaster
-        app.kubernetes.io/version: 0.1.0
+        app.kubernetes.io/version: 0.2.0
         app.kubernetes.io/part-of: metamaster
       annotations:
         kubectl.kubernetes.io/default-container: operator
@@ -2459,14 +2471,12 @@ spec:
       automountServiceAccountToken: true
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: metamaster:0.1.0
+          image: metamaster:0.2.0
           imagePullPolicy: IfNotPresent
           command:
             - /bin/node
@@ -2490,7 +2500,7 @@ spec:
                 fieldRef:
                   fieldPath: spec.nodeName
             - name: METAMASTER_IMAGE
-              value: metamaster:0.1.0
+              value: metamaster:0.2.0
             - name: WATCH_NAMESPACE
               value: ""
             - name: LOG_LEVEL
@@ -2536,15 +2546,18 @@ spec:
         - name: tmp
           emptyDir:
             sizeLimit: 64Mi
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: metamaster-operator
+                    app.kubernetes.io/instance: metamaster
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: metamaster-operator
-              app.kubernetes.io/instance: metamaster
-        - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
@@ -2559,7 +2572,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Fail
@@ -2622,7 +2635,7 @@ spec:
       message: the operator may not change the spec of a MetaMasterCluster
     - expression: variables.kind == 'MetaMasterCluster' || !variables.space.startsWith('kube-')
       message: the operator may not write to the namespaces of Kubernetes; create the cluster in another namespace
-    - expression: "variables.kind == 'MetaMasterCluster' || (variables.cluster != '' && variables.versions.all(o, o.metadata.?labels[?'metamaster.io/cluster'].orValue('') == variables.cluster) && (variables.kind == 'ClusterRoleBinding' ? variables.objectName == 'metamaster:' + variables.space + ':' + variables.cluster : (variables.objectName + '-').startsWith((variables.kind == 'PersistentVolumeClaim' && request.operation != 'CREATE' ? 'data-' : '') + variables.cluster + '-')))"
+    - expression: "variables.kind == 'MetaMasterCluster' || (variables.cluster != '' && variables.versions.all(o, o.metadata.?labels[?'metamaster.io/cluster'].orValue('') == variables.cluster) && (variables.kind == 'ClusterRoleBinding' ? variables.objectName == 'metamaster:' + variables.space + ':' + variables.cluster : variables.kind == 'PersistentVolumeClaim' && request.operation != 'CREATE' ? variables.objectName.matches('-' + variables.cluster + '-[0-9]+$') : (variables.objectName + '-').startsWith(variables.cluster + '-')))"
       message: the operator may write only objects that are named after a cluster and have its label metamaster.io/cluster
     - expression: "!(variables.written in ['Pod', 'PersistentVolumeClaim']) || request.operation == 'UPDATE' || request.dryRun"
       message: the operator may create pods and volume claims only as a dry run
@@ -2650,15 +2663,65 @@ spec:
       message: the pods' ServiceAccount may create clusterrolebindings in the whole Kubernetes cluster; use one with fewer permissions
 ---
 apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: metamaster-operator-statefulsets.metamaster-system
+  labels:
+    app.kubernetes.io/name: metamaster-operator
+    app.kubernetes.io/instance: metamaster
+    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/part-of: metamaster
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups:
+          - apps
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - statefulsets
+          - statefulsets/scale
+  matchConditions:
+    - name: of-a-cluster
+      expression: "request.kind.kind == 'Scale' ? dyn(oldObject).status.?selector.orValue('') == 'metamaster.io/cluster=' + request.name : oldObject.metadata.?ownerReferences.orValue([]).exists(owner, owner.kind == 'MetaMasterCluster')"
+    - name: not-the-operator
+      expression: request.options.?fieldManager.orValue('') != 'metamaster-operator'
+  variables:
+    - name: target
+      expression: request.name + ' -n ' + request.namespace
+  validations:
+    - expression: object.spec.?replicas.orValue(0) == oldObject.spec.?replicas.orValue(0)
+      messageExpression: "'a MetaMasterCluster owns this StatefulSet; run: kubectl scale mmc ' + variables.target + ' --replicas=' + string(object.spec.?replicas.orValue(0))"
+    - expression: object.spec == oldObject.spec
+      messageExpression: "'a MetaMasterCluster owns this StatefulSet; to restart it, run: kubectl metamaster restart ' + variables.target + '; to change it, run: kubectl edit mmc ' + variables.target"
+---
+apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: metamaster-operator.metamaster-system
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator.metamaster-system
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: metamaster-operator-statefulsets.metamaster-system
+  labels:
+    app.kubernetes.io/name: metamaster-operator
+    app.kubernetes.io/instance: metamaster
+    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/part-of: metamaster
+spec:
+  policyName: metamaster-operator-statefulsets.metamaster-system
   validationActions:
     - Deny

@@ -432,6 +432,12 @@ spec:
                       description: metadata holds the labels and annotations of the PersistentVolumeClaims.
                       type: object
                       properties:
+                        name:
+                          type: string
+                          minLength: 1
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          description: name is the name of the volume in the pods, and begins those of the PersistentVolumeClaims. If unset, it is `data`. Immutable.
                         labels:
                           type: object
                           additionalProperties:
@@ -487,6 +493,9 @@ spec:
                   required:
                     - spec
                   description: volumeClaimTemplate describes each member's data volume. A lost volume is restored from the bucket.
+                  x-kubernetes-validations:
+                    - rule: "(self.?metadata.?name.hasValue() ? self.metadata.name : 'data') == (oldSelf.?metadata.?name.hasValue() ? oldSelf.metadata.name : 'data')"
+                      message: metadata.name is immutable, because the members' volumes are named after it
                 durability:
                   default: Async
                   description: durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
@@ -1404,7 +1413,7 @@ spec:
                       type:
                         type: string
                         maxLength: 316
-                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread, SuccessorReady, BackupsHealthy.
+                        description: type is one of Ready, PrimaryElected, Replicating, BucketReachable, AcknowledgedWritesDurable, Progressing, Degraded, Spread, SuccessorReady, BackupsHealthy, Stalled, Reconciling.
                       status:
                         type: string
                         enum:
@@ -1439,7 +1448,8 @@ spec:
                       - lastTransitionTime
                     description: One condition of the cluster.
                 observedGeneration:
-                  description: observedGeneration is the generation of the spec that the status is about.
+                  description: observedGeneration is the generation of the spec that the status is about. Defaults to 0.
+                  default: 0
                   format: int64
                   type: integer
                   minimum: 0
@@ -2058,6 +2068,8 @@ spec:
                     - target
                     - time
               description: status is the observed state of the cluster.
+              default:
+                observedGeneration: 0
           x-kubernetes-validations:
             - rule: size(self.metadata.name) <= 40
               message: metadata.name must have at most 40 characters, because pods and Services get longer names made from it

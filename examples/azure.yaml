@@ -22,13 +22,18 @@ spec:
         runAsGroup: 65532
         runAsNonRoot: true
         fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: master
           image: registry.example.com/my-master:1.0
           args: ["--db", "/data/meta"]
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
             - name: rpc
               containerPort: 8080
+  durability: OnSync # OnReply if the master replies before it syncs
+  health:
+    tcp: 127.0.0.1:8080
   volumeClaimTemplate:
     spec:
       resources:

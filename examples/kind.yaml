@@ -19,14 +19,17 @@ spec:
         runAsGroup: 65532
         runAsNonRoot: true
         fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: master
           image: metamaster-kv-master:latest
           imagePullPolicy: Never
           args: ["--db", "/data/meta", "--port", "8080", "--host", "0.0.0.0"]
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
             - name: http
               containerPort: 8080
+  durability: Async # this master calls the barrier; any other needs OnSync or OnReply
   health:
     http: http://127.0.0.1:8080/healthz
   volumeClaimTemplate:

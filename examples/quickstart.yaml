@@ -20,6 +20,7 @@ spec:
         runAsGroup: 65532
         runAsNonRoot: true
         fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: master
           # docker build -t metamaster-kv-master --target kv-master .
@@ -27,9 +28,11 @@ spec:
           imagePullPolicy: IfNotPresent
           # Clients connect through the Service meta-primary, so the master listens on all addresses.
           args: ["--db", "/data/meta", "--port", "8080", "--host", "0.0.0.0"]
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
             - name: http
               containerPort: 8080
+  durability: Async # this master calls the barrier; any other needs OnSync or OnReply
   health:
     http: http://127.0.0.1:8080/healthz
   volumeClaimTemplate:

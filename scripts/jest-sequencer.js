@@ -16,6 +16,7 @@ const SLOW = [
   "/third-party.cluster.test.ts",
   "/faults.cluster.test.ts",
   "/operations.cluster.test.ts",
+  "/adopt.cluster.test.ts",
   "/held.cluster.test.ts",
   "/quickstart.cluster.test.ts",
 ];

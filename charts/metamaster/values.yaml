@@ -1,13 +1,14 @@
 # helm checks every value against values.schema.json.
 
 image:
-  # The image of the operator and of the sidecars. To build it yourself: docker build -t metamaster:0.1.0 .
+  # The image of the operator and of the sidecars. To build it yourself: docker build -t metamaster:0.2.0 .
   repository: metamaster
   # Defaults to the chart's appVersion.
   tag: ""
   # A digest such as sha256:... If set, tag is ignored.
   digest: ""
   pullPolicy: IfNotPresent
+# Members, backups and drills get them too. Create Secrets with these names in their namespaces.
 imagePullSecrets: []
 
 # The image of the sidecars, unless a MetaMasterCluster sets spec.sidecar.image. Defaults to the operator's image.
@@ -43,9 +44,10 @@ podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+# By default the replicas prefer different zones.
 affinity: {}
 priorityClassName: ""
-# By default the replicas are spread over nodes and zones if possible.
+# By default the replicas are spread over nodes if possible.
 topologySpreadConstraints: []
 extraEnv: []
 

@@ -164,8 +164,7 @@ const reasons = {
   SpecNotApplied: {
     of: ["Degraded"],
     phase: "SpecNotApplied",
-    meaning:
-      "The spec is invalid, an object is rejected, or the master lacks a port of the Service.",
+    meaning: "The spec is invalid, an object is rejected, or a Service leads to a closed port.",
     action: "Correct the field or the object that the message names.",
   },
   RolloutFailed: {

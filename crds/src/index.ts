@@ -1,5 +1,4 @@
 export {
-  DATA_VOLUME,
   HTTP_PORT,
   LOCAL_HTTP_PORT,
   PEER_PORT,
@@ -26,8 +25,7 @@ export { runKinds, type RunKind, type RunStatus } from "./run-status.ts";
 export { customResourceDefinition } from "./crd.ts";
 export { resource, type MetaMasterCluster, type ObjectMeta } from "./resource.ts";
 export { effectOf } from "./spec-effects.ts";
-export type { Spec } from "./spec.ts";
-export { HOST_NETWORK_MESSAGE, PORT_MESSAGE } from "./spec/pod-template.ts";
+export { dataVolume, type Spec } from "./spec.ts";
 export {
   findCondition,
   type Condition,

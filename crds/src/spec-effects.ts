@@ -34,7 +34,10 @@ const effects: Effects<Spec> = {
   dataDirectory: "NewPods",
   exclude: "NewPods",
   databases: "NewPods",
-  volumeClaimTemplate: { metadata: "AtOnce", spec: "NewVolumes" },
+  volumeClaimTemplate: {
+    metadata: { name: "Never", labels: "AtOnce", annotations: "AtOnce" },
+    spec: "NewVolumes",
+  },
   durability: "NewPods",
   barrier: "NewPods",
   wal: "Reload",

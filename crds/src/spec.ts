@@ -1,5 +1,6 @@
 import * as z from "zod";
 import {
+  DATA_VOLUME,
   MEMBERS_MAX,
   PROXIED_PORTS_MAX,
   SIDECAR_CONTAINER,
@@ -116,3 +117,8 @@ export const spec = z
   });
 
 export type Spec = z.output<typeof spec>;
+
+/** The name of the data volume in a pod. A member's claim is `<this name>-<pod>`. */
+export function dataVolume(of: Spec): string {
+  return of.volumeClaimTemplate.metadata?.name ?? DATA_VOLUME;
+}

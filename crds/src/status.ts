@@ -8,7 +8,7 @@ const condition = z
     type: z
       .string()
       .max(316)
-      .meta({ description: `type is one of ${conditionTypes.join(", ")}.` }),
+      .meta({ description: `type is one of ${conditionTypes.join(", ")}, Stalled, Reconciling.` }),
     status: z
       .enum(["True", "False", "Unknown"])
       .meta({ description: "status is True, False or Unknown." }),
@@ -221,6 +221,8 @@ export const status = z
       }),
     observedGeneration: z.int().min(0).optional().meta({
       description: "observedGeneration is the generation of the spec that the status is about.",
+      // kstatus takes a resource without it for healthy.
+      default: 0,
       format: "int64",
     }),
     phase: z.string().max(64).optional().meta({
@@ -300,7 +302,7 @@ export const status = z
       .optional()
       .meta({ description: "switchover is the result of the latest switchover of the spec." }),
   })
-  .meta({ description: "status is the observed state of the cluster." });
+  .meta({ description: "status is the observed state of the cluster.", default: {} });
 
 export type Status = z.output<typeof status>;
 export type Condition = z.output<typeof condition>;

@@ -16,6 +16,7 @@ const SECTIONS = {
     "concepts",
     "guides/install",
     "guides/quick-start",
+    "guides/from-a-statefulset",
     "guides/without-kubernetes",
     "guides/first-errors",
   ],

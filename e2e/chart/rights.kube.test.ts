@@ -77,7 +77,13 @@ async function startOperator(namespace?: string): Promise<void> {
   kubeConfig.loadFromFile(await server.kubeconfigOf("metamaster-system", "metamaster-operator"));
   const clusterWide = namespace === undefined;
   operator = new Operator(
-    { image: "metamaster:test", namespace, clusterWide, hasCertificate: false },
+    {
+      image: "metamaster:test",
+      namespace,
+      clusterWide,
+      hasCertificate: false,
+      pullSecrets: ["registry"],
+    },
     {
       kubeConfig,
       clock: new SystemClock(),
@@ -104,7 +110,7 @@ async function can(verb: string, resource: string, ...more: string[]): Promise<b
 async function untilReconciled(): Promise<void> {
   await untilLogged("the resource has a status", async () => {
     const path = "jsonpath={.status.observedGeneration}";
-    return (await server.kubectl(["get", "mmc", "meta", "-n", "meta", "-o", path])) !== "";
+    return (await server.kubectl(["get", "mmc", "meta", "-n", "meta", "-o", path])) !== "0";
   });
 }
 
@@ -132,6 +138,18 @@ async function createCluster(): Promise<void> {
   expect(await get("poddisruptionbudget", "meta-primary")).not.toBe("");
 }
 
+async function expectHabitsRefused(): Promise<void> {
+  for (const [habit, advice] of [
+    ["rollout restart sts/meta", "kubectl metamaster restart meta -n meta"],
+    ["scale sts/meta --replicas=5", "kubectl scale mmc meta -n meta --replicas=5"],
+    ["scale sts/meta --replicas=0", "kubectl scale mmc meta -n meta --replicas=0"],
+    ["set image sts/meta master=other", "kubectl edit mmc meta -n meta"],
+    ['patch sts/meta -p {"spec":{"minReadySeconds":1}}', "kubectl edit mmc meta -n meta"],
+  ] as const)
+    await expect(server.kubectl([...habit.split(" "), "-n", "meta"])).rejects.toThrow(advice);
+  await server.kubectl(["annotate", "sts/meta", "team=storage", "-n", "meta"]);
+}
+
 describe("an operator for all namespaces", () => {
   test("creates every object of a cluster and deletes the ClusterRoleBinding with it", async () => {
     await install();
@@ -139,6 +157,9 @@ describe("an operator for all namespaces", () => {
     await startOperator();
     await createCluster();
     expect(await get("clusterrolebinding", "metamaster:meta:meta")).not.toBe("");
+    await expectHabitsRefused();
+    const secrets = "-o=jsonpath={..imagePullSecrets[*].name}";
+    expect(await get("statefulsets,cronjobs", secrets)).toBe("registry registry registry");
     await server.kubectl(["delete", "mmc", "meta", "-n", "meta", "--wait=false"]);
     // No garbage collector runs here, so objects with an owner remain.
     await untilLogged("the resource is gone", async () => (await get("mmc", "meta")) === "");

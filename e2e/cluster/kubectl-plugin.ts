@@ -6,6 +6,18 @@ import type { Readable } from "node:stream";
 import { buildPrograms } from "./programs.ts";
 
 const program = resolve("dist/bin/kubectl-metamaster");
+/** Removes functions that the oldest supported Node.js lacks. */
+const AS_NODE_20 = `--import=data:text/javascript,${[
+  "Map.groupBy",
+  "Object.groupBy",
+  "Array.fromAsync",
+  "Promise.try",
+  "Promise.withResolvers",
+  ...["union", "intersection", "difference"].map((name) => `Set.prototype.${name}`),
+  ...["map", "filter", "find", "some", "toArray"].map((name) => `Iterator.prototype.${name}`),
+]
+  .map((name) => `delete ${name}`)
+  .join(";")}`;
 const RUN_MS_MAX = 150_000;
 
 export interface PluginResult {
@@ -34,7 +46,7 @@ export class KubectlPlugin {
   /** For a command that runs until it is ended. */
   start(...args: string[]): ChildProcessByStdio<null, Readable, Readable> {
     const path = [this.#folder, process.env["PATH"]].join(delimiter);
-    return spawn(process.execPath, [program, ...args], {
+    return spawn(process.execPath, [AS_NODE_20, program, ...args], {
       cwd: this.#folder,
       env: { ...process.env, KUBECONFIG: this.#kubeconfig, PATH: path },
       stdio: ["ignore", "pipe", "pipe"],

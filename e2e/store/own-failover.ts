@@ -34,12 +34,14 @@ export async function failOver(store: StoreAddress, signal: AbortSignal): Promis
   };
   try {
     first.startKeyValueMaster();
+    await step(untilProbed(first));
     master = await step(first.masterUrl());
     writer.start();
     await write(first);
     await step(succeed(first, "checkpoint"));
     second.startKeyValueMaster();
     await step(second.untilRole("Standby"));
+    await step(untilProbed(second));
     await step(until("the standby is the successor", () => hasSuccessor(first)));
     await write(first);
     writer.takeGapMs();
@@ -58,6 +60,11 @@ export async function failOver(store: StoreAddress, signal: AbortSignal): Promis
     // Processes that were killed a moment ago may still write.
     rmSync(root, { recursive: true, force: true, maxRetries: 20, retryDelay: 50 });
   }
+}
+
+/** Each member probes the store first. That takes a minute with SeaweedFS, and `probe` accepts it. */
+async function untilProbed(member: MemberProcess): Promise<void> {
+  await member.untilLogs("passed its conformance check", { timeoutMs: 300_000 });
 }
 
 async function hasSuccessor(primary: MemberProcess): Promise<boolean> {

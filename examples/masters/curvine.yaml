@@ -61,6 +61,7 @@ spec:
         runAsGroup: 65532
         runAsNonRoot: true
         fsGroup: 65532
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: master
           image: docker.io/curvine:latest # build it with curvine-docker/deploy
@@ -70,6 +71,7 @@ spec:
           env:
             - name: ORPC_BIND_HOSTNAME # otherwise the master listens on localhost only
               value: 0.0.0.0
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
             - name: rpc
               containerPort: 8995

@@ -15,6 +15,7 @@ import {
 import { addAcceptLoss, type AcceptLossOptions } from "../../sidecar/src/tools/cli/loss-plan.ts";
 import { addUi } from "../../sidecar/src/tools/cli/ui-options.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
+import { adoptCommand, type AdoptOptions } from "./commands/adopt-command.ts";
 import { backupCommand, drillCommand, type BackupOptions } from "./commands/backup-command.ts";
 import {
   checkpointCommand,
@@ -57,6 +58,7 @@ export function buildProgram(invoke: Invoke, version: string): Command {
     );
   addReport(program, invoke, version);
   program.commandsGroup("Change:");
+  addAdopt(program, invoke);
   addChanges(program, invoke);
   addRollout(program, invoke);
   addRestore(program, invoke);
@@ -140,6 +142,22 @@ function addReport(program: Command, invoke: Invoke, version: string): void {
     .addOption(sinceOption())
     .action((name: string | undefined, options: CommonOptions & { file?: string; since: Moment }) =>
       invoke(options, (context) => reportCommand(context, name, { ...options, version })),
+    );
+}
+
+function addAdopt(program: Command, invoke: Invoke): void {
+  program
+    .command("adopt")
+    .description("print the resource and the steps that replace a StatefulSet; change nothing")
+    .argument("<name>", "statefulset/NAME, which runs with one replica")
+    .requiredOption("--bucket <url>", "an empty prefix, such as s3://bucket/prefix")
+    .option("--durability <name>", "OnSync, OnReply or Async")
+    .option("--secret <name>", "the bucket's credentials; default: workload identity")
+    .option("--region <name>", "the S3 region")
+    .option("--endpoint <url>", "the address of a compatible store")
+    .option("-c, --container <name>", "the master, if several containers mount the volume")
+    .action((target: string, options: CommonOptions & AdoptOptions) =>
+      invoke(options, (context) => adoptCommand(context, target, options)),
     );
 }
 

@@ -1,6 +1,6 @@
 import { CONFIG_ANNOTATION } from "../../api/src/labels.ts";
-import { isRecord } from "../../operator/src/base/digest.ts";
 import { withoutSecrets } from "../../sidecar/src/bucket/store-errors.ts";
+import { isObject } from "../../sidecar/src/base/text/json.ts";
 
 const REMOVED = "***";
 
@@ -88,10 +88,10 @@ export class Redactor {
 /** The fields of Kubernetes and of our schema, which hold no secret unless a message quotes one. */
 function outsideSpec(value: unknown, key: string, visitor: Visitor): unknown {
   if (typeof value === "string") return visitor.show(value);
-  const isPodSpec = key === "spec" && isRecord(value) && "containers" in value;
+  const isPodSpec = key === "spec" && isObject(value) && "containers" in value;
   if (isPodSpec || key === "env" || key === "annotations") return inSpec(value, key, visitor);
   if (Array.isArray(value)) return value.map((each) => outsideSpec(each, key, visitor));
-  if (!isRecord(value)) return value;
+  if (!isObject(value)) return value;
   return mapFields(value, (name, each) =>
     name === "managedFields" ? undefined : outsideSpec(each, name, visitor),
   );
@@ -106,7 +106,7 @@ function inSpec(value: unknown, key: string, visitor: Visitor): unknown {
         ? argument(each, String(value[index - 1] ?? ""), visitor)
         : inSpec(each, key, visitor),
     );
-  if (!isRecord(value)) return value;
+  if (!isObject(value)) return value;
   return mapFields(value, (name, each) => {
     if (typeof each !== "string")
       return (SHOWN_SECTIONS.test(name) ? outsideSpec : inSpec)(each, name, visitor);

@@ -362,7 +362,9 @@ function operatorProblems(observation: Observation): Problem[] {
   const { cluster, status, nowMs } = observation;
   const { metadata, status: reported } = cluster;
   const sinceMs = nowMs - Date.parse(status.lastFailover?.time ?? metadata.creationTimestamp ?? "");
-  const missed = reported === undefined || (reported.epoch ?? 0) < (status.epoch ?? 0);
+  // The API server gives a new resource a status of generation 0.
+  const isUnseen = reported === undefined || reported.observedGeneration === 0;
+  const missed = isUnseen || (reported.epoch ?? 0) < (status.epoch ?? 0);
   const check = "kubectl get pods -A -l app.kubernetes.io/name=metamaster-operator";
   if (missed && sinceMs >= OPERATOR_MS_MAX && !isHiddenFromPods(observation)) {
     const message = `The operator doesn't update this cluster. Failover works without it, but changes are not applied. Check it with: ${check}`;

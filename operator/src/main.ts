@@ -67,6 +67,7 @@ async function main(): Promise<void> {
   const operator = new Operator(
     {
       image: required("METAMASTER_IMAGE"),
+      pullSecrets: env["IMAGE_PULL_SECRETS"]?.match(/\S+/g) ?? [],
       namespace: namespace === "" ? undefined : namespace,
       clusterWide: (env["CLUSTER_WIDE"] ?? (namespace === "" ? "true" : "false")) === "true",
       hasCertificate: certificate !== undefined,
@@ -98,6 +99,7 @@ async function main(): Promise<void> {
     await lost;
     if (!stop.signal.aborted)
       logger.error({}, "This operator is no longer the leader. Exiting to start again.");
+    operator.metrics.leader.set(0);
     await operator.stop();
     if (stop.signal.aborted) await election.release();
     else process.exitCode = 1;

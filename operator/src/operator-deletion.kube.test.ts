@@ -65,6 +65,8 @@ test("with Delete, the volumes go after the members have stopped", async () => {
   await startOwnedMember();
   for (const ordinal of [0, 1]) await createVolume(`data-${name}-${ordinal}`);
   await createVolume(`data-${name}-2`, `${name}x`);
+  const labeled = [`data-${name}-backup`, `data-${name}-x-0`, `extra-${name}-0`];
+  for (const each of labeled) await createVolume(each);
   await startDeletion();
   await fixture.until("the StatefulSet is gone", () => fixture.isGone("statefulset"));
   await fixture.untilCondition("Progressing", /^True Deleting/);
@@ -82,6 +84,7 @@ test("with Delete, the volumes go after the members have stopped", async () => {
     await fixture.patch("pvc", { metadata: { finalizers: [] } }, `data-${name}-${ordinal}`);
   await untilDeleted();
   expect(await fixture.isGone("pvc", `data-${name}-2`)).toBe(false);
+  for (const each of labeled) expect(await isVolumeDeleting(each)).toBe(false);
 });
 
 test("with --cascade=orphan everything stays, and the next resource takes it over", async () => {

@@ -3,7 +3,7 @@ import { getHeapStatistics } from "node:v8";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../sidecar/src/base/logger.ts";
 import { Unmanaged } from "./controller/limits/unmanaged.ts";
-import { Reconciler } from "./controller/reconciler.ts";
+import { Reconciler, type ReconcilerConfig } from "./controller/reconciler.ts";
 import { WorkQueue } from "./controller/work-queue.ts";
 import { ApiLookup } from "./kube/api-lookup.ts";
 import { EventRecorder } from "./kube/event-recorder.ts";
@@ -14,17 +14,9 @@ import { OperatorReach } from "./members/operator-reach.ts";
 import type { ReadMemberReport } from "./members/status-client.ts";
 import { OperatorMetrics } from "./metrics/operator-metrics.ts";
 
-export interface OperatorConfig {
-  /** The sidecars' image, unless a cluster's spec names one. */
-  readonly image: string;
+export interface OperatorConfig extends Omit<ReconcilerConfig, keyof typeof INTERVALS> {
   /** Undefined: all namespaces. */
   readonly namespace: string | undefined;
-  /** The operator may read nodes and create ClusterRoleBindings. */
-  readonly clusterWide: boolean;
-  /** The operator has a client certificate for members that serve HTTPS. */
-  readonly hasCertificate: boolean;
-  /** The node of the operator's pod. */
-  readonly node?: string | undefined;
   /** The memory for the watched objects. Default: a share of the heap. */
   readonly cacheBytes?: number | undefined;
 }

@@ -63,7 +63,9 @@ spec:
         variables.versions.all(o, o.metadata.?labels[?'metamaster.io/cluster'].orValue('') == variables.cluster) &&
         (variables.kind == 'ClusterRoleBinding'
         ? variables.objectName == 'metamaster:' + variables.space + ':' + variables.cluster
-        : (variables.objectName + '-').startsWith((variables.kind == 'PersistentVolumeClaim' && request.operation != 'CREATE' ? 'data-' : '') + variables.cluster + '-')))
+        : variables.kind == 'PersistentVolumeClaim' && request.operation != 'CREATE'
+        ? variables.objectName.matches('-' + variables.cluster + '-[0-9]+$')
+        : (variables.objectName + '-').startsWith(variables.cluster + '-')))
       message: the operator may write only objects that are named after a cluster and have its label metamaster.io/cluster
     - expression: >-
         !(variables.written in ['Pod', 'PersistentVolumeClaim']) || request.operation == 'UPDATE' || request.dryRun

@@ -34,9 +34,8 @@ spec:
       priorityClassName: {{ . }}
       {{- end }}
       securityContext:
+        # The image has a numeric user, and OpenShift assigns another one.
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       terminationGracePeriodSeconds: 30
@@ -64,6 +63,10 @@ spec:
                   fieldPath: spec.nodeName
             - name: METAMASTER_IMAGE
               value: {{ default (include "metamaster.image" .) .Values.sidecarImage | quote }}
+            {{- with .Values.imagePullSecrets }}
+            - name: IMAGE_PULL_SECRETS
+              value: "{{ range . }}{{ .name }} {{ end }}"
+            {{- end }}
             - name: WATCH_NAMESPACE
               value: {{ .Values.watchNamespace | quote }}
             - name: LOG_LEVEL
@@ -131,20 +134,28 @@ spec:
       tolerations:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.affinity }}
       affinity:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- if .Values.affinity }}
+        {{- toYaml .Values.affinity | nindent 8 }}
+        {{- else }}
+        # As a second spread constraint, the zone would turn both off on nodes that have none.
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels:
+                    {{- include "metamaster.selector" . | nindent 20 }}
+        {{- end }}
       topologySpreadConstraints:
         {{- if .Values.topologySpreadConstraints }}
         {{- toYaml .Values.topologySpreadConstraints | nindent 8 }}
         {{- else }}
-        {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
-        - topologyKey: {{ . }}
+        - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels:
-              {{- include "metamaster.selector" $ | nindent 14 }}
-        {{- end }}
+              {{- include "metamaster.selector" . | nindent 14 }}
         {{- end }}

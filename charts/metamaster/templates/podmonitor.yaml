@@ -38,8 +38,6 @@ spec:
     any: true
     {{- end }}
   selector:
-    matchLabels:
-      app.kubernetes.io/name: metamaster
     matchExpressions:
       - key: metamaster.io/cluster
         operator: Exists

@@ -19,8 +19,8 @@ const RESERVED_CONTAINERS = `['${SIDECAR_CONTAINER}', '${WATCHDOG_CONTAINER}']`;
 
 // These two rules stand on the field itself, not on the pod's spec. The API server then accepts an
 // update of a resource that had the value before the rule existed, as long as the value stays.
-export const HOST_NETWORK_MESSAGE = `must not be true, because the sidecar's port ${HTTP_PORT} and its local API would be open on the node; remove it, and reach the master through its Service or a hostPort`;
-export const PORT_MESSAGE = `must not contain a containerPort from ${PEER_PORT} to ${SIDECAR_PORT_LAST}, which the sidecar uses; choose another port`;
+const HOST_NETWORK_MESSAGE = `must not be true, because the sidecar's port ${HTTP_PORT} and its local API would be open on the node; remove it, and reach the master through its Service or a hostPort`;
+const PORT_MESSAGE = `must not contain a containerPort from ${PEER_PORT} to ${SIDECAR_PORT_LAST}, which the sidecar uses; choose another port`;
 
 const ports = z
   .array(

@@ -1,5 +1,6 @@
 import * as z from "zod";
-import { quantity, relativePath, strings } from "../field-types.ts";
+import { DATA_VOLUME } from "../constants.ts";
+import { label, quantity, relativePath, rules, strings } from "../field-types.ts";
 
 export const exclude = z
   .array(relativePath("A path or a glob, relative to dataDirectory."))
@@ -25,6 +26,9 @@ export const volumeClaimTemplate = z
   .object({
     metadata: z
       .object({
+        name: label(
+          `name is the name of the volume in the pods, and begins those of the PersistentVolumeClaims. If unset, it is \`${DATA_VOLUME}\`. Immutable.`,
+        ).optional(),
         labels: strings(
           "labels are added to the PersistentVolumeClaims, also to existing ones. Removed labels stay on them.",
         ).optional(),
@@ -67,4 +71,8 @@ export const volumeClaimTemplate = z
   .meta({
     description:
       "volumeClaimTemplate describes each member's data volume. A lost volume is restored from the bucket.",
+    ...rules({
+      rule: `(self.?metadata.?name.hasValue() ? self.metadata.name : '${DATA_VOLUME}') == (oldSelf.?metadata.?name.hasValue() ? oldSelf.metadata.name : '${DATA_VOLUME}')`,
+      message: "metadata.name is immutable, because the members' volumes are named after it",
+    }),
   });

@@ -1,7 +1,6 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
 import { RESTARTED_ANNOTATION } from "../../../api/src/labels.ts";
 import { findCondition, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { isRecord } from "../../../operator/src/base/digest.ts";
 import { inputsOf, sourceOf, storedRendering } from "../../../operator/src/objects/rendering.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -10,6 +9,7 @@ import { clusterPath, findCluster } from "../find-cluster.ts";
 import type { KubeApi } from "../kube-api.ts";
 import { TimeLimit } from "../time-limit.ts";
 import { switchoverCommand, restartCommand } from "./change-commands.ts";
+import { isObject } from "../../../sidecar/src/base/text/json.ts";
 
 const POLL_MS = 1000;
 
@@ -136,11 +136,11 @@ async function undo({ context, api, cluster }: Request): Promise<number> {
 }
 
 function mergePatch(from: unknown, to: unknown): Record<string, unknown> {
-  const [present, wanted] = [isRecord(from) ? from : {}, isRecord(to) ? to : {}];
+  const [present, wanted] = [isObject(from) ? from : {}, isObject(to) ? to : {}];
   return Object.fromEntries(
     Object.keys({ ...present, ...wanted }).map((key) => {
       const value = wanted[key];
-      return [key, isRecord(value) ? mergePatch(present[key], value) : (value ?? null)];
+      return [key, isObject(value) ? mergePatch(present[key], value) : (value ?? null)];
     }),
   );
 }

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { isObject } from "../../../sidecar/src/base/text/json.ts";
 
 /** A short digest of a value that JSON can express. */
 export function digestOf(value: unknown): string {
@@ -8,13 +9,9 @@ export function digestOf(value: unknown): string {
 /** The same value with sorted keys and without undefined ones, for comparisons. */
 export function canonical(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(canonical);
-  if (!isRecord(value)) return value;
+  if (!isObject(value)) return value;
   const entries = Object.entries(value).filter(([, each]) => each !== undefined);
   return Object.fromEntries(
     entries.toSorted(([a], [b]) => (a < b ? -1 : 1)).map(([key, each]) => [key, canonical(each)]),
   );
-}
-
-export function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }

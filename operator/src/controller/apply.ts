@@ -1,4 +1,3 @@
-import type { V1PersistentVolumeClaim, V1StatefulSet } from "@kubernetes/client-node";
 import { TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import type { Manifest } from "../base/object.ts";
@@ -32,19 +31,6 @@ export async function applyObjects(
     changed = true;
   }
   return changed;
-}
-
-/**
- * Returns a StatefulSet's claim templates as they were applied, without the fields that the API
- * server has added.
- */
-export function volumeClaimTemplatesOf(
-  set: V1StatefulSet,
-): readonly V1PersistentVolumeClaim[] | undefined {
-  return set.spec?.volumeClaimTemplates?.map(({ status: _status, metadata = {}, ...claim }) => {
-    const { creationTimestamp: _creationTimestamp, ...rest } = metadata;
-    return { ...claim, metadata: rest };
-  });
 }
 
 /**

@@ -40,6 +40,8 @@ export interface ClusterState {
   readonly rollout?: { readonly status: RolloutStatus | undefined };
   /** Why the Service doesn't have the ports of the spec. */
   readonly portProblem?: string | undefined;
+  /** Why a Service of the user fails its clients. */
+  readonly serviceProblem?: string | undefined;
   /** Undefined: the status keeps what it has. */
   readonly runs?: Pick<Status, RunKind | "founding">;
   /** What the deletion of the cluster waits for. */

@@ -1,6 +1,6 @@
 import type { V1PersistentVolumeClaim, V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import { CLUSTER_LABEL, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
-import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../base/object.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
@@ -44,9 +44,7 @@ export async function continueDeletion(
     return "Waiting for the members to stop.";
   // Not the StatefulSet's retention policy: it is out of date while a spec can't be applied.
   if (cluster.spec.deletionPolicy === "Delete") {
-    const all = store
-      .listOf("PersistentVolumeClaim", cluster)
-      .filter((claim) => isMemberVolume(cluster, claim));
+    const all = store.listOf("PersistentVolumeClaim", cluster);
     const claims = all.filter(
       (each) => isDeleting(each) || quarantineOf(undefined, each) === undefined,
     );
@@ -99,11 +97,4 @@ function isOrphan({ metadata = {} }: V1Pod): boolean {
   const { annotations, ownerReferences = [], deletionTimestamp } = metadata;
   const isMember = annotations?.[TEMPLATE_ANNOTATION] !== undefined;
   return isMember && ownerReferences.length === 0 && deletionTimestamp === undefined;
-}
-
-/** Only volumes that the StatefulSet has created, not those that a user has labeled. */
-function isMemberVolume({ metadata }: MetaMasterCluster, claim: V1PersistentVolumeClaim): boolean {
-  const prefix = `${DATA_VOLUME}-${metadata.name}-`;
-  const name = nameOf(claim);
-  return name.startsWith(prefix) && /^[0-9]{1,4}$/.test(name.slice(prefix.length));
 }

@@ -15,7 +15,6 @@ import { bypassError, proxyLabels, withoutBypass } from "../objects/reply-proxy.
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
 import { primaryService } from "../objects/services.ts";
 import { statefulSet } from "../objects/stateful-set.ts";
-import { volumeClaimTemplatesOf } from "./apply.ts";
 import { strandedCount } from "./placement/stranded-members.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 
@@ -111,7 +110,7 @@ function withoutCanary(cluster: MetaMasterCluster, set: V1StatefulSet): Manifest
     template: stored.template,
     annotations: renderedAnnotation(stored),
     replicas: set.spec?.replicas ?? 0,
-    volumeClaimTemplates: volumeClaimTemplatesOf(set),
+    existing: set,
   });
 }
 

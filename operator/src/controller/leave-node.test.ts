@@ -86,7 +86,9 @@ test("a drain waits for an evicted member, unless that member waits for the same
   });
   const stranded = ["a", "b"].map((node) => {
     const annotations = { "volume.kubernetes.io/selected-node": node };
-    return strandedCount(members, [{ metadata: { name: "data-m-2", annotations } }]);
+    return strandedCount(members, [
+      { metadata: { name: "data-m-2", labels: { "metamaster.io/cluster": "m" }, annotations } },
+    ]);
   });
   expect(stranded).toEqual([1, 0]);
 });

@@ -21,8 +21,9 @@ import type { ReadMemberReport } from "../members/status-client.ts";
 import { clusterObjects, render } from "../objects/cluster-objects.ts";
 import { FINALIZER, namespaceOf } from "../objects/metadata.ts";
 import { outdatedSidecar, restartedAt, type Rendering } from "../objects/rendering.ts";
+import { withPullSecrets } from "../objects/user-pod.ts";
 import { nothing, type Action } from "./action.ts";
-import { accountsOf, applyObjects, volumeClaimTemplatesOf } from "./apply.ts";
+import { accountsOf, applyObjects } from "./apply.ts";
 import { Backups } from "./backups/backups.ts";
 import { MemberVolumes } from "./changes/member-volumes.ts";
 import { PodUpdater } from "./changes/pod-updater.ts";
@@ -55,6 +56,7 @@ import { changeOf, eventsOf } from "./status-changes.ts";
 import { statusOf, withCurrentReports } from "./status.ts";
 import { attemptsAfter, requestError, withFailures, type Attempts } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
+import { closedProxyError, serviceProblem } from "./conditions/user-services.ts";
 import { specError } from "./validate.ts";
 import { podNameOf } from "./volumes.ts";
 
@@ -64,7 +66,9 @@ const SLOTS_EVERY_MS = 60_000;
 export interface ReconcilerConfig extends RequeueIntervals {
   /** The sidecar's image if the spec names none. */
   readonly image: string;
-  /** The operator may create ClusterRoleBindings. */
+  /** The names of the Secrets for that image, in the namespace of each cluster. */
+  readonly pullSecrets?: readonly string[];
+  /** The operator may read nodes and create ClusterRoleBindings. */
   readonly clusterWide: boolean;
   /** The operator has a client certificate for members that serve HTTPS. */
   readonly hasCertificate: boolean;
@@ -187,7 +191,7 @@ export class Reconciler {
       applyBackoff: new RetryBackoff(clock),
       essentials: new EssentialObjects(this.#deps),
       backups: new Backups(this.#config.image, this.#deps),
-      founding: new FoundingGate(this.#config.image, this.#deps),
+      founding: new FoundingGate(this.#config.image, this.#deps, this.#config.pullSecrets),
       stall: {},
       statusUpdatedMs: -Infinity,
       statusChangedMs: -Infinity,
@@ -197,11 +201,14 @@ export class Reconciler {
   async #reconcileSpec(context: Context): Promise<number | undefined> {
     const { cluster, members, set, memory } = context;
     const { applyBackoff, switchovers } = memory;
-    const { hasCertificate } = this.#config;
+    const { hasCertificate, image, pullSecrets } = this.#config;
+    const candidate = (): Rendering => render(cluster, image, pullSecrets);
     if (await memory.volumes.replacer.finish(set)) return this.#config.busyMs;
+    const services = this.#deps.store.userServices(namespaceOf(cluster));
     const invalid =
       specError(cluster, hasCertificate) ??
-      lostTemplateError(context, () => render(cluster, this.#config.image));
+      closedProxyError(cluster.spec, members, services) ??
+      lostTemplateError(context, candidate);
     if (invalid !== undefined) {
       applyBackoff.reset();
       return await this.#maintain(context, invalid);
@@ -211,13 +218,10 @@ export class Reconciler {
     if (rejection !== undefined) return await this.#maintain(context, rejection);
     await this.#addFinalizer(cluster);
     const switchoverError = requestError(memory.attempts, context);
-    const change = safeChange(
-      context,
-      render(cluster, this.#config.image),
-      this.#deps.clock.wallMs(),
-    );
+    const change = safeChange(context, candidate(), this.#deps.clock.wallMs());
     const goal = set && {
       ...goalOf(cluster, set, change),
+      replicas: memory.founding.allowedReplicas(context, change.replicas),
       volumes: memory.volumes.goalOf(context),
     };
     // The next step is chosen once the status has the error.
@@ -254,10 +258,9 @@ export class Reconciler {
           ? await this.#placement.propose(context, memory.replacements)
           : undefined,
       rollout: change,
+      serviceProblem: serviceProblem(cluster.spec, members, services),
       portProblem: change.ports.problem,
-      outdatedSidecar: change.status
-        ? undefined
-        : outdatedSidecar(cluster, change.proven, this.#config.image),
+      outdatedSidecar: change.status ? undefined : outdatedSidecar(cluster, change.proven, image),
     });
     const isBusy = changed || action.type !== "Nothing";
     if (members.length === 0 && cluster.spec.replicas === 0 && !isBusy)
@@ -334,15 +337,15 @@ export class Reconciler {
   }
 
   async #apply(
-    { members, set }: Context,
+    { members, set, memory }: Context,
     next: Action,
     change: SafeChange,
     canary: Rendering | undefined,
   ): Promise<boolean> {
     const { image, clusterWide } = this.#config;
     const { cluster } = change.ports;
-    const replicas =
-      next.type === "SetReplicas" ? next.replicas : (set?.spec?.replicas ?? cluster.spec.replicas);
+    const first = memory.founding.allowedReplicas({ cluster, members }, cluster.spec.replicas);
+    const replicas = next.type === "SetReplicas" ? next.replicas : (set?.spec?.replicas ?? first);
     const config = {
       image,
       served: currentPorts(cluster, members, this.#deps.store),
@@ -352,7 +355,7 @@ export class Reconciler {
       pods: members.map(({ pod }) => pod),
       stranded: strandedCount(members, this.#deps.store.listOf("PersistentVolumeClaim", cluster)),
       rendering: change.proven,
-      volumeClaimTemplates: set && volumeClaimTemplatesOf(set),
+      existing: set,
     };
     // The API server must accept the template now, even if no pod gets it yet.
     if (set !== undefined && isNewChange(cluster, change))
@@ -443,7 +446,8 @@ export class Reconciler {
     const { writer, recorder, clock } = this.#deps;
     const { cluster } = state;
     const founding = await memory.founding.reconcile(state);
-    const runs = { ...(await memory.backups.reconcile(state, founding)), founding };
+    const forJobs = { ...state, cluster: withPullSecrets(cluster, this.#config.pullSecrets) };
+    const runs = { ...(await memory.backups.reconcile(forJobs, founding)), founding };
     const known = { ...state, ...this.#route(cluster), replacement: memory.stall.replacement };
     const status = statusOf({ ...known, runs, attempts: memory.attempts, nowMs: clock.wallMs() });
     const change = changeOf(cluster.status, status);

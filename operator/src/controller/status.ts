@@ -10,7 +10,7 @@ import { timeAt } from "../base/duration.ts";
 import { latestUndo } from "../members/last-undo.ts";
 import { presumedPrimary, primaryOf, type Member } from "../members/member.ts";
 import { selectorLabels } from "../objects/metadata.ts";
-import { rolloutStatusOf } from "./canary/rollout-problem.ts";
+import { rolloutProblem, rolloutStatusOf } from "./canary/rollout-problem.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { acknowledgedWritesDurable } from "./conditions/acknowledged-writes-durable.ts";
 import { backupsHealthy } from "./conditions/backups-healthy.ts";
@@ -64,7 +64,7 @@ export function statusOf(observed: ClusterState): Status {
     error: state.switchoverError?.slice(0, MESSAGE_CHARS_MAX),
   };
   return {
-    conditions: current,
+    conditions: [...current, ...kstatusOf(current, state)],
     phase: phaseOf(current, state),
     ...given("observedGeneration", metadata.generation),
     replicas: members.length,
@@ -95,6 +95,17 @@ export function statusOf(observed: ClusterState): Status {
     ...given("drill", (state.runs ?? before)?.drill),
     ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
   };
+}
+
+/**
+ * Flux and Helm wait by the rules of kstatus (kubernetes-sigs/cli-utils): `Stalled` has failed, and
+ * `Reconciling` is in progress. Both exist only while they are true.
+ */
+function kstatusOf(current: Condition[], state: ClusterState): Condition[] {
+  const failure = state.specProblem ?? rolloutProblem(state)?.message;
+  const source = findCondition({ conditions: current }, failure ? "Degraded" : "Progressing");
+  if (source?.status !== "True") return [];
+  return [{ ...source, type: failure ? "Stalled" : "Reconciling", reason: "Consequence" }];
 }
 
 /** The epochs and slots of a new history start again, and the old tails are gone. */

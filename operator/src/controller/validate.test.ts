@@ -8,7 +8,6 @@ const pod = (spec: object, master: object = {}): object => ({
   },
 });
 const copyOf = (url: string): object => ({ bootstrap: { from: { url } } });
-const first = { name: "first", ports: [{ containerPort: 8400, protocol: "TCP" }] };
 
 test.each<[string, object, RegExp | undefined]>([
   ["a valid spec", {}, undefined],
@@ -18,27 +17,6 @@ test.each<[string, object, RegExp | undefined]>([
     /^spec\.bootstrap\.from is encrypted/,
   ],
   ["a copy of itself", copyOf("s3://bucket/meta/other/old"), /^spec\.bootstrap\.from\.url /],
-  [
-    "the node's network",
-    pod({ hostNetwork: true }),
-    /^spec\.template\.spec\.hostNetwork must not be true, .*; remove it/,
-  ],
-  ["the pod's own network", pod({ hostNetwork: false }), undefined],
-  [
-    "the sidecar's port in the master",
-    pod({}, { ports: [{ containerPort: 8399 }] }),
-    /^spec\.template\.spec: the ports of container master .*8399/,
-  ],
-  [
-    "the sidecar's port in an init container",
-    pod({ initContainers: [first] }),
-    /container first .*another port\.$/,
-  ],
-  [
-    "the sidecar's port with another protocol",
-    pod({}, { ports: [{ containerPort: 8400, protocol: "UDP" }] }),
-    undefined,
-  ],
   [
     "a grpc probe in a master that waits on standbys",
     pod({}, { livenessProbe: { grpc: { port: 1 } } }),

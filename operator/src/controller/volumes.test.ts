@@ -12,7 +12,7 @@ const claim = (
   status: V1PersistentVolumeClaimStatus = {},
 ): V1PersistentVolumeClaim => ({
   kind: "PersistentVolumeClaim",
-  metadata: { name: "data-meta-0" },
+  metadata: { name: "data-meta-0", labels: { "metamaster.io/cluster": "meta" } },
   spec: { resources: { requests: { storage: requested } } },
   status: { ...(capacity === undefined ? {} : { capacity: { storage: capacity } }), ...status },
 });

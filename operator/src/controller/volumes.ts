@@ -1,5 +1,6 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
-import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import { nameOf } from "../base/object.ts";
 import { amountOf } from "../base/quantity.ts";
@@ -184,7 +185,7 @@ function resizeError({ status }: V1PersistentVolumeClaim): string | undefined {
 
 /** The name of the pod that uses the claim. */
 export function podNameOf(claim: V1PersistentVolumeClaim): string {
-  return nameOf(claim).replace(`${DATA_VOLUME}-`, "");
+  return `${claim.metadata?.labels?.[CLUSTER_LABEL]}-${nameOf(claim).split("-").at(-1)}`;
 }
 
 function sizesOf(claim: V1PersistentVolumeClaim): string {

@@ -1,7 +1,6 @@
 import { CLUSTER_LABEL, FIELD_MANAGER, MANAGED_BY_LABEL } from "../../../api/src/labels.ts";
-import { tryParseJson } from "../../../sidecar/src/base/text/json.ts";
+import { isObject, tryParseJson } from "../../../sidecar/src/base/text/json.ts";
 import type { KubeObject, Manifest } from "../base/object.ts";
-import { isRecord } from "../base/digest.ts";
 import { shortened } from "../base/heap-bytes.ts";
 
 /** An object can't be written until someone changes something. The message says what. */
@@ -43,18 +42,18 @@ export function ownershipConflict(
 }
 
 export function statusCodeOf(error: unknown): number | undefined {
-  const code = isRecord(error) ? error["code"] : undefined;
+  const code = isObject(error) ? error["code"] : undefined;
   return typeof code === "number" ? code : undefined;
 }
 
 /** The message of a Status object, which the library passes on as text. */
 export function apiMessage(error: unknown): string | undefined {
-  const body = isRecord(error) ? error["body"] : undefined;
+  const body = isObject(error) ? error["body"] : undefined;
   if (typeof body !== "string") return messageOf(body);
   return messageOf(tryParseJson(body)) ?? body;
 }
 
 function messageOf(status: unknown): string | undefined {
-  const message = isRecord(status) ? status["message"] : undefined;
+  const message = isObject(status) ? status["message"] : undefined;
   return typeof message === "string" ? message : undefined;
 }

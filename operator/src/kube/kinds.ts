@@ -88,7 +88,8 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
   StatefulSet: { apiVersion: "apps/v1", plural: "statefulsets", ...managed },
   Pod: { apiVersion: "v1", plural: "pods", ...created, trim: trimPod },
   PersistentVolumeClaim: { apiVersion: "v1", plural: "persistentvolumeclaims", ...created },
-  Service: { apiVersion: "v1", plural: "services", ...managed },
+  // Those of users too, because they may lead to standbys.
+  Service: { apiVersion: "v1", plural: "services" },
   // A slice has the labels of its Service.
   EndpointSlice: { apiVersion: "discovery.k8s.io/v1", plural: "endpointslices", ...created },
   ServiceAccount: { apiVersion: "v1", plural: "serviceaccounts", ...managed },

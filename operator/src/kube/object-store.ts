@@ -1,6 +1,6 @@
 import type { KubeConfig, KubernetesObject, V1Node } from "@kubernetes/client-node";
 import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
-import { KIND, NAME_MAX, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { dataVolume, KIND, NAME_MAX, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { keyOf, nameOf, type KubeObject } from "../base/object.ts";
@@ -105,13 +105,23 @@ export class ObjectStore {
       .map(objectOf) as Watched[K][];
   }
 
-  /** The objects of a kind that are labeled with the cluster's name. */
-  listOf<K extends keyof Watched>(kind: K, { metadata }: MetaMasterCluster): readonly Watched[K][] {
-    const { name, namespace = "" } = metadata;
+  /**
+   * The objects of a kind that are labeled with the cluster's name. Of the claims only those of its
+   * members, because a user may have labeled others.
+   */
+  listOf<K extends keyof Watched>(kind: K, cluster: MetaMasterCluster): readonly Watched[K][] {
+    const { name, namespace = "" } = cluster.metadata;
+    const ofMember = new RegExp(`^${dataVolume(cluster.spec)}-${name}-[0-9]{1,4}$`);
     const objects: KubernetesObject[] = [];
-    for (const entry of this.#complete(kind, namespace).values())
-      if (entry.cluster === name) objects.push(wholeObject(entry));
+    for (const [each, entry] of this.#complete(kind, namespace))
+      if (entry.cluster === name && (kind !== "PersistentVolumeClaim" || ofMember.test(each)))
+        objects.push(wholeObject(entry));
     return objects as Watched[K][];
+  }
+
+  /** The Services of a namespace that belong to no cluster. */
+  userServices(namespace: string): readonly Watched["Service"][] {
+    return this.#entries("Service", namespace).flatMap((it) => (it.cluster ? [] : objectOf(it)));
   }
 
   /** Includes the resources that are too large. */

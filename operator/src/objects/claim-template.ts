@@ -1,6 +1,6 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import { GROUP } from "../../../api/src/group.ts";
-import { DATA_VOLUME, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { dataVolume, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { KubeObject } from "../base/object.ts";
 import { amountOf } from "../base/quantity.ts";
 import { inheriting } from "./live-metadata.ts";
@@ -27,7 +27,7 @@ export function claimTemplate(cluster: MetaMasterCluster): V1PersistentVolumeCla
   return {
     apiVersion: "v1",
     kind: "PersistentVolumeClaim",
-    metadata: { name: DATA_VOLUME, ...metadata },
+    metadata: { name: dataVolume(cluster.spec), ...metadata },
     spec: { ...spec, volumeMode: "Filesystem" },
   };
 }

@@ -1,4 +1,4 @@
-import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
+import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { digestOf } from "../base/digest.ts";
 import type { Manifest } from "../base/object.ts";
@@ -15,6 +15,7 @@ import {
 import { headlessService, primaryService, standbyService } from "./services.ts";
 import type { ServedPorts } from "./served-ports.ts";
 import { podTemplate, statefulSet } from "./stateful-set.ts";
+import { withPullSecrets } from "./user-pod.ts";
 
 export interface ClusterObjectsConfig {
   /** The sidecar's image if the spec names none. */
@@ -23,7 +24,7 @@ export interface ClusterObjectsConfig {
   readonly pods?: readonly V1Pod[];
   /** The number of members that the disruption budgets don't wait for. */
   readonly stranded?: number;
-  readonly volumeClaimTemplates?: readonly V1PersistentVolumeClaim[] | undefined;
+  readonly existing?: V1StatefulSet | undefined;
   /** The last rendering that has served. Default: that of the spec. */
   readonly rendering?: Rendering | undefined;
   /** The ServiceAccounts of existing pods, which keep their rights until they are replaced. */
@@ -47,28 +48,29 @@ export function clusterObjects(
     ...[rendering.template, template].map(({ spec }) => spec?.serviceAccountName ?? ""),
     ...(config.accounts ?? []),
   ];
+  const annotations = renderedAnnotation(rendering);
+  const set = statefulSet(cluster, { ...config, template, annotations });
   return [
     ...(cluster.spec.serviceAccount.name === undefined ? [serviceAccount(cluster)] : []),
     role(cluster),
     roleBinding(cluster, accounts),
     ...(config.clusterWide ? [clusterRoleBinding(cluster, accounts)] : []),
-    headlessService(cluster),
+    headlessService(cluster, set.spec.serviceName ?? ""),
     primaryService(cluster, config.served),
     standbyService(cluster),
     ...disruptionBudgets(cluster, config.replicas - (config.stranded ?? 0), config.pods ?? []),
-    statefulSet(cluster, {
-      ...config,
-      template,
-      annotations: renderedAnnotation(rendering),
-    }),
+    set,
   ].map((manifest) => inheriting(cluster, manifest));
 }
 
-export function render(cluster: MetaMasterCluster, image: string): Rendering {
-  const template = podTemplate(cluster, {
-    image,
-    restartedAt: restartedAt(cluster.metadata),
-  });
+/** Like the image, other `pullSecrets` replace no pod, and wait for the next rollout. */
+export function render(
+  cluster: MetaMasterCluster,
+  image: string,
+  pullSecrets?: readonly string[],
+): Rendering {
+  const config = { image, restartedAt: restartedAt(cluster.metadata) };
+  const template = podTemplate(withPullSecrets(cluster, pullSecrets), config);
   return {
     inputs: inputsOf(cluster),
     template,

@@ -95,7 +95,7 @@ function targetOf(
 }
 
 /** Probes may name a port. An unknown name never answers, as with the kubelet. */
-function portOf(port: number | string, { ports }: V1Container): number {
+export function portOf(port: number | string, { ports }: V1Container): number {
   if (typeof port === "number") return port;
   return (ports ?? []).find(({ name }) => name === port)?.containerPort ?? 1;
 }

@@ -7,9 +7,10 @@ import {
   SIDECAR_CONTAINER,
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
-import { canonical, digestOf, isRecord } from "../base/digest.ts";
+import { canonical, digestOf } from "../base/digest.ts";
 import { identityLabels } from "./metadata.ts";
 import { memberStores } from "./stores/store-access.ts";
+import { isObject } from "../../../sidecar/src/base/text/json.ts";
 
 /** On the StatefulSet: the last `Rendering` that has served. */
 const RENDERED_ANNOTATION = `${GROUP}/rendered`;
@@ -69,7 +70,7 @@ function podFields(value: unknown, path: readonly string[]): unknown {
   const effect = effectOf(path);
   if (effect !== undefined) return effect === "NewPods" || effect === "Never" ? value : undefined;
   return Object.fromEntries(
-    Object.entries(isRecord(value) ? value : {})
+    Object.entries(isObject(value) ? value : {})
       .map(([key, each]) => [key, podFields(each, [...path, key])] as const)
       .filter(([, each]) => each !== undefined),
   );
@@ -120,10 +121,10 @@ export function outdatedSidecar(
 function parsed(annotation: string | undefined): Rendering | undefined {
   try {
     const value: unknown = JSON.parse(annotation ?? "null");
-    if (!isRecord(value)) return undefined;
+    if (!isObject(value)) return undefined;
     const { inputs, template, revision, source } = value;
     if (typeof inputs !== "string" || typeof revision !== "string") return undefined;
-    if (!isRecord(template) || !isRecord(source)) return undefined;
+    if (!isObject(template) || !isObject(source)) return undefined;
     return { ...value, inputs, template, revision, source: { ...source, spec: source["spec"] } };
   } catch {
     return undefined;
@@ -135,12 +136,12 @@ function withoutDefaults(value: unknown, fallback: unknown): unknown {
     const item: unknown = Array.isArray(fallback) ? fallback[0] : undefined;
     return value.map((each) => withoutDefaults(each, item));
   }
-  if (!isRecord(value) || !isRecord(fallback)) return value;
+  if (!isObject(value) || !isObject(fallback)) return value;
   const entries = Object.entries(value).flatMap(([key, each]) => {
     const rest = withoutDefaults(each, fallback[key]);
     const isDefault =
       JSON.stringify(canonical(each)) === JSON.stringify(canonical(fallback[key])) ||
-      (isRecord(rest) && Object.keys(rest).length === 0);
+      (isObject(rest) && Object.keys(rest).length === 0);
     return isDefault ? [] : [[key, rest] as const];
   });
   return Object.fromEntries(entries);

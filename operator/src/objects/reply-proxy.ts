@@ -103,6 +103,6 @@ export function targetOf({ port, targetPort = port }: V1ServicePort): number | s
   return targetPort;
 }
 
-function isTarget({ containerPort, name }: V1ContainerPort, target: number | string): boolean {
-  return containerPort === target || name === target;
+export function isTarget(port: V1ContainerPort, target: number | string): boolean {
+  return port.containerPort === target || port.name === target;
 }

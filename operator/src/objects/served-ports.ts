@@ -1,11 +1,5 @@
 import type { V1ContainerPort, V1Pod } from "@kubernetes/client-node";
-import { parse } from "yaml";
-import {
-  CONFIG_ANNOTATION,
-  MASTER_ANNOTATION,
-  PROXIED_PORTS_LABEL,
-} from "../../../api/src/labels.ts";
-import { isRecord } from "../base/digest.ts";
+import { MASTER_ANNOTATION, PROXIED_PORTS_LABEL } from "../../../api/src/labels.ts";
 
 /** How clients reach the master of a pod. */
 export interface ServedPorts {
@@ -21,17 +15,6 @@ export function servedPorts({ metadata, spec }: Pick<V1Pod, "metadata" | "spec">
   const name = metadata?.annotations?.[MASTER_ANNOTATION];
   const master = spec && (spec.containers.find((each) => each.name === name)?.ports ?? []);
   const label = metadata?.labels?.[PROXIED_PORTS_LABEL];
-  if (label !== undefined) {
-    const proxied = label === "" ? [] : label.split("-").map(Number);
-    return { selector: { [PROXIED_PORTS_LABEL]: label }, proxied, master };
-  }
-  // An older operator created the pod without this label, and an upgrade restarts no member.
-  const config: unknown = parse(metadata?.annotations?.[CONFIG_ANNOTATION] ?? "{}");
-  const proxies: unknown = isRecord(config) ? config["proxy"] : undefined;
-  const proxied = Array.isArray(proxies) ? proxies.map(portOf) : [];
-  return { selector: {}, proxied, master };
-}
-
-function portOf(proxy: unknown): number {
-  return Number(isRecord(proxy) ? String(proxy["master"]).split(":").at(-1) : undefined);
+  const selector = label === undefined ? {} : { [PROXIED_PORTS_LABEL]: label };
+  return { selector, proxied: label ? label.split("-").map(Number) : [], master };
 }

@@ -19,11 +19,11 @@ const SIDECAR_PORT: V1ServicePort = {
 };
 
 /** Gives each pod a DNS name. */
-export function headlessService(cluster: MetaMasterCluster): Manifest<V1Service> {
+export function headlessService(cluster: MetaMasterCluster, name: string): Manifest<V1Service> {
   return {
     apiVersion: "v1",
     kind: "Service",
-    metadata: ownedMetadata(cluster),
+    metadata: ownedMetadata(cluster, name),
     spec: {
       clusterIP: "None",
       publishNotReadyAddresses: true,

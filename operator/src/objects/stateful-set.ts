@@ -1,7 +1,6 @@
 import type {
   V1Container,
   V1EnvVar,
-  V1PersistentVolumeClaim,
   V1PodSpec,
   V1PodTemplateSpec,
   V1Probe,
@@ -15,7 +14,7 @@ import {
   RESTARTED_ANNOTATION,
 } from "../../../api/src/labels.ts";
 import {
-  DATA_VOLUME,
+  dataVolume,
   HTTP_PORT,
   LOCAL_HTTP_PORT,
   PEER_PORT,
@@ -77,8 +76,8 @@ export interface StatefulSetConfig {
   readonly annotations: Readonly<Record<string, string>>;
   /** May differ from the spec while a scaling step waits. */
   readonly replicas: number;
-  /** Those of the existing StatefulSet, because Kubernetes doesn't allow changing them. */
-  readonly volumeClaimTemplates?: readonly V1PersistentVolumeClaim[] | undefined;
+  /** Kubernetes doesn't allow changing its claim templates and the name of its Service. */
+  readonly existing?: V1StatefulSet | undefined;
 }
 
 /** Runs the pods. The operator replaces them itself, so the update strategy is OnDelete. */
@@ -86,21 +85,30 @@ export function statefulSet(
   cluster: MetaMasterCluster,
   config: StatefulSetConfig,
 ): Manifest<V1StatefulSet> & { readonly spec: V1StatefulSetSpec } {
-  const { metadata } = cluster;
+  const { metadata, spec } = cluster;
+  // The clients of an adopted StatefulSet often use a Service with its name.
+  const serviceName = spec.bootstrap.type === "Adopt" ? `${metadata.name}-members` : metadata.name;
+  // As they were applied, without the fields that the API server has added.
+  const claims = config.existing?.spec?.volumeClaimTemplates?.map(
+    ({ status: _status, ...claim }) => {
+      const { creationTimestamp: _creationTimestamp, ...rest } = claim.metadata ?? {};
+      return { ...claim, metadata: rest };
+    },
+  );
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",
     metadata: { ...ownedMetadata(cluster), annotations: config.annotations },
     spec: {
       replicas: config.replicas,
-      serviceName: metadata.name,
+      serviceName: config.existing?.spec?.serviceName ?? serviceName,
       podManagementPolicy: "Parallel",
       updateStrategy: { type: "OnDelete" },
       // A member that comes back reuses the data on its volume.
       persistentVolumeClaimRetentionPolicy: { whenDeleted: "Retain", whenScaled: "Retain" },
       selector: { matchLabels: selectorLabels(cluster) },
       template: withLiveMetadata(cluster, config.template),
-      volumeClaimTemplates: [...(config.volumeClaimTemplates ?? [claimTemplate(cluster)])],
+      volumeClaimTemplates: claims ?? [claimTemplate(cluster)],
     },
   };
 }
@@ -113,8 +121,9 @@ export function podTemplate(cluster: MetaMasterCluster, config: TemplateConfig):
     metadata: {
       labels: {
         ...identityLabels(spec),
-        ...spec.template.metadata?.labels,
         ...labelsOf(cluster),
+        // The user's Services and NetworkPolicies may select by app.kubernetes.io/name.
+        ...spec.template.metadata?.labels,
         ...proxyLabels(spec),
       },
       annotations: {
@@ -163,7 +172,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
 }
 
 function dataMount({ spec }: MetaMasterCluster): V1VolumeMount {
-  return { name: DATA_VOLUME, mountPath: spec.dataDirectory };
+  return { name: dataVolume(spec), mountPath: spec.dataDirectory };
 }
 
 function masterContainer(cluster: MetaMasterCluster, container: V1Container): V1Container {
@@ -171,7 +180,9 @@ function masterContainer(cluster: MetaMasterCluster, container: V1Container): V1
   const mounts = [...(container.volumeMounts ?? []), ...syncMounts(cluster.spec)];
   const isMounted = mounts.some(
     ({ name, mountPath, subPath }) =>
-      name === DATA_VOLUME && mountPath === cluster.spec.dataDirectory && subPath === undefined,
+      name === dataVolume(cluster.spec) &&
+      mountPath === cluster.spec.dataDirectory &&
+      subPath === undefined,
   );
   const url = { name: "METAMASTER_URL", value: `http://127.0.0.1:${LOCAL_HTTP_PORT}` };
   return {

@@ -15,7 +15,6 @@ import type { Master } from "../../src/member/master.ts";
 import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
-import { noMetrics } from "../../src/replica/ship/ship-config.ts";
 import { CloneFolders, type CloneSource } from "../../src/replica/restore/clone.ts";
 import { entryBuffers } from "../../src/log/format/entry-codec.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
@@ -31,6 +30,7 @@ import { repeatAfterMs } from "../../src/member/election/lease-times.ts";
 import type { Replication } from "../../src/member/member-deps.ts";
 import { retryPolicyOf, simulatedConfig } from "./simulated-config.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
+import { noMetrics } from "../../src/replica/ship/testing/no-metrics.ts";
 
 export interface AssemblyDeps {
   readonly name: string;

@@ -61,7 +61,8 @@ export class EntryStream {
   }
 }
 
-function trimmedAway(position: Position): MetaMasterError {
+/** Builds the error for a reader that must continue from a snapshot. */
+export function trimmedAway(position: Position): MetaMasterError {
   return new MetaMasterError(
     "TrimmedAway",
     `The log entries after slot ${position.slot} were deleted. A newer snapshot covers them.`,

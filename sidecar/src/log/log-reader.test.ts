@@ -1,5 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
 import type { MetaMasterError } from "../base/errors.ts";
+import { untilAborted } from "../base/concurrency/scope.ts";
+import { ManualClock } from "../base/testing/test-clock.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX } from "./format/entry-codec.ts";
 import { CLUSTER_KEY, logKey, snapshotKey, type Position } from "./format/entry.ts";
@@ -285,6 +287,24 @@ describe("a slot without an entry", () => {
     expect(await log.reader.findGap(2, never)).toBe("trimmed");
     await log.store.delete(logKey(0), {});
     expect(await log.reader.findGap(0, never)).toBe("trimmed");
+  });
+
+  test("is trimmed without a listing across the delete markers", async () => {
+    const { store } = await setUp(8);
+    for (const slot of [1, 2, 3, 4]) await store.delete(logKey(slot), {});
+    store.poke(snapshotKey(6), Buffer.from("newest"));
+    const list = store.list.bind(store);
+    let endless: AbortSignal | undefined;
+    store.list = (prefix, call) =>
+      call.startAfter === logKey(1)
+        ? untilAborted(new Promise(() => {}), (endless = call.signal!))
+        : list(prefix, call);
+    const clock = new ManualClock();
+    const reader = new BucketLogReader({ cluster, bucket: store, clock, compression });
+    const found = reader.findGap(1, never);
+    clock.advance(2000);
+    expect(await found).toBe("trimmed");
+    expect(endless?.aborted).toBe(true);
   });
 
   test("is a gap if entries follow and no snapshot covers it", async () => {

@@ -1,5 +1,7 @@
+import type { Clock } from "../base/clock.ts";
 import type { Compression } from "../base/compression.ts";
 import { eachParallel } from "../base/concurrency/each-parallel.ts";
+import { CANCELLED, Scope } from "../base/concurrency/scope.ts";
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
 import { freeMemory } from "../base/system/free-memory.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
@@ -7,6 +9,7 @@ import { ENTRY_OBJECT_BYTES_MAX, decodeEntry } from "./format/entry-codec.ts";
 import { LOG_PREFIX, MIB, logKey, type Position, type ReadEntry } from "./format/entry.ts";
 import { clusterGone, readCluster } from "./cluster-identity.ts";
 import { probeLaterSlots } from "./end-hint.ts";
+import { trimmedAway } from "./entry-stream.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
 import { slotIn } from "./own-objects.ts";
 import { BucketSnapshotReader } from "./snapshot-reader.ts";
@@ -19,6 +22,8 @@ import { isMisplaced, Strays, type Inspected } from "./strays.ts";
 export const DOUBT_SLOTS = 32;
 /** How many objects after an empty slot are read. A failover waits for it. */
 const INSPECTED_MAX = 32;
+/** A listing that takes longer may be crossing delete markers. */
+const SLOW_LISTING_MS = 2000;
 const PARALLEL_READS = 8;
 /** Further ahead only small entries are prefetched, because large ones may follow a small one. */
 const NEAR_SLOTS = 8;
@@ -45,6 +50,8 @@ export interface LogReaderDeps {
   readonly cluster: ClusterIdentity;
   readonly bucket: Bucket;
   readonly compression: Compression;
+  /** Without it, `findGap` waits for a slow listing. */
+  readonly clock?: Pick<Clock, "after">;
   /** Called for a corrupt object before it is fetched a second time. */
   readonly onCorrupt?: ((error: MetaMasterError) => void) | undefined;
   readonly strays?: Strays | undefined;
@@ -82,9 +89,12 @@ export class BucketLogReader implements LogReader {
 
   async next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
     const entry = await this.#readOn(position.slot + 1, signal);
-    if (entry !== undefined && entry.header.previous !== position.chain)
-      throw chainBroken(entry, position);
-    return entry;
+    if (entry === undefined || entry.header.previous === position.chain) return entry;
+    // A frozen member may have filled one of the two slots after its deletion.
+    const newest = (await this.#snapshots.list(signal, position.slot)).at(-1) ?? -1;
+    const snapshot = newest > position.slot && (await this.#snapshots.read(newest, signal));
+    const isTrimmed = snapshot && Math.max(0, position.slot) <= snapshot.trimmedThrough;
+    throw isTrimmed ? trimmedAway(position) : chainBroken(entry, position);
   }
 
   async read(slot: number, signal: AbortSignal): Promise<ReadEntry | undefined> {
@@ -118,12 +128,11 @@ export class BucketLogReader implements LogReader {
     isWriter = false,
   ): Promise<"trimmed" | undefined> {
     const { bucket } = this.#deps;
-    const call = { startAfter: logKey(slot), limit: INSPECTED_MAX, signal };
     const [listed, probed] = await Promise.all([
-      bucket.list(LOG_PREFIX, call),
+      this.#listAfter(slot, signal),
       isWriter ? probeLaterSlots(bucket, slot, signal) : [],
     ]);
-    const byKey = new Map([...probed, ...listed.objects].map((object) => [object.key, object]));
+    const byKey = new Map([...probed, ...listed].map((object) => [object.key, object]));
     const objects = [...byKey.values()].toSorted((a, b) => (a.key < b.key ? -1 : 1));
     // The slot may have been written since `next` read it.
     if (objects.length === 0 || (await bucket.head(logKey(slot), { signal })) !== undefined)
@@ -141,6 +150,31 @@ export class BucketLogReader implements LogReader {
     // A key or a permission may be all that is missing.
     if (behind.error?.kind === "invalid") throw behind.error;
     throw logGap(slot, behind, bucket.url);
+  }
+
+  /**
+   * Some objects after a slot. In a bucket with versions, a listing from a trimmed slot crosses a
+   * delete marker for each entry since then. One from the newest snapshot crosses none.
+   */
+  async #listAfter(slot: number, signal: AbortSignal): Promise<readonly ListedObject[]> {
+    const { bucket, clock } = this.#deps;
+    const scope = new Scope(signal);
+    const list = async (after: number) => {
+      const call = { startAfter: logKey(after), limit: INSPECTED_MAX, signal: scope.signal };
+      return (await bucket.list(LOG_PREFIX, call)).objects;
+    };
+    const near = list(slot);
+    const slow = Promise.withResolvers<void>();
+    const timer = clock?.after(SLOW_LISTING_MS, slow.resolve);
+    const far = slow.promise.then(async () => {
+      const newest = (await this.#snapshots.list(scope.signal, slot)).at(-1) ?? -1;
+      const objects = newest > slot ? await list(newest - 1) : [];
+      return objects.length > 0 ? objects : await near;
+    });
+    return await Promise.race([near, far]).finally(() => {
+      timer?.cancel();
+      scope.abort(CANCELLED);
+    });
   }
 
   /** The first of the objects after an empty slot that is, or may be, an entry of this log. */

@@ -52,8 +52,9 @@ export interface LogReader {
    * proof that the log ends there: see `findGap`.
    *
    * A corrupt object is fetched a second time, then throws `EntryCorrupt`, as does an entry of
-   * another cluster or slot. Also throws `ChainBroken` (corrupt), `FormatTooNew`, and
-   * `ForeignCluster` (invalid) if the whole prefix belongs to another cluster.
+   * another cluster or slot. Also throws `ChainBroken` (corrupt), `TrimmedAway` in its place at a
+   * trimmed slot, `FormatTooNew`, and `ForeignCluster` (invalid) if the whole prefix belongs to
+   * another cluster.
    */
   next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined>;
   /** The entry in `slot`, verified except for its `previous` digest. */

@@ -1,11 +1,6 @@
 import { describe, expect, test } from "@jest/globals";
-import {
-  formatCurrent,
-  manifestFileName,
-  parseCurrent,
-  parseFileName,
-  walFileName,
-} from "./file-names.ts";
+import { manifestFileName, parseCurrent, parseFileName, walFileName } from "./file-names.ts";
+import { formatCurrent } from "./testing/format-current.ts";
 
 describe("names", () => {
   test.each([

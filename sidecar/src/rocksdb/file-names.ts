@@ -111,11 +111,6 @@ export function manifestFileName(number: number): string {
   return `MANIFEST-${padded(number)}`;
 }
 
-/** RocksDB's name for the OPTIONS file with this number, such as `OPTIONS-000012`. */
-export function optionsFileName(number: number): string {
-  return `OPTIONS-${padded(number)}`;
-}
-
 /** CURRENT has one short line. */
 export const CURRENT_BYTES_MAX = 64;
 
@@ -137,11 +132,6 @@ export function parseCurrent(
     );
   }
   return { name, number: parsed.number };
-}
-
-/** Builds the content of a CURRENT file, which tells RocksDB which MANIFEST to open. */
-export function formatCurrent(manifestNumber: number): Uint8Array {
-  return Buffer.from(`${manifestFileName(manifestNumber)}\n`, "latin1");
 }
 
 /** The OPTIONS file in a listing that RocksDB wrote last. */

@@ -1,5 +1,4 @@
-import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
-import { DATA_VOLUME } from "../../../../crds/src/index.ts";
+import { CLUSTER_LABEL, NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
 import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import { nothing, wait, type Action } from "../action.ts";
 import { describeMember, reportsError, sentences } from "../conditions/member-text.ts";
@@ -118,7 +117,7 @@ function waitForNew(member: Member, nowMs: number): Action {
   const { name, hasError, podFailure, role, pod } = member;
   const ageMs = nowMs - new Date(pod.metadata?.creationTimestamp ?? nowMs).getTime();
   if (pod.spec?.nodeName === undefined && podFailure === undefined && ageMs > PROVISION_MS) {
-    const state = `${name} still has no volume; see: kubectl describe pvc ${DATA_VOLUME}-${name}`;
+    const state = `${name} still has no volume; see: kubectl describe pvc -l ${CLUSTER_LABEL}`;
     return wait("ChangeBlocked", sentences([state, CORRECT]));
   }
   const isNew = pod.spec?.nodeName === undefined && role === "Unknown" && ageMs < SCHEDULE_MS;

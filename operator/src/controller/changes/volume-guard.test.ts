@@ -25,7 +25,12 @@ const MEMBERS = {
 };
 
 function claim(created: string, annotations = {}): V1PersistentVolumeClaim {
-  const metadata = { name: "data-m-1", creationTimestamp: new Date(created), annotations };
+  const metadata = {
+    name: "data-m-1",
+    labels: { "metamaster.io/cluster": "m" },
+    creationTimestamp: new Date(created),
+    annotations,
+  };
   return { metadata, status: { phase: "Bound" } };
 }
 

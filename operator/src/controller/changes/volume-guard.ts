@@ -4,7 +4,6 @@ import {
   QUARANTINE_ANNOTATION,
   VOLUME_OUTDATED_ANNOTATION,
 } from "../../../../api/src/labels.ts";
-import { DATA_VOLUME } from "../../../../crds/src/index.ts";
 import { nameOf, type KubeObject } from "../../base/object.ts";
 import { apiMessage, statusCodeOf } from "../../kube/api-errors.ts";
 import type { Writer } from "../../kube/writer.ts";
@@ -50,7 +49,7 @@ function keepQuarantine(
   if (path !== undefined) {
     const remedy =
       reported === undefined
-        ? `To give it up, run: kubectl annotate pvc ${DATA_VOLUME}-${name} ${QUARANTINE_ANNOTATION}-`
+        ? `To give it up, run: kubectl annotate pvc ${claim?.metadata?.name} ${QUARANTINE_ANNOTATION}-`
         : "Copy what you need, and then empty the quarantine folder.";
     const state = `The volume of ${name} stays, because it has the only copy of ${path}.`;
     return wait("ChangeBlocked", `${state} ${remedy}`);

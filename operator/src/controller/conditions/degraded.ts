@@ -62,6 +62,7 @@ export function degraded(state: ClusterState, owners = otherOwners(state)): Valu
     const [warning] = ownWarnings(report?.problems);
     if (warning !== undefined) return problem("MemberFailing", `${name}: ${warning.message}`);
   }
+  if (state.serviceProblem !== undefined) return problem("SpecNotApplied", state.serviceProblem);
   const failover = recentFailover(state);
   if (failover !== undefined) {
     const from = failover.from === undefined ? "" : ` from ${failover.from}`;

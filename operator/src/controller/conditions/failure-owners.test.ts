@@ -138,7 +138,8 @@ function observe(members: readonly Member[], { spec, ...changes }: Changes) {
   const cluster = testCluster({ replicas: 2, durability: "OnSync", ...spec });
   const running = { ...cluster, status: { phase: "Healthy", epoch: 4 } };
   const { conditions = [], phase } = status(members, { cluster: running, ...changes });
-  const cells = conditions.map(({ status: value, reason, message }) => {
+  const own = conditions.filter(({ type }) => type !== "Stalled" && type !== "Reconciling");
+  const cells = own.map(({ status: value, reason, message }) => {
     if (reason === "AsExpected") return "-";
     const owner = /See the condition (\w+)\.$/.exec(message)?.[1];
     return reason === "Consequence" ? `${value[0]}>${owner}` : `${value[0]}:${reason}`;
@@ -177,4 +178,19 @@ test("one failure doesn't hide another one", () => {
   expect(observe([alone], { specProblem: "Wrong.", podCreationError: "Quota." }).cells).toContain(
     "F:StandbyMissing",
   );
+});
+
+test.each<[string, object, string[]]>([
+  ["a healthy cluster", {}, []],
+  ["a change", { action: { type: "SetReplicas", replicas: 3, message: "" } }, ["Reconciling"]],
+  ["an invalid spec", { specProblem: "Wrong." }, ["Stalled"]],
+  ["a rollback", { rollout: { status: { state: "Failed", change: "c" } } }, ["Stalled"]],
+])("kstatus finds its conditions for %s", (_name, changes, expected) => {
+  const { conditions = [] } = status([alone], {
+    cluster: { ...testCluster(), status: { phase: "Healthy", epoch: 4 } },
+    replicas: 1,
+    ...changes,
+  });
+  const types = conditions.filter((each) => each.status === "True").map(({ type }) => type);
+  expect(types.filter((type) => /Stalled|Reconciling/.test(type))).toEqual(expected);
 });

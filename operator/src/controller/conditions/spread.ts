@@ -11,7 +11,9 @@ export function spread(state: ClusterState): ConditionValue<"Spread"> {
   const placed = members.filter(({ pod, deleting }) => pod.spec?.nodeName && !deleting);
   if (placed.length === 0)
     return { status: "Unknown", reason: "NotObserved", message: "No member has a node." };
-  for (const [node, sharing] of Map.groupBy(placed, ({ pod }) => pod.spec?.nodeName)) {
+  // The plugin runs this on Node.js 20, which lacks Map.groupBy.
+  for (const node of new Set(placed.map(({ pod }) => pod.spec?.nodeName))) {
+    const sharing = placed.filter(({ pod }) => pod.spec?.nodeName === node);
     if (sharing.length === 1) continue;
     const names = sharing.map(({ name }) => name).join(" and ");
     const fact = `${names} share the node ${node ?? ""}, so they fail together.`;

@@ -19,6 +19,7 @@ import { namespaceOf } from "../../objects/metadata.ts";
 import { inputsOf, offeredRevision, storedRendering } from "../../objects/rendering.ts";
 import { runOf } from "../../objects/stores/cron-jobs.ts";
 import { sourceStore, startsFromOwnBackups } from "../../objects/stores/store-access.ts";
+import { withPullSecrets } from "../../objects/user-pod.ts";
 import { hasHadPrimary } from "../failover.ts";
 import { podNameOf } from "../volumes.ts";
 import { BackupCheck, type BackupCheckDeps, type CheckResult } from "./backup-check.ts";
@@ -39,9 +40,11 @@ interface Observed {
 export class FoundingGate {
   readonly #deps: FoundingGateDeps;
   readonly #check: BackupCheck;
+  readonly #pullSecrets: readonly string[];
 
   /** `image`: the sidecar's if the spec names none. */
-  constructor(image: string, deps: FoundingGateDeps) {
+  constructor(image: string, deps: FoundingGateDeps, pullSecrets: readonly string[] = []) {
+    this.#pullSecrets = pullSecrets;
     this.#deps = deps;
     this.#check = new BackupCheck(image, deps);
   }
@@ -61,6 +64,17 @@ export class FoundingGate {
     if (lease === undefined) await this.#deps.writer.create(foundingLease(cluster, permit));
     else if (waits && status?.observedGeneration !== metadata.generation)
       await this.#permit(lease, permit);
+  }
+
+  /**
+   * The member with the adopted volume runs alone until the bucket has its data. On a new volume,
+   * one file from an init container would count as data to adopt, too.
+   */
+  allowedReplicas({ cluster, members }: Observed, wanted: number): number {
+    const { spec, status } = cluster;
+    if (spec.bootstrap.type !== "Adopt" || status?.lastSnapshot !== undefined) return wanted;
+    const volumes = this.#deps.store.listOf("PersistentVolumeClaim", cluster).length;
+    return volumes > 1 || members.length > 1 || hasSnapshot(members) ? wanted : Math.min(wanted, 1);
   }
 
   /** Undefined: the bucket has data of the cluster. Never throws. */
@@ -110,7 +124,9 @@ export class FoundingGate {
     const { state, message = "" } = (run && cluster.status?.backup) ?? {};
     if (state === "Invalid") return { type: "Error", message };
     // The Job needs the ServiceAccount, which is applied with the CronJob.
-    return run && state && (await this.#check.resultOf(cluster, run));
+    return (
+      run && state && (await this.#check.resultOf(withPullSecrets(cluster, this.#pullSecrets), run))
+    );
   }
 
   #volumes({ cluster, members }: Observed): Pick<FoundingFacts, "withData" | "silent"> {

@@ -1,7 +1,7 @@
 import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import { CLUSTER_LABEL } from "../../../../api/src/labels.ts";
 import {
-  DATA_VOLUME,
+  dataVolume,
   type FoundingStatus,
   type MetaMasterCluster,
   type Spec,
@@ -145,7 +145,7 @@ function remedy({ cluster, hasHadCluster, check, withData }: FoundingFacts): str
 /** The claims go first, so that the new pods get new ones. */
 function discard(cluster: MetaMasterCluster, members: readonly string[]): string {
   const objects = [
-    ...members.map((name) => `pvc/${DATA_VOLUME}-${name}`),
+    ...members.map((name) => `pvc/${dataVolume(cluster.spec)}-${name}`),
     ...members.map((name) => `pod/${name}`),
   ];
   return `kubectl delete -n ${namespaceOf(cluster)} ${objects.join(" ")}`;

@@ -6,7 +6,6 @@ import type {
   V1StatefulSet,
 } from "@kubernetes/client-node";
 import { NEW_VOLUME_ANNOTATION } from "../../../../api/src/labels.ts";
-import { DATA_VOLUME } from "../../../../crds/src/index.ts";
 import { nameOf, type Manifest } from "../../base/object.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";
@@ -50,7 +49,7 @@ export async function replacementObstacle(
   if (member.nodeNotReady && (!withVolume || isFollowing(member)))
     return `its node ${nodeName} is not Ready, so the pod would never finish terminating. Repair or delete the node.`;
   const { namespace = "" } = set.metadata ?? {};
-  const claim = store.get("PersistentVolumeClaim", claimNameOf(member), namespace);
+  const claim = store.get("PersistentVolumeClaim", claimNameOf(member, set), namespace);
   const knowsNodes = store.get("Node", nodeName) !== undefined;
   const ofClaim = withVolume ? await claimObstacle(set, claim, knowsNodes, lookup) : undefined;
   if (ofClaim !== undefined) return ofClaim;
@@ -81,7 +80,11 @@ export async function creationObstacle(
   { store, lookup }: ReplacementDeps,
 ): Promise<string | undefined> {
   const member = { name };
-  const claim = store.get("PersistentVolumeClaim", claimNameOf(member), set.metadata?.namespace);
+  const claim = store.get(
+    "PersistentVolumeClaim",
+    claimNameOf(member, set),
+    set.metadata?.namespace,
+  );
   if (claim?.metadata?.deletionTimestamp !== undefined)
     return `the PersistentVolumeClaim ${nameOf(claim)} is still being deleted. See: kubectl describe pvc ${nameOf(claim)}`;
   const ofClaim = claim === undefined ? await claimObstacle(set, claim, false, lookup) : undefined;
@@ -91,8 +94,8 @@ export async function creationObstacle(
   return refusal === undefined ? undefined : refused("pod", refusal, manifest, manifest.spec);
 }
 
-function claimNameOf({ name }: Pick<Member, "name">): string {
-  return `${DATA_VOLUME}-${name}`;
+function claimNameOf({ name }: Pick<Member, "name">, set: V1StatefulSet): string {
+  return `${set.spec?.volumeClaimTemplates?.[0]?.metadata?.name}-${name}`;
 }
 
 /** A name that is free: with that of the old object, the API server would answer nothing else. */
@@ -107,7 +110,8 @@ function nextPod(
 ): Manifest<V1Pod> & { readonly spec: V1PodSpec } {
   const { metadata, spec = { containers: [] } } = set.spec?.template ?? {};
   const { namespace = "", uid = "" } = set.metadata ?? {};
-  const data = { name: DATA_VOLUME, persistentVolumeClaim: { claimName: claimNameOf(member) } };
+  const volume = nameOf(set.spec?.volumeClaimTemplates?.[0] ?? {});
+  const data = { name: volume, persistentVolumeClaim: { claimName: claimNameOf(member, set) } };
   const owner = { apiVersion: "apps/v1", kind: "StatefulSet", name: nameOf(set), uid };
   return {
     apiVersion: "v1",
@@ -121,8 +125,8 @@ function nextPod(
     spec: {
       ...spec,
       hostname: member.name,
-      subdomain: nameOf(set),
-      volumes: [data, ...(spec.volumes ?? []).filter(({ name }) => name !== DATA_VOLUME)],
+      subdomain: set.spec?.serviceName ?? "",
+      volumes: [data, ...(spec.volumes ?? []).filter(({ name }) => name !== volume)],
     },
   };
 }

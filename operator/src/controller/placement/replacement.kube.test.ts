@@ -116,7 +116,9 @@ test.each<[string, Case, RegExp]>([
     spec: {
       selector: {},
       template: { spec: podSpec(given.cpu ?? "1") },
-      volumeClaimTemplates: [{ spec: claimSpec(given.volume ?? { storage: "10Gi" }) }],
+      volumeClaimTemplates: [
+        { metadata: { name: "data" }, spec: claimSpec(given.volume ?? { storage: "10Gi" }) },
+      ],
     },
   };
   const store = { get: (kind: string) => (kind === "Node" ? node : claim), list: () => [node] };

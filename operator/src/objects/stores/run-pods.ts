@@ -6,7 +6,7 @@ import type {
   V1SecurityContext,
   V1Volume,
 } from "@kubernetes/client-node";
-import { DATA_VOLUME, SIDECAR_CONTAINER, type Spec } from "../../../../crds/src/index.ts";
+import { dataVolume, SIDECAR_CONTAINER, type Spec } from "../../../../crds/src/index.ts";
 import { metamasterContainer, sidecarMounts, sidecarVolumes } from "../metamaster-container.ts";
 import { sidecarSecurity } from "../security-context.ts";
 import { CONFIG_DIRECTORY, CONFIG_FILE } from "../sidecar-config.ts";
@@ -44,7 +44,7 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
   const master = drillMaster(spec);
   const { env, envFrom, volumeMounts, workingDir, securityContext, imagePullPolicy } = master;
   const data: V1Volume = {
-    name: DATA_VOLUME,
+    name: dataVolume(spec),
     ephemeral: { volumeClaimTemplate: { spec: given(spec.volumeClaimTemplate.spec) } },
   };
   return given({
@@ -55,7 +55,7 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
         ...restore,
         volumeMounts: [
           ...(restore.volumeMounts ?? []),
-          { name: DATA_VOLUME, mountPath: RESTORED_DIRECTORY },
+          { name: dataVolume(spec), mountPath: RESTORED_DIRECTORY },
         ],
       },
       ...(initContainers ?? []).map((container) => isolated(spec, container)),
@@ -146,7 +146,7 @@ function drillMaster(spec: Spec): V1Container {
     ],
     volumeMounts: isMounted
       ? volumeMounts
-      : [...volumeMounts, { name: DATA_VOLUME, mountPath: spec.dataDirectory }],
+      : [...volumeMounts, { name: dataVolume(spec), mountPath: spec.dataDirectory }],
   });
 }
 

@@ -45,6 +45,20 @@ describe("with an empty log", () => {
     expect(rowCount(await world.files())).toBe(10n);
   });
 
+  test("a rehearsal on a copy doesn't replace the database that is adopted later", async () => {
+    const config = { beginning: BEGINNINGS.Adopt };
+    const real = world.member("a", { config });
+    const database = await real.create();
+    await database.put(10);
+    await writeFile(`${database.path}/LOG`, "RocksDB version: 9.0.0");
+    const directory = `${real.directory}-copy`;
+    await cp(real.directory, directory, { recursive: true });
+    await world.member("a", { config, directory }).lead();
+    await database.put(5);
+    expect(await codeOf(real.reconcile())).toBe("ForeignDatabase");
+    expect(rowCount(await real.disk())).toBe(15n);
+  });
+
   test("a disk that belongs to another log is not changed", async () => {
     const { member } = await world.primary();
     const standby = world.member("b");
@@ -233,10 +247,14 @@ describe("a follower's disk", () => {
     await world.bucket.delete(logKey(header.slot), {});
     await world.bucket.putIfAbsent(logKey(header.slot), bytes, {});
     expect(await codeOf(standby.reconcile())).toBe("HistoryMismatch");
+    // Another standby has applied the void claim, and the real entry after it still exists.
+    const { position } = (await world.reader().read(header.slot, deadline()))!;
+    expect(await codeOf(world.reader().next(position, deadline()))).toBe("ChainBroken");
     const newest = (await world.snapshots.list(deadline())).at(-1)!;
     const snapshot = (await world.snapshots.read(newest, deadline()))!;
     await world.bucket.delete(snapshotKey(newest), {});
     await world.putSnapshot({ ...snapshot, trimmedThrough: header.slot });
+    expect(await codeOf(world.reader().next(position, deadline()))).toBe("TrimmedAway");
     expect(await standby.reconcile()).toMatchObject({ state: "Following" });
     expect(rowCount(await standby.disk())).toBe(35n);
   });

@@ -29,6 +29,7 @@ import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Beginning, Reconciled } from "./reconciled.ts";
 import { imageAt } from "../restore/image-at.ts";
 import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
+import { refuseSecondAdoption } from "./second-adoption.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import { identitiesIn, RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
@@ -366,6 +367,8 @@ export class Reconciler {
     // The repair would move all files away, and the path may be that of another directory.
     if (!isCopyOf(replica.layout, data, image)) throw foreignFiles(data);
     await this.#checkSameDatabase(image);
+    const { mayAdopt, mayBeEmpty } = this.#config.beginning;
+    if (mayAdopt && !mayBeEmpty) await refuseSecondAdoption(this.#deps, image, signal);
     replica.logger.warn(
       { slot: image.position.slot },
       "the databases on this disk have no state, comparing them with the bucket and repairing them",

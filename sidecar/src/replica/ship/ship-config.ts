@@ -71,14 +71,6 @@ export interface ShipMetrics extends CheckpointMetrics {
   databaseRemoved(database: string): void;
 }
 
-export const noMetrics: ShipMetrics = {
-  walShipped: () => undefined,
-  tableUploaded: () => undefined,
-  checkpointed: () => undefined,
-  gapFound: () => undefined,
-  databaseRemoved: () => undefined,
-};
-
 export interface ShipDeps extends TransferDeps {
   readonly metrics: ShipMetrics;
   /** The state of the log at this epoch's claim. */

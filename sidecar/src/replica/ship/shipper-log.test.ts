@@ -15,11 +15,12 @@ import { makeClaim } from "../../log/claim.ts";
 import { EntrySizer } from "../../log/entry-sizer.ts";
 import { BucketLogReader } from "../../log/log-reader.ts";
 import type { LogWriter } from "../../log/log-types.ts";
-import { noMetrics, shipDefaults } from "./ship-config.ts";
+import { shipDefaults } from "./ship-config.ts";
 import { PrimaryShipper } from "./shipper.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ModelDatabase } from "./testing/model-database.ts";
 import { prefixLength, replay, rowsOf } from "./testing/recover.ts";
+import { noMetrics } from "./testing/no-metrics.ts";
 
 /** The shipper on the real log: its entries on a bucket, read back, verified and folded. */
 let directory: string;

@@ -33,7 +33,7 @@ import { LocalReplica } from "../reconcile/local-replica.ts";
 import type { Follower } from "../follow/follower.ts";
 import type { Reconciled } from "../reconcile/reconciled.ts";
 import type { ReconcileDeps, ReconcileConfig } from "../reconcile/reconcile.ts";
-import { noMetrics, shipDefaults } from "../ship/ship-config.ts";
+import { shipDefaults } from "../ship/ship-config.ts";
 import { PrimaryShipper } from "../ship/shipper.ts";
 import { ModelDatabase } from "../ship/testing/model-database.ts";
 import { prefixLength, replay, rowsOf, type Files } from "../ship/testing/recover.ts";
@@ -41,6 +41,7 @@ import { StateStore } from "../disk/local-state.ts";
 import { fetchDefaults } from "../disk/table-fetch.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
+import { noMetrics } from "../ship/testing/no-metrics.ts";
 
 export const deadline = (): AbortSignal => AbortSignal.timeout(20_000);
 

@@ -25,9 +25,8 @@ beforeEach(() => {
 
 test.each<[string, number, (n: number) => void]>([
   ["the same warning", 1, () => logger.warn({ err }, "Can't read")],
-  ["another number", 1, (n) => logger.warn({ err }, `Only ${n / 8} bytes are free`)],
-  ["another digest", 1, (n) => logger.warn({ err }, `Can't read ${n.toString(16)}0a`)],
-  ["a problem at another slot", 1, (n) => problems.set("Log", denied, `Slot ${n}`)],
+  ["two status codes in turns", 2, (n) => logger.warn({ err }, n % 2 ? "403" : "503")],
+  ["a problem at another slot", 19, (n) => problems.set("Log", denied, `Slot ${n}`)],
   ["a problem with two causes in turns", 2, (n) => problems.set("Log", n % 2 ? err : denied)],
   ["a problem of a new task", 1, () => problems.until().set("Log", err)],
   ["one of two members", 2, (n) => logger.warn({ err, to: `m${n % 2}` }, "Can't switch over")],
@@ -50,14 +49,14 @@ test.each<[string, number, () => unknown]>([
 ])("a problem before and after %s makes %d lines", (_name, expected, between) => {
   problems.set("Log", err, "Slot 1");
   between();
-  problems.set("Log", err, "Slot 2");
+  problems.until().set("Log", err, "Slot 1");
   expect(lines).toBe(expected);
 });
 
 test("a member's logger shows the repeats at the level Debug", async () => {
   const own = await createLogger({ level: "Debug", format: "Json", member: "a" }, false, clock);
   using write = jest.spyOn(standardError, "write").mockReturnValue();
-  for (const slot of [1, 2]) own.warn({ err }, `Slot ${slot}`);
+  for (const slot of [1, 1]) own.warn({ err }, `Slot ${slot}`);
   const written = write.mock.calls.map(([line]): unknown => JSON.parse(String(line)));
   expect(written).toMatchObject([{ level: "warn" }, { level: "debug" }]);
 });

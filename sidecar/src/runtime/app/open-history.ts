@@ -83,7 +83,7 @@ export function historyOf(
   const store = { ...opened, retrying: bucket };
   const onCorrupt = (error: MetaMasterError): void =>
     logger.warn({ err: error }, `${error.message} Fetching it again.`);
-  const reader = new BucketLogReader({ cluster, bucket, compression, onCorrupt, strays });
+  const reader = new BucketLogReader({ cluster, bucket, clock, compression, onCorrupt, strays });
   return {
     store,
     cluster,

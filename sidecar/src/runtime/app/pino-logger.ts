@@ -118,13 +118,11 @@ function plainError(error: Error): object {
 
 /** A failure that has not recurred for so long is new again. */
 const FORGET_MS = 300_000;
-/** Such as a slot, a duration or a digest. */
-const NUMBER = /[a-f]*\d[\da-f.]*/g;
 
 /**
- * Logs a lasting failure once, and its repeats at the level `Debug`. A repeat has the same fields,
- * and a message that differs at most in numbers. After its problem has ended or the member's role
- * has changed, a failure is logged again.
+ * Logs a lasting failure once, and its repeats at the level `Debug`. A repeat has the same fields
+ * and message. After its problem has ended or the member's role has changed, a failure is logged
+ * again.
  *
  * Events are always logged: lines without `err`, damage, and errors that are not from `Problems`.
  */
@@ -134,7 +132,7 @@ export function logOnce(logger: Logger, clock: Pick<Clock, "monotonicMs">): Logg
     if (err === undefined || isKind(err, "corrupt")) return false;
     const atMs = clock.monotonicMs();
     for (const [key, last] of seen) if (atMs - last.atMs >= FORGET_MS) seen.delete(key);
-    const key = [...Object.values(rest), message.replaceAll(NUMBER, "0")].join("\n");
+    const key = [...Object.values(rest), message].join("\n");
     const isSeen = seen.has(key);
     seen.set(key, { source: rest.source, atMs });
     return isSeen;

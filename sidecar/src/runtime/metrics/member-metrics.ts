@@ -12,7 +12,7 @@ import { RecentMaximum } from "../../base/recent-maximum.ts";
 
 const ROLES = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
 
-/** RocksDB 10.4.2 replayed 27 MB of WAL in 166 to 338 ms (docs/decisions/0001). */
+/** RocksDB 10.4.2 replayed 27 MB of WAL in 166 to 338 ms, in our own measurement. */
 const REPLAY_BYTES_PER_SECOND = 80e6;
 
 const SECONDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];

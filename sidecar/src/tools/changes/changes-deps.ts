@@ -24,7 +24,10 @@ export function changesDeps(
   const { clock } = system;
   const compression = collecting(system.compression);
   const bucket = store.retrying;
-  const plain = new BucketLogReader({ cluster, bucket, compression, strays }, changesReadAhead);
+  const plain = new BucketLogReader(
+    { cluster, bucket, clock, compression, strays },
+    changesReadAhead,
+  );
   const segments = new SegmentReader({ reader: plain, bucket, clock, compression, logger });
   const reader = new HistoryCheck({ reader: segments, bucket, clock });
   // A server starts streams long after it has opened the history. It must not report the snapshots

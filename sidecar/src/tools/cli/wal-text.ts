@@ -33,7 +33,7 @@ export function walText(summary: WalSummary): string[] {
   } = summary;
   const range = sequences === undefined ? "" : `, sequences ${sequences.first}-${sequences.last}`;
   const lines = [
-    `${counted(batches, "batch", "batches")}${compressed ? ", compressed" : ""}, ${counted(operations, "operation", "operations")}${range}`,
+    `${counted(batches, "batch", "batches")}${compressed ? ", compressed" : ""}, ${counted(operations, "operation")}${range}`,
   ];
   if (Object.keys(kinds).length > 0) lines.push(kindsText(kinds));
   // The default column family alone would only repeat the line above.
@@ -43,7 +43,7 @@ export function walText(summary: WalSummary): string[] {
     }
     const hidden = columnFamilies.slice(FAMILIES_SHOWN);
     const rest = hidden.reduce((sum, family) => sum + family.operations, otherColumnFamilies);
-    if (rest > 0) lines.push(`other column families: ${counted(rest, "operation", "operations")}`);
+    if (rest > 0) lines.push(`other column families: ${counted(rest, "operation")}`);
   }
   if (incomplete !== undefined) lines.push(`incomplete: ${incomplete}`);
   return lines.map((line) => `${INDENT}${line}`);
@@ -55,6 +55,6 @@ function kindsText(kinds: WalSummary["kinds"]): string {
     .join(", ");
 }
 
-function counted(count: number, one: string, many: string): string {
+export function counted(count: number, one: string, many = `${one}s`): string {
   return `${count} ${count === 1 ? one : many}`;
 }

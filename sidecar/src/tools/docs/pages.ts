@@ -40,7 +40,7 @@ function problemsPage(): string {
   return page(
     "Problems",
     [
-      "A member lists everything that is wrong at the moment: in `metamaster status`, in the field `problems` of `GET /v1/status`, and in the metric `metamaster_problem`. It logs when a problem begins, changes and ends. A repeat that differs only in numbers has the level `Debug`. A member that has [halted](errors.md#halts) has the field `halt` instead.",
+      "A member lists everything that is wrong at the moment: in `metamaster status`, in the field `problems` of `GET /v1/status`, and in the metric `metamaster_problem`. It logs when a problem begins, changes and ends. A repeat has the level `Debug`. A member that has [halted](errors.md#halts) has the field `halt` instead.",
       "Each problem has a `source`, a `severity`, an [error code](errors.md), a `message` with the remedy, and the time `since` when it lasts. Scripts should read `source` and `code`, because messages change.",
       "With an `Error` the member doesn't do all of its job, and `metamaster status` exits with 12. With a `Warning` it does, but it needs a person. The list has this order:",
     ].join("\n\n"),

@@ -14,7 +14,7 @@ import type { ReadEntry } from "../../../log/format/entry.ts";
 import { Image } from "../../../log/format/image.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../../log/format/image-state.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
-import { noMetrics, shipDefaults, type ShipDeps, type ShipConfig } from "../ship-config.ts";
+import { shipDefaults, type ShipDeps, type ShipConfig } from "../ship-config.ts";
 import { PrimaryShipper } from "../shipper.ts";
 import { ModelDatabase, type ModelOptions } from "./model-database.ts";
 import { prefixLength, replay, rowsOf, type Files } from "./recover.ts";
@@ -24,6 +24,7 @@ import { testProblems } from "../../../base/testing/test-problems.ts";
 import type { ProblemSource } from "../../../../../api/src/problems.ts";
 import type { ErrorCode } from "../../../base/errors.ts";
 import type { Problems } from "../../../base/problems.ts";
+import { noMetrics } from "./no-metrics.ts";
 
 export interface BenchOptions {
   readonly config?: Partial<Omit<ShipConfig, "layout">>;

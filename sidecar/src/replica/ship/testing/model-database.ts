@@ -1,15 +1,10 @@
 import type { FileSystem } from "../../../base/file-system.ts";
-import {
-  formatCurrent,
-  manifestFileName,
-  optionsFileName,
-  tableFileName,
-  walFileName,
-} from "../../../rocksdb/file-names.ts";
+import { manifestFileName, tableFileName, walFileName } from "../../../rocksdb/file-names.ts";
 import { buildBatch, prepared } from "../../../rocksdb/testing/batch-builder.ts";
 import { ByteWriter } from "../../../rocksdb/testing/bytes.ts";
 import { RecordWriter } from "../../../rocksdb/testing/record-writer.ts";
 import { WalWriter, type WalWriterOptions } from "../../../rocksdb/testing/wal-writer.ts";
+import { formatCurrent } from "../../../rocksdb/testing/format-current.ts";
 
 interface Table {
   readonly number: number;
@@ -390,7 +385,7 @@ export class ModelDatabase {
     await this.#fs.writeFileAtomic(`${this.path}/CURRENT`, formatCurrent(this.#manifestNumber));
     const twoPhase = this.#options.twoPhase === true ? "[DBOptions]\n  allow_2pc=true\n" : "";
     const walDirectory = this.walPath === this.path ? "" : `  wal_dir=${this.walPath}\n`;
-    const options = `${this.path}/${optionsFileName(this.#nextFile++)}`;
+    const options = `${this.path}/OPTIONS-${String(this.#nextFile++).padStart(6, "0")}`;
     await this.#fs.writeFileAtomic(options, Buffer.from(`[Version]\n${twoPhase}${walDirectory}`));
   }
 

@@ -10,7 +10,7 @@ import {
 } from "../../../log/format/entry.ts";
 import { Image } from "../../../log/format/image.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../../log/format/image-state.ts";
-import { formatCurrent, manifestFileName, walFileName } from "../../../rocksdb/file-names.ts";
+import { manifestFileName, walFileName } from "../../../rocksdb/file-names.ts";
 import { buildBatch, type BatchOperation } from "../../../rocksdb/testing/batch-builder.ts";
 import { ManifestWriter, type EditSpec } from "../../../rocksdb/testing/manifest-writer.ts";
 import { WalWriter, type WalWriterOptions } from "../../../rocksdb/testing/wal-writer.ts";
@@ -32,6 +32,7 @@ import type { Change } from "../change.ts";
 import { textLines } from "../change-lines.ts";
 import type { ChangesDeps } from "../change-start.ts";
 import { readChanges, type ChangesRequest } from "../read-changes.ts";
+import { formatCurrent } from "../../../rocksdb/testing/format-current.ts";
 
 const cluster = { formatVersion: 1, name: "test", uid: CLUSTER, createdAt: "2026-01-01T00:00:00Z" };
 

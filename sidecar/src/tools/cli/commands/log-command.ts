@@ -80,20 +80,26 @@ async function entriesToShow(
   return from === undefined ? entries.toReversed() : entries;
 }
 
-/** Without `from`, the newest comes first. */
+/** Without `from`, the newest comes first, and the listing goes back one snapshot at a time. */
 async function* listedSlots(
-  { store: { retrying } }: History,
+  { store: { retrying }, snapshots }: History,
   from: number | undefined,
   signal: AbortSignal,
 ): AsyncGenerator<number> {
-  const all: number[] = [];
-  const after = from === undefined || from === 0 ? undefined : logKey(from - 1);
-  for await (const page of pagesOf(retrying, LOG_PREFIX, signal, after)) {
-    const slots = page.map(({ key }) => slotOfLogKey(key, retrying.url));
-    if (from === undefined) all.push(...slots);
-    else yield* slots;
+  let end = Infinity;
+  const starts = from === undefined ? [0, ...(await snapshots.list(signal))].toReversed() : [from];
+  for (const start of starts) {
+    const part: number[] = [];
+    const after = start === 0 ? undefined : logKey(start - 1);
+    for await (const page of pagesOf(retrying, LOG_PREFIX, signal, after)) {
+      const slots = page.map(({ key }) => slotOfLogKey(key, retrying.url)).filter((n) => n < end);
+      if (from === undefined) part.push(...slots);
+      else yield* slots;
+      if (slots.length < page.length) break;
+    }
+    yield* part.toReversed();
+    end = start;
   }
-  yield* all.toReversed();
 }
 
 function summary({ header, operations, position, size }: ReadEntry): object {

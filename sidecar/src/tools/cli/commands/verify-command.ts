@@ -14,6 +14,7 @@ import { approximateSize } from "../../../runtime/config/units.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
+import { counted } from "../wal-text.ts";
 
 /** One damaged file starts a repair, which compares all files. */
 const REPORTED_FILES_MAX = 8;
@@ -84,10 +85,6 @@ async function checkExists(directory: string, { fs }: System): Promise<void> {
     hint: "Check `dataDirectory`; `metamaster config explain` shows where its value came from.",
     details: { path: directory },
   });
-}
-
-function counted(count: number, what: string): string {
-  return `${count} ${what}${count === 1 ? "" : "s"}`;
 }
 
 const REPAIR_ADVICE =
