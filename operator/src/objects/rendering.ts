@@ -69,11 +69,11 @@ export function inputsOf({ spec, metadata }: MetaMasterCluster): string {
 function podFields(value: unknown, path: readonly string[]): unknown {
   const effect = effectOf(path);
   if (effect !== undefined) return effect === "NewPods" || effect === "Never" ? value : undefined;
-  return Object.fromEntries(
-    Object.entries(isObject(value) ? value : {})
-      .map(([key, each]) => [key, podFields(each, [...path, key])] as const)
-      .filter(([, each]) => each !== undefined),
-  );
+  const entries = Object.entries(isObject(value) ? value : {})
+    .map(([key, each]) => [key, podFields(each, [...path, key])] as const)
+    .filter(([, each]) => each !== undefined);
+  // An undo would remove an optional section that the earlier source lacks, with its other fields.
+  return entries.length === 0 && path.length > 1 ? undefined : Object.fromEntries(entries);
 }
 
 export function restartedAt({ annotations }: MetaMasterCluster["metadata"]): string | undefined {

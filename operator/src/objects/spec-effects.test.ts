@@ -10,7 +10,7 @@ import {
   readSettings,
 } from "../../../sidecar/src/runtime/config/settings-file.ts";
 import { testCluster } from "../testing/test-cluster.ts";
-import { inputsOf } from "./rendering.ts";
+import { inputsOf, sourceOf } from "./rendering.ts";
 import { sidecarSettings } from "./sidecar-config.ts";
 import { podTemplate } from "./stateful-set.ts";
 
@@ -88,4 +88,9 @@ test.each([
   } finally {
     rmSync(folder, { recursive: true });
   }
+});
+
+test("`rollout undo` doesn't see the labels of the claims, and so keeps them", () => {
+  const labeled = changed(["volumeClaimTemplate.metadata.labels", { type: "object" }]);
+  expect(sourceOf(labeled)).toEqual(sourceOf(testCluster()));
 });
