@@ -3,10 +3,6 @@ import { PLURAL, type MetaMasterCluster } from "../../crds/src/index.ts";
 import { Failure } from "./failure.ts";
 import { ApiError, type KubeApi } from "./kube-api.ts";
 
-interface List<T> {
-  readonly items: readonly T[];
-}
-
 export function clusterPath(namespace: string, name: string): string {
   return `${listPath(namespace)}/${name}`;
 }
@@ -22,7 +18,7 @@ export async function findCluster(
 ): Promise<MetaMasterCluster> {
   try {
     if (name !== undefined) return await api.get(clusterPath(api.namespace, name));
-    const { items } = await api.get<List<MetaMasterCluster>>(listPath(api.namespace));
+    const items = await api.list<MetaMasterCluster>(listPath(api.namespace));
     if (items.length === 1 && items[0] !== undefined) return items[0];
     if (items.length > 1)
       throw new Failure(
@@ -57,7 +53,7 @@ async function notFound(api: KubeApi, name: string | undefined): Promise<Failure
 /** With the namespace unless the path has it; undefined: the API server doesn't know the resource. */
 async function namesIn(api: KubeApi, path: string): Promise<string[] | undefined> {
   try {
-    const { items } = await api.get<List<MetaMasterCluster>>(path);
+    const items = await api.list<MetaMasterCluster>(path);
     const isAll = !path.includes("/namespaces/");
     return items.map(({ metadata: { name, namespace } }) =>
       isAll ? `${name} (-n ${namespace ?? ""})` : name,

@@ -108,6 +108,10 @@ export class KubeApi {
     return JSON.parse(await this.text(path, options)) as T;
   }
 
+  async list<T>(path: string): Promise<T[]> {
+    return (await this.get<{ items: T[] }>(path)).items;
+  }
+
   async text(path: string, options: RequestOptions = {}): Promise<string> {
     return await this.#request("GET", path, options);
   }

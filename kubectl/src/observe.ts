@@ -65,10 +65,8 @@ export class Observer {
 
   async observe(): Promise<Observation> {
     const cluster = await findCluster(this.#api, this.#name);
-    const { items: pods } = await this.#api.get<{ readonly items: V1Pod[] }>(podsPath(cluster));
-    const { items: slices } = await this.#api.get<{ readonly items: V1EndpointSlice[] }>(
-      slicesPath(cluster),
-    );
+    const pods = await this.#api.list<V1Pod>(podsPath(cluster));
+    const slices = await this.#api.list<V1EndpointSlice>(slicesPath(cluster));
     this.#reader.reset();
     let members = await this.#members(cluster, pods, slices);
     for (let attempt = 1; attempt < ATTEMPTS; attempt++) {

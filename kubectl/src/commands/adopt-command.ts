@@ -83,7 +83,7 @@ async function readWorkload(api: KubeApi, name: string): Promise<Workload> {
 }
 
 async function list<K extends keyof Watched>(api: KubeApi, kind: K): Promise<Watched[K][]> {
-  return (await api.get<{ items: Watched[K][] }>(pathOf(kinds[kind], api.namespace))).items;
+  return await api.list<Watched[K]>(pathOf(kinds[kind], api.namespace));
 }
 
 /** Undefined also for a Role that the user may not read, as with the ClusterRole `edit`. */

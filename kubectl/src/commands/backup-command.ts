@@ -271,8 +271,7 @@ async function progressOf(api: KubeApi, pod: V1Pod | undefined): Promise<string>
 
 async function podOf(api: KubeApi, job: V1Job): Promise<V1Pod | undefined> {
   const query = `labelSelector=${encodeURIComponent(podSelectorOf(job))}`;
-  const { items } = await api.get<{ readonly items: V1Pod[] }>(`${podsPath(api)}?${query}`);
-  return newestPod(items);
+  return newestPod(await api.list<V1Pod>(`${podsPath(api)}?${query}`));
 }
 
 /** A log that can't be read doesn't change the Job's result. */

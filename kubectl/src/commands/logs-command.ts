@@ -22,8 +22,7 @@ export async function logsCommand(
   const logs = new MemberLogs(api, sinceWallMs);
   for (;;) {
     // Pods can be replaced at any time.
-    const { items } = await api.get<{ readonly items: V1Pod[] }>(podsPath(cluster));
-    for (const line of await logs.read(items))
+    for (const line of await logs.read(await api.list<V1Pod>(podsPath(cluster))))
       terminal.out(`${isJson ? JSON.stringify(line) : lineText(line, paint)}\n`);
     if (!follow) return exitCodes.ok;
     await clock.sleep(POLL_MS);

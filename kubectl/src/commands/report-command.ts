@@ -115,9 +115,7 @@ async function objectsOf(
 /** Of the cluster and everything that is named after it, such as its pods. */
 async function eventsOf(api: KubeApi, name: string): Promise<string> {
   try {
-    const { items } = await api.get<{ readonly items: CoreV1Event[] }>(
-      `/api/v1/namespaces/${api.namespace}/events`,
-    );
+    const items = await api.list<CoreV1Event>(`/api/v1/namespaces/${api.namespace}/events`);
     return items
       .filter(({ involvedObject }) => `${involvedObject.name}-`.startsWith(`${name}-`))
       .map(({ involvedObject: { kind, name: about }, lastTimestamp, eventTime, ...event }) => {
@@ -138,7 +136,7 @@ async function logsOf(
   isWanted = (_line: LogLine): boolean => true,
 ): Promise<string> {
   try {
-    const { items } = await api.get<{ readonly items: V1Pod[] }>(path);
+    const items = await api.list<V1Pod>(path);
     return (await new MemberLogs(api, sinceMs).read(items)).filter(isWanted).map(lineOf).join("\n");
   } catch (error) {
     return `not available: ${messageOf(error)}`;

@@ -1,4 +1,4 @@
-import type { KubernetesObject, V1ObjectMeta } from "@kubernetes/client-node";
+import type { KubernetesObject, V1ObjectMeta, V1Pod } from "@kubernetes/client-node";
 
 /** What the typed objects of the Kubernetes library and a MetaMasterCluster have in common. */
 export interface KubeObject {
@@ -29,4 +29,8 @@ export function nameOf({ metadata }: KubeObject): string {
 /** `namespace/name` */
 export function keyOf(object: KubeObject): string {
   return `${object.metadata?.namespace ?? ""}/${nameOf(object)}`;
+}
+
+export function isPodReady({ status }: V1Pod, by: "Ready" | "ContainersReady" = "Ready"): boolean {
+  return status?.conditions?.find(({ type }) => type === by)?.status === "True";
 }

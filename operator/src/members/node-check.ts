@@ -2,6 +2,7 @@ import type { V1Lease, V1Node, V1Pod } from "@kubernetes/client-node";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import { hasJustTurnedNotReady, nodeState } from "../kube/node-state.ts";
 import { isSilent, type Member } from "./member.ts";
+import { isPodReady } from "../base/object.ts";
 
 /** The namespace of the Leases that the kubelets renew. */
 export const NODE_LEASES = "kube-node-lease";
@@ -80,7 +81,7 @@ export class NodeCheck {
     const { renewTime, leaseDurationSeconds = LEASE_SECONDS_DEFAULT } =
       (await lease(node))?.spec ?? {};
     if (renewTime === undefined) {
-      const nodeWorks = nowMs - silence.sinceMs > MARKED_MS && isReady(member.pod, "Ready");
+      const nodeWorks = nowMs - silence.sinceMs > MARKED_MS && isPodReady(member.pod);
       return (silence.verdict = { ...unknown, nodeWorks });
     }
     const renewed = new Date(renewTime);
@@ -107,9 +108,5 @@ function keyOf({ name, pod }: Member): string {
 function isMarked(pod: V1Pod): boolean {
   const ready = pod.status?.conditions?.find(({ type }) => type === "Ready");
   const isGated = ready?.reason === "ReadinessGatesNotReady";
-  return ready?.status === "False" && !isGated && isReady(pod, "ContainersReady");
-}
-
-function isReady({ status }: V1Pod, condition: "Ready" | "ContainersReady"): boolean {
-  return status?.conditions?.find(({ type }) => type === condition)?.status === "True";
+  return ready?.status === "False" && !isGated && isPodReady(pod, "ContainersReady");
 }

@@ -2,7 +2,7 @@ import type { V1Pod, V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { GROUP } from "../../../api/src/group.ts";
 import { ROLE_LABEL } from "../../../api/src/labels.ts";
 import { findCondition, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { nameOf, type Manifest } from "../base/object.ts";
+import { isPodReady, nameOf, type Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
 
 /**
@@ -32,7 +32,7 @@ export function disruptionBudgets(
   );
   // With `RoleAware`, a readiness probe may pass only on the primary. No budget protects such pods.
   const areNeverReady =
-    spec.gate === "HoldStart" || (standbys.length > 0 && !standbys.some(isReady));
+    spec.gate === "HoldStart" || (standbys.length > 0 && !standbys.some((pod) => isPodReady(pod)));
   const ofStandbys = budget(
     cluster,
     "standby",
@@ -45,10 +45,6 @@ export function disruptionBudgets(
     budget(cluster, "primary", hasPrimary && spec.primaryEviction !== "Immediate" ? 1 : 0),
     { ...ofStandbys, metadata: { ...ofStandbys.metadata, annotations } },
   ];
-}
-
-function isReady({ status }: V1Pod): boolean {
-  return (status?.conditions ?? []).some((each) => each.type === "Ready" && each.status === "True");
 }
 
 function budget(

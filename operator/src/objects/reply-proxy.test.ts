@@ -44,6 +44,15 @@ test("the primary's Service selects only pods for which its ports are right", ()
   expect(standbyService(cluster).spec?.selector).not.toHaveProperty("metamaster.io/proxied-ports");
 });
 
+test("the ports of a pod without the label come from its configuration", () => {
+  const { metadata } = pod(cluster);
+  const old = { metadata: { ...metadata, labels: {} } };
+  expect(service(cluster, old)).toEqual({
+    ports: { 9500: 8402, 53: 53, 9501: 8403 },
+    selector: { "metamaster.io/cluster": "meta", "metamaster.io/serving": "true" },
+  });
+});
+
 test("a changed list of ports does not bypass the sidecar of an older pod", () => {
   const old = pod(withPorts(9500, 9501));
   expect(service(withPorts(9500, 9501, 9600), old).ports).toEqual({ 9500: 8402, 9501: 8403 });

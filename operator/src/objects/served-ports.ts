@@ -1,5 +1,11 @@
 import type { V1ContainerPort, V1Pod } from "@kubernetes/client-node";
-import { MASTER_ANNOTATION, PROXIED_PORTS_LABEL } from "../../../api/src/labels.ts";
+import { parse } from "yaml";
+import {
+  CONFIG_ANNOTATION,
+  MASTER_ANNOTATION,
+  PROXIED_PORTS_LABEL,
+} from "../../../api/src/labels.ts";
+import { isObject } from "../../../sidecar/src/base/text/json.ts";
 
 /** How clients reach the master of a pod. */
 export interface ServedPorts {
@@ -15,6 +21,16 @@ export function servedPorts({ metadata, spec }: Pick<V1Pod, "metadata" | "spec">
   const name = metadata?.annotations?.[MASTER_ANNOTATION];
   const master = spec && (spec.containers.find((each) => each.name === name)?.ports ?? []);
   const label = metadata?.labels?.[PROXIED_PORTS_LABEL];
-  const selector = label === undefined ? {} : { [PROXIED_PORTS_LABEL]: label };
-  return { selector, proxied: label ? label.split("-").map(Number) : [], master };
+  if (label !== undefined) {
+    const proxied = label === "" ? [] : label.split("-").map(Number);
+    return { selector: { [PROXIED_PORTS_LABEL]: label }, proxied, master };
+  }
+  // Someone has removed the label. Clients must not get past the sidecar because of that.
+  const config: unknown = parse(metadata?.annotations?.[CONFIG_ANNOTATION] ?? "{}");
+  const proxies: unknown = isObject(config) ? config["proxy"] : undefined;
+  return { selector: {}, proxied: Array.isArray(proxies) ? proxies.map(portOf) : [], master };
+}
+
+function portOf(proxy: unknown): number {
+  return Number(isObject(proxy) ? String(proxy["master"]).split(":").at(-1) : undefined);
 }

@@ -57,3 +57,8 @@ function segmentsFault(parts: readonly string[]): string | undefined {
 function escaped(pattern: string): string {
   return pattern.replace(/\/$/, "").replaceAll(/[[\]\\]/g, String.raw`[\$&]`);
 }
+
+/** Whether `child` is `parent` or lies below it. Both must be normalized. */
+export function isWithin(parent: string, child: string): boolean {
+  return `${child}/`.startsWith(parent.endsWith("/") ? parent : `${parent}/`);
+}

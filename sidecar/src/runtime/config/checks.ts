@@ -1,6 +1,6 @@
 import { dirname, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { excludedBy, globFault } from "../../base/glob.ts";
+import { isWithin, excludedBy, globFault } from "../../base/glob.ts";
 import { bucketUrlFault, redactedUrl } from "../../bucket/bucket-url.ts";
 import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
@@ -284,8 +284,4 @@ function bootstrapIssues({ bootstrap: { from }, backup, election }: Config): Pla
 
 function overlap(a: string, b: string): boolean {
   return isWithin(a, b) || isWithin(b, a);
-}
-
-function isWithin(parent: string, child: string): boolean {
-  return `${child}/`.startsWith(parent.endsWith("/") ? parent : `${parent}/`);
 }

@@ -78,6 +78,7 @@ export function explainText(settings: readonly ExplainedSetting[]): string {
   return [...textOf(false), "", "# Advanced", ...textOf(true)].join("\n");
 }
 
-function valueText(value: unknown): string {
+/** Formats a setting's value: a string as it is, anything else as JSON. */
+export function valueText(value: unknown): string {
   return typeof value === "string" ? value : JSON.stringify(value);
 }

@@ -4,6 +4,7 @@ import { targetText } from "../../log/format/undos.ts";
 import type { LaterWrites } from "../changes/write-counts.ts";
 import type { NextMaster } from "../../replica/undo/undo-watch.ts";
 import type { Moment } from "./option-parsers.ts";
+import { counted } from "../../runtime/config/units.ts";
 
 /** What `restore --in-place` would do. The kubectl plugin reads it as JSON, and uses these texts. */
 export interface UndoPlan extends UndoneTo {
@@ -56,10 +57,6 @@ function discardedLines(writes: LaterWrites): string[] {
     `  Discards: ${isExact ? "" : "at least "}${counted(puts, "put")} and ${counted(deletes, "delete")}${ofRanges}.`,
     ...notes.flatMap((note) => (typeof note === "string" ? [`    ${note}`] : [])),
   ];
-}
-
-function counted(count: number, noun: string): string {
-  return `${count.toLocaleString("en-US")} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 /**

@@ -1,6 +1,7 @@
 import type { Operation } from "../../log/format/entry.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { summarizeWal, type WalSummary } from "../../rocksdb/wal-summary.ts";
+import { counted } from "../../runtime/config/units.ts";
 
 const FAMILIES_SHOWN = 16;
 const INDENT = " ".repeat(12);
@@ -53,8 +54,4 @@ function kindsText(kinds: WalSummary["kinds"]): string {
   return Object.entries(kinds)
     .map(([kind, count]) => `${kind} ${count}`)
     .join(", ");
-}
-
-export function counted(count: number, one: string, many = `${one}s`): string {
-  return `${count} ${count === 1 ? one : many}`;
 }

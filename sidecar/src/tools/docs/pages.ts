@@ -6,6 +6,7 @@ import { buildProgram, addCommonOptions } from "../cli/program.ts";
 import { exitCodes } from "../cli/exit-codes.ts";
 import { schemaRoot, type SchemaNode } from "../../runtime/config/schema-walk.ts";
 import { MemberMetrics } from "../../runtime/metrics/member-metrics.ts";
+import { valueText } from "../../runtime/config/explain.ts";
 
 /** The generated pages of docs/reference by file name. */
 export async function referencePages(): Promise<Readonly<Record<string, string>>> {
@@ -119,13 +120,9 @@ function settingsTable(settings: readonly SchemaNode[]): string {
       ? setting.required && !setting.advanced
         ? "required"
         : "-"
-      : `\`${textOf(setting.defaultValue)}\``,
+      : `\`${valueText(setting.defaultValue)}\``,
   ]);
   return markdownTable(["setting", "meaning", "value", "default"], rows);
-}
-
-function textOf(value: unknown): string {
-  return typeof value === "string" ? value : JSON.stringify(value);
 }
 
 function cliPage(): string {

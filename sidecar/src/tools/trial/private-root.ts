@@ -4,7 +4,8 @@ import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { readProcFile } from "../../base/system/proc-file.ts";
 import { mounts } from "../../runtime/proc/mounts.ts";
-import { isWithin, survey } from "./survey.ts";
+import { survey } from "./survey.ts";
+import { isWithin } from "../../base/glob.ts";
 
 /** They get new file systems, which show only the new namespaces. */
 const OWN = ["/proc", "/sys", "/dev"];

@@ -80,7 +80,3 @@ export function isDatabaseFile(path: string, databases: readonly string[]): bool
   const directory = basename(dirname(path)) === "archive" ? dirname(dirname(path)) : dirname(path);
   return databases.includes(directory) && parseFileName(basename(path)) !== undefined;
 }
-
-export function isWithin(directory: string, path: string): boolean {
-  return `${path}/`.startsWith(directory.endsWith("/") ? directory : `${directory}/`);
-}

@@ -28,8 +28,8 @@ import { LargeFiles } from "./large-files.ts";
 import { Listeners, type Port } from "./listeners.ts";
 import { hasTraffic, isOfThisMachine, localAddress } from "./recommendation.ts";
 import type { Behavior, Clients } from "./recommendation.ts";
-import { isWithin } from "./survey.ts";
 import { exitText, TrialMaster, type TrialConfig, type TrialDeps } from "./trial-master.ts";
+import { isWithin } from "../../base/glob.ts";
 
 /** A change is judged one tick after it is seen, and the next tick may restore the proof. */
 const TICKS_AFTER_END = 3;

@@ -13,10 +13,11 @@ import { StateStore } from "../../../replica/disk/local-state.ts";
 import { restoreForMaster } from "../../../replica/restore/restore.ts";
 import { missingFiles, type MissingFile } from "../../trial/missing-files.ts";
 import { runDrill, type DrillResult } from "../../trial/drill.ts";
-import { isWithin, survey, type Survey } from "../../trial/survey.ts";
+import { survey, type Survey } from "../../trial/survey.ts";
 import type { CommandContext } from "../command-context.ts";
 import { labelled, masterCommand } from "../trial-text.ts";
 import { exitCodes } from "../exit-codes.ts";
+import { isWithin } from "../../../base/glob.ts";
 
 type Config = LoadedConfig["config"];
 

@@ -10,11 +10,10 @@ import { layoutOf } from "../../../runtime/app/layer-config.ts";
 import { verifyLocal } from "../../../runtime/app/verify-local.ts";
 import type { System } from "../../../runtime/app/system.ts";
 import { memberEndpoint, MemberClient } from "../../../runtime/http/member-client.ts";
-import { approximateSize } from "../../../runtime/config/units.ts";
+import { counted, approximateSize } from "../../../runtime/config/units.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
-import { counted } from "../wal-text.ts";
 
 /** One damaged file starts a repair, which compares all files. */
 const REPORTED_FILES_MAX = 8;
@@ -111,7 +110,7 @@ function reportText(
   return [
     local
       ? `${subject}: ${counted(objects, "file")} (${approximateSize(bytes)}) compared with the log up to slot ${end.slot}`
-      : `${subject}: ${entries === 1 ? "1 entry" : `${entries} entries`} up to slot ${end.slot}, ${counted(snapshots, "snapshot")}`,
+      : `${subject}: ${counted(entries, "entry", "entries")} up to slot ${end.slot}, ${counted(snapshots, "snapshot")}`,
     ...(local ? [] : [`${counted(objects, "object")} (${approximateSize(bytes)}), ${how}`]),
     ...findings.map(
       ({ severity, subject: where, code, message }) =>
