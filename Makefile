@@ -94,7 +94,7 @@ kube: test-tools ### the tests with a real Kubernetes API server (Go; ten minute
 e2e: ### the part of test-system that needs Kubernetes
 	@$(MAKE) --no-print-directory test-system SUITES="$(or $(SUITES),kube timing cluster)"
 
-e2e-full: ### every scenario on a cluster, with Kubernetes' own timers (over an hour)
+e2e-full: ### every scenario on a cluster, with Kubernetes' own timers (two hours)
 	@$(MAKE) --no-print-directory all-tests SUITES="timing cluster"
 
 all-tests: ### `test` and `test-system`, with the slow tests that CI leaves out (over an hour; SUITES=cluster)

@@ -49,7 +49,7 @@ const suites = {
   timing: jest("timing", "--runInBand"),
   // With three, so many steps run out of time and are repeated that it takes longer.
   cluster: jest("cluster", "--maxWorkers=2"),
-  sim: simulator("sim", 1, SEEDS),
+  sim: simulator("sim", 1, ALL_TESTS ? SEEDS : SEEDS / 2),
   damage: simulator("damage", 1, ALL_TESTS ? cells.length : DAMAGE_SEEDS, "--scenario=Damage"),
   bench: {
     command: ["dist/bench/src/main.js", "--quick", `--summary=${RESULTS}/bench.json`],
