@@ -47,6 +47,7 @@ export async function runDeletionScenario(context: ScenarioContext): Promise<voi
     },
   );
   if (next === undefined) return;
+  next.barriersAlways = true;
   if (isInTheWay)
     await context.until(
       "the next cluster reports the objects that are in its way",

@@ -75,7 +75,8 @@ export class Cluster {
   readonly #barriers = new Map<Member, "pending" | "done">();
   /** Masters stop writing. */
   quiet = false;
-  #faultsOver = false;
+  /** Masters ask for a barrier after each write. Otherwise a slow one may ask for too few. */
+  barriersAlways = false;
   /** From now on only members that have data may start. */
   isBeingDeleted = false;
 
@@ -161,7 +162,7 @@ export class Cluster {
       report,
       onExit: (machine) => this.faults.restart(machine),
       quiet: () => this.quiet,
-      barriersAlways: () => this.#faultsOver,
+      barriersAlways: () => this.barriersAlways,
       bootstrapFrom,
       mayStart: (machine) => this.#mayStart(machine),
     };
@@ -223,7 +224,7 @@ export class Cluster {
 
   endFaults(): void {
     this.faults.end();
-    this.#faultsOver = true;
+    this.barriersAlways = true;
     this.#machineDeps.fabric.faults = noPeerFaults;
     for (const { route, apiRoute } of this.machines) route.faults = apiRoute.faults = noFaults;
   }
