@@ -12,7 +12,7 @@
  * - If only others can see the fault, the operator acts: controller/placement/stalled-primary.ts.
  */
 export type FailureCause =
-  /** The master has ended by itself. */
+  /** The master has ended by itself. The reason has its last lines. */
   | "Exited"
   /** The same, but only the kubelet knows how. */
   | "Ended"
@@ -43,4 +43,10 @@ export interface Failure {
   readonly isRollout?: boolean | undefined;
   /** For people, for example "it exited with code 1: no space is left". */
   readonly reason: string;
+}
+
+/** Appends the last 400 characters of a container's log to a reason, on one line. */
+export function withLines(reason: string, log: string): string {
+  const end = log.trim().slice(-400);
+  return end === "" ? reason : `${reason}. Its last lines: "${end.replaceAll(/\s*\n\s*/g, " | ")}"`;
 }

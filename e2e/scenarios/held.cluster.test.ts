@@ -88,8 +88,8 @@ scenario(
     await whileServing(meta, "master ends at its start", async () => {
       meta.change({ masterModule: `console.error("a mistake"); process.exit(7);` });
       await meta.apply();
-      await eventually("the failure is shown", async () =>
-        /exited with code 7\. Its last lines: "a mistake"/.test(await meta.message("Degraded")),
+      expect(await meta.untilCondition("Degraded", "True RolloutFailed")).toContain(
+        'exited with code 7. Its last lines: "a mistake"',
       );
       await meta.untilStable(3);
     });

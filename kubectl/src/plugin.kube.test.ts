@@ -92,7 +92,9 @@ test("rollout pauses and resumes a supervised change, reports its failure, and u
   await fixture.untilCondition("Degraded", /^True RolloutFailed .*--typo/);
   expect(await rollout("status")).toMatchObject({
     code: 1,
-    out: expect.stringContaining("it exited with code 2\nIts last lines:\nunknown option --typo"),
+    out: expect.stringContaining(
+      "it exited with code 2\nThe end of its log:\nunknown option --typo",
+    ),
   });
   expect(await plugin.run("status", name)).toMatchObject({
     out: expect.stringContaining("The new pod template failed"),

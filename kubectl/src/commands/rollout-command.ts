@@ -70,7 +70,7 @@ function progressOf({ metadata, spec, status: seen }: MetaMasterCluster): Progre
   if (degraded?.reason === "SpecNotApplied") return { state: "Failed", message: degraded.message };
   const { state, member, reason, lastLines = "" } = seen.rollout ?? {};
   if (state === "Failed") {
-    const lines = lastLines === "" ? "" : `\nIts last lines:\n${lastLines}`;
+    const lines = lastLines === "" ? "" : `\nThe end of its log:\n${lastLines}`;
     const message = `The new pod template failed on ${member}: ${reason}${lines}\nCorrect the spec, or run: kubectl metamaster rollout undo ${metadata.name}`;
     return { state, message };
   }

@@ -1,7 +1,7 @@
 import { isErrorCode } from "../base/error-codes.ts";
 import { hasCode, messageOf } from "../base/errors.ts";
 import type { FileSystem } from "../base/file-system.ts";
-import { isObject } from "../base/text/json.ts";
+import { fieldsOf, itemsOf } from "../base/text/json.ts";
 import type { Logger } from "../base/logger.ts";
 import type { FailoverRecord } from "./status/failover-record.ts";
 import { isHaltReason, type Halt } from "./failures/halt-reasons.ts";
@@ -125,10 +125,6 @@ function unreadable(path: string, why: string): Halt {
 
 type Fields = Readonly<Record<string, unknown>>;
 
-function fieldsOf(value: unknown): Fields {
-  return isObject(value) ? value : {};
-}
-
 function haltOf(value: unknown, path: string): Halt {
   const { reason, message, code, hint, details, atWallMs } = fieldsOf(value);
   if (typeof reason !== "string" || !isHaltReason(reason))
@@ -150,8 +146,8 @@ function haltOf(value: unknown, path: string): Halt {
 function historyOf(value: unknown): History {
   const { runs, failovers } = fieldsOf(value);
   return {
-    runs: listOf(runs).filter((run) => typeof run === "string"),
-    failovers: listOf(failovers)
+    runs: itemsOf(runs).filter((run) => typeof run === "string"),
+    failovers: itemsOf(failovers)
       .map((each) => failoverOf(fieldsOf(each)))
       .filter((each) => each !== undefined),
   };
@@ -200,10 +196,6 @@ function failoverOf(raw: Fields): FailoverRecord | undefined {
     openMs: numberOf(raw["openMs"]),
     firstWriteMs: numberOf(raw["firstWriteMs"]),
   };
-}
-
-function listOf(value: unknown): readonly unknown[] {
-  return Array.isArray(value) ? value : [];
 }
 
 function textOf(value: unknown): string | undefined {

@@ -1,8 +1,8 @@
+import { withLines } from "../../../../api/src/failure-causes.ts";
 import type { RolloutStatus } from "../../../../crds/src/index.ts";
 import { isCanary, primaryOf } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 
-const LINES_CHARS_MAX = 400;
 const REASON_CHARS_MAX = 250;
 
 /** Returns the rollout's status from this reconciliation, or the stored one if it made no plan. */
@@ -24,7 +24,9 @@ export function rolloutProblem(
 
 function failureText({ cluster, members }: ClusterState, status: RolloutStatus): string {
   const { member = "the canary", reason = "", lastLines = "" } = status;
-  const lines = lastLines.slice(-LINES_CHARS_MAX).replaceAll(/\s*\n\s*/g, " | ");
+  const short = reason.slice(0, REASON_CHARS_MAX).replace(/\.$/, "");
+  // The sidecar has seen the run that failed. Three seconds later, the pod shows only the next one.
+  const why = status.cause === "Exited" ? reason : withLines(short, lastLines);
   const slow =
     status.cause === "NotServing"
       ? " If the master only needs more time, set spec.update.startTimeout."
@@ -34,5 +36,5 @@ function failureText({ cluster, members }: ClusterState, status: RolloutStatus):
   const remedy = failsToo
     ? " That has no primary either. Check what both templates use, such as a ConfigMap or a Secret."
     : `${slow} Correct the spec, or run: kubectl metamaster rollout undo ${cluster.metadata.name}`;
-  return `The new pod template failed on ${member}: ${reason.slice(0, REASON_CHARS_MAX).replace(/\.$/, "")}.${lines === "" ? "" : ` Its last lines: "${lines}".`} The operator went back to the previous template.${remedy}`;
+  return `The new pod template failed on ${member}: ${why}. The operator went back to the previous template.${remedy}`;
 }

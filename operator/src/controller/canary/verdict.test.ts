@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import { withLines } from "../../../../api/src/failure-causes.ts";
 import type { RolloutStatus } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { render } from "../../objects/cluster-objects.ts";
@@ -83,12 +84,14 @@ test.each([
 });
 
 const crashed = { terminated: { exitCode: 7, message: "a mistake\n" } };
+const stopped = { terminated: { exitCode: 143, message: "starting\n" } };
 
 test.each<[string, object[]]>([
   [
     "its next container was stopped",
     [{ lastState: crashed, state: { terminated: { exitCode: 143 } } }],
   ],
+  ["its next container has written others", [{ lastState: crashed, state: stopped }]],
   ["they are reported late", [{ state: { terminated: { exitCode: 7 } } }, { lastState: crashed }]],
 ])("the status has the last lines of a master if %s", (_what, states) => {
   const name = testCluster().spec.masterContainer;
@@ -103,6 +106,27 @@ test.each<[string, object[]]>([
     reason: "it exited with code 7",
     lastLines: "a mistake",
   });
+});
+
+test.each<[string, object]>([
+  ["the failed run", { state: crashed }],
+  ["both runs", { lastState: crashed, state: stopped }],
+  ["only the next run", { lastState: stopped }],
+  ["a silent next run", { lastState: { terminated: { exitCode: 143 } } }],
+  ["no run", {}],
+])("Degraded has the lines that the sidecar saw, if the pod shows %s", (_what, state) => {
+  const cluster = testCluster();
+  const name = cluster.spec.masterContainer;
+  const container = { name, image: "", imageID: "", ready: false, restartCount: 1, ...state };
+  const pod = { metadata, status: { containerStatuses: [container] } };
+  const reason = withLines("it exited with code 7", `${"a line\n".repeat(100)}a mistake`);
+  const failedCanary = { member: "m-1", epoch: 2, cause: "Exited", reason };
+  const report = { role: "Primary", reason: "", epoch: 3, since: "", failedCanary } as const;
+  const members = [member(0, 3, true, { report }), member(1, 3, false, { pod })];
+  const rollout = statusAfter(old(1), leading(2), members);
+  const text = message("Degraded", members, { cluster: { ...cluster, status: { rollout } } });
+  expect(text).toContain('a line | a mistake". The operator went back');
+  expect(text).toContain("rollout undo");
 });
 
 test.each([true, false])("a canary whose switchover may go back is unproven: %s", (mayGoBack) => {

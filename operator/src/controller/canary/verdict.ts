@@ -146,8 +146,8 @@ function withLastLines(status: RolloutStatus, facts: VerdictFacts): RolloutStatu
   const container = failed?.pod.status?.containerStatuses?.find(
     ({ name }) => name === cluster.spec.masterContainer,
   );
-  const ends = [container?.state, container?.lastState].flatMap((each) => each?.terminated ?? []);
-  // The next container only waits at the gate, and ends without a line when the pod is replaced.
+  const ends = [container?.lastState, container?.state].flatMap((each) => each?.terminated ?? []);
+  // The earlier run has failed. The next one is stopped, or finds its databases locked.
   const ended = ends.find(({ message }) => message) ?? ends[0];
   const lastLines = (ended?.message ?? "").trim().slice(-LINES_CHARS_MAX);
   const isNew = status.lastLines === undefined || (status.lastLines === "" && lastLines !== "");

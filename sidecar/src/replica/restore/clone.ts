@@ -1,5 +1,5 @@
 import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
-import { isObject, tryParseJson } from "../../base/text/json.ts";
+import { fieldsOf, tryParseJson } from "../../base/text/json.ts";
 import { databaseNames, EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
@@ -167,7 +167,7 @@ export async function copiedState(
 async function readRecord(fs: FileSystem, path: string): Promise<Record<string, unknown>> {
   const text = Buffer.from(await fs.readFile(path, RECORD_BYTES_MAX)).toString();
   const record = tryParseJson(text);
-  return isObject(record) ? record : {};
+  return fieldsOf(record);
 }
 
 function wantedOf({ url, slot, time, backup }: CloneSource): object {

@@ -3,7 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import { withDeadline, type Deadline } from "../../base/concurrency/deadline.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { HttpTransport, type HttpRequest } from "../../base/http-transport.ts";
-import { tryParseJson, isObject } from "../../base/text/json.ts";
+import { fieldsOf, tryParseJson, isObject } from "../../base/text/json.ts";
 import { readText } from "../../base/text/read-text.ts";
 import type { KubeAccess } from "./kube-access.ts";
 import {
@@ -64,7 +64,7 @@ export class KubeClient {
     const { metadata } = object;
     const body = {
       ...object,
-      metadata: { ...(isObject(metadata) ? metadata : {}), resourceVersion: "1" },
+      metadata: { ...fieldsOf(metadata), resourceVersion: "1" },
     };
     const url = this.#url(resource);
     return this.#object({ verb: "create", resource }, { method: "PUT", url, body }, signal);

@@ -4,7 +4,7 @@ import {
   MOVE_TO_ANNOTATION,
 } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
-import { field, isObject } from "../../base/text/json.ts";
+import { field, fieldsOf, isObject } from "../../base/text/json.ts";
 import type { KubeClient, KubeObject } from "./kube-client.ts";
 import type {
   LeaseLocation,
@@ -75,14 +75,14 @@ export class KubeLeaseStore implements LeaseStore {
 export function encodeLease(object: KubeObject, record: LeaseRecord): KubeObject {
   const before = field(object, "spec");
   const metadata = field(object, "metadata");
-  const { managedFields: _, ...kept } = isObject(metadata) ? metadata : {};
+  const { managedFields: _, ...kept } = fieldsOf(metadata);
   return {
     ...object,
     apiVersion: "coordination.k8s.io/v1",
     kind: "Lease",
     metadata: withAnnotations(kept, record),
     spec: {
-      ...(isObject(before) ? before : {}),
+      ...fieldsOf(before),
       holderIdentity: record.holder,
       leaseDurationSeconds: Math.max(1, Math.ceil(record.durationMs / 1000)),
       acquireTime: record.acquireTime,
@@ -95,11 +95,7 @@ export function encodeLease(object: KubeObject, record: LeaseRecord): KubeObject
 function withAnnotations(metadata: KubeObject, { heldBy, moveTo }: LeaseRecord): KubeObject {
   const { annotations: before, ...rest } = metadata;
   // A member that writes the Lease has a cluster, so the permit to found one is used up.
-  const {
-    [MOVE_TO_ANNOTATION]: _,
-    [MAY_FOUND_ANNOTATION]: _permit,
-    ...others
-  } = isObject(before) ? before : {};
+  const { [MOVE_TO_ANNOTATION]: _, [MAY_FOUND_ANNOTATION]: _permit, ...others } = fieldsOf(before);
   const holders = heldBy.map(({ nonce, wallMs }) => `${nonce}@${wallMs}`).join(",");
   const annotations = {
     ...others,

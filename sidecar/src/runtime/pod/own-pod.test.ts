@@ -124,7 +124,7 @@ test("a container in CrashLoopBackOff is reported with its exit code and last li
   expect(view({ exitCode: 1, reason: "Error", message: "a\nno disk\n" })).toEqual({
     cause: "Exited",
     code: "1",
-    reason: "it exited with code 1: a | no disk",
+    reason: 'it exited with code 1. Its last lines: "a | no disk"',
   });
   expect(view({ exitCode: 137, reason: "OOMKilled" })).toEqual({
     cause: "Exited",

@@ -1,11 +1,9 @@
 import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
-import type { Failure } from "../../../../api/src/failure-causes.ts";
-import { field, isObject } from "../../base/text/json.ts";
+import { withLines, type Failure } from "../../../../api/src/failure-causes.ts";
+import { field, fieldsOf, itemsOf } from "../../base/text/json.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
 import type { ClusterPods, MetadataPatch, PodResource } from "./cluster-pods.ts";
-
-const EXIT_CHARS_MAX = 400;
 
 export interface PodView {
   readonly name: string;
@@ -39,7 +37,7 @@ export interface MasterView {
   readonly ports: readonly number[];
   readonly isReady: boolean;
   /** When the container last ended, in whole seconds, and how. */
-  readonly exit: { readonly wallMs: number; readonly code: number } | undefined;
+  readonly exit: { readonly wallMs: number; readonly failure: Failure } | undefined;
 }
 
 /** The operator's names; `sidecarsRestarted` stays false in a pod that uses others. */
@@ -171,11 +169,9 @@ export class OwnPod {
 }
 
 export function podView(pod: unknown): PodView {
-  const annotations = field(pod, "metadata", "annotations");
-  const labels = field(pod, "metadata", "labels");
-  const containers = field(pod, "status", "containerStatuses");
-  const statuses: readonly unknown[] = Array.isArray(containers) ? containers : [];
-  const master = isObject(annotations) ? annotations[MASTER_ANNOTATION] : undefined;
+  const annotations = fieldsOf(field(pod, "metadata", "annotations"));
+  const statuses = itemsOf(field(pod, "status", "containerStatuses"));
+  const master = annotations[MASTER_ANNOTATION];
   const masters = statuses.filter((each) => master === undefined || field(each, "name") === master);
   const backingOff = masters.find(
     (each) => field(each, "state", "waiting", "reason") === "CrashLoopBackOff",
@@ -183,13 +179,13 @@ export function podView(pod: unknown): PodView {
   return {
     name: String(field(pod, "metadata", "name")),
     resourceVersion: versionOf(pod),
-    annotations: isObject(annotations) ? annotations : {},
-    labels: isObject(labels) ? labels : {},
-    isTerminating: isTerminating(pod),
+    annotations,
+    labels: fieldsOf(field(pod, "metadata", "labels")),
+    isTerminating: field(pod, "metadata", "deletionTimestamp") !== undefined,
     masterStarted: statuses.some((each) => masterStarted(each)),
     masterReady: masters.length > 0 && masters.every((each) => field(each, "ready") === true),
     sidecarsRestarted: sidecarsRestarted(pod),
-    backOff: backingOff === undefined ? undefined : exitOf(backingOff),
+    backOff: backingOff === undefined ? undefined : exitOf(lastEndOf(backingOff)),
     master: typeof master === "string" ? masterView(pod, master) : undefined,
   };
 }
@@ -198,8 +194,8 @@ function masterView(pod: unknown, name: string): MasterView {
   const named = (list: unknown): unknown =>
     itemsOf(list).find((each) => field(each, "name") === name);
   const status = named(field(pod, "status", "containerStatuses"));
-  const ended = field(status, "state", "terminated") ?? field(status, "lastState", "terminated");
-  const [code, finishedAt] = [field(ended, "exitCode"), field(ended, "finishedAt")];
+  const ended = field(status, "state", "terminated") ?? lastEndOf(status);
+  const wallMs = Date.parse(String(field(ended, "finishedAt")));
   const host = field(pod, "status", "podIP");
   return {
     host: typeof host === "string" ? host : "127.0.0.1",
@@ -207,40 +203,33 @@ function masterView(pod: unknown, name: string): MasterView {
       .filter((port) => (field(port, "protocol") ?? "TCP") === "TCP")
       .map((port) => Number(field(port, "containerPort"))),
     isReady: field(status, "ready") === true,
-    exit: typeof code === "number" ? { wallMs: Date.parse(String(finishedAt)), code } : undefined,
+    exit: ended === undefined ? undefined : { wallMs, failure: exitOf(ended) },
   };
 }
 
-function itemsOf(list: unknown): readonly unknown[] {
-  return Array.isArray(list) ? list : [];
-}
-
-function isTerminating(pod: unknown): boolean {
-  return field(pod, "metadata", "deletionTimestamp") !== undefined;
+function lastEndOf(status: unknown): unknown {
+  return field(status, "lastState", "terminated");
 }
 
 /**
  * The message has the end of the container's log if the container asks for it, with
  * `terminationMessagePolicy: FallbackToLogsOnError`.
  */
-function exitOf(status: unknown): Failure {
-  const ended = field(status, "lastState", "terminated");
+function exitOf(ended: unknown): Failure {
   const code = field(ended, "exitCode");
   if (typeof code !== "number") return { cause: "Exited", reason: "its container keeps ending" };
   const [reason, message] = [field(ended, "reason"), field(ended, "message")];
   const why = typeof reason === "string" && reason !== "Error" ? ` (${reason})` : "";
-  const text = typeof message === "string" ? message.trim().slice(-EXIT_CHARS_MAX) : "";
-  const lines = text === "" ? "" : `: ${text.replaceAll("\n", " | ")}`;
+  const log = typeof message === "string" ? message : "";
   return {
     cause: "Exited",
     code: String(code),
-    reason: `it exited with code ${code}${why}${lines}`,
+    reason: withLines(`it exited with code ${code}${why}`, log),
   };
 }
 
 function sidecarsRestarted(pod: unknown): boolean {
-  const statuses = field(pod, "status", "initContainerStatuses");
-  if (!Array.isArray(statuses)) return false;
+  const statuses = itemsOf(field(pod, "status", "initContainerStatuses"));
   return SIDECAR_CONTAINERS.every((name) =>
     statuses.some(
       (each) => field(each, "name") === name && Number(field(each, "restartCount") ?? 0) > 0,

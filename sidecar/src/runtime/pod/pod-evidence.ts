@@ -1,4 +1,4 @@
-import { field, isObject } from "../../base/text/json.ts";
+import { fieldsOf, field } from "../../base/text/json.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
 import type { ClusterPods } from "./cluster-pods.ts";
 
@@ -73,14 +73,10 @@ export function allContainersEnded(pod: unknown): boolean {
  * Kubernetes 1.34 on `observedGeneration` tells whether it has.
  */
 export function mayStartAgain(pod: unknown): boolean {
-  const { phase, observedGeneration: seen } = asObject(field(pod, "status"));
-  const { deletionTimestamp, generation } = asObject(field(pod, "metadata"));
+  const { phase, observedGeneration: seen } = fieldsOf(field(pod, "status"));
+  const { deletionTimestamp, generation } = fieldsOf(field(pod, "metadata"));
   if (typeof seen === "number" && typeof generation === "number" && seen < generation) return true;
   return phase !== "Succeeded" && phase !== "Failed" && typeof deletionTimestamp !== "string";
-}
-
-function asObject(value: unknown): Readonly<Record<string, unknown>> {
-  return isObject(value) ? value : {};
 }
 
 /** The node controller sets the condition to Unknown when the kubelet stops reporting. */

@@ -108,8 +108,12 @@ async function start(): Promise<
 
 const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
   "it exited with code 1": (_pod, { master }) => master.crash({ code: 1, signal: undefined }),
-  "it exited with code 2": (pod, { clock }) => {
-    pod.terminated = { exitCode: 2, finishedAt: new Date(clock.wallMs()).toISOString() };
+  'it exited with code 2. Its last lines: "a mistake"': (pod, { clock }) => {
+    pod.terminated = {
+      exitCode: 2,
+      message: "a mistake\n",
+      finishedAt: new Date(clock.wallMs()).toISOString(),
+    };
   },
   "nothing listens on port 8080": (pod) => void (pod.ports = [8081]),
   "opened the database mta, but not meta": (pod) => void (pod.databases = ["index", "mta"]),
@@ -126,7 +130,7 @@ const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
 /** All other faults are `NotServing`. */
 const causes: Readonly<Record<string, FailureCause>> = {
   "it exited with code 1": "Exited",
-  "it exited with code 2": "Exited",
+  'it exited with code 2. Its last lines: "a mistake"': "Exited",
   "opened the database mta, but not meta": "WrongDatabase",
 };
 

@@ -142,13 +142,9 @@ export class ServingCheck {
       return;
     }
     // The sidecar itself notices only the end of a master that has opened a database.
-    if (
-      canary !== undefined &&
-      master.exit !== undefined &&
-      master.exit.wallMs >= run.sinceWallMs
-    ) {
-      const code = String(master.exit.code);
-      this.#fail({ cause: "Exited", code, reason: `it exited with code ${code}` });
+    const { exit } = master;
+    if (canary !== undefined && exit !== undefined && exit.wallMs >= run.sinceWallMs) {
+      this.#fail(exit.failure);
       return;
     }
     const wrong = this.#wrongDatabase();

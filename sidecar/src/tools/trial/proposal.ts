@@ -1,6 +1,6 @@
 import { Document, isMap, isScalar, isSeq } from "yaml";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
-import { isObject } from "../../base/text/json.ts";
+import { itemsOf, fieldsOf, isObject } from "../../base/text/json.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
 import { configSchema } from "../../runtime/config/config-schema.ts";
 import { formatDuration } from "../../runtime/config/units.ts";
@@ -28,7 +28,7 @@ function settingsOf({ given, observation, recommendation, proxies }: Proposal): 
   const { health, exclude } = given;
   const hasCheck = isObject(health) && ["exec", "http", "tcp"].some((key) => key in health);
   const excluded: unknown[] = [
-    ...(Array.isArray(exclude) ? exclude : []),
+    ...itemsOf(exclude),
     ...observation.exclusions.map(({ glob }) => glob),
   ];
   const checks = { ...(!hasCheck && observation.health), ...(isObject(health) && health) };
@@ -82,7 +82,7 @@ export interface Container {
 export function resourceText(proposal: Proposal, container: Container): string {
   const settings = settingsOf(proposal);
   const { command, workingDir, dataDirectory } = container;
-  const { url, region, endpoint } = isObject(settings["bucket"]) ? settings["bucket"] : {};
+  const { url, region, endpoint } = fieldsOf(settings["bucket"]);
   const used = proposal.observation.ports.filter(({ hasClients }) => hasClients);
   const ports = used.map(({ port }) => ({ name: `tcp-${port}`, containerPort: port }));
   const master = { name: "master", image: "YOUR-IMAGE", command, workingDir, ports };
