@@ -73,5 +73,7 @@ export function foundingPermit(source: { readonly url: string } | undefined): st
 
 /** On a claim: the newest quarantine that its member has reported. The operator keeps the claim. */
 export const QUARANTINE_ANNOTATION = `${GROUP}/quarantine`;
+/** On the first claim: its member was last seen as the only one, so the other volumes are older. */
+export const ONLY_MEMBER_ANNOTATION = `${GROUP}/only-member`;
 /** On a node. Its pods get it from Kubernetes 1.35, or else from the operator. */
 export const ZONE_LABEL = "topology.kubernetes.io/zone";

@@ -23,6 +23,7 @@ import { kvrocks, mariadb, type PlainServer } from "./plain-servers.ts";
 const [install = "", start = "", adopt = "", steps = "", wait = "", back = "", ...rest] = fencesOf(
   "docs/guides/from-a-statefulset.md",
 ).map(({ text }) => text);
+const cleanup = /kubectl delete pvc.*/.exec(back)?.[0] ?? "false";
 let bed: TestBed;
 let folder: string;
 
@@ -107,12 +108,14 @@ async function served(server: PlainServer, step: string, body: () => Promise<unk
   await recordMeasurement(`${server.name}: ${step}`, { seconds, pauseSeconds, rows: rows.length });
 }
 
-/** The old prefix lacks the rows since the way back. The remedy is that of first-errors.md. */
+/** The old prefix lacks the rows since the way back. The remedy is that of the tutorial. */
 async function adoptAgain(server: PlainServer, meta: MetaCluster): Promise<void> {
   const { name, bucket } = meta;
   await shell(server.edit(steps));
   await meta.untilCondition("Degraded", "True MemberHalted", /Use another prefix/);
+  expect([...(await meta.pods()).keys()]).toEqual([`${name}-0`]);
   await shell(`kubectl delete mmc/${name}
+    ${server.edit(cleanup)} --ignore-not-found
     sed 's|${bucket.url}|&-new|' ${name}-cluster.yaml | kubectl apply -f -`);
   await meta.untilCondition("Degraded", "True MemberHalted");
   await shell(
@@ -142,7 +145,9 @@ async function followTutorial(server: PlainServer): Promise<void> {
   await served(server, "lost node", () => node.crash());
   await node.boot();
   expect(await meta.untilStable(3)).not.toBe(`${name}-0`);
-  await served(server, "way back", () => shell(server.edit(back)));
+  // MariaDB's user forgets the volumes of the standbys.
+  const wayBack = server === mariadb ? back.replace(cleanup, "true") : back;
+  await served(server, "way back", () => shell(server.edit(wayBack)));
   if (ALL_TESTS) await served(server, "second adoption", () => adoptAgain(server, meta));
   expect(await shell(identity)).toEqual(before);
   await shell(`kubectl delete pod/${name}-client mmc/${name} --ignore-not-found`);

@@ -1,6 +1,7 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import {
   NEW_VOLUME_ANNOTATION,
+  ONLY_MEMBER_ANNOTATION,
   QUARANTINE_ANNOTATION,
   VOLUME_OUTDATED_ANNOTATION,
 } from "../../../../api/src/labels.ts";
@@ -88,10 +89,15 @@ export function quarantineOf(
   return reported.count === 0 ? undefined : (reported.newest ?? "its quarantine");
 }
 
+/** Whether the claim's member has served alone since any other one last ran. */
+export function wasOnlyMember({ metadata }: V1PersistentVolumeClaim): boolean {
+  return metadata?.annotations?.[ONLY_MEMBER_ANNOTATION] !== undefined;
+}
+
 /**
- * Notes each quarantine on its claim, which outlasts the pod and the operator. Also takes back the
- * mark of `MarkVolume` from the pods that are not in `outdated`. Returns why the API server has
- * rejected a change.
+ * Notes each quarantine and an only member on the claim, which outlasts the pod and the resource.
+ * Also takes back the mark of `MarkVolume` from the pods that are not in `outdated`. Returns why
+ * the API server has rejected a change.
  */
 export async function updateVolumeMarks(
   members: readonly Member[],
@@ -116,6 +122,9 @@ export async function updateVolumeMarks(
     const path = quarantineOf(member, claim);
     if (claim !== undefined && path !== claim.metadata?.annotations?.[QUARANTINE_ANNOTATION])
       await annotate(claim, QUARANTINE_ANNOTATION, path ?? null);
+    const isOnly = members.length === 1 && member.ordinal === 0 && member.role === "Primary";
+    if (claim && (wasOnlyMember(claim) ? members.length > 1 : isOnly && claims.length > 1))
+      await annotate(claim, ONLY_MEMBER_ANNOTATION, isOnly ? "true" : null);
     const isMarked = pod.metadata?.annotations?.[VOLUME_OUTDATED_ANNOTATION] !== undefined;
     if (isMarked && (!outdated.has(name) || path !== undefined))
       await annotate(pod, VOLUME_OUTDATED_ANNOTATION, null);

@@ -13,6 +13,7 @@ import {
   isPrefixEmpty,
 } from "../../members/empty-prefix.ts";
 import { hasSnapshot, type Member } from "../../members/member.ts";
+import { tailsOf } from "../../members/tails.ts";
 import { isBound } from "../../objects/claim-template.ts";
 import { foundingLease, permitOf, wasUsed } from "../../objects/founding-lease.ts";
 import { namespaceOf } from "../../objects/metadata.ts";
@@ -20,6 +21,7 @@ import { inputsOf, offeredRevision, storedRendering } from "../../objects/render
 import { runOf } from "../../objects/stores/cron-jobs.ts";
 import { sourceStore, startsFromOwnBackups } from "../../objects/stores/store-access.ts";
 import { withPullSecrets } from "../../objects/user-pod.ts";
+import { wasOnlyMember } from "../changes/volume-guard.ts";
 import { hasHadPrimary } from "../failover.ts";
 import { podNameOf } from "../volumes.ts";
 import { BackupCheck, type BackupCheckDeps, type CheckResult } from "./backup-check.ts";
@@ -68,13 +70,15 @@ export class FoundingGate {
 
   /**
    * The member with the adopted volume runs alone until the bucket has its data. On a new volume,
-   * one file from an init container would count as data to adopt, too.
+   * one file from an init container would count as data to adopt, too. An old volume would serve
+   * the bucket's data, although a plain master may have written newer data to the first one.
    */
   allowedReplicas({ cluster, members }: Observed, wanted: number): number {
     const { spec, status } = cluster;
     if (spec.bootstrap.type !== "Adopt" || status?.lastSnapshot !== undefined) return wanted;
-    const volumes = this.#deps.store.listOf("PersistentVolumeClaim", cluster).length;
-    return volumes > 1 || members.length > 1 || hasSnapshot(members) ? wanted : Math.min(wanted, 1);
+    if (members.length > 1 || hasSnapshot(members) || tailsOf(members).waitsFor) return wanted;
+    const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
+    return claims.length > 1 && !claims.some(wasOnlyMember) ? wanted : Math.min(wanted, 1);
   }
 
   /** Undefined: the bucket has data of the cluster. Never throws. */
