@@ -15,8 +15,9 @@ export interface Interruption {
   readonly ms: number;
 }
 
-/** What the status said at one time. `serves` is undefined if it could not be read. */
+/** What the status said between `askedMs` and `atMs`. `serves` is undefined if it was unreadable. */
 export interface Claim {
+  readonly askedMs: number;
   readonly atMs: number;
   readonly serves: boolean | undefined;
   readonly text: string;
@@ -49,7 +50,10 @@ export function interruptionsOf(writes: readonly Write[]): readonly Interruption
   return found;
 }
 
-/** Returns the longest one, or undefined if the status always agreed. */
+/**
+ * Returns the longest one, or undefined if the status always agreed. A disagreement ends when the
+ * status or the client changes, also between two claims.
+ */
 export function longestDisagreement(
   claims: readonly Claim[],
   interruptions: readonly Interruption[],
@@ -57,16 +61,21 @@ export function longestDisagreement(
   let longest: Disagreement | undefined;
   let first: Claim | undefined;
   for (const claim of claims) {
-    const isServed = !interruptions.some(
-      ({ atMs, ms }) => claim.atMs > atMs && claim.atMs < atMs + ms,
-    );
-    if (claim.serves !== !isServed) {
+    if (!isWrongSince(claim.askedMs, claim, interruptions)) {
       first = undefined;
       continue;
     }
-    if (first?.serves !== claim.serves) first = claim;
-    const ms = claim.atMs - first.atMs;
+    if (first === undefined || !isWrongSince(first.atMs, claim, interruptions)) first = claim;
+    const ms = Math.max(claim.askedMs - first.atMs, 0);
     if (ms >= (longest?.ms ?? 0)) longest = { atMs: first.atMs, ms, status: claim.text };
   }
   return longest;
+}
+
+/** Whether the client found the opposite all the time from `fromMs` until the claim. */
+function isWrongSince(fromMs: number, claim: Claim, all: readonly Interruption[]): boolean {
+  if (claim.serves === undefined) return false;
+  return claim.serves
+    ? all.some(({ atMs, ms }) => atMs < fromMs && claim.atMs < atMs + ms)
+    : all.every(({ atMs, ms }) => claim.atMs <= atMs || atMs + ms <= fromMs);
 }

@@ -13,7 +13,7 @@ const OUTAGE = /^(NoPrimary|WaitingForTails|NotServing|LedElsewhere|HistoryLost)
 const OPEN =
   /^(|Starting|SwitchingOver|Deleting|BucketFailing|WritesNotDurable|Unknown|ScaledToZero)$/;
 
-type Said = Omit<Claim, "atMs">;
+type Said = Omit<Claim, "askedMs" | "atMs">;
 
 /**
  * Records until `signal` aborts what each source says about the Service: `Ready`, STATUS, the
@@ -44,9 +44,10 @@ async function record(
 ): Promise<Claim[]> {
   const claims: Claim[] = [];
   while (!signal.aborted) {
+    const askedMs = Date.now();
     // Scenarios stop the API server.
     const said = await read().catch((): Said => ({ serves: undefined, text: "" }));
-    claims.push({ atMs: Date.now(), ...said });
+    claims.push({ askedMs, atMs: Date.now(), ...said });
     await sleep(ms, undefined, { signal }).catch(() => undefined);
   }
   return claims;
