@@ -2665,6 +2665,47 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
+  name: metamaster-operator-services.metamaster-system
+  labels:
+    app.kubernetes.io/name: metamaster-operator
+    app.kubernetes.io/instance: metamaster
+    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/part-of: metamaster
+spec:
+  failurePolicy: Ignore
+  matchConstraints:
+    resourceRules:
+      - apiGroups:
+          - ""
+        apiVersions:
+          - v1
+        operations:
+          - UPDATE
+        resources:
+          - services
+  matchConditions:
+    - name: leads-to-a-primary
+      expression: oldObject.spec.?selector[?'metamaster.io/serving'].hasValue()
+    - name: may-keep-its-pods
+      expression: has(object.spec.selector) && object.spec.selector.all(key, oldObject.spec.?selector[?key].orValue(object.spec.selector[key]) == object.spec.selector[key])
+    - name: from-a-manifest
+      expression: "!(request.options.?fieldManager.orValue('') in ['metamaster-operator', 'kubectl-edit', 'kubectl-patch'])"
+  variables:
+    - name: proxyPorts
+      expression: "[8402,8403,8404,8405,8406,8407,8408,8409,8410,8411]"
+    - name: protected
+      expression: oldObject.spec.?ports.orValue([]).filter(p, p.targetPort in variables.proxyPorts)
+  validations:
+    - expression: object.spec.?ports.orValue([]).all(p, p.protocol != 'TCP' || p.targetPort in variables.proxyPorts || !variables.protected.exists(old, old.port == p.port || old.?name == p.?name))
+      reason: Forbidden
+      message: this targetPort would bypass the sidecar, so a failover could lose acknowledged writes; update your manifest, or if you intend the change or have deleted the MetaMasterCluster, first make it with `kubectl edit service`
+    - expression: "'metamaster.io/serving' in object.spec.selector"
+      reason: Forbidden
+      message: without metamaster.io/serving, the selector would also lead to standbys; update your manifest, or if you intend the change or have deleted the MetaMasterCluster, first make it with `kubectl edit service`
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
   name: metamaster-operator-statefulsets.metamaster-system
   labels:
     app.kubernetes.io/name: metamaster-operator
@@ -2709,6 +2750,20 @@ metadata:
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator.metamaster-system
+  validationActions:
+    - Deny
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: metamaster-operator-services.metamaster-system
+  labels:
+    app.kubernetes.io/name: metamaster-operator
+    app.kubernetes.io/instance: metamaster
+    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/part-of: metamaster
+spec:
+  policyName: metamaster-operator-services.metamaster-system
   validationActions:
     - Deny
 ---

@@ -81,6 +81,7 @@ rbac:
   aggregate: true
 
 # A ValidatingAdmissionPolicy that limits what the operator's ServiceAccount can write. SECURITY.md says what it prevents.
+# Two more refuse changes to a cluster's StatefulSet and old manifests of its Services, in all namespaces.
 admissionPolicy:
   enabled: true
   # The operator may write only to namespaces with all of these labels. By default it may write to all but kube-*.

@@ -2,6 +2,8 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "@jest/gl
 import { KubeConfig } from "@kubernetes/client-node";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { CLUSTER_LABEL, SERVING_LABEL } from "../../api/src/labels.ts";
+import { PROXIED_PORTS_MAX, PROXY_PORT_FIRST } from "../../crds/src/index.ts";
 import { Operator } from "../../operator/src/operator.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
@@ -265,6 +267,54 @@ describe("the admission policy", () => {
     await server.kubectl(["label", "namespace", "meta", "tenant=true"]);
     await untilAnswered("meta", "admitted");
     await server.kubectl(["delete", "mmc", "kept", "-n", "meta"]);
+  });
+});
+
+describe("a user's Service that leads to the primary", () => {
+  const app = { app: "store" };
+  const primary = { ...app, [CLUSTER_LABEL]: "store", [SERVING_LABEL]: "true" };
+  const first = { name: "first", port: 1, targetPort: PROXY_PORT_FIRST };
+  const last = { name: "last", port: 2, targetPort: PROXY_PORT_FIRST + PROXIED_PORTS_MAX - 1 };
+  const old = { selector: app, ports: [{ name: "first", port: 1 }] };
+  const APPLY = "apply -f -";
+  const SERVER_SIDE = `${APPLY} --server-side -n meta`;
+
+  function send(command: string, changes: object): Promise<string> {
+    const spec = { selector: primary, ports: [first, last], ...changes };
+    const service = { apiVersion: "v1", kind: "Service", metadata: { name: "store" }, spec };
+    const sent = server.kubectl(command.split(" "), JSON.stringify(service));
+    return sent.then(() => "admitted", String);
+  }
+
+  beforeAll(async () => {
+    // Each has its own Service, because it removes only the fields that it has set itself.
+    for (const command of [APPLY, SERVER_SIDE])
+      for (const changes of [old, {}]) expect(await send(command, changes)).toBe("admitted");
+  });
+
+  test.each<[string, string, object]>([
+    ["its old manifest", "would bypass", old],
+    ["only its old ports, as from Helm", "would bypass", { ports: old.ports }],
+    ["a named target", "would bypass", { ports: [first, { ...last, targetPort: "http" }] }],
+    ["only its old selector", "lead to standbys", { selector: app }],
+    ["another number", "would bypass", { ports: [{ name: "first", port: 3 }] }],
+    ["another name", "would bypass", { ports: [{ port: 1 }] }],
+    ["one label more", "would bypass", { ...old, selector: { ...primary, tier: "data" } }],
+    ["other pods", "admitted", { ...old, selector: { app: "other" } }],
+    ["no selector", "admitted", { ...old, selector: {} }],
+    ["one port more", "admitted", { ports: [first, last, { name: "metrics", port: 3 }] }],
+    ["one port fewer", "admitted", { ports: [first] }],
+    ["another type", "admitted", { type: "NodePort" }],
+  ])("with %s: %s", async (_what, answer, changes) => {
+    for (const command of [APPLY, SERVER_SIDE, "replace -f -"])
+      expect(await send(`${command} --dry-run=server`, changes)).toContain(answer);
+  });
+
+  test("takes its old manifest only after a change by hand", async () => {
+    expect(await send(`${APPLY} --force`, old)).toContain("would bypass");
+    const patch = { spec: { selector: { [SERVING_LABEL]: null } } };
+    await server.kubectl(["patch", "service/store", "-p", JSON.stringify(patch)]);
+    expect(await send(APPLY, old)).toBe("admitted");
   });
 });
 

@@ -139,6 +139,7 @@ async function followTutorial(server: PlainServer): Promise<void> {
     expect(stderr.includes("warning")).toBe(server !== kvrocks);
     await shell(server.edit(`${steps}\n${wait}`));
   });
+  await expect(shell(server.edit(start))).rejects.toThrow(/would (bypass|also lead to standbys)/);
   await meta.untilCondition("AcknowledgedWritesDurable", "True AsExpected");
   await meta.untilSuccessor();
   expect(await meta.untilStable(3)).toBe(`${name}-0`);

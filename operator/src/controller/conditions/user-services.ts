@@ -74,7 +74,7 @@ export const closedProxyError: Check = (spec, members, services) => {
         const index = Number(targetOf(port)) - PROXY_PORT_FIRST;
         const now = servedPorts(pod).proxied[index];
         if (now !== undefined && now !== wanted[index]?.port)
-          return `The Service ${nameOf(service)} leads to a port of the sidecar that this spec closes or redirects. First set its targetPort to ${now}.`;
+          return `The Service ${nameOf(service)} leads to a port of the sidecar that this spec closes or redirects. First set its targetPort to ${now}, in its manifest and with kubectl edit.`;
       }
   return undefined;
 };
