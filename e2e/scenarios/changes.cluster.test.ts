@@ -68,7 +68,7 @@ scenario("settings and labels change without a restart", async () => {
   for (const name of before.keys())
     expect(await meta.memberStatus(name)).toHaveProperty(["settings", "retention.window"], "48h");
   expect(await cluster.api.list("pod", "team=storage")).toHaveLength(2);
-  expect(await cluster.api.get("statefulset", "meta")).toHaveProperty("status.updatedReplicas", 2);
+  await cluster.kubectl(["wait", "sts/meta", "--for=jsonpath={.status.updatedReplicas}=2"]);
   expect(await meta.pods()).toEqual(before);
 });
 
@@ -110,7 +110,7 @@ scenario.slow("an upgrade of the operator restarts no member", async () => {
 });
 
 scenario.slow("a declared switchover waits until the target has caught up", async () => {
-  const primary = await meta.primary();
+  const primary = await meta.untilPrimary();
   const target = primary === "meta-0" ? "meta-1" : "meta-0";
   const node = nodeNamed(cluster, (await meta.pods()).get(target)?.node ?? "");
   await whileServing(meta, "switchover delayed", async (client) => {

@@ -144,7 +144,7 @@ async function switchOverTo(name: string): Promise<void> {
 async function switchOverToOperator(): Promise<void> {
   const node = await operatorNode(cluster);
   const [name = ""] = [...(await meta.pods())].find(([, pod]) => pod.node === node) ?? [];
-  if (name !== (await meta.primary())) await switchOverTo(name);
+  if (name !== (await meta.untilPrimary())) await switchOverTo(name);
   await meta.untilStable(3);
 }
 

@@ -40,7 +40,7 @@ scenario("the general alerts of kube-prometheus stay silent", async () => {
 
 scenario("a switchover replaces no pod, and can be requested again", async () => {
   const before = await meta.pods();
-  const first = await meta.primary();
+  const first = await meta.untilPrimary();
   const second = first === "meta-0" ? "meta-1" : "meta-0";
   await whileServing(meta, "held process switched over", async (client) => {
     await switchOver(second, client);
@@ -62,7 +62,7 @@ async function switchOver(target: string, client: ServiceClient): Promise<void> 
 scenario.slow(
   "a wrong image stops at the first standby, and a correct one replaces it",
   async () => {
-    const primary = await meta.primary();
+    const primary = await meta.untilPrimary();
     await whileServing(meta, "wrong image", async (client) => {
       meta.change({ masterImage: "example.invalid/missing:1" });
       await meta.apply();

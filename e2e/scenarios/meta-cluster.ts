@@ -303,6 +303,14 @@ export class MetaCluster {
     return (await this.#resource()).status?.primary ?? "";
   }
 
+  /** Waits until the status names a primary. It names none while that answers too slowly. */
+  async untilPrimary(): Promise<string> {
+    return await eventually(
+      `the status of ${this.name} names a primary`,
+      async () => (await this.#resource()).status?.primary,
+    );
+  }
+
   /** Waits until the condition SuccessorReady is True. Returns the successor. */
   async untilSuccessor(): Promise<string> {
     return await eventually(`${this.name} has a successor`, async () => {

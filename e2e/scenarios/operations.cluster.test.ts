@@ -28,7 +28,7 @@ scenario("no row is lost while the cluster scales from 3 to 2, 1, 0 and back to 
   const scaleIn = async (client: ServiceClient): Promise<void> => {
     for (const replicas of [2, 1]) {
       const before = await meta.pods();
-      const oldPrimary = await meta.primary();
+      const oldPrimary = await meta.untilPrimary();
       await scale(replicas);
       const primary = await meta.untilStable(replicas);
       for (const [name, { uid }] of await meta.pods()) {
@@ -79,7 +79,7 @@ scenario("draining the node of the primary starts with a switchover", async () =
     const options = ["--ignore-daemonsets", "--delete-emptydir-data", "--timeout=180s"];
     const pods = "--pod-selector=metamaster.io/cluster=meta";
     await cluster.kubectl(["drain", node.name, ...options, pods]);
-    expect(await meta.primary()).not.toBe(name);
+    expect(await meta.untilPrimary()).not.toBe(name);
     // The evicted member waits for the node with its volume, so the other two must stay.
     await eventually("the budget no longer counts the new primary as a standby", async () => {
       const { status } = (await cluster.api.get("pdb", "meta-standby")) as V1PodDisruptionBudget;

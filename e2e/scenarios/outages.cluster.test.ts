@@ -37,7 +37,7 @@ const scenario = setUpTestBed(NODES.length, async (testBed) => {
 
 scenario("writes continue after the sidecar of the primary is killed", async () => {
   await whileServing(meta, "sidecar killed", async (client) => {
-    await killProcesses(cluster, await meta.primary(), "sidecar");
+    await killProcesses(cluster, await meta.untilPrimary(), "sidecar");
     await client.untilAcknowledged();
   });
   await meta.untilStable(3);

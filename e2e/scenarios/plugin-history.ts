@@ -66,7 +66,8 @@ export async function checkHistoryCommands(
     expect(found).toMatchObject({ code: 0, out: expect.stringMatching(/^\d+ .* delete +row\n$/) });
     const rows = await eventually("the page is live", async () => {
       const { log, members } = await ui.get<PageState>("/api/state");
-      return log.isLive && log.writes === 2 && members?.value?.rows;
+      const isSilent = members?.value?.rows.some(({ role }) => role === "Unknown");
+      return log.isLive && log.writes === 2 && !isSilent && members?.value?.rows;
     });
     expect(rows.find(({ role }) => role === "Primary")).toMatchObject({ name: primary });
     const restore = `kubectl metamaster restore meta --in-place --slot ${Number.parseInt(found.out) - 1} -n default`;

@@ -85,9 +85,8 @@ scenario("the commands of the quick start create three members, then five", asyn
   const lines = readCommands();
   expect(lines.map(({ words }) => words[0])).toEqual(["helm", "kubectl", "kubectl", "kubectl"]);
   for (const line of lines) await run(line);
-  await untilReady(5);
+  const primary = /meta-\d/.exec(await untilReady(5))?.[0] ?? "";
   await cluster.kubectl(["wait", "mmc/meta", "--for=condition=SuccessorReady", "--timeout=90s"]);
-  const primary = await cluster.kubectl(["get", "mmc", "meta", "-o", "jsonpath={.status.primary}"]);
   const status = await cluster.kubectl([
     "exec",
     primary,
@@ -106,6 +105,9 @@ scenario("the commands of the quick start create three members, then five", asyn
   );
 });
 
+/** The plugin's view of a member that doesn't answer, then the operator's. */
+const SILENT = /^meta-\d +Unknown|because it is Unknown|other pods may not reach it/m;
+
 /**
  * Two clusters share two processors, so a member may not answer within 2 s. A status that says so
  * is right. Any other one must be healthy at once.
@@ -113,7 +115,7 @@ scenario("the commands of the quick start create three members, then five", asyn
 async function whenAllAnswer(read: () => Promise<string>): Promise<string> {
   return await until("all members answer", async () => {
     const shown = await read();
-    return /^meta-\d +Unknown/m.test(shown) ? undefined : shown;
+    return SILENT.test(shown) ? undefined : shown;
   });
 }
 
@@ -132,10 +134,13 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
     ]);
     expect(shown).toMatch(/^Successor +meta-\d is the successor/m);
     const target = /^(meta-\d) +Standby/m.exec(shown)?.[1] ?? "";
-    expect((await plugin.run("switchover", "meta", "--to", target)).out).toContain(
-      `${target} is primary`,
-    );
-    expect((await plugin.run("checkpoint", "meta")).out).toContain("checkpoint written at slot");
+    const switched = await whenAllAnswer(async () => {
+      const result = await plugin.run("switchover", "meta", "--to", target);
+      return result.code === 0 ? result.out : result.err;
+    });
+    expect(switched).toMatch(new RegExp(`^${target} is primary after`));
+    const { out, err } = await plugin.run("checkpoint", "meta");
+    expect(out || err).toContain("checkpoint written at slot");
     await checkHistoryCommands(cluster, plugin, target);
     const plan = await plugin.run(
       "restore",

@@ -50,7 +50,7 @@ scenario("a killed master restarts in place in the same epoch", async () => {
     meta,
     "master killed",
     async (client) => {
-      const primary = await meta.primary();
+      const primary = await meta.untilPrimary();
       await killProcesses(cluster, primary, "master");
       await client.untilAcknowledged();
       expect(await meta.primary()).toBe(primary);
@@ -69,7 +69,7 @@ for (const [what, options] of Object.entries({
       meta,
       `pod ${what}`,
       async () => {
-        const primary = await meta.primary();
+        const primary = await meta.untilPrimary();
         await cluster.kubectl(["delete", "pod", primary, ...options]);
         await meta.untilOtherPrimary(primary);
       },
@@ -84,7 +84,7 @@ scenario.slow("a declared switchover makes the target primary", async () => {
     meta,
     "switchover",
     async (client) => {
-      const target = (await meta.primary()) === "meta-0" ? "meta-1" : "meta-0";
+      const target = (await meta.untilPrimary()) === "meta-0" ? "meta-1" : "meta-0";
       await meta.apply({ switchover: { target, maxLag: "10s" } });
       await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
       await client.untilAcknowledged();

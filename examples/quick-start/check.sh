@@ -11,8 +11,9 @@ run_client() {
     < "$(dirname "$0")/client.js"
   rows=$((rows + 20))
 }
+# The status names no primary while that answers too slowly.
 primary() {
-  kubectl get mmc/meta -o jsonpath='{.status.primary}'
+  kubectl wait mmc/meta --for=jsonpath='{.status.primary}' -o jsonpath='{.status.primary}'
 }
 scale() {
   kubectl scale mmc/meta --replicas="$1"

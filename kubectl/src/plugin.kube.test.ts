@@ -48,6 +48,14 @@ test("switchover waits until the operator has switched over", async () => {
   });
 });
 
+test("checkpoint tries a primary that doesn't answer", async () => {
+  const { name, server } = fixture;
+  await fixture.apply();
+  await fixture.startMembers(3);
+  await server.kubectl(["label", "pod", `${name}-0`, "metamaster.io/role=primary", "--overwrite"]);
+  expect((await plugin.run("checkpoint", name)).err).toContain(`a checkpoint on ${name}-0`);
+});
+
 test("restart sets the annotation that the operator obeys", async () => {
   const { name } = fixture;
   await fixture.apply();

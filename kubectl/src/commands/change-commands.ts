@@ -8,7 +8,7 @@ import {
 import { hasHealthCheck } from "../../../operator/src/controller/conditions/ready.ts";
 import { startTexts } from "../../../operator/src/controller/master-start.ts";
 import { bestTarget } from "../../../operator/src/controller/switchover.ts";
-import { primaryOf } from "../../../operator/src/members/member.ts";
+import { presumedPrimary } from "../../../operator/src/members/member.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
@@ -148,7 +148,7 @@ export async function checkpointCommand(
 ): Promise<number> {
   const api = await context.api();
   const { members } = await new Observer(api, context.clock, name).observe();
-  const primary = primaryOf(members)?.name;
+  const primary = presumedPrimary(members)?.name;
   if (primary === undefined)
     throw new Failure(
       "No member answers as primary, and only the primary can write a checkpoint.",
