@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, jest, test } from "@jest/globals";
+import { GO_ENV, GO_FLAGS } from "../tools/go.ts";
 import { put } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 
@@ -24,6 +25,7 @@ const languages: readonly Language[] = [
     build: (folder) => [
       "go",
       "build",
+      ...GO_FLAGS,
       "-o",
       join(folder, "go-barrier"),
       join(examples, "go/main.go"),
@@ -86,7 +88,7 @@ function execute(
   url = "",
 ): Promise<{ code: unknown; out: string; err: string }> {
   return new Promise((resolve) => {
-    const env = { ...process.env, METAMASTER_URL: url };
+    const env = { ...process.env, ...GO_ENV, METAMASTER_URL: url };
     execFile(program, args, { env, timeout: 150_000 }, (error, out, err) =>
       resolve({ code: error === null ? 0 : error.code, out, err }),
     );

@@ -111,7 +111,8 @@ async function build(program: Program, path: string): Promise<void> {
     await rename(out, path);
   } catch (error) {
     const text = error instanceof Error ? error.message : String(error);
-    throw new Error(`Could not build ${program}: ${text.split("\n").slice(0, 6).join(" | ")}`, {
+    // Go first lists its downloads.
+    throw new Error(`Could not build ${program}: ${text.split("\n").slice(-6).join(" | ")}`, {
       cause: error,
     });
   } finally {

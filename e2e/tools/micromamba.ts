@@ -4,7 +4,6 @@ import { messageOf } from "../../sidecar/src/base/errors.ts";
 import { onPath } from "./apt.ts";
 
 const run = promisify(execFile);
-const INSTALL_MS_MAX = 5 * 60_000;
 
 /**
  * Installs packages of conda-forge into `folder`, which takes seconds where a build takes minutes.
@@ -17,10 +16,11 @@ export async function micromambaInstall(
   if (onPath("micromamba") === undefined) return false;
   const options = ["--yes", "--quiet", "--prefix", folder, "--channel", "conda-forge"];
   try {
-    await run("micromamba", ["create", ...options, ...packages], { timeout: INSTALL_MS_MAX });
+    // No time limit: at idle priority it waits for minutes, and it ends a stalled download itself.
+    await run("micromamba", ["create", ...options, ...packages]);
     return true;
   } catch (error) {
-    const why = messageOf(error).slice(0, 300);
+    const why = messageOf(error).slice(-300);
     console.error(`micromamba can't install ${packages.join(", ")}, so they are built: ${why}`);
     return false;
   }
