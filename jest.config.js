@@ -42,7 +42,7 @@ const notInCi =
         "/scenarios/full/",
         "/third-party\\.cluster\\.test\\.ts$",
         "/outages\\.cluster\\.test\\.ts$",
-        "/e2e/cli/damaged-history\\.test\\.ts$",
+        "/e2e/cli/(damaged-history|shared-outage|backup-store-full)\\.test\\.ts$",
         "/e2e/failover/binlog\\.test\\.ts$",
       ];
 

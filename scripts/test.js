@@ -29,6 +29,8 @@ const SEEDS = 464;
 const SAMPLE_SEEDS = 16;
 /** These cells have each pair of the table's values. */
 const DAMAGE_SEEDS = 216;
+/** It has each group that a command in the documentation names. */
+const BENCH_SAMPLE = "failover,barrier,reply,encryption,requests,successor,restore";
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
 
@@ -49,10 +51,15 @@ const suites = {
   timing: jest("timing", "--runInBand"),
   // With three, so many steps run out of time and are repeated that it takes longer.
   cluster: jest("cluster", "--maxWorkers=2"),
-  sim: simulator("sim", 1, ALL_TESTS ? SEEDS : SEEDS / 2),
+  sim: simulator("sim", 1, ALL_TESTS ? SEEDS : SEEDS / 4),
   damage: simulator("damage", 1, ALL_TESTS ? cells.length : DAMAGE_SEEDS, "--scenario=Damage"),
   bench: {
-    command: ["dist/bench/src/main.js", "--quick", `--summary=${RESULTS}/bench.json`],
+    command: [
+      "dist/bench/src/main.js",
+      "--quick",
+      ...(ALL_TESTS ? [] : [`--only=${BENCH_SAMPLE}`]),
+      `--summary=${RESULTS}/bench.json`,
+    ],
     result: () => JSON.parse(readFileSync(`${RESULTS}/bench.json`, "utf8")),
   },
 };

@@ -1,7 +1,7 @@
 /**
  * `make bench` measures the figures of docs/performance.md. `ARGS="--only failover --quick"`
- * selects a group, and takes so few samples that they only show whether it still runs. CI runs all
- * groups like that. Saves all samples in `bench/results/`.
+ * selects a group, and takes so few samples that they only show whether it still runs. CI runs some
+ * groups like that, and `make all-tests` all. Saves all samples in `bench/results/`.
  */
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";

@@ -1,5 +1,6 @@
 import { beforeAll, expect, jest, test } from "@jest/globals";
 import type { MemberProcess } from "../cli/member-process.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { installMariadb, SqlConnection, startMariadb } from "../failover/mariadb.ts";
 import { buildTestMaster } from "../rocksdb/build-program.ts";
@@ -111,7 +112,7 @@ test.each(ALL_TESTS ? [...sampled, ...others] : sampled)(
   },
 );
 
-test("after an undo, a consumer copies again and continues", async () => {
+slowTest("after an undo, a consumer copies again and continues", async () => {
   if (program === undefined) return;
   const alpha = cluster.member("alpha", { more, lease: "15s" });
   const flags = "--blob --cfs=2 --add-cf=30";

@@ -159,42 +159,51 @@ test("a switchover to a master with a mistyped directory goes back, and no reply
   expect(await listKeys(await alpha.masterUrl())).toEqual(["key"]);
 });
 
-test("a primary whose `.metamaster` is removed stops, says why, and can start again", async () => {
-  const alpha = cluster.member("alpha", { more: "durability: OnSync" });
-  alpha.startKeyValueMaster();
-  await put(await alpha.masterUrl(), "key", "value");
-  rmSync(join(alpha.data, ".metamaster"), { recursive: true, maxRetries: 5 });
-  expect(await alpha.ended).toMatchObject({ code: 1 });
-  expect(alpha.output).toContain("DirectoryRemoved");
-  alpha.startKeyValueMaster();
-  expect(await listKeys(await alpha.masterUrl())).toEqual(["key"]);
-});
+slowTest(
+  "a primary whose `.metamaster` is removed stops, says why, and can start again",
+  async () => {
+    const alpha = cluster.member("alpha", { more: "durability: OnSync" });
+    alpha.startKeyValueMaster();
+    await put(await alpha.masterUrl(), "key", "value");
+    rmSync(join(alpha.data, ".metamaster"), { recursive: true, maxRetries: 5 });
+    expect(await alpha.ended).toMatchObject({ code: 1 });
+    expect(alpha.output).toContain("DirectoryRemoved");
+    alpha.startKeyValueMaster();
+    expect(await listKeys(await alpha.masterUrl())).toEqual(["key"]);
+  },
+);
 
-test("a wrong path in `databases` blocks every write until it is corrected, and no row is lost", async () => {
-  const alpha = cluster.member("alpha");
-  const config = readFileSync(alpha.config, "utf8");
-  writeFileSync(alpha.config, `${config}\ndatabases: [mate]`);
-  alpha.startKeyValueMaster();
-  await alpha.untilRole("Primary");
-  const answer = await fetch(`${await alpha.masterUrl()}/kv/key`, { method: "PUT", body: "value" });
-  expect([answer.status, await answer.text()]).toEqual([
-    503,
-    expect.stringMatching(/barrier failed .*There is no database in .*\/mate yet/),
-  ]);
-  await alpha.untilStatusShows(
-    /^error +There is no database in \S+\/mate yet\. .*correct `dataDirectory` or `databases`/m,
-  );
-  await alpha.stop();
-  writeFileSync(alpha.config, config);
-  alpha.startKeyValueMaster();
-  await put(await alpha.masterUrl(), "later", "value");
-  expect(await listKeys(await alpha.masterUrl())).toEqual(["key", "later"]);
-  const target = join(cluster.root, "restored");
-  expect(await alpha.cli("restore", "--to", target)).toMatchObject({
-    code: 0,
-    out: expect.stringContaining("sequence 2"),
-  });
-});
+slowTest(
+  "a wrong path in `databases` blocks every write until it is corrected, and no row is lost",
+  async () => {
+    const alpha = cluster.member("alpha");
+    const config = readFileSync(alpha.config, "utf8");
+    writeFileSync(alpha.config, `${config}\ndatabases: [mate]`);
+    alpha.startKeyValueMaster();
+    await alpha.untilRole("Primary");
+    const answer = await fetch(`${await alpha.masterUrl()}/kv/key`, {
+      method: "PUT",
+      body: "value",
+    });
+    expect([answer.status, await answer.text()]).toEqual([
+      503,
+      expect.stringMatching(/barrier failed .*There is no database in .*\/mate yet/),
+    ]);
+    await alpha.untilStatusShows(
+      /^error +There is no database in \S+\/mate yet\. .*correct `dataDirectory` or `databases`/m,
+    );
+    await alpha.stop();
+    writeFileSync(alpha.config, config);
+    alpha.startKeyValueMaster();
+    await put(await alpha.masterUrl(), "later", "value");
+    expect(await listKeys(await alpha.masterUrl())).toEqual(["key", "later"]);
+    const target = join(cluster.root, "restored");
+    expect(await alpha.cli("restore", "--to", target)).toMatchObject({
+      code: 0,
+      out: expect.stringContaining("sequence 2"),
+    });
+  },
+);
 
 test("an invalid configuration exits with 2 and lists every problem with its line", async () => {
   const alpha = cluster.member("alpha");

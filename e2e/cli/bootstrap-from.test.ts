@@ -100,7 +100,7 @@ test("a mistyped source founds nothing", async () => {
   expect(readdirSync(join(cluster.root, "b"), { recursive: true })).not.toContain("cluster.json");
 });
 
-test("no member begins without the copy, and a failed bootstrap can be corrected", async () => {
+slowTest("no member begins without the copy, and a failed bootstrap can be corrected", async () => {
   const { rows } = await startClusterA();
   const beta = memberOfB("beta");
   const failed = await beta.cli("bootstrap", "--set", "bootstrap.from.slot=99999");

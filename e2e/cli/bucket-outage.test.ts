@@ -9,7 +9,7 @@ import { newBucket } from "../servers/stores.ts";
 import { listKeys, put, tryPut } from "./key-value.ts";
 import { type MemberOptions } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
-import { ALL_TESTS } from "../tools/all-tests.ts";
+import { ALL_TESTS, variants } from "../tools/all-tests.ts";
 
 jest.setTimeout(300_000);
 
@@ -133,9 +133,9 @@ describe("a bucket folder disappears", () => {
   testOutage(async () => folder());
 });
 
-for (const name of ["versitygw", "fake-gcs-server"] as const) {
+for (const name of variants<ServerName>(["versitygw"], ["fake-gcs-server"])) {
   describeStore(name, `${name} is unreachable`, () => {
-    if (ALL_TESTS || name === "versitygw") testLongOutage(() => server(name));
+    if (ALL_TESTS) testLongOutage(() => server(name));
     testOutage(() => server(name));
   });
 }

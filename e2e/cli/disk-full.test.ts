@@ -91,22 +91,25 @@ slowTest("a standby with a full disk reports it, and catches up once there is sp
   await beta.untilNoError();
 });
 
-test("a standby with a full disk does not take over before it has every acknowledged row", async () => {
-  if (!mountable) return;
-  const alpha = await cluster.start("alpha", "Primary");
-  const beta = cluster.member("beta");
-  const disk = cluster.smallDisk(beta.data, 8);
-  beta.startKeyValueMaster();
-  await beta.untilRole("Standby");
-  const rows = await putRows(await alpha.masterUrl());
-  await untilStatusShowsFull(beta, "Follow");
-  await alpha.end();
-  await sleep(TAKEOVER_MS);
-  expect(await beta.status()).toMatchObject({ ...unable, epoch: 1 });
-  disk.grow(64);
-  await beta.untilRole("Primary");
-  expect(await listKeys(await beta.masterUrl())).toEqual(rows);
-});
+slowTest(
+  "a standby with a full disk does not take over before it has every acknowledged row",
+  async () => {
+    if (!mountable) return;
+    const alpha = await cluster.start("alpha", "Primary");
+    const beta = cluster.member("beta");
+    const disk = cluster.smallDisk(beta.data, 8);
+    beta.startKeyValueMaster();
+    await beta.untilRole("Standby");
+    const rows = await putRows(await alpha.masterUrl());
+    await untilStatusShowsFull(beta, "Follow");
+    await alpha.end();
+    await sleep(TAKEOVER_MS);
+    expect(await beta.status()).toMatchObject({ ...unable, epoch: 1 });
+    disk.grow(64);
+    await beta.untilRole("Primary");
+    expect(await listKeys(await beta.masterUrl())).toEqual(rows);
+  },
+);
 
 test("a member starts although downloads have taken the last byte of its disk", async () => {
   if (!mountable) return;

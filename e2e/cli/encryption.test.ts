@@ -12,6 +12,7 @@ import {
 import { join } from "node:path";
 import { beforeEach, expect, jest, test } from "@jest/globals";
 import { BucketFolder } from "./damaged-bucket.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import type { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -60,43 +61,46 @@ test("an encrypted cluster fails over and restores, and its bucket has no readab
   );
 });
 
-test("a member waits for keys that it lacks, at its first start and after a rotation", async () => {
-  const bucket = join(cluster.root, "bucket");
-  const withKeys = (directory: string): object => ({
-    bucket,
-    environment: { METAMASTER_BUCKET_ENCRYPTION_KEYS_DIRECTORY: directory },
-  });
-  const [first, second] = [join(keys, "1"), join(cluster.root, "2")];
-  const late = join(cluster.root, "late");
-  mkdirSync(late);
-  const alpha = cluster.member("alpha", withKeys(late));
-  alpha.startKeyValueMaster();
-  await alpha.untilProblem(
-    "Sync",
-    "BucketEncryptionKeyInvalid",
-    /late can't be used: it has no files/,
-  );
-  copyFileSync(first, join(late, "1"));
-  await alpha.untilRole("Primary");
-  await put(await alpha.masterUrl(), "a", "1");
-  await alpha.stop();
-  writeFileSync(second, randomBytes(32).toString("base64"));
-  copyFileSync(second, join(late, "2"));
-  alpha.startKeyValueMaster();
-  await alpha.untilRole("Primary");
-  const beta = cluster.member("beta", withKeys(keys));
-  beta.startKeyValueMaster();
-  await beta.untilProblem(
-    "Sync",
-    "BucketEncryptionKeyMissing",
-    /is encrypted with the key [0-9a-f]{16}, which is not in/,
-  );
-  copyFileSync(second, join(keys, "2"));
-  await beta.untilRole("Standby");
-  await alpha.end();
-  await beta.untilRole("Primary");
-  expect(await listKeys(await beta.masterUrl())).toEqual(["a"]);
-});
+slowTest(
+  "a member waits for keys that it lacks, at its first start and after a rotation",
+  async () => {
+    const bucket = join(cluster.root, "bucket");
+    const withKeys = (directory: string): object => ({
+      bucket,
+      environment: { METAMASTER_BUCKET_ENCRYPTION_KEYS_DIRECTORY: directory },
+    });
+    const [first, second] = [join(keys, "1"), join(cluster.root, "2")];
+    const late = join(cluster.root, "late");
+    mkdirSync(late);
+    const alpha = cluster.member("alpha", withKeys(late));
+    alpha.startKeyValueMaster();
+    await alpha.untilProblem(
+      "Sync",
+      "BucketEncryptionKeyInvalid",
+      /late can't be used: it has no files/,
+    );
+    copyFileSync(first, join(late, "1"));
+    await alpha.untilRole("Primary");
+    await put(await alpha.masterUrl(), "a", "1");
+    await alpha.stop();
+    writeFileSync(second, randomBytes(32).toString("base64"));
+    copyFileSync(second, join(late, "2"));
+    alpha.startKeyValueMaster();
+    await alpha.untilRole("Primary");
+    const beta = cluster.member("beta", withKeys(keys));
+    beta.startKeyValueMaster();
+    await beta.untilProblem(
+      "Sync",
+      "BucketEncryptionKeyMissing",
+      /is encrypted with the key [0-9a-f]{16}, which is not in/,
+    );
+    copyFileSync(second, join(keys, "2"));
+    await beta.untilRole("Standby");
+    await alpha.end();
+    await beta.untilRole("Primary");
+    expect(await listKeys(await beta.masterUrl())).toEqual(["a"]);
+  },
+);
 
 /** A stopped cluster with one row and a large extra file. All have the same name and key. */
 async function stoppedCluster(name: string): Promise<MemberProcess> {
@@ -110,39 +114,45 @@ async function stoppedCluster(name: string): Promise<MemberProcess> {
   return member;
 }
 
-test("objects reveal no digest, and are refused under another URL unless the first one is named", async () => {
-  const [ours, theirs] = await Promise.all([stoppedCluster("ours"), stoppedCluster("theirs")]);
-  const [bucket, source] = [join(cluster.root, "ours-bucket"), join(cluster.root, "theirs-bucket")];
-  const folder = new BucketFolder(bucket);
-  const digest = createHash("sha256").update(PIN).digest();
-  expect(folder.keys("tables", /_extra/)).toHaveLength(1);
-  for (const key of folder.keys("")) {
-    const seen = Buffer.concat([Buffer.from(key), readFileSync(folder.file(key))]);
-    const secrets = [digest.subarray(0, 8), digest.toString("hex").slice(0, 16), "alice"];
-    expect([key, secrets.filter((secret) => seen.includes(secret))]).toEqual([key, []]);
-  }
+slowTest(
+  "objects reveal no digest, and are refused under another URL unless the first one is named",
+  async () => {
+    const [ours, theirs] = await Promise.all([stoppedCluster("ours"), stoppedCluster("theirs")]);
+    const [bucket, source] = [
+      join(cluster.root, "ours-bucket"),
+      join(cluster.root, "theirs-bucket"),
+    ];
+    const folder = new BucketFolder(bucket);
+    const digest = createHash("sha256").update(PIN).digest();
+    expect(folder.keys("tables", /_extra/)).toHaveLength(1);
+    for (const key of folder.keys("")) {
+      const seen = Buffer.concat([Buffer.from(key), readFileSync(folder.file(key))]);
+      const secrets = [digest.subarray(0, 8), digest.toString("hex").slice(0, 16), "alice"];
+      expect([key, secrets.filter((secret) => seen.includes(secret))]).toEqual([key, []]);
+    }
 
-  rmSync(bucket, { recursive: true });
-  cpSync(source, bucket, { recursive: true });
-  const original = `--set=bucket.originalUrl=file://${source}`;
-  const restore = ["restore", "--to", join(cluster.root, "restored")];
-  for (const command of [restore, ["verify", "--deep"], ["log", "list"], ["snapshot", "list"]]) {
-    const refused = { code: 1, err: expect.stringContaining(`was created at file://${source}.`) };
-    expect(await ours.cli(...command)).toMatchObject(refused);
-    expect(await ours.cli(...command, original)).toMatchObject({ code: 0 });
-  }
+    rmSync(bucket, { recursive: true });
+    cpSync(source, bucket, { recursive: true });
+    const original = `--set=bucket.originalUrl=file://${source}`;
+    const restore = ["restore", "--to", join(cluster.root, "restored")];
+    for (const command of [restore, ["verify", "--deep"], ["log", "list"], ["snapshot", "list"]]) {
+      const refused = { code: 1, err: expect.stringContaining(`was created at file://${source}.`) };
+      expect(await ours.cli(...command)).toMatchObject(refused);
+      expect(await ours.cli(...command, original)).toMatchObject({ code: 0 });
+    }
 
-  const { environment } = theirs;
-  const fresh = cluster.member("fresh", { bucket, environment });
-  for (const [member, code] of [
-    [ours, "ForeignCluster"],
-    [fresh, "ClusterCopied"],
-  ] as const) {
-    member.startKeyValueMaster();
-    expect(await member.untilRole("Halted")).toMatchObject({ halt: { code } });
-    await member.end();
-  }
-  fresh.environment = { ...environment, METAMASTER_BUCKET_ORIGINAL_URL: `file://${source}` };
-  fresh.startKeyValueMaster();
-  expect(await listKeys(await fresh.masterUrl())).toEqual(["theirs"]);
-});
+    const { environment } = theirs;
+    const fresh = cluster.member("fresh", { bucket, environment });
+    for (const [member, code] of [
+      [ours, "ForeignCluster"],
+      [fresh, "ClusterCopied"],
+    ] as const) {
+      member.startKeyValueMaster();
+      expect(await member.untilRole("Halted")).toMatchObject({ halt: { code } });
+      await member.end();
+    }
+    fresh.environment = { ...environment, METAMASTER_BUCKET_ORIGINAL_URL: `file://${source}` };
+    fresh.startKeyValueMaster();
+    expect(await listKeys(await fresh.masterUrl())).toEqual(["theirs"]);
+  },
+);

@@ -2,6 +2,7 @@ import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
 import { put } from "./key-value.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
@@ -89,20 +90,23 @@ test("a member halts at the bucket of another cluster until its configuration is
   await expectPrimary(alpha, 2);
 });
 
-test("a member halts at an emptied bucket and continues by itself once the objects are back", async () => {
-  const alpha = cluster.member("alpha");
-  await writeRowAndStop(alpha);
-  const [bucket, aside] = [join(cluster.root, "bucket"), join(cluster.root, "aside")];
-  renameSync(bucket, aside);
-  mkdirSync(bucket);
-  alpha.startKeyValueMaster();
-  await expectHalted(alpha, "ForeignCluster", "ClusterMissing");
-  rmSync(bucket, { recursive: true });
-  renameSync(aside, bucket);
-  await expectPrimary(alpha, 2);
-});
+slowTest(
+  "a member halts at an emptied bucket and continues by itself once the objects are back",
+  async () => {
+    const alpha = cluster.member("alpha");
+    await writeRowAndStop(alpha);
+    const [bucket, aside] = [join(cluster.root, "bucket"), join(cluster.root, "aside")];
+    renameSync(bucket, aside);
+    mkdirSync(bucket);
+    alpha.startKeyValueMaster();
+    await expectHalted(alpha, "ForeignCluster", "ClusterMissing");
+    rmSync(bucket, { recursive: true });
+    renameSync(aside, bucket);
+    await expectPrimary(alpha, 2);
+  },
+);
 
-test("a member halts when it excludes its only database, until that is corrected", async () => {
+slowTest("a member halts when it excludes its only database, until that is corrected", async () => {
   const alpha = cluster.member("alpha");
   await writeRowAndStop(alpha);
   const restoreConfig = reconfigure(alpha, "failover:", "exclude: [meta]\nfailover:");

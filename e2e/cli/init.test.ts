@@ -188,34 +188,37 @@ require("node:http").createServer((request, response) => response.end())
   .once("request", () => setTimeout(require("node:fs").writeFileSync, 500, "data/marker", "ok"))
   .listen(process.argv[1], "127.0.0.1")`;
 
-test("after one write without a sync, init chooses OnSync and the status calls it protected", async () => {
-  const tools = await requireRocksdbTools("metamaster init");
-  if (tools === undefined) return;
-  const port = await freePort();
-  const writer = `${await buildTestMaster(tools)} write data/meta --sync --rate=20`;
-  const a = machine("a", `${process.execPath} -e '${MARKING_SERVER}' ${port} &\nexec ${writer}`);
-  const [initLine, runLine] = documented();
-  const init = new Shell(a, initLine);
-  await init.until("it listens", () => init.err.includes("listens on"));
-  await init.until(
-    "it answers",
-    async () => (await tryPut(`http://127.0.0.1:${port}`, "k", "v")) === 200,
-  );
-  await init.until("it has written", () => existsSync(join(a, "data/marker")));
-  await init.until(ENOUGH, () => init.err.includes(ENOUGH));
-  init.child.stdin.write("\n");
-  expect([await init.code, init.err]).toEqual([0, init.err]);
-  expect(init.out).toMatch(/marker: /);
-  expect(init.out).toMatch(/^durability +OnSync/m);
-  expect(init.out).not.toContain("NOT PROTECTED");
-  expect(init.out).toMatch(/^Writes will be protected, if/m);
+slowTest(
+  "after one write without a sync, init chooses OnSync and the status calls it protected",
+  async () => {
+    const tools = await requireRocksdbTools("metamaster init");
+    if (tools === undefined) return;
+    const port = await freePort();
+    const writer = `${await buildTestMaster(tools)} write data/meta --sync --rate=20`;
+    const a = machine("a", `${process.execPath} -e '${MARKING_SERVER}' ${port} &\nexec ${writer}`);
+    const [initLine, runLine] = documented();
+    const init = new Shell(a, initLine);
+    await init.until("it listens", () => init.err.includes("listens on"));
+    await init.until(
+      "it answers",
+      async () => (await tryPut(`http://127.0.0.1:${port}`, "k", "v")) === 200,
+    );
+    await init.until("it has written", () => existsSync(join(a, "data/marker")));
+    await init.until(ENOUGH, () => init.err.includes(ENOUGH));
+    init.child.stdin.write("\n");
+    expect([await init.code, init.err]).toEqual([0, init.err]);
+    expect(init.out).toMatch(/marker: /);
+    expect(init.out).toMatch(/^durability +OnSync/m);
+    expect(init.out).not.toContain("NOT PROTECTED");
+    expect(init.out).toMatch(/^Writes will be protected, if/m);
 
-  await new Shell(a, runLine).until("writes are protected", async () => {
-    const status = new Shell(a, "metamaster status");
-    await status.code;
-    return /^durability +OnSync/m.test(status.out);
-  });
-});
+    await new Shell(a, runLine).until("writes are protected", async () => {
+      const status = new Shell(a, "metamaster status");
+      await status.code;
+      return /^durability +OnSync/m.test(status.out);
+    });
+  },
+);
 
 test.each([
   ["gets no write", keyValueMaster(0), "NothingObserved"],

@@ -2,6 +2,7 @@ import { copyFileSync, existsSync, globSync, mkdirSync, readdirSync, writeFileSy
 import { dirname, join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
 import { until } from "../tools/wait.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { put } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -19,7 +20,7 @@ async function writeTo(member: MemberProcess, row: string): Promise<void> {
   await put(await member.masterUrl(), row, "1");
 }
 
-test("a switchover or a kill without unshipped writes quarantines no files", async () => {
+slowTest("a switchover or a kill without unshipped writes quarantines no files", async () => {
   const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
   alpha.startKeyValueMaster();
   await writeTo(alpha, "first");

@@ -124,13 +124,10 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     return { member, rows: 3, codes: [0, 8] };
   }
 
-  // In CI each role gets one of the two signals.
-  const stopped: readonly (readonly [string, HoldInRole])[] = [
+  const roles: readonly (readonly [string, HoldInRole])[] = [
+    ["is fencing", fenced],
     ["waits for its bucket", starting],
     ["is syncing", syncing],
-    ["is fencing", fenced],
-  ];
-  const killed: typeof stopped = [
     ["is a standby", standby],
     ["is promoting", promoting],
     ["is primary", primary],
@@ -145,7 +142,7 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     await put(await member.masterUrl(), "later", "on");
   }
 
-  test.each(variants(stopped, killed))(
+  test.each(variants(roles.slice(0, 1), roles.slice(1)))(
     "SIGTERM stops a member that %s, and no row is lost",
     async (_, hold) => {
       const { member, rows, codes } = await hold();
@@ -157,7 +154,7 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     },
   );
 
-  test.each(variants(killed, stopped))(
+  test.each(variants(roles.slice(-2), roles.slice(0, -2)))(
     "SIGKILL of a member that %s loses no row",
     async (_, hold) => {
       const { member, rows } = await hold();
@@ -214,33 +211,36 @@ describeStore("versitygw", "signals in a cluster with rows", () => {
     expect(await alpha.status()).toMatchObject({ role: "Primary", epoch });
   });
 
-  test("a member and a copy of its data directory don't both run, and no acknowledged row is lost", async () => {
-    const alpha = await startPrimary();
-    await alpha.stop();
-    const copy = make("copy", "direct");
-    rmSync(copy.data, { recursive: true, force: true });
-    cpSync(alpha.data, copy.data, { recursive: true });
-    writeFileSync(
-      copy.config,
-      readFileSync(copy.config, "utf8").replace("member: copy", "member: alpha"),
-    );
-    alpha.startKeyValueMaster();
-    await alpha.untilRole("Primary");
-    await put(await alpha.masterUrl(), "after", "1");
-    copy.startKeyValueMaster();
-    await until(
-      "one of the two has halted",
-      async () =>
-        (await copy.status())?.["role"] === "Halted" ||
-        (await alpha.status())?.["role"] === "Halted",
-      { details: () => `${alpha.output}\n${copy.output}` },
-    );
-    for (const member of [alpha, copy]) await member.end();
-    const fresh = make("fresh", "direct");
-    fresh.startKeyValueMaster();
-    await fresh.untilRole("Primary");
-    expect(await listKeys(await fresh.masterUrl())).toEqual(
-      expect.arrayContaining(["row0", "row1", "row2", "after"]),
-    );
-  });
+  slowTest(
+    "a member and a copy of its data directory don't both run, and no acknowledged row is lost",
+    async () => {
+      const alpha = await startPrimary();
+      await alpha.stop();
+      const copy = make("copy", "direct");
+      rmSync(copy.data, { recursive: true, force: true });
+      cpSync(alpha.data, copy.data, { recursive: true });
+      writeFileSync(
+        copy.config,
+        readFileSync(copy.config, "utf8").replace("member: copy", "member: alpha"),
+      );
+      alpha.startKeyValueMaster();
+      await alpha.untilRole("Primary");
+      await put(await alpha.masterUrl(), "after", "1");
+      copy.startKeyValueMaster();
+      await until(
+        "one of the two has halted",
+        async () =>
+          (await copy.status())?.["role"] === "Halted" ||
+          (await alpha.status())?.["role"] === "Halted",
+        { details: () => `${alpha.output}\n${copy.output}` },
+      );
+      for (const member of [alpha, copy]) await member.end();
+      const fresh = make("fresh", "direct");
+      fresh.startKeyValueMaster();
+      await fresh.untilRole("Primary");
+      expect(await listKeys(await fresh.masterUrl())).toEqual(
+        expect.arrayContaining(["row0", "row1", "row2", "after"]),
+      );
+    },
+  );
 });

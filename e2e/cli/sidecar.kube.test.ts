@@ -107,7 +107,7 @@ test("with HoldStart, the switchover annotation moves the leadership and replace
   expect(await pods.uidOf(BETA)).toBe(beta.uid);
 });
 
-test("a refused switchover is reported on the pod and changes nothing", async () => {
+slowTest("a refused switchover is reported on the pod and changes nothing", async () => {
   const alpha = await run(ALPHA, "Primary");
   const { pid } = alpha.master;
   const refusal = async (text: string): Promise<boolean> => {
@@ -265,16 +265,19 @@ function reportRestarts(pod: string, restarts: Readonly<Record<string, number>>)
   return server.kubectl(["patch", "pod", pod, "--subresource=status", "--type=merge", "-p", patch]);
 }
 
-test("a standby replaces its pod when its sidecar and its watchdog have both restarted", async () => {
-  const alpha = await run(ALPHA, "Primary", "60s");
-  const beta = await run(BETA, "Standby", "60s");
-  await reportRestarts(ALPHA, { "metamaster-watchdog": 1, metamaster: 1 });
-  await reportRestarts(BETA, { "metamaster-watchdog": 0, metamaster: 3 });
-  await put(await alpha.member.masterUrl(), "a", "1");
-  await reportRestarts(BETA, { "metamaster-watchdog": 1, metamaster: 3 });
-  await pods.untilDeleted(BETA, beta.uid, () => beta.member.output);
-  expect(beta.member.output).toContain(
-    "were both restarted, replacing it before it becomes primary",
-  );
-  expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
-});
+slowTest(
+  "a standby replaces its pod when its sidecar and its watchdog have both restarted",
+  async () => {
+    const alpha = await run(ALPHA, "Primary", "60s");
+    const beta = await run(BETA, "Standby", "60s");
+    await reportRestarts(ALPHA, { "metamaster-watchdog": 1, metamaster: 1 });
+    await reportRestarts(BETA, { "metamaster-watchdog": 0, metamaster: 3 });
+    await put(await alpha.member.masterUrl(), "a", "1");
+    await reportRestarts(BETA, { "metamaster-watchdog": 1, metamaster: 3 });
+    await pods.untilDeleted(BETA, beta.uid, () => beta.member.output);
+    expect(beta.member.output).toContain(
+      "were both restarted, replacing it before it becomes primary",
+    );
+    expect(await pods.uidOf(ALPHA)).toBe(alpha.uid);
+  },
+);

@@ -171,7 +171,7 @@ test.each(variants<NodeJS.Signals>(["SIGSTOP"], ["SIGKILL"]))(
   },
 );
 
-test("sidecar and watchdog are killed together: a new watchdog stops the master", async () => {
+slowTest("sidecar and watchdog are killed together: a new watchdog stops the master", async () => {
   const a = await primary("alpha", { lease: "6s" });
   const b = pod("beta", { lease: "6s" });
   await b.member.untilRole("Standby");
@@ -200,7 +200,7 @@ slowTest(
   },
 );
 
-test("a standby without a watchdog is ineligible until the watchdog is back", async () => {
+slowTest("a standby without a watchdog is ineligible until the watchdog is back", async () => {
   const a = await primary("alpha", { lease: "3s" });
   const b = pod("beta", { lease: "3s" });
   await b.member.untilRole("Standby");

@@ -2,6 +2,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { expect, jest, test } from "@jest/globals";
 import { freePort } from "../tools/free-port.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import { KV_MASTER, METAMASTER } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
@@ -26,30 +27,33 @@ test("a switchover to a master that crashes fails, and the old primary serves ag
   expect(beta.output).not.toContain("Restarting the master");
 });
 
-test("a master that computes for three times `health.startupTimeout` serves, and an idle one is ended", async () => {
-  // The master competes with the members for the processor.
-  const lease = "15s";
-  const alpha = await cluster.start("alpha", "Primary", { lease });
-  const port = await freePort();
-  const more = `health: { tcp: "127.0.0.1:${port}", startupTimeout: 4s }`;
-  const beta = cluster.member("beta", { more, lease });
-  const compute = `${process.execPath} -e 'while (performance.now() < 12000);'`;
-  const serve = `${process.execPath} ${KV_MASTER} --db ${beta.database} --port ${port}`;
-  beta.start("sh", "-c", `${compute}; exec ${serve}`);
-  const idle = cluster.member("idle", {
-    lease,
-    bucket: `${cluster.root}/other`,
-    more: `health: { tcp: "127.0.0.1:1", startupTimeout: 4s }`,
-  });
-  idle.start("sleep", "1000");
-  await beta.untilRole("Standby");
+slowTest(
+  "a master that computes for three times `health.startupTimeout` serves, and an idle one is ended",
+  async () => {
+    // The master competes with the members for the processor.
+    const lease = "15s";
+    const alpha = await cluster.start("alpha", "Primary", { lease });
+    const port = await freePort();
+    const more = `health: { tcp: "127.0.0.1:${port}", startupTimeout: 4s }`;
+    const beta = cluster.member("beta", { more, lease });
+    const compute = `${process.execPath} -e 'while (performance.now() < 12000);'`;
+    const serve = `${process.execPath} ${KV_MASTER} --db ${beta.database} --port ${port}`;
+    beta.start("sh", "-c", `${compute}; exec ${serve}`);
+    const idle = cluster.member("idle", {
+      lease,
+      bucket: `${cluster.root}/other`,
+      more: `health: { tcp: "127.0.0.1:1", startupTimeout: 4s }`,
+    });
+    idle.start("sleep", "1000");
+    await beta.untilRole("Standby");
 
-  const { code, err } = await alpha.cli("switchover");
-  expect(err).toMatch(/^(Waiting for the switchover .*\n)+$/);
-  expect(code).toBe(0);
-  expect(await beta.status()).toMatchObject({ role: "Primary", epoch: 2, masterRestarts: 0 });
-  await idle.untilLogs("made no progress for 4 s");
-});
+    const { code, err } = await alpha.cli("switchover");
+    expect(err).toMatch(/^(Waiting for the switchover .*\n)+$/);
+    expect(code).toBe(0);
+    expect(await beta.status()).toMatchObject({ role: "Primary", epoch: 2, masterRestarts: 0 });
+    await idle.untilLogs("made no progress for 4 s");
+  },
+);
 
 const canMountFuse =
   existsSync("/dev/fuse") && spawnSync("unshare", ["--mount", "true"]).status === 0;

@@ -55,7 +55,7 @@ const nameOf = (cell: Cell): string => Object.values(cell).join(" ");
 const isReal = ({ file, place }: Cell): boolean => file !== "ExtraFile" || place !== "Primary";
 const chosen =
   pattern === undefined
-    ? variants(sample, moreWals)
+    ? variants(sample.slice(0, 3), [...sample.slice(3), ...moreWals])
     : cells.filter((cell) => isReal(cell) && new RegExp(pattern).test(nameOf(cell)));
 
 const NOTE = "The master never changes this file.\n".repeat(20);

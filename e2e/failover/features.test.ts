@@ -135,8 +135,8 @@ async function loseEachAfterPromotion(
 
 test.each(
   variants(
-    ["--cfs=3 --track-wals", "--cfs=3 --no-flush-on-open --wal-compression"],
-    ["--absolute-consistency", "--cfs=3 --2pc"],
+    ["--cfs=3 --no-flush-on-open --wal-compression"],
+    ["--cfs=3 --track-wals", "--absolute-consistency", "--cfs=3 --2pc"],
   ),
 )(
   "machines that are lost right after their promotion lose no acknowledged row (%s)",

@@ -5,6 +5,7 @@ import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 import { beforeAll, expect, jest, test } from "@jest/globals";
 import type { MemberProcess } from "../cli/member-process.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { buildStaticTestMaster, buildTestMaster } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
@@ -171,7 +172,7 @@ test("a primary that was frozen past its lease acknowledges nothing when it wake
   expect(progressOf(standby).opens.at(-1)).toBeGreaterThanOrEqual(progressOf(old).acknowledged);
 });
 
-test("a planned switchover doesn't wait for a sync", async () => {
+slowTest("a planned switchover doesn't wait for a sync", async () => {
   if (program === undefined) return;
   const [old, standby] = await startPair();
   expect(await old.cli("switchover")).toMatchObject({ code: 0 });
@@ -206,17 +207,21 @@ test("the status says why acknowledged writes are not protected", async () => {
   await until("the log says why", () => /can be lost.*LD_PRELOAD/.test(bare.output));
 });
 
-test("a statically linked master is reported, with the advice to use OnReply", async () => {
-  const tools = await requireRocksdbTools("durability: OnSync");
-  if (tools === undefined) return;
-  const linked = await buildStaticTestMaster(tools);
-  const member = cluster.member("alpha", { more, lease: "30s" });
-  member.start(linked, "write", member.database, "--sync", "--rate=50");
-  await untilProtected(member, "LibraryNotLoaded");
-  const advice = "statically linked, use `durability: OnReply`";
-  expect((await member.cli("status")).out).toContain(advice);
-  await member.untilLogs(advice);
-}, 300_000);
+slowTest(
+  "a statically linked master is reported, with the advice to use OnReply",
+  async () => {
+    const tools = await requireRocksdbTools("durability: OnSync");
+    if (tools === undefined) return;
+    const linked = await buildStaticTestMaster(tools);
+    const member = cluster.member("alpha", { more, lease: "30s" });
+    member.start(linked, "write", member.database, "--sync", "--rate=50");
+    await untilProtected(member, "LibraryNotLoaded");
+    const advice = "statically linked, use `durability: OnReply`";
+    expect((await member.cli("status")).out).toContain(advice);
+    await member.untilLogs(advice);
+  },
+  300_000,
+);
 
 test("a master with existing rows isn't blocked by the first upload, and is protected after it", async () => {
   if (program === undefined) return;

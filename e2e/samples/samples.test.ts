@@ -2,6 +2,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, jest, test } from "@jest/globals";
 import { sha256Hex } from "../../sidecar/src/base/sha256.ts";
+import { variants } from "../tools/all-tests.ts";
 import { linesAfter, outputOf } from "../changes/change-lines.ts";
 import { put } from "../cli/key-value.ts";
 import type { MemberProcess } from "../cli/member-process.ts";
@@ -70,13 +71,13 @@ describe.each(releases())("what %s wrote", (release) => {
     });
   });
 
-  test.each([
-    ["primary", "alpha"],
-    ["successor", "beta"],
-  ])("the %s's directory gives back the row that only the tails have", async (_, name) => {
-    const member = open("crashed", name);
-    member.startKeyValueMaster();
-    await expectServed(member, sample.crashed);
-    expect(member.output).not.toMatch(/is damaged/);
-  });
+  test.each(variants([["primary", "alpha"]], [["successor", "beta"]]))(
+    "the %s's directory gives back the row that only the tails have",
+    async (_, name) => {
+      const member = open("crashed", name);
+      member.startKeyValueMaster();
+      await expectServed(member, sample.crashed);
+      expect(member.output).not.toMatch(/is damaged/);
+    },
+  );
 });

@@ -1,6 +1,7 @@
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { OperatorFixture, type Json } from "./testing/operator-fixture.ts";
+import { slowTest } from "../../e2e/tools/slow-test.ts";
 
 let fixture: OperatorFixture;
 
@@ -226,72 +227,78 @@ test("while the spec is invalid, nothing is applied, and the running members are
   await fixture.untilCondition("Degraded", /^(?!.*spec\.sidecar\.tls)/);
 });
 
-test("a rejected template is retried ever less often, and a drained primary still hands over", async () => {
-  const { name, server, operator } = fixture;
-  await fixture.apply();
-  const node = await startOnNode();
-  const template = async (): Promise<unknown> => (await fixture.statefulSet()).spec?.template;
-  const before = await template();
-  await fixture.apply({ ...fixture.template({}, { volums: [] }), dataDirectory: "/elsewhere" });
-  await fixture.untilCondition("Degraded", /^True SpecNotApplied StatefulSet /);
-  expect(await template()).toEqual(before);
-  await server.kubectl(["cordon", node]);
-  await fixture.until("a switchover is requested", isSwitchoverRequested);
-  await fixture.untilCondition(
-    "Progressing",
-    new RegExp(`^True SwitchingOver Switching over to ${name}-1`),
-  );
-  await sleep(4000);
-  const { writes } = operator.writer;
-  await sleep(10_000);
-  expect(operator.writer.writes - writes).toBeLessThan(6);
-  expect(await eventsWith("SpecNotApplied")).toHaveLength(1);
-  await fixture.apply(fixture.template({ image: "another" }));
-  await fixture.until(
-    "the corrected template is accepted at once",
-    async () => (await fixture.cluster()).status?.rollout?.state === "Preparing",
-  );
-});
+slowTest(
+  "a rejected template is retried ever less often, and a drained primary still hands over",
+  async () => {
+    const { name, server, operator } = fixture;
+    await fixture.apply();
+    const node = await startOnNode();
+    const template = async (): Promise<unknown> => (await fixture.statefulSet()).spec?.template;
+    const before = await template();
+    await fixture.apply({ ...fixture.template({}, { volums: [] }), dataDirectory: "/elsewhere" });
+    await fixture.untilCondition("Degraded", /^True SpecNotApplied StatefulSet /);
+    expect(await template()).toEqual(before);
+    await server.kubectl(["cordon", node]);
+    await fixture.until("a switchover is requested", isSwitchoverRequested);
+    await fixture.untilCondition(
+      "Progressing",
+      new RegExp(`^True SwitchingOver Switching over to ${name}-1`),
+    );
+    await sleep(4000);
+    const { writes } = operator.writer;
+    await sleep(10_000);
+    expect(operator.writer.writes - writes).toBeLessThan(6);
+    expect(await eventsWith("SpecNotApplied")).toHaveLength(1);
+    await fixture.apply(fixture.template({ image: "another" }));
+    await fixture.until(
+      "the corrected template is accepted at once",
+      async () => (await fixture.cluster()).status?.rollout?.state === "Preparing",
+    );
+  },
+);
 
 const switchoverEvents = async (): Promise<string[]> =>
   (await fixture.events()).filter((event) => /^(Switchover|ChangeBlocked)/.test(event)).toSorted();
 
-test("a switchover that is refused several times is reported once for each reason", async () => {
-  const { name, server } = fixture;
-  await fixture.apply({ switchover: { target: `${name}-1` } });
-  await fixture.startMembers(2);
-  const refuse = async (reason: string): Promise<void> => {
-    await fixture.until("the switchover is requested", isSwitchoverRequested);
-    const annotations = [
-      "metamaster.io/switchover-to-",
-      `metamaster.io/switchover-refused=${reason}`,
-    ];
-    await server.kubectl(["annotate", "pod", `${name}-0`, ...annotations]);
-  };
-  const request = `SwitchoverRequested Switching over to ${name}-1, as requested in spec.switchover.`;
-  const refusal = (reason: string): string =>
-    `ChangeBlocked The primary refuses to switch over to ${name}-1: ${reason}. The operator repeats the request every 30 s.`;
-  await refuse("no");
-  await fixture.until(
-    "the refusal is reported",
-    async () => (await switchoverEvents()).length === 2,
-  );
-  await fixture.untilCondition("Progressing", /^True ChangeBlocked .*: no\. The operator/);
-  const { resourceVersion } = (await fixture.cluster()).metadata;
-  await sleep(20_000);
-  await refuse("no");
-  await sleep(5000);
-  expect(await switchoverEvents()).toEqual([refusal("no"), request]);
-  expect((await fixture.cluster()).metadata.resourceVersion).toBe(resourceVersion);
-  await sleep(15_000);
-  await refuse("never");
-  await fixture.until(
-    "the other reason is reported",
-    async () => (await switchoverEvents()).length === 3,
-  );
-  expect(await switchoverEvents()).toEqual([refusal("never"), refusal("no"), request]);
-  await fixture.untilCondition("Progressing", /: never\. The operator/);
-});
+slowTest(
+  "a switchover that is refused several times is reported once for each reason",
+  async () => {
+    const { name, server } = fixture;
+    await fixture.apply({ switchover: { target: `${name}-1` } });
+    await fixture.startMembers(2);
+    const refuse = async (reason: string): Promise<void> => {
+      await fixture.until("the switchover is requested", isSwitchoverRequested);
+      const annotations = [
+        "metamaster.io/switchover-to-",
+        `metamaster.io/switchover-refused=${reason}`,
+      ];
+      await server.kubectl(["annotate", "pod", `${name}-0`, ...annotations]);
+    };
+    const request = `SwitchoverRequested Switching over to ${name}-1, as requested in spec.switchover.`;
+    const refusal = (reason: string): string =>
+      `ChangeBlocked The primary refuses to switch over to ${name}-1: ${reason}. The operator repeats the request every 30 s.`;
+    await refuse("no");
+    await fixture.until(
+      "the refusal is reported",
+      async () => (await switchoverEvents()).length === 2,
+    );
+    await fixture.untilCondition("Progressing", /^True ChangeBlocked .*: no\. The operator/);
+    const { resourceVersion } = (await fixture.cluster()).metadata;
+    await sleep(20_000);
+    await refuse("no");
+    await sleep(5000);
+    expect(await switchoverEvents()).toEqual([refusal("no"), request]);
+    expect((await fixture.cluster()).metadata.resourceVersion).toBe(resourceVersion);
+    await sleep(15_000);
+    await refuse("never");
+    await fixture.until(
+      "the other reason is reported",
+      async () => (await switchoverEvents()).length === 3,
+    );
+    expect(await switchoverEvents()).toEqual([refusal("never"), refusal("no"), request]);
+    await fixture.untilCondition("Progressing", /: never\. The operator/);
+  },
+);
 
 /** The volume of a member with 10Gi. */
 async function createVolume(ordinal: number, requested: string): Promise<string> {
@@ -322,31 +329,38 @@ test("a volume that can't grow is reported once, and not requested again and aga
   expect(await eventsWith("ResourceRefused")).toHaveLength(1);
 });
 
-test("a volume that is growing, or whose storage rejects that, is shown in the conditions", async () => {
-  await fixture.apply();
-  await fixture.startMembers(3);
-  await fixture.untilCondition("Progressing", /^False AsExpected/);
-  const volume = await createVolume(1, "20Gi");
-  const setState = async (storage: string, types: readonly string[]): Promise<void> => {
-    const conditions = types.map((type) => ({ type, status: "True", message: "as it is" }));
-    await fixture.patchStatus("pvc", volume, { phase: "Bound", capacity: { storage }, conditions });
-  };
-  await setState("10Gi", ["FileSystemResizePending"]);
-  const state = `${volume} has 10Gi of 20Gi`;
-  await fixture.untilCondition(
-    "Progressing",
-    new RegExp(`^True Updating ${state}: its file system`),
-  );
-  await sleep(1000);
-  await fixture.expectNoWrites(12_000);
-  await setState("10Gi", ["ControllerResizeError"]);
-  const rejected = new RegExp(`^True ResourceRefused ${state}: as it is`);
-  await fixture.untilCondition("Degraded", rejected);
-  expect(await fixture.events()).toContain(`ResourceRefused ${state}: as it is`);
-  await setState("20Gi", []);
-  await fixture.untilCondition("Degraded", /^False AsExpected/);
-  expect(await fixture.condition("Progressing")).toMatch(/^False AsExpected/);
-});
+slowTest(
+  "a volume that is growing, or whose storage rejects that, is shown in the conditions",
+  async () => {
+    await fixture.apply();
+    await fixture.startMembers(3);
+    await fixture.untilCondition("Progressing", /^False AsExpected/);
+    const volume = await createVolume(1, "20Gi");
+    const setState = async (storage: string, types: readonly string[]): Promise<void> => {
+      const conditions = types.map((type) => ({ type, status: "True", message: "as it is" }));
+      await fixture.patchStatus("pvc", volume, {
+        phase: "Bound",
+        capacity: { storage },
+        conditions,
+      });
+    };
+    await setState("10Gi", ["FileSystemResizePending"]);
+    const state = `${volume} has 10Gi of 20Gi`;
+    await fixture.untilCondition(
+      "Progressing",
+      new RegExp(`^True Updating ${state}: its file system`),
+    );
+    await sleep(1000);
+    await fixture.expectNoWrites(12_000);
+    await setState("10Gi", ["ControllerResizeError"]);
+    const rejected = new RegExp(`^True ResourceRefused ${state}: as it is`);
+    await fixture.untilCondition("Degraded", rejected);
+    expect(await fixture.events()).toContain(`ResourceRefused ${state}: as it is`);
+    await setState("20Gi", []);
+    await fixture.untilCondition("Degraded", /^False AsExpected/);
+    expect(await fixture.condition("Progressing")).toMatch(/^False AsExpected/);
+  },
+);
 
 test("events say why a drain is blocked, and why a pod is replaced", async () => {
   const { name, server } = fixture;

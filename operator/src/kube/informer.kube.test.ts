@@ -1,6 +1,7 @@
 import { CoreV1Api, KubeConfig } from "@kubernetes/client-node";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { startApiServer, type ApiServer } from "../../../e2e/cluster/api-server.ts";
+import { slowTest } from "../../../e2e/tools/slow-test.ts";
 import { SystemClock } from "../../../sidecar/src/base/system/system-clock.ts";
 import { silent } from "../../../sidecar/src/base/testing/silent-logger.ts";
 import { withSharedConnections } from "./connections.ts";
@@ -18,7 +19,7 @@ afterAll(async () => {
   await server?.stop();
 });
 
-test("a quiet watch receives bookmarks with newer versions", async () => {
+slowTest("a quiet watch receives bookmarks with newer versions", async () => {
   const kubeConfig = new KubeConfig();
   kubeConfig.loadFromFile(server.kubeconfig);
   const path = "/api/v1/namespaces/default/configmaps";
