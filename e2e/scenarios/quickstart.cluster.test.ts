@@ -6,6 +6,7 @@ import { secretKey } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { IMAGE, MASTER_IMAGE } from "./images.ts";
 import { applySecret } from "./meta-cluster.ts";
+import { outputOf } from "./backups/backup-runs.ts";
 import { checkHistoryCommands } from "./plugin-history.ts";
 import { loadStoreImage, runQuickStartScript } from "./quick-start-scripts.ts";
 import { setUpTestBed } from "./test-bed.ts";
@@ -139,8 +140,7 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
       return result.code === 0 ? result.out : result.err;
     });
     expect(switched).toMatch(new RegExp(`^${target} is primary after`));
-    const { out, err } = await plugin.run("checkpoint", "meta");
-    expect(out || err).toContain("checkpoint written at slot");
+    expect(await outputOf(plugin, "checkpoint", "meta")).toContain("checkpoint written at slot");
     await checkHistoryCommands(cluster, plugin, target);
     const plan = await plugin.run(
       "restore",
