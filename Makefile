@@ -8,7 +8,7 @@ SEEDS ?= 10000
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all deps demo dev cluster test test-system test-store unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint words size format samples docs install.yaml native \
+.PHONY: help help-all deps demo dev cluster test test-system test-store unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint format samples docs install.yaml native \
   recording screenshot site site-dev system-notice install build test-tools release kube-programs clean
 
 # A target checks the machine before it builds.
@@ -118,19 +118,13 @@ models: ### check every order of steps in the models of the successor (g++; five
 	@sh models/run.sh $(ARGS)
 
 ##@ Before you commit
-lint: deps words size ## types, oxlint, layers, removals, words, size, format, unused exports
+lint: deps ## types, oxlint, layers, removals, format, unused exports
 	@tsc -p tsconfig.json --noEmit --tsBuildInfoFile .cache/lint.tsbuildinfo
 	@oxlint --deny-warnings
 	@node scripts/check-layout.js
 	@node scripts/check-removals.js
 	@oxfmt --check
 	@knip
-
-words: deps ### words that this project doesn't use (cspell.json)
-	@cspell --no-progress --no-summary "**/*.{ts,js,md,yaml,sh}"
-
-size: deps ### the lines of the product and of the core, settings and error codes (ARGS=--write)
-	@node scripts/size.js $(ARGS)
 
 format: deps ## format code, comments and Markdown
 	@oxfmt

@@ -93,7 +93,6 @@ export async function busyboxRoot(root: string): Promise<void> {
   }
   await writeFile(
     join(root, "etc/passwd"),
-    // The name of a Unix user. cspell:disable-next-line
     "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/sh\n",
   );
   await writeFile(join(root, "etc/group"), "root:x:0:\nnogroup:x:65534:\n");

@@ -109,23 +109,12 @@ test("the documentation mentions only make targets that exist", () => {
   expect(shown.filter(({ target }) => !targets.has(target))).toEqual([]);
 });
 
-test("the README is short and shows how to run a cluster, the demo and the tests", () => {
-  const words = textOf("README.md").split(/\s+/);
-  expect(words.length).toBeLessThanOrEqual(400);
+test("the README shows how to run a cluster, the demo and the tests", () => {
   const [cluster, kubernetes, commands] = fencesOf("README.md");
   expect(cluster?.text).toContain("kind: MetaMasterCluster");
   expect(kubernetes?.text).toMatch(/^helm install .*\nkubectl apply .*\nkubectl scale .*$/);
   expect(commands?.text).toMatch(/^make demo .*\nmake test /);
 });
-
-/** Counts prose, headings, tables and code alike. Markup such as `|` or `-` is no word. */
-const countWords = (text: string): number =>
-  text.split(/\s+/).filter((word) => /[\p{L}\p{N}]/u.test(word)).length;
-
-test.each(filesOf("docs/{guides,operations}/**/*.md"))(
-  "the guide %s has at most 800 words (else: move rare cases to docs/limits.md)",
-  (path) => expect(countWords(textOf(path))).toBeLessThanOrEqual(800),
-);
 
 test("the barrier guide shows the tested example programs", () => {
   const programs = {

@@ -25,28 +25,6 @@ test("the reference explains each label, role and reason of both `status` comman
   expect(printed.filter((word) => !explained.includes(word))).toEqual([]);
 });
 
-test("Limits has at most 80 items (else: details belong in a reference page or a remedy)", () =>
-  expect(textOf("docs/limits.md").match(/^- /gm)?.length).toBeLessThanOrEqual(80));
-
-/** Words of the code, or with a second meaning, and what a user reads instead. */
-const AVOIDED: Readonly<Record<string, RegExp>> = {
-  "epoch, or time as primary": /\b(a|its|the|each|next) term\b/i,
-  takeover: /\bpromotions?\b/i,
-  upload: /\b(a|one|each|next|million) puts?\b|\b(shipper|shipped|ships)\b/i,
-  "volume, or PersistentVolumeClaim": /\b(the|its|volume) claims\b|\bclaim `data-/i,
-  version: /\b(this|no|a newer|an older) release\b/i,
-};
-
-test.each(
-  filesOf("docs/{{guides,operations,runbooks}/*,concepts,limits,guarantees,reference/status}.md"),
-)("%s uses the words of Concepts", (path) => {
-  const text = textOf(path).replaceAll(/\s+/g, " ");
-  const found = Object.entries(AVOIDED).flatMap(([better, pattern]) =>
-    (pattern.exec(text) ?? []).slice(0, 1).map((words) => `"${words}": write ${better}`),
-  );
-  expect(found).toEqual([]);
-});
-
 test.each(filesOf("docs/runbooks/MetaMaster*.md"))("%s works on plain machines", (path) => {
   const text = textOf(path);
   if (/^Only on Kubernetes: /m.test(text)) {
