@@ -402,7 +402,7 @@ spec:
                   pattern: ^\/[^\0]*[^/\0]$
                 exclude:
                   default: []
-                  description: "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated."
+                  description: "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated, except crash dumps."
                   x-kubernetes-list-type: set
                   maxItems: 64
                   type: array
@@ -688,7 +688,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: timeout is the time after which a check fails. Defaults to "2s".
+                      description: timeout is the time after which a check fails, not counting the master's waits for barriers. Defaults to "2s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('100ms') && duration(self) <= duration('10m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 100ms and 10m
@@ -2733,10 +2733,16 @@ spec:
   variables:
     - name: target
       expression: request.name + ' -n ' + request.namespace
+    - name: newSpecOwners
+      expression: dyn(object.metadata).?managedFields.orValue([]) .filter(entry, 'f:spec' in entry.fieldsV1) .map(entry, [dyn(entry.?time.orValue('')), dyn(entry.fieldsV1['f:spec'])])
+    - name: oldSpecOwners
+      expression: dyn(oldObject.metadata).?managedFields.orValue([]) .filter(entry, 'f:spec' in entry.fieldsV1) .map(entry, [dyn(entry.?time.orValue('')), dyn(entry.fieldsV1['f:spec'])])
+    - name: clientKeepsSpec
+      expression: request.kind.kind == 'StatefulSet' && size(variables.oldSpecOwners) > 0 && variables.newSpecOwners == variables.oldSpecOwners
   validations:
-    - expression: object.spec.?replicas.orValue(0) == oldObject.spec.?replicas.orValue(0)
+    - expression: variables.clientKeepsSpec || object.spec.?replicas.orValue(0) == oldObject.spec.?replicas.orValue(0)
       messageExpression: "'a MetaMasterCluster owns this StatefulSet; run: kubectl scale mmc ' + variables.target + ' --replicas=' + string(object.spec.?replicas.orValue(0))"
-    - expression: object.spec == oldObject.spec
+    - expression: variables.clientKeepsSpec || object.spec == oldObject.spec
       messageExpression: "'a MetaMasterCluster owns this StatefulSet; to restart it, run: kubectl metamaster restart ' + variables.target + '; to change it, run: kubectl edit mmc ' + variables.target"
 ---
 apiVersion: admissionregistration.k8s.io/v1

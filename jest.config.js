@@ -1,3 +1,6 @@
+import { globSync } from "node:fs";
+import { ALL_TESTS, FILES_OF_TURN } from "./e2e/tools/all-tests.ts";
+
 /**
  * The name of a test file decides which project runs it, and so what the test may need:
  *
@@ -33,18 +36,18 @@ const root = "\\.root\\.test\\.ts$";
 const kube = "[./]kube\\.test\\.ts$";
 const cluster = "[./]cluster\\.test\\.ts$";
 const timing = "/timing\\.cluster\\.test\\.ts$";
-/** CI leaves these out. e2e/README.md says what covers them there. */
-const notInCi =
-  process.env.METAMASTER_ALL_TESTS === "true"
-    ? []
-    : [
-        "/node-faults\\.cluster\\.test\\.ts$",
-        "/scenarios/full/",
-        "/third-party\\.cluster\\.test\\.ts$",
-        "/outages\\.cluster\\.test\\.ts$",
-        "/e2e/cli/(damaged-history|shared-outage|backup-store-full)\\.test\\.ts$",
-        "/e2e/failover/binlog\\.test\\.ts$",
-      ];
+/** These files have no basic tests, so they run only in their turn and in `make all-tests`. */
+const withoutBasicTests = globSync(
+  [
+    "e2e/cluster/node-faults.cluster.test.ts",
+    "e2e/scenarios/full/*.test.ts",
+    "e2e/scenarios/{third-party,outages}.cluster.test.ts",
+    "e2e/cli/{damaged-history,shared-outage,backup-store-full}.test.ts",
+    "e2e/failover/binlog.test.ts",
+  ],
+  { cwd: import.meta.dirname },
+);
+const leftOut = withoutBasicTests.filter((file) => !ALL_TESTS && !FILES_OF_TURN.includes(file));
 
 export default {
   // More clusters that start at once on two CPUs let their leases expire.
@@ -70,7 +73,7 @@ export default {
         slow,
         kube,
         cluster,
-        ...notInCi,
+        ...leftOut,
       ],
     },
     { ...common, displayName: "kube", testRegex: kube },
@@ -78,7 +81,7 @@ export default {
       ...common,
       displayName: "cluster",
       testRegex: cluster,
-      testPathIgnorePatterns: ["/node_modules/", timing, ...notInCi],
+      testPathIgnorePatterns: ["/node_modules/", timing, ...leftOut],
     },
     { ...common, displayName: "timing", testRegex: timing },
   ],

@@ -399,7 +399,7 @@ spec:
                   pattern: ^\/[^\0]*[^/\0]$
                 exclude:
                   default: []
-                  description: "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated."
+                  description: "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated, except crash dumps."
                   x-kubernetes-list-type: set
                   maxItems: 64
                   type: array
@@ -685,7 +685,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: timeout is the time after which a check fails. Defaults to "2s".
+                      description: timeout is the time after which a check fails, not counting the master's waits for barriers. Defaults to "2s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('100ms') && duration(self) <= duration('10m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 100ms and 10m

@@ -41,6 +41,7 @@ metadata:
   namespace: storage
 spec:
   secretName: meta-tls
+  # An adopted cluster also needs "*.meta-members.storage.svc".
   dnsNames: ["*.meta.storage.svc"]
   usages: [server auth]
   privateKey:

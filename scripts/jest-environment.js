@@ -1,6 +1,7 @@
 import { appendFileSync } from "node:fs";
 import vm from "node:vm";
 import { TestEnvironment } from "jest-environment-node";
+import { FILES_OF_TURN } from "../e2e/tools/all-tests.ts";
 
 let lastFile = "";
 // If a worker crashes, Jest silently runs its file again. test.js counts these lines as failures.
@@ -25,6 +26,10 @@ export default class Environment extends TestEnvironment {
       super(...args);
     } finally {
       vm.createContext = createContext;
+    }
+    // Each file has its own copy of the environment variables.
+    if (FILES_OF_TURN.some((file) => lastFile.endsWith(`/${file}`))) {
+      this.global.process.env.METAMASTER_ALL_TESTS = "true";
     }
   }
 }

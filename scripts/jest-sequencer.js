@@ -1,4 +1,5 @@
 import Sequencer from "@jest/test-sequencer";
+import { FILES_OF_TURN } from "../e2e/tools/all-tests.ts";
 
 /** They take long. If one of them starts last, the other workers have nothing to do. */
 const SLOW = [
@@ -17,7 +18,6 @@ const SLOW = [
   "/faults.cluster.test.ts",
   "/operations.cluster.test.ts",
   "/adopt.cluster.test.ts",
-  "/held.cluster.test.ts",
   "/quickstart.cluster.test.ts",
 ];
 
@@ -27,7 +27,9 @@ export default class SlowFirst extends Sequencer {
   async sort(tests) {
     // oxlint-disable-next-line unicorn/no-array-sort -- it is the method of Jest's sequencer
     const sorted = await super.sort(tests);
-    const slow = SLOW.flatMap((name) => sorted.filter(({ path }) => path.endsWith(name)));
+    const slow = [...FILES_OF_TURN, ...SLOW].flatMap((name) =>
+      sorted.filter(({ path }) => path.endsWith(name)),
+    );
     return [...new Set([...slow, ...sorted])];
   }
 }

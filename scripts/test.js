@@ -3,14 +3,26 @@
  * a `+` runs in the background of the one before it. It gets only the CPU time that the other
  * leaves, and its output follows when the other has ended. `--check` only checks the names.
  *
+ * Beyond the basic tests it runs those of one turn (e2e/tools/rotation.ts). The variable `TURN`
+ * chooses it, and by default the commit does. `FILES` is a pattern that selects test files.
+ *
  * The last line is `N passed, N failed` for all suites. A skipped test counts as failed.
  */
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { availableParallelism, constants, setPriority } from "node:os";
 import { resolve } from "node:path";
 import { ALL_TESTS } from "../e2e/tools/all-tests.ts";
+import {
+  filesOfTurn,
+  readFullRun,
+  ROTATING_SUITES,
+  seedsOfTurn,
+  turnOfCommit,
+  TURNS,
+  writeFullRun,
+} from "../e2e/tools/rotation.ts";
 import { cells } from "../sidecar/sim/damage-table.ts";
 
 /**
@@ -18,21 +30,23 @@ import { cells } from "../sidecar/sim/damage-table.ts";
  *   passed: number;
  *   failed: number;
  *   failures?: string[];
- *   slowest?: string[];
+ *   files?: { name: string; seconds: number; hasPassed: boolean }[];
  * }} Result
  */
 /** @typedef {{ command: string[]; isIsolated?: boolean; result: () => Result }} Suite */
 
 const RESULTS = ".cache/test-results";
-const SEEDS = 464;
-/** `make test` runs so many more. */
-const SAMPLE_SEEDS = 16;
-/** These cells have each pair of the table's values. */
-const DAMAGE_SEEDS = 216;
+/** `make all-tests` runs so many seeds of each suite. Other runs take one of so many parts. */
+const SEEDS = { sim: { total: 3000, parts: TURNS }, damage: { total: cells.length, parts: 4 } };
+/** `make test` always runs the same few. */
+const BASIC_SEEDS = { from: 465, seeds: 16 };
 /** It has each group that a command in the documentation names. */
 const BENCH_SAMPLE = "failover,barrier,reply,encryption,requests,successor,restore";
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
+
+const turn = chooseTurn();
+const filesInFull = ALL_TESTS ? [] : filesOfTurn(readFullRun(), turn);
 
 /** @type {Readonly<Record<string, Suite>>} */
 const suites = {
@@ -42,7 +56,7 @@ const suites = {
     `--maxWorkers=${Math.min(availableParallelism() + 1, 4)}`,
     "--selectProjects=smoke",
   ),
-  seeds: simulator("seeds", SEEDS + 1, SAMPLE_SEEDS),
+  seeds: simulator("seeds", BASIC_SEEDS),
   slow: jest("slow", "--maxWorkers=2"),
   integration: jest("integration", "--maxWorkers=2"),
   // These tests mostly wait for leases, so more of them than CPUs can run at the same time.
@@ -51,8 +65,8 @@ const suites = {
   timing: jest("timing", "--runInBand"),
   // With three, so many steps run out of time and are repeated that it takes longer.
   cluster: jest("cluster", "--maxWorkers=2"),
-  sim: simulator("sim", 1, ALL_TESTS ? SEEDS : SEEDS / 4),
-  damage: simulator("damage", 1, ALL_TESTS ? cells.length : DAMAGE_SEEDS, "--scenario=Damage"),
+  sim: simulator("sim", seedsOf("sim")),
+  damage: simulator("damage", seedsOf("damage"), "--scenario=Damage"),
   bench: {
     command: [
       "dist/bench/src/main.js",
@@ -63,6 +77,54 @@ const suites = {
     result: () => JSON.parse(readFileSync(`${RESULTS}/bench.json`, "utf8")),
   },
 };
+
+/** Returns the value of `TURN`, or else the turn of the commit. Without git it is the first one. */
+function chooseTurn() {
+  if (process.env.TURN !== undefined) return Number(process.env.TURN);
+  const head = spawnSync("git", ["rev-parse", "HEAD"], { encoding: "utf8" });
+  // In GitHub's containers, git refuses a checkout that belongs to another user.
+  return turnOfCommit(head.status === 0 ? head.stdout : (process.env.GITHUB_SHA ?? "0"));
+}
+
+/** Chooses the seeds of a suite of the simulator. @param {keyof typeof SEEDS} name */
+function seedsOf(name) {
+  const { total, parts } = SEEDS[name];
+  if (ALL_TESTS) return { from: 1, seeds: total };
+  return seedsOfTurn(readFullRun().seeds[name] ?? 0, parts, turn);
+}
+
+/** Says what this turn adds to the basic tests, and how to repeat it. @param {string[]} names */
+function turnText(names) {
+  const lines = [
+    `This is turn ${turn} of the rotation. To repeat it, add TURN=${turn} to the make command.`,
+  ];
+  for (const name of names.filter((each) => each === "sim" || each === "damage")) {
+    const { from, seeds } = seedsOf(name);
+    lines.push(`  ${name}: seeds ${from} to ${from + seeds - 1}`);
+  }
+  if (names.some((name) => ROTATING_SUITES.includes(name))) {
+    lines.push(...filesInFull.map((file) => `  in full: ${file}`));
+  }
+  return lines.join("\n");
+}
+
+/**
+ * Lets what has passed in full take part in the rotation.
+ *
+ * @param {string} name
+ * @param {Result} result
+ */
+function recordFullRun(name, { failed, files = [] }) {
+  const before = readFullRun();
+  const seeds = { ...before.seeds };
+  if ((name === "sim" || name === "damage") && failed === 0) seeds[name] = SEEDS[name].total;
+
+  const times = new Map(Object.entries(before.files).filter(([file]) => existsSync(file)));
+  for (const file of ROTATING_SUITES.includes(name) ? files : []) {
+    if (file.hasPassed) times.set(file.name, file.seconds);
+  }
+  writeFullRun({ seeds, files: Object.fromEntries(times) });
+}
 
 /** @param {string} project @param {string[]} options @returns {Suite} */
 function jest(project, ...options) {
@@ -77,6 +139,7 @@ function jest(project, ...options) {
       "--json",
       `--outputFile=${file}`,
       ...options,
+      ...(process.env.FILES === undefined ? [] : [`--testPathPatterns=${process.env.FILES}`]),
     ],
     // The pods of a cluster have namespaces of their own, and its guard must outlive the tests.
     isIsolated: project !== "cluster" && project !== "timing",
@@ -90,17 +153,19 @@ function jest(project, ...options) {
           report.numPendingTests +
           report.numTodoTests,
         failures: failuresOf(report),
-        slowest: slowestFilesOf(report),
+        files: filesOf(report),
       };
     },
   };
 }
 
 /**
- * @param {string} name @param {number} from @param {number} seeds @param {string[]} more @returns
- *   {Suite}
+ * @param {string} name
+ * @param {{ from: number; seeds: number }} range
+ * @param {string[]} more
+ * @returns {Suite}
  */
-function simulator(name, from, seeds, ...more) {
+function simulator(name, { from, seeds }, ...more) {
   const file = `${RESULTS}/${name}.json`;
   const options = { from, seeds, parallel: 2, summary: file };
   return {
@@ -129,16 +194,13 @@ function failuresOf(report) {
   });
 }
 
-/** @param {any} report @returns {string[]} */
-function slowestFilesOf(report) {
-  return report.testResults
-    .map((/** @type {any} */ file) => ({
-      name: file.name.slice(process.cwd().length + 1),
-      seconds: Math.round((file.endTime - file.startTime) / 1000),
-    }))
-    .toSorted((/** @type {any} */ a, /** @type {any} */ b) => b.seconds - a.seconds)
-    .slice(0, SLOWEST_MAX)
-    .map((/** @type {any} */ file) => `${String(file.seconds).padStart(5)} s  ${file.name}`);
+/** @param {any} report @returns {Result["files"]} */
+function filesOf(report) {
+  return report.testResults.map((/** @type {any} */ file) => ({
+    name: file.name.slice(process.cwd().length + 1),
+    seconds: Math.round((file.endTime - file.startTime) / 1000),
+    hasPassed: file.status === "passed",
+  }));
 }
 
 /**
@@ -189,7 +251,13 @@ function startSuite(name, inBackground) {
   return async () => {
     const { code, seconds } = await finish();
     const result = resultOf(suite, code);
-    const { passed, failed, slowest = [] } = result;
+    if (ALL_TESTS) recordFullRun(name, result);
+
+    const { passed, failed, files = [] } = result;
+    const slowest = files
+      .toSorted((a, b) => b.seconds - a.seconds)
+      .slice(0, SLOWEST_MAX)
+      .map((file) => `${String(file.seconds).padStart(5)} s  ${file.name}`);
     const summary = [`== ${name}: ${passed} passed, ${failed} failed in ${seconds} s`, ...slowest];
     process.stdout.write(`\n${summary.join("\n")}\n`);
     return result;
@@ -211,11 +279,20 @@ function resultOf(suite, code) {
 }
 
 const groups = process.argv.slice(2).filter((word) => word !== "--check");
-const unknown = groups.flatMap((group) => group.split("+")).filter((name) => !(name in suites));
-if (unknown.length > 0)
-  process.stderr.write(`There is no suite ${unknown[0]}: use ${Object.keys(suites).join(", ")}.\n`);
+const wanted = groups.flatMap((group) => group.split("+"));
+const mistakes = wanted
+  .filter((name) => !(name in suites))
+  .map((name) => `There is no suite ${name}: use ${Object.keys(suites).join(", ")}.`);
+if (!Number.isInteger(turn) || turn < 0 || turn >= TURNS) {
+  mistakes.push(`There is no turn ${process.env.TURN}: use a number from 0 to ${TURNS - 1}.`);
+}
+for (const mistake of mistakes) process.stderr.write(`${mistake}\n`);
 // oxlint-disable-next-line no-restricted-properties -- this is the entry point
-if (unknown.length > 0 || process.argv.includes("--check")) process.exit(unknown.length);
+if (mistakes.length > 0 || process.argv.includes("--check")) process.exit(mistakes.length);
+
+process.env.TURN = `${turn}`;
+process.env.METAMASTER_FILES_OF_TURN = filesInFull.join(" ");
+if (!ALL_TESTS) process.stdout.write(`${turnText(wanted)}\n`);
 rmSync(RESULTS, { recursive: true, force: true });
 mkdirSync(RESULTS, { recursive: true });
 const total = { passed: 0, failed: 0 };

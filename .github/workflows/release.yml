@@ -6,7 +6,12 @@ on:
 permissions:
   contents: read
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+  all-tests:
+    uses: ./.github/workflows/all-tests.yml
   image:
+    needs: [ci, all-tests]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:

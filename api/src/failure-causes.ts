@@ -30,7 +30,10 @@ export type FailureCause =
   | "RestartRefused"
   /** The disk differs from the log. */
   | "DiskDamaged"
-  /** The disk is full, rejects writes or hangs, and a standby has agreed to take over. */
+  /**
+   * The disk is full, rejects writes, hangs or has files that can't be shipped, and a standby has
+   * agreed to take over.
+   */
   | "DiskFailed"
   /** The member could not prepare its disk for the master. */
   | "OpenFailed";

@@ -40,6 +40,11 @@ export const CANARY_ANNOTATION = `${GROUP}/canary`;
 export const MASTER_ANNOTATION = "kubectl.kubernetes.io/default-container";
 /** On a pod: `https` if its sidecar serves HTTPS. The chart's PodMonitor uses it, too. */
 export const SCHEME_ANNOTATION = `${GROUP}/scheme`;
+/**
+ * On a pod: the name of its headless Service, if that is not the cluster's name. The chart's
+ * PodMonitor needs it for the pod's DNS name, because Prometheus doesn't see `spec.subdomain`.
+ */
+export const SUBDOMAIN_ANNOTATION = `${GROUP}/subdomain`;
 /** On a pod: `true` replaces it together with its volume. Its member is no successor any more. */
 export const NEW_VOLUME_ANNOTATION = `${GROUP}/new-volume`;
 /** On a pod: the operator is about to replace its volume. Its member is no successor any more. */

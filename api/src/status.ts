@@ -41,6 +41,18 @@ const problem = z
   })
   .pipe(z.custom<Problem>());
 
+/** The largest of the extra files that the primary must upload before new writes are durable. */
+const awaitedFile = z.object({
+  /** Relative to the data directory. */
+  path: z.string(),
+  /** The size of the whole file. */
+  bytes: z.number(),
+  /** How many more files the writes wait for. */
+  otherFiles: z.number(),
+  /** How long the writes have waited for extra files. */
+  seconds: z.number(),
+});
+
 export const shipSchema = z.object({
   durable: position.optional(),
   durableLagSeconds: z.number(),
@@ -49,6 +61,7 @@ export const shipSchema = z.object({
   tableSecondsLeft: z.number().optional(),
   /** Only while the bucket has no database yet, so that no barrier returns. */
   firstUpload: z.object({ doneBytes: z.number(), totalBytes: z.number() }).optional(),
+  awaitedFile: awaitedFile.optional(),
   unprotectedFiles: z.array(z.unknown()).readonly().optional(),
   retainedBytes: z.number().optional(),
   lastCheckpointSlot: z.number().optional(),
@@ -287,6 +300,7 @@ type AlwaysSent =
 
 /** What a member of this version answers. */
 export type StatusDocument = Status & { [Name in AlwaysSent]: NonNullable<Status[Name]> };
+export type AwaitedFile = z.output<typeof awaitedFile>;
 export type ClusterMember = z.output<typeof clusterMember>;
 export type MemberList = z.output<typeof memberListSchema>;
 export type Quarantines = z.output<typeof quarantines>;

@@ -3,7 +3,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { beforeAll, expect, jest, test } from "@jest/globals";
-import { slowTest } from "../tools/slow-test.ts";
 import { differingFiles, listKeys, put, tryPut, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
 import { requireMount } from "./small-disk.ts";
@@ -46,7 +45,7 @@ async function untilStatusShowsFull(member: MemberProcess, source: ProblemSource
 
 const unable = { role: "Standby", canTakeOver: false, ineligibleReason: "DiskFull" };
 
-slowTest("a primary with a full disk lists that until there is space", async () => {
+test("a primary with a full disk lists that until there is space", async () => {
   if (!mountable) return;
   const alpha = cluster.member("alpha", { lease: "30s" });
   const disk = cluster.smallDisk(alpha.data, 16);
@@ -75,7 +74,7 @@ slowTest("a primary with a full disk lists that until there is space", async () 
   expect(alpha.output.match(/"msg":"Can't save the state of this disk/g)).toHaveLength(1);
 });
 
-slowTest("a standby with a full disk reports it, and catches up once there is space", async () => {
+test("a standby with a full disk reports it, and catches up once there is space", async () => {
   if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const beta = cluster.member("beta");
@@ -91,25 +90,22 @@ slowTest("a standby with a full disk reports it, and catches up once there is sp
   await beta.untilNoError();
 });
 
-slowTest(
-  "a standby with a full disk does not take over before it has every acknowledged row",
-  async () => {
-    if (!mountable) return;
-    const alpha = await cluster.start("alpha", "Primary");
-    const beta = cluster.member("beta");
-    const disk = cluster.smallDisk(beta.data, 8);
-    beta.startKeyValueMaster();
-    await beta.untilRole("Standby");
-    const rows = await putRows(await alpha.masterUrl());
-    await untilStatusShowsFull(beta, "Follow");
-    await alpha.end();
-    await sleep(TAKEOVER_MS);
-    expect(await beta.status()).toMatchObject({ ...unable, epoch: 1 });
-    disk.grow(64);
-    await beta.untilRole("Primary");
-    expect(await listKeys(await beta.masterUrl())).toEqual(rows);
-  },
-);
+test("a standby with a full disk does not take over before it has every acknowledged row", async () => {
+  if (!mountable) return;
+  const alpha = await cluster.start("alpha", "Primary");
+  const beta = cluster.member("beta");
+  const disk = cluster.smallDisk(beta.data, 8);
+  beta.startKeyValueMaster();
+  await beta.untilRole("Standby");
+  const rows = await putRows(await alpha.masterUrl());
+  await untilStatusShowsFull(beta, "Follow");
+  await alpha.end();
+  await sleep(TAKEOVER_MS);
+  expect(await beta.status()).toMatchObject({ ...unable, epoch: 1 });
+  disk.grow(64);
+  await beta.untilRole("Primary");
+  expect(await listKeys(await beta.masterUrl())).toEqual(rows);
+});
 
 test("a member starts although downloads have taken the last byte of its disk", async () => {
   if (!mountable) return;
@@ -124,7 +120,7 @@ test("a member starts although downloads have taken the last byte of its disk", 
   await beta.untilRole("Standby");
 });
 
-slowTest("a restore of a new member waits while the disk is full, then completes", async () => {
+test("a restore of a new member waits while the disk is full, then completes", async () => {
   if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const rows = await putRows(await alpha.masterUrl());
@@ -225,7 +221,7 @@ test("a member on a full disk exits with 1 and leaves no files behind", async ()
   await put(await alpha.masterUrl(), "key", "value");
 });
 
-slowTest("a standby with a full disk claims at most one epoch before there is space", async () => {
+test("a standby with a full disk claims at most one epoch before there is space", async () => {
   if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const beta = cluster.member("beta");

@@ -110,6 +110,21 @@ test("a probe succeeds without the master, and runs its command later", async ()
   expect(await held.ended).toEqual({ code: 0, output: "" });
   const serving = start(command, false);
   await asked(2);
-  questions[1]?.answer("Continue");
+  // On a busy machine, the command may be late, and `hold` asks again.
+  await until("the probe ends", () => {
+    questions.at(-1)?.answer("Continue");
+    return serving.child.exitCode !== null;
+  });
   expect(await serving.ended).toEqual({ code: 3, output: "asked\n" });
+});
+
+test("a late probe keeps running until the sidecar excuses it, and then leaves no process", async () => {
+  const { ended } = start(["HOLD", "liveness", "sh", "-c", "sleep 600; exit 3"], false);
+  for (const [index, answer] of (["Continue", "Continue", "ExitWithSuccess"] as const).entries()) {
+    await asked(index + 1);
+    expect(questions[index]?.question).toBe(index === 0 ? "liveness" : "liveness late");
+    questions[index]?.answer(answer);
+  }
+  // A process that is left would keep the output open.
+  expect(await ended).toEqual({ code: 0, output: "" });
 });

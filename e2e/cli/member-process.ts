@@ -154,9 +154,13 @@ export class MemberProcess {
     this.startWith([], command);
   }
 
-  /** `options`: for `metamaster run`. */
-  startWith(options: readonly string[], command: readonly string[]): void {
-    this.#launch([], ["run", "--config", this.config, ...options, "--", ...command]);
+  /** `options`: for `metamaster run`. `wrapper`: a command that runs its arguments. */
+  startWith(
+    options: readonly string[],
+    command: readonly string[],
+    wrapper: readonly string[] = [],
+  ): void {
+    this.#launch(wrapper, ["run", "--config", this.config, ...options, "--", ...command]);
   }
 
   /** `wrapper`: a command that runs its arguments. */

@@ -83,6 +83,7 @@ export function proxyTests(program: () => string): void {
         clock,
         logger: silent,
         problems,
+        checkDatabases: async () => undefined,
         isAdopting: () => isAdopting,
         program: program(),
         connectionsMax: CONNECTIONS_MAX,

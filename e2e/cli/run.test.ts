@@ -3,7 +3,6 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "nod
 import { join } from "node:path";
 import { describe, expect, jest, test } from "@jest/globals";
 import { MemberProcess } from "./member-process.ts";
-import { slowTest } from "../tools/slow-test.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { isRunning, untilExited } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
@@ -130,7 +129,7 @@ test("the command line covers the life of a cluster, from the first write to a r
   expect(await alpha.cli("status")).toMatchObject({ code: 7 });
 });
 
-slowTest("no acknowledged row is lost by a switchover, a kill and a restart", async () => {
+test("no acknowledged row is lost by a switchover, a kill and a restart", async () => {
   const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
   alpha.startKeyValueMaster();
   await alpha.untilRole("Primary");

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { ALL_TESTS } from "../tools/all-tests.ts";
 import type { Cluster } from "./cluster.ts";
 
-const SCENARIO_MS_MAX = 15 * 60_000;
+export const SCENARIO_MS_MAX = 15 * 60_000;
 const FOLDER = ".cache/e2e-failures";
 
 type Define = (name: string, body: () => Promise<void>) => void;
@@ -16,7 +16,9 @@ export interface ScenarioFunction extends Define {
    * affect each other. They all run in place of the first one, so define them next to each other.
    */
   readonly concurrent: Define;
-  /** Defines a scenario that only `make all-tests` runs. No other scenario may depend on it. */
+  /**
+   * Defines a scenario that runs only if its file runs in full. No other scenario may depend on it.
+   */
   readonly slow: Define;
 }
 

@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import { parse } from "yaml";
 import { filesOf, textOf } from "./documents.ts";
 
 /** The targets that a script or a workflow calls, outside its comments. */
@@ -9,11 +10,26 @@ function makeTargetsOf(path: string): string[] {
   );
 }
 
-test("the GitHub workflows call only make targets that CI also runs", () => {
+/** These take too long for .ci/run, so only the scheduled workflow calls them. */
+const LONG_TARGETS = ["all-tests", "damage", "faults", "outages", "models"];
+
+test("the GitHub workflows call only make targets that CI also runs, and the long ones", () => {
   const tested = new Set([".ci/run", "e2e/release/release.kube.test.ts"].flatMap(makeTargetsOf));
   const called = filesOf(".github/workflows/*.{yml,yaml}").flatMap((path) =>
     makeTargetsOf(path).map((target) => ({ path, target })),
   );
   expect(called).toContainEqual({ path: ".github/workflows/site.yml", target: "site" });
-  expect(called.filter(({ target }) => !tested.has(target))).toEqual([]);
+  const others = called.filter(({ target }) => !tested.has(target));
+  expect(new Set(others.map(({ target }) => target))).toEqual(new Set(LONG_TARGETS));
+});
+
+test("a release publishes nothing before the tests have passed", () => {
+  expect(parse(textOf(".github/workflows/release.yml"))).toMatchObject({
+    jobs: {
+      ci: { uses: "./.github/workflows/ci.yml" },
+      "all-tests": { uses: "./.github/workflows/all-tests.yml" },
+      image: { needs: ["ci", "all-tests"] },
+      release: { needs: "image" },
+    },
+  });
 });

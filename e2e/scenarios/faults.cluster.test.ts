@@ -17,6 +17,7 @@ import { missingRows, readRows } from "./read-rows.ts";
 import { whileServing, writeRows, type ServiceClient } from "./service-client.ts";
 import { SingleMasterCheck } from "./single-master-check.ts";
 import { FILLER_NAME, SmallVolumes } from "./small-volumes.ts";
+import { SYNCS_WAL } from "./syncs-wal.ts";
 import { setUpTestBed } from "./test-bed.ts";
 
 // Several faults at the same time, repeated crashes, and clusters with unusual settings.
@@ -267,22 +268,7 @@ scenario(
   },
 );
 
-/** The binding of the example master can't sync, so this does it before each reply. */
-const SYNCS_WAL = `
-import { readdirSync } from "node:fs";
-import { open } from "node:fs/promises";
-import { createRequire } from "node:module";
-const { prototype } = createRequire("/app/")("rocksdb-native");
-const { put } = prototype;
-prototype.put = async function (...args) {
-  await put.apply(this, args);
-  const wal = readdirSync("/data/meta").filter((name) => name.endsWith(".log")).sort().at(-1);
-  const file = await open("/data/meta/" + wal, "r+");
-  await file.datasync().finally(() => file.close());
-};`;
-
-// In CI, MariaDB loses a machine with OnSync.
-scenario.slow(
+scenario(
   "with OnSync, an unmodified master that syncs its writes loses none in a crash",
   async () => {
     const synced = await MetaCluster.create(cluster, store, "synced", {

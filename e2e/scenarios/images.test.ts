@@ -76,7 +76,8 @@ test("base images are pinned by digest, and the actions of the workflows by comm
   const uses = readdirSync(folder).flatMap((name) =>
     readFileSync(join(folder, name), "utf8")
       .split("\n")
-      .filter((line) => line.includes(" uses: ")),
+      // A workflow of this repository always runs at the commit of its caller.
+      .filter((line) => line.includes(" uses: ") && !line.includes(` uses: ./${folder}/`)),
   );
   // Dependabot updates the commit together with the version in the comment.
   expect(uses.filter((line) => !/@[0-9a-f]{40} # v\d+\.\d+\.\d+$/.test(line))).toEqual([]);

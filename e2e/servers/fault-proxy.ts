@@ -47,6 +47,7 @@ export class FaultProxy {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   readonly #target: number;
+  readonly #host: string;
   #fault: Fault = { kind: "none" };
   #times = Infinity;
   /** Connections up to this number are silent. */
@@ -56,19 +57,21 @@ export class FaultProxy {
   /** The number of connections so far. */
   connections = 0;
 
-  private constructor(target: number) {
+  private constructor(target: number, host: string) {
+    this.#host = host;
     this.#target = target;
     this.#server = createServer((client) => this.#connect(client));
   }
 
-  static async start(targetPort: number): Promise<FaultProxy> {
-    const proxy = new FaultProxy(targetPort);
-    await listenLocally(proxy.#server);
+  /** `host`: the address of this machine at which the store listens, and the proxy will. */
+  static async start(targetPort: number, host = "127.0.0.1"): Promise<FaultProxy> {
+    const proxy = new FaultProxy(targetPort, host);
+    await listenLocally(proxy.#server, host);
     return proxy;
   }
 
   get endpoint(): string {
-    return `http://${localAddress(this.#server)}`;
+    return `http://${localAddress(this.#server, this.#host)}`;
   }
 
   /** The number of open connections. */
@@ -106,7 +109,7 @@ export class FaultProxy {
 
   #connect(client: Socket): void {
     const connection = ++this.connections;
-    const upstream = connect(this.#target, "127.0.0.1");
+    const upstream = connect(this.#target, this.#host);
     for (const socket of [client, upstream]) {
       this.#sockets.add(socket);
       socket.on("error", () => undefined);

@@ -1,10 +1,23 @@
 /**
- * `make all-tests` also runs slow tests of behavior that a faster test covers in part. Other runs
- * don't define them, because CI counts a skipped test as failed.
+ * Whether this test file runs in full: in `make all-tests`, and in its turn in CI (rotation.ts).
+ * Other runs don't define its slow tests, because CI counts a skipped test as failed.
  */
 export const ALL_TESTS = process.env["METAMASTER_ALL_TESTS"] === "true";
 
-/** The variants of a test: CI runs the first ones, and `make all-tests` also the others. */
+/** The files that run in full in this turn, relative to the repository. scripts/test.js sets them. */
+export const FILES_OF_TURN: readonly string[] =
+  process.env["METAMASTER_FILES_OF_TURN"]?.match(/\S+/g) ?? [];
+
+/** Selects the variants of a test: the first ones always, and the others if the file runs in full. */
 export function variants<T>(always: readonly T[], others: readonly T[]): T[] {
   return ALL_TESTS ? [...always, ...others] : [...always];
+}
+
+/**
+ * Selects every `step`-th case, beginning with another one in each turn, or all in `make
+ * all-tests`. It is for unit tests and slow tests, whose files don't take turns.
+ */
+export function casesOfTurn<T>(cases: readonly T[], step: number, offset = 0): T[] {
+  const first = (Number(process.env["TURN"] ?? 0) + offset) % step;
+  return cases.filter((_, index) => ALL_TESTS || index % step === first);
 }

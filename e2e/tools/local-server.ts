@@ -1,16 +1,16 @@
 import { once } from "node:events";
 import type { Server } from "node:net";
 
-/** Listens on a free port of this machine. Returns `127.0.0.1:PORT`. */
-export async function listenLocally(server: Server): Promise<string> {
-  server.listen(0, "127.0.0.1");
+/** Listens on a free port of this machine. Returns `HOST:PORT`. */
+export async function listenLocally(server: Server, host = "127.0.0.1"): Promise<string> {
+  server.listen(0, host);
   await once(server, "listening");
-  return localAddress(server);
+  return localAddress(server, host);
 }
 
-/** `127.0.0.1:PORT` of a server that listens. */
-export function localAddress(server: Server): string {
+/** Returns `HOST:PORT` of a server that listens. */
+export function localAddress(server: Server, host = "127.0.0.1"): string {
   const address = server.address();
   if (address === null || typeof address === "string") throw new Error("The server has no port");
-  return `127.0.0.1:${address.port}`;
+  return `${host}:${address.port}`;
 }

@@ -385,3 +385,9 @@ test("the first upload of adopted databases is not healthy, and shows its progre
     /until the first upload ends: 40 %, about 1 h 20 min\s+left/,
   );
 });
+
+test("the status says which file the writes are waiting for", () => {
+  const awaitedFile = { path: "export.tar", bytes: 3e8, otherFiles: 0, seconds: 20 };
+  const ship = { durableLagSeconds: 20, awaitedFile };
+  expect(textOf(observe([primary({ ship })], { replicas: 1 }))).toContain("export.tar");
+});

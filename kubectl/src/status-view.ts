@@ -1,3 +1,4 @@
+import { describeAwaitedFile } from "../../api/src/awaited-file.ts";
 import type { V1Pod } from "@kubernetes/client-node";
 import {
   findCondition,
@@ -252,8 +253,11 @@ function summaryOf(observation: Observation, health: Health): string {
     const next = members.find(isPromoting);
     return `There is no primary.${next === undefined ? "" : ` ${next.name} tries to take over.`}`;
   }
-  if (health === "NotDurable")
-    return `${primary} is primary, but its writes don't reach the bucket, so barriers fail.`;
+  if (health === "NotDurable") {
+    const summary = `${primary} is primary, but its writes don't reach the bucket, so barriers fail.`;
+    const file = primaryOf(members)?.report?.ship?.awaitedFile;
+    return file === undefined ? summary : `${summary} ${describeAwaitedFile(file)}`;
+  }
   const count = Math.min(status.readyReplicas ?? 0, replicas);
   const starting = startingMembers(observation).map(({ name }) => ` ${name} is starting.`);
   return `${primary} is primary. ${count} of ${replicas} members are ready.${starting.join("")}`;

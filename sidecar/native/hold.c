@@ -8,13 +8,17 @@
  *                             before that; also with startup and readiness
  *
  * It asks the sidecar at `hold.sock`, next to this program. A question is a PID or a kind of probe.
+ * While a probe's command runs, "late" or "passed" follows the kind.
  */
 #define _GNU_SOURCE
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/un.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -67,6 +71,57 @@ static void preload_library(const char *program) {
   }
 }
 
+/* Replaces this process. It returns an exit code only if the command can't be started. */
+static int execute(char **command) {
+  execvp(command[0], command);
+  perror(command[0]);
+  return NOT_FOUND;
+}
+
+/*
+ * Runs a probe's command, and returns its exit code. If the command is late because the master waits
+ * for barriers, it is ended and counts as passed, before the kubelet's time limit would fail it.
+ */
+static int run_probe(const char *program, const char *kind, char **command) {
+  const struct timespec patience = {.tv_nsec = 400 * 1000 * 1000};
+  char question[32];
+  sigset_t child_signal, mask_before;
+  int status;
+  pid_t ended;
+
+  sigemptyset(&child_signal);
+  sigaddset(&child_signal, SIGCHLD);
+  signal(SIGCHLD, SIG_DFL);
+  sigprocmask(SIG_BLOCK, &child_signal, &mask_before);
+  const pid_t child = fork();
+  if (child < 0) {
+    perror(program);
+    return 1;
+  }
+  if (child == 0) {
+    /* At its time limit, the kubelet kills only the process that it has started. */
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    setpgid(0, 0);
+    sigprocmask(SIG_SETMASK, &mask_before, 0);
+    _exit(execute(command));
+  }
+
+  snprintf(question, sizeof question, "%s late", kind);
+  while ((ended = waitpid(child, &status, WNOHANG)) == 0) {
+    const int is_late = sigtimedwait(&child_signal, 0, &patience) < 0;
+    if (is_late && wait_for_answer(program, question) == EXIT_WITH_SUCCESS) {
+      kill(-child, SIGKILL);
+      return 0;
+    }
+  }
+  if (ended < 0) return 1;
+  if (WIFSIGNALED(status)) return 128 + WTERMSIG(status);
+
+  snprintf(question, sizeof question, "%s passed", kind);
+  if (WEXITSTATUS(status) == 0) wait_for_answer(program, question);
+  return WEXITSTATUS(status);
+}
+
 int main(int count, char **arguments) {
   char pid[24];
   if (count < 3) {
@@ -79,8 +134,7 @@ int main(int count, char **arguments) {
   if (!is_free &&
       wait_for_answer(arguments[0], is_master ? pid : arguments[1]) == EXIT_WITH_SUCCESS)
     return 0;
-  if (is_master || is_free) preload_library(arguments[0]);
-  execvp(arguments[2], arguments + 2);
-  perror(arguments[2]);
-  return NOT_FOUND;
+  if (!is_master && !is_free) return run_probe(arguments[0], arguments[1], arguments + 2);
+  preload_library(arguments[0]);
+  return execute(arguments + 2);
 }

@@ -53,10 +53,17 @@ spec:
         - sourceLabels: ["__meta_kubernetes_pod_annotation_metamaster_io_scheme"]
           regex: (https)
           targetLabel: __scheme__
+        # That name contains the headless Service, which is named after the cluster unless the pod
+        # says otherwise, as in an adopted cluster.
+        - sourceLabels: ["__meta_kubernetes_pod_label_metamaster_io_cluster"]
+          targetLabel: __tmp_subdomain
+        - sourceLabels: ["__meta_kubernetes_pod_annotation_metamaster_io_subdomain"]
+          regex: (.+)
+          targetLabel: __tmp_subdomain
         - sourceLabels:
             - __meta_kubernetes_pod_annotation_metamaster_io_scheme
             - __meta_kubernetes_pod_name
-            - __meta_kubernetes_pod_label_metamaster_io_cluster
+            - __tmp_subdomain
             - __meta_kubernetes_namespace
           regex: https;(.+);(.+);(.+)
           replacement: $1.$2.$3.svc:8400

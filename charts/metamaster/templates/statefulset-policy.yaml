@@ -25,11 +25,25 @@ spec:
   variables:
     - name: target
       expression: request.name + ' -n ' + request.namespace
+    # A mutating webhook may change the spec in any update, even in one that removes a finalizer.
+    # Kubernetes updates managedFields before it calls webhooks, so they show what the client changed:
+    # a field gets another owner, or its owner's entry gets a new time.
+    {{- range $variable, $object := dict "oldSpecOwners" "oldObject" "newSpecOwners" "object" }}
+    - name: {{ $variable }}
+      expression: >-
+        dyn({{ $object }}.metadata).?managedFields.orValue([])
+        .filter(entry, 'f:spec' in entry.fieldsV1)
+        .map(entry, [dyn(entry.?time.orValue('')), dyn(entry.fieldsV1['f:spec'])])
+    {{- end }}
+    - name: clientKeepsSpec
+      expression: >-
+        request.kind.kind == 'StatefulSet' && size(variables.oldSpecOwners) > 0 &&
+        variables.newSpecOwners == variables.oldSpecOwners
   validations:
-    - expression: object.spec.?replicas.orValue(0) == oldObject.spec.?replicas.orValue(0)
+    - expression: variables.clientKeepsSpec || object.spec.?replicas.orValue(0) == oldObject.spec.?replicas.orValue(0)
       messageExpression: >-
         'a MetaMasterCluster owns this StatefulSet; run: kubectl scale mmc ' + variables.target + ' --replicas=' + string(object.spec.?replicas.orValue(0))
-    - expression: object.spec == oldObject.spec
+    - expression: variables.clientKeepsSpec || object.spec == oldObject.spec
       messageExpression: >-
         'a MetaMasterCluster owns this StatefulSet; to restart it, run: kubectl metamaster restart ' + variables.target + '; to change it, run: kubectl edit mmc ' + variables.target
 ---

@@ -64,9 +64,11 @@ export const health = z
           "tcp is an address (host:port) that the sidecar connects to. The sidecar closes its sending side, and the master must send a byte or close the connection.",
       }),
     interval: duration("interval is the time between two checks.", "100ms", "10m").default("2s"),
-    timeout: duration("timeout is the time after which a check fails.", "100ms", "10m").default(
-      "2s",
-    ),
+    timeout: duration(
+      "timeout is the time after which a check fails, not counting the master's waits for barriers.",
+      "100ms",
+      "10m",
+    ).default("2s"),
     failureThreshold: z.int().min(1).max(100).default(3).meta({
       description:
         "failureThreshold is the number of consecutive failures after which the master is unhealthy.",

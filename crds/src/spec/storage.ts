@@ -8,7 +8,7 @@ export const exclude = z
   .default([])
   .meta({
     description:
-      "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated.",
+      "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated, except crash dumps.",
     "x-kubernetes-list-type": "set",
   });
 

@@ -4,8 +4,8 @@ import { CLUSTER_LABEL, SERVING_LABEL } from "../../../api/src/labels.ts";
 import { KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import * as userServices from "../../../operator/src/controller/conditions/user-services.ts";
+import { hasLabels } from "../../../operator/src/controller/placement/node-filter.ts";
 import { specError } from "../../../operator/src/controller/validate.ts";
-import { covers } from "../../../operator/src/kube/covers.ts";
 import { kinds, pathOf, type Watched } from "../../../operator/src/kube/kinds.ts";
 import { clusterObjects, render } from "../../../operator/src/objects/cluster-objects.ts";
 import { holdError } from "../../../operator/src/objects/held-master.ts";
@@ -137,9 +137,12 @@ async function* warnings(api: KubeApi, cluster: MetaMasterCluster, services: k8s
     await api.kubectl(["get", "netpol,pdb", "-o=json"]),
   );
   const { labels } = cluster.spec.template.metadata ?? {};
-  for (const { kind, metadata, spec } of found.items)
-    if (covers(labels, (spec?.podSelector ?? spec?.selector)?.matchLabels ?? {}))
-      yield `The ${kind} ${metadata?.name} ${spec?.podSelector ? "must allow the bucket, the API server and the ports 8399 to 8411" : "blocks drains together with the operator's. Delete it"}.`;
+  for (const { kind, metadata, spec } of found.items) {
+    // A PodDisruptionBudget without a selector selects no pods.
+    const selector = spec?.podSelector ?? spec?.selector;
+    if (selector === undefined || !hasLabels(selector, labels)) continue;
+    yield `The ${kind} ${metadata?.name} ${spec?.podSelector ? "must allow the bucket, the API server and the ports 8399 to 8411" : "blocks drains together with the operator's. Delete it"}.`;
+  }
   const pod = userPodSpec(cluster.spec);
   const { command, livenessProbe } = masterContainerOf(cluster.spec) ?? {};
   const { runAsUser, runAsGroup } = sidecarSecurity(cluster.spec);

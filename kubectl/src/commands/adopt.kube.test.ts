@@ -107,3 +107,47 @@ test("the adopted member starts alone, and a forgotten Service is named", async 
   const renamed = { spec: { volumeClaimTemplate: { metadata: null } } };
   await expect(fixture.patch("mmc", renamed)).rejects.toThrow("metadata.name is immutable");
 });
+
+function requiring(key: string, operator: string, ...values: string[]): object {
+  return { matchExpressions: [{ key, operator, values }] };
+}
+
+test("adopt warns only of the budgets and network policies that select the master", async () => {
+  const app = fixture.name;
+  const matching = {
+    empty: {},
+    label: { matchLabels: { app } },
+    in: requiring("app", "In", "other", app),
+    "not-in": requiring("app", "NotIn", "other"),
+    "not-in-without-label": requiring("tier", "NotIn", "web"),
+    exists: requiring("app", "Exists"),
+    "does-not-exist": requiring("tier", "DoesNotExist"),
+    both: { matchLabels: { app }, ...requiring("app", "Exists") },
+  };
+  const others = {
+    "other-label": { matchLabels: { app: "other" } },
+    "other-in": requiring("app", "In", "other"),
+    "other-not-in": requiring("app", "NotIn", app),
+    "other-exists": requiring("tier", "Exists"),
+    "other-does-not-exist": requiring("app", "DoesNotExist"),
+    "only-label": { matchLabels: { app }, ...requiring("tier", "Exists") },
+    "only-expression": { matchLabels: { app: "other" }, ...requiring("app", "Exists") },
+  };
+  const selectors = { ...matching, ...others, missing: undefined };
+  const items = Object.entries(selectors).flatMap(([name, selector]) => [
+    object("PodDisruptionBudget", name, { apiVersion: "policy/v1", spec: { selector } }),
+    object("NetworkPolicy", name, {
+      apiVersion: "networking.k8s.io/v1",
+      spec: { podSelector: selector },
+    }),
+  ]);
+  await fixture.create({ apiVersion: "v1", kind: "List", items });
+
+  const { err } = await adopt();
+  const reported = (kind: string): string[] =>
+    Object.keys(selectors).filter((name) => err.includes(`The ${kind} ${name} `));
+
+  expect(reported("PodDisruptionBudget")).toEqual(Object.keys(matching));
+  // Unlike a budget, a NetworkPolicy without a selector applies to all pods.
+  expect(reported("NetworkPolicy")).toEqual([...Object.keys(matching), "missing"]);
+});

@@ -95,7 +95,7 @@ export function writesWait({ report }: Member): boolean {
 }
 
 /** A write that waits for the bucket for less time is not stuck. */
-const STUCK_SECONDS = 5;
+export const STUCK_SECONDS = 5;
 
 /** Only checkpoints or their tables fail, while the log still takes the primary's writes. */
 export function onlyCheckpointsFail({ report }: Member): boolean {

@@ -108,3 +108,21 @@ test("with another gate the container stays as it is", () => {
     expect(JSON.stringify(master)).not.toContain("LD_PRELOAD");
   }
 });
+
+test.each(["HoldStart", "RoleAware"])(
+  "with OnSync and %s, the probes that a sync can delay go through the sidecar",
+  (gate) => {
+    const container = {
+      startupProbe: { httpGet: { path: "/", port: 81 } },
+      livenessProbe: { exec: { command: ["check"] } },
+      readinessProbe: { httpGet: { path: "/", port: 81 } },
+    };
+    const { master, probes } = rendered(container, gate, {}, "OnSync");
+    expect(master).toMatchObject({
+      startupProbe: container.startupProbe,
+      livenessProbe: { exec: { command: ["/run/metamaster-sync/hold", "liveness", "check"] } },
+      readinessProbe: through("readiness"),
+    });
+    expect(probes).toMatchObject([{ type: "liveness" }, { type: "readiness", port: 81 }]);
+  },
+);

@@ -5,7 +5,8 @@ import { hasCommand, HOLD_PROGRAM } from "./sync-library.ts";
 import { masterContainerOf } from "./user-pod.ts";
 
 // With `gate: HoldProcess` the master's container runs on standbys, where its process waits and its
-// probes must succeed (docs/decisions/0020).
+// probes must succeed (docs/decisions/0020). With `durability: OnSync`, they must not fail while the
+// master waits for barriers (docs/decisions/0085). In both cases the probes ask the sidecar.
 
 const HANDLERS: ReadonlySet<string> = new Set(["exec", "httpGet", "tcpSocket"]);
 const types = ["startup", "liveness", "readiness"] as const;
@@ -35,11 +36,12 @@ export function holdError(spec: Spec): string | undefined {
 /** The sidecar's settings for the master's probes; undefined if there are none to configure. */
 export function probeSettings(spec: Spec): readonly ProbeSetting[] | undefined {
   const container = masterContainerOf(spec);
-  if (spec.gate !== "HoldProcess" || container === undefined) return undefined;
-  const settings = types.flatMap((type) => {
-    const probe = container[`${type}Probe`];
-    return isSet(probe) ? [{ type, grace: graceOf(probe), ...targetOf(probe, container) }] : [];
-  });
+  if (container === undefined) return undefined;
+  const settings = probesForSidecar(spec, container).map(({ type, probe }) => ({
+    type,
+    grace: graceOf(probe),
+    ...targetOf(probe, container),
+  }));
   return settings.length === 0 ? undefined : settings;
 }
 
@@ -48,20 +50,32 @@ export function heldCommands(
   spec: Spec,
   container: V1Container,
 ): Pick<V1Container, "command" | "startupProbe" | "livenessProbe" | "readinessProbe"> {
-  const { command } = container;
-  const isStarted = hasCommand(container);
-  if (spec.gate !== "HoldProcess")
-    return spec.durability === "OnSync" && isStarted
-      ? { command: [HOLD_PROGRAM, "preload", ...(command ?? [])] }
-      : {};
-  const probes = types.flatMap((type) => {
+  const probes = probesForSidecar(spec, container).map(({ type, probe }) => [
+    `${type}Probe`,
+    askFirst(spec, type, probe),
+  ]);
+  const isHeld = spec.gate === "HoldProcess";
+  const needsHold = hasCommand(container) && (isHeld || spec.durability === "OnSync");
+  const command = [HOLD_PROGRAM, isHeld ? "master" : "preload", ...(container.command ?? [])];
+  return { ...(needsHold ? { command } : {}), ...Object.fromEntries(probes) };
+}
+
+/** Selects the probes of the master's container that go through the sidecar. */
+function probesForSidecar(
+  spec: Spec,
+  container: V1Container,
+): { readonly type: ProbeSetting["type"]; readonly probe: V1Probe }[] {
+  const all = types.flatMap((type) => {
     const probe = container[`${type}Probe`];
-    return isSet(probe) ? [[`${type}Probe`, askFirst(spec, type, probe)]] : [];
+    return isSet(probe) ? [{ type, probe }] : [];
   });
-  return {
-    ...(isStarted ? { command: [HOLD_PROGRAM, "master", ...(command ?? [])] } : {}),
-    ...Object.fromEntries(probes),
-  };
+  if (spec.gate === "HoldProcess") return all;
+  if (spec.durability !== "OnSync") return [];
+  // An excused startup probe would end the start too early. A TCP probe is answered by the kernel.
+  return all.filter(({ type, probe: { exec, httpGet } }) => {
+    const asksMaster = isSet(exec) || (isSet(httpGet) && !isSet(httpGet.host));
+    return type !== "startup" && asksMaster;
+  });
 }
 
 function askFirst(spec: Spec, type: ProbeSetting["type"], probe: V1Probe): V1Probe {

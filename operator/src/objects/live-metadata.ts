@@ -1,6 +1,10 @@
 import type { V1ObjectMeta, V1PodTemplateSpec } from "@kubernetes/client-node";
 import { GROUP } from "../../../api/src/group.ts";
-import { SETTINGS_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
+import {
+  SETTINGS_ANNOTATION,
+  SUBDOMAIN_ANNOTATION,
+  TEMPLATE_ANNOTATION,
+} from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { digestOf } from "../base/digest.ts";
 import { labelsOf } from "./metadata.ts";
@@ -17,6 +21,9 @@ const INHERITED = {
   labels: `${GROUP}/inherited-labels`,
   annotations: `${GROUP}/inherited-annotations`,
 };
+
+/** The operator's own annotations that it updates on running pods. */
+const LIVE_ANNOTATIONS = [SETTINGS_ANNOTATION, SUBDOMAIN_ANNOTATION, ...Object.values(INHERITED)];
 
 /** Adds `spec.inheritedMetadata` to an object, whose own keys take precedence. */
 export function inheriting<T extends { readonly metadata?: Metadata | undefined }>(
@@ -38,10 +45,14 @@ export function inheriting<T extends { readonly metadata?: Metadata | undefined 
   };
 }
 
-/** The template of new pods, which need no operator to get the current metadata and settings. */
+/**
+ * Returns the template of new pods, which need no operator to get the current metadata and
+ * settings. `serviceName` is the name of the StatefulSet's headless Service.
+ */
 export function withLiveMetadata(
   cluster: MetaMasterCluster,
   template: V1PodTemplateSpec,
+  serviceName = cluster.metadata.name,
 ): V1PodTemplateSpec {
   const { metadata } = inheriting(cluster, template);
   const lists = (["labels", "annotations"] as const).flatMap((kind) => {
@@ -52,6 +63,7 @@ export function withLiveMetadata(
   const annotations = {
     ...metadata?.annotations,
     ...Object.fromEntries(lists),
+    ...(serviceName === cluster.metadata.name ? {} : { [SUBDOMAIN_ANNOTATION]: serviceName }),
     [SETTINGS_ANNOTATION]: JSON.stringify(sidecarSettings(cluster.spec)),
     [TEMPLATE_ANNOTATION]: digestOf(template),
   };
@@ -69,7 +81,7 @@ export function liveChanges(
     ...inheritedKeys(kind, template),
     // A key that has moved to spec.template stays until the pod is replaced.
     ...inheritedKeys(kind, pod).filter((key) => !(key in wanted)),
-    ...(kind === "annotations" ? [SETTINGS_ANNOTATION, ...Object.values(INHERITED)] : []),
+    ...(kind === "annotations" ? LIVE_ANNOTATIONS : []),
   ];
   return Object.fromEntries(
     keys.filter((key) => present[key] !== wanted[key]).map((key) => [key, wanted[key] ?? null]),

@@ -87,7 +87,8 @@ export function statefulSet(
 ): Manifest<V1StatefulSet> & { readonly spec: V1StatefulSetSpec } {
   const { metadata, spec } = cluster;
   // The clients of an adopted StatefulSet often use a Service with its name.
-  const serviceName = spec.bootstrap.type === "Adopt" ? `${metadata.name}-members` : metadata.name;
+  const defaultName = spec.bootstrap.type === "Adopt" ? `${metadata.name}-members` : metadata.name;
+  const serviceName = config.existing?.spec?.serviceName ?? defaultName;
   // As they were applied, without the fields that the API server has added.
   const claims = config.existing?.spec?.volumeClaimTemplates?.map(
     ({ status: _status, ...claim }) => {
@@ -101,13 +102,13 @@ export function statefulSet(
     metadata: { ...ownedMetadata(cluster), annotations: config.annotations },
     spec: {
       replicas: config.replicas,
-      serviceName: config.existing?.spec?.serviceName ?? serviceName,
+      serviceName,
       podManagementPolicy: "Parallel",
       updateStrategy: { type: "OnDelete" },
       // A member that comes back reuses the data on its volume.
       persistentVolumeClaimRetentionPolicy: { whenDeleted: "Retain", whenScaled: "Retain" },
       selector: { matchLabels: selectorLabels(cluster) },
-      template: withLiveMetadata(cluster, config.template),
+      template: withLiveMetadata(cluster, config.template, serviceName),
       volumeClaimTemplates: claims ?? [claimTemplate(cluster)],
     },
   };

@@ -51,7 +51,14 @@ export function restartHeldMaster(): PlantedBug {
       durability: "OnSync",
       platform: "Kubernetes",
     }),
-    install: () => patched(Term.prototype, "isHeld", () => () => false),
+    install: () => {
+      const undoLongWaits = patched(Term.prototype, "isHeld", () => () => false);
+      const undoAllWaits = patchedGetter(Term.prototype, "heldMs", () => 0);
+      return () => {
+        undoAllWaits();
+        undoLongWaits();
+      };
+    },
   };
 }
 

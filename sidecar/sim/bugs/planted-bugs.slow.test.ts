@@ -1,4 +1,5 @@
 import { describe, expect, test } from "@jest/globals";
+import { casesOfTurn } from "../../../e2e/tools/all-tests.ts";
 import { plantedBugs } from "./planted-bugs.ts";
 import { withoutBug } from "./planted-bug.ts";
 import { simulate, type Outcome } from "../simulation.ts";
@@ -15,8 +16,8 @@ const startOf: Readonly<Record<string, number>> = {
   appendWithoutPutIfAbsent: 2,
   claimBeforeConformanceCheck: 4,
   assumeOwnPut: 170,
-  continueEveryImage: 482,
-  measureDatabasesOnce: 140,
+  continueEveryImage: 688,
+  measureDatabasesOnce: 235,
   measureBinlogOnce: 26,
   trimClaims: 2,
   gracePeriodByWallClock: 2,
@@ -31,9 +32,9 @@ const startOf: Readonly<Record<string, number>> = {
   skipFsync: 11,
   shipPartialRecords: 13,
   trustLeaseTimestamps: 34,
-  unreachableMeansDead: 106,
+  unreachableMeansDead: 120,
   dropPreparedTransactions: 27,
-  shipBeforeCheckpointAfterReopen: 256,
+  shipBeforeCheckpointAfterReopen: 327,
   trustObjectNames: 2,
   trustSegments: 10,
   ignorePrimarySettings: 12,
@@ -70,10 +71,8 @@ async function firstFailure(name: string): Promise<Outcome | undefined> {
   return undefined;
 }
 
-/** All of them take minutes, so only `make all-tests` searches them all. */
-const searched = Object.keys(plantedBugs).filter(
-  (_name, index) => process.env["METAMASTER_ALL_TESTS"] === "true" || index % 4 === 0,
-);
+/** All of them take minutes, so each run of CI searches another quarter. */
+const searched = casesOfTurn(Object.keys(plantedBugs), 4);
 
 describe("the simulator finds the planted bug, and the same seed passes without it", () => {
   test.each(searched)(

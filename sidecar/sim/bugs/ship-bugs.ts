@@ -173,7 +173,8 @@ function manyReopens(profile: Profile): Profile {
   const { master } = plain;
   const workload = { ...master.workload, losesTailOnReopen: true, ingests: false, note: false };
   const process = { ...master.process, barrierShare: 0.1, writeEveryMs: 30 };
-  const reopening = { ...workload, addsFamilies: false };
+  // A master that loses the tail of one database has no common instant with its shards.
+  const reopening = { ...workload, addsFamilies: false, shards: false };
   return { ...plain, faults: { killMaster: 5, wipe: 2 }, master: { workload: reopening, process } };
 }
 

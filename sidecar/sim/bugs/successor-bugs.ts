@@ -12,6 +12,7 @@ import type { Profile, SuccessorScript } from "../profile.ts";
 import { inScript } from "./in-script.ts";
 import { overriding, patched } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
+import { HeadStart } from "../../src/member/standby/head-start.ts";
 
 // The comments name the broken rules of the models (docs/decisions/0047).
 
@@ -319,7 +320,18 @@ const isAnyNamed: ConnectedPrimary["mayRelease"] = (successor) => successor !== 
 /** `releases-after-goodbye` */
 function releaseAfterLeaving(): PlantedBug {
   const script = inScript("Leaving", { waitFor: "Bucket" }, () => ({ members: 2 }));
-  return { ...script, ...withRight(isAnyNamed) };
+  return {
+    ...script,
+    install: () => {
+      const undoRight = patched(ConnectedPrimary.prototype, "mayRelease", () => isAnyNamed);
+      // The old primary's head start after a shared outage would hide this bug.
+      const undoHeadStart = patched(HeadStart.prototype, "leftMs", () => () => 0);
+      return () => {
+        undoHeadStart();
+        undoRight();
+      };
+    },
+  };
 }
 
 /** `any-standby-releases` */

@@ -1,5 +1,6 @@
 import type { Agent, AgentOptions, IncomingMessage } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
+import { keepBusyConnections } from "./system/busy-connections.ts";
 import { http } from "./system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "./sliced-body.ts";
 
@@ -32,7 +33,7 @@ export interface ConnectionOptions {
 /**
  * Returns the options with which an HTTP agent reuses its connections. Few idle connections are
  * kept. A firewall that fails over forgets all of them without a word, and a repeated request must
- * soon get a new one.
+ * soon get a new one. `keepBusyConnections` lets an agent keep more during a burst of requests.
  */
 export function connectionOptions(maxSockets: number): ConnectionOptions {
   return { keepAlive: true, maxSockets, maxFreeSockets: 2, scheduling: "lifo" };
@@ -65,6 +66,8 @@ export class HttpTransport {
     const options = { ...connectionOptions(maxSockets), ...proxy };
     this.#http = new http.Agent(options);
     this.#https = new SecureAgent(ca === undefined ? options : { ...options, ca });
+    keepBusyConnections(this.#http);
+    keepBusyConnections(this.#https);
   }
 
   /**

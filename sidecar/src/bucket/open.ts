@@ -165,7 +165,7 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
   const api = new AzureApi(
     { account, containerUrl: `${accountUrl}/${container}` },
     {
-      credentials: await azureAuth(credentials, accountUrl),
+      credentials: await azureAuth(credentials, accountUrl, deps.clock),
       transport,
     },
   );

@@ -28,5 +28,8 @@ export interface Health {
   readonly isFinal?: boolean;
 }
 
-/** One check. Never rejects; ends soon after `signal` aborts. */
-export type HealthProbe = (signal: AbortSignal) => Promise<Health>;
+/**
+ * Runs one check. Never rejects; ends soon after `signal` aborts. `ownMs` returns how long the
+ * master has had for its answer, if that is less than the elapsed time.
+ */
+export type HealthProbe = (signal: AbortSignal, ownMs?: () => number) => Promise<Health>;

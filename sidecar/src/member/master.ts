@@ -25,12 +25,16 @@ export interface Master {
    * The last call counts, also if its deadline is earlier. Called many times a second.
    */
   extend(fromMs: number, leaseMs: number): void;
-  /** Runs the configured health check once. Never rejects. */
-  healthy(signal: AbortSignal): Promise<Health>;
+  /** Runs the configured health check once, like a `HealthProbe`. Never rejects. */
+  healthy(signal: AbortSignal, ownMs?: () => number): Promise<Health>;
   /** What its processes have used so far. Counters that can't be read are 0. Never throws. */
   usage(): MasterUsage;
   /** It reads a file for each thread of the master, so ask rarely. Never throws. */
   rocksDbThreads?(): RocksDbThreads;
+  /** Whether it listens for clients on a port or a Unix socket. Undefined: that can't be seen. */
+  isListening?(): boolean | undefined;
+  /** Whether it has accepted a connection that is still open. Undefined: that can't be seen. */
+  hasClient?(): boolean | undefined;
   /** Absent in a pod, where a master is not healthy before it is `Inside`. Never throws. */
   placement?(): Placement;
   /** The reason of the last `Outside`, until the master is `Inside`. It reads nothing. */

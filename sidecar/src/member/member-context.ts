@@ -48,4 +48,6 @@ export interface MemberMemory {
   halt?: Halt | undefined;
   /** This run gave up leadership, so it lets other members go first. */
   steppedDown: boolean;
+  /** The master has ignored the replicated data. It would again, so this run claims no more. */
+  wrongDatabase?: Error | undefined;
 }

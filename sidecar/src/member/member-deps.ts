@@ -111,6 +111,8 @@ export interface ShipperInput {
   /** They end with the term. */
   readonly problems: Problems;
   readonly untilDownloaded: UntilDownloaded;
+  /** `SubstituteCheck.untilWritesCount` */
+  readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
 }
 
 export interface Shipping {

@@ -10,6 +10,7 @@ import type { MemberContext, MemberMemory } from "./member-context.ts";
 import type { MemberEnd } from "./member-end.ts";
 import { stopped, type Next } from "./roles/next-role.ts";
 import { assertRoleChange } from "./rules/role-changes.ts";
+import { Stopwatch } from "./rules/stopwatch.ts";
 import type { Barrier } from "./term/barrier.ts";
 import { masterFailed, MasterSupervisor } from "./term/master-supervisor.ts";
 import type { MemberDeps } from "./member-deps.ts";
@@ -188,6 +189,19 @@ export class Member {
     return await this.#writingTerm().barrier(signal, scope);
   }
 
+  /**
+   * Resolves unless the master writes to a new database instead of the adopted one. It waits for no
+   * upload, and makes nothing durable. Rejects with `DatabaseIgnored` and `NotPrimary`.
+   */
+  async checkDatabases(signal: AbortSignal): Promise<void> {
+    await this.#writingTerm().checkDatabases(signal);
+  }
+
+  /** Counts all of `wait` as time that we took, such as the pauses between failed barriers. */
+  whileMasterWaits(wait: Promise<void>): Promise<void> {
+    return this.#memory.term?.whileMasterWaits(wait) ?? wait;
+  }
+
   /** Throws `NotPrimary` if another member may have claimed. The role shows that only later. */
   checkLeads(): void {
     const { term } = this.#memory;
@@ -198,6 +212,16 @@ export class Member {
   /** Whether the master has waited for the bucket since `sinceMs`, monotonic: `Term.isHeld`. */
   isHeld(sinceMs: number): boolean {
     return this.#memory.term?.isHeld(sinceMs) === true;
+  }
+
+  /** When the master last passed a health check that barriers had delayed, monotonic. */
+  get lateAnswerMs(): number {
+    return this.#memory.term?.lateAnswerMs ?? -Infinity;
+  }
+
+  /** Starts a stopwatch that leaves out the time in which the master waits for barriers. */
+  stopwatch(): Stopwatch {
+    return new Stopwatch(this.#deps.clock, this.#memory.term);
   }
 
   /** Undefined unless databases from before the cluster are being uploaded for the first time. */

@@ -93,7 +93,7 @@ test("a drill fails if its master has crashed, although its Job is complete", as
     const { metadata, spec } = (JSON.parse(created) as V1Job).spec!.template;
     await fixture.create({ apiVersion: "v1", kind: "Pod", metadata: { ...metadata, name }, spec });
     const master = {
-      name: spec?.initContainers?.at(-1)?.name,
+      name: (await fixture.cluster()).spec.template.spec.containers[0]?.name,
       image: "",
       imageID: "",
       ready: false,

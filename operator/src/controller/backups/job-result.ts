@@ -5,7 +5,7 @@ import { tryParseJson } from "../../../../sidecar/src/base/text/json.ts";
 import { nameOf } from "../../base/object.ts";
 import { createdAt } from "../../kube/job-pods.ts";
 import type { Store } from "../../objects/stores/store-access.ts";
-import { CHECK_CONTAINER } from "../../objects/stores/run-pods.ts";
+import { CHECK_CONTAINER, DATABASES_CONTAINER } from "../../objects/stores/run-pods.ts";
 
 // What a Job and its pod say about a run. The kubectl plugin uses it, too.
 
@@ -57,13 +57,15 @@ export function failureOf(
   }
   // The master comes last: it is stopped, often with an error, when the check has ended.
   const { containerStatuses = [], initContainerStatuses = [] } = pod?.status ?? {};
-  const failed = [...containerStatuses, ...initContainerStatuses].find(
+  const databases = initContainerStatuses.filter(({ name }) => name === DATABASES_CONTAINER);
+  const failed = [...databases, ...containerStatuses, ...initContainerStatuses].find(
     ({ state }) => (state?.terminated?.exitCode ?? 0) !== 0,
   );
   if (failed === undefined)
     return failure("PodFailed", pod?.status?.message ?? problem ?? "Its pod is gone.");
   const reasons: Readonly<Record<string, string>> = {
     [SIDECAR_CONTAINER]: kind === "drill" ? "RestoreFailed" : "BackupFailed",
+    [DATABASES_CONTAINER]: "CheckFailed",
     [CHECK_CONTAINER]: "CheckFailed",
   };
   const advice = store && secretAdvice(pod, store);
@@ -119,7 +121,7 @@ function exitText({ name, state, lastState }: V1ContainerStatus): string {
   const own = reported
     ? `${reported.message} ${reported.hint} (${reported.code})`
     : message.split(/^error: /m).at(-1);
-  const error = name === SIDECAR_CONTAINER ? own : undefined;
+  const error = name === SIDECAR_CONTAINER || name === DATABASES_CONTAINER ? own : undefined;
   const log = error === undefined || error === message ? undefined : error.slice(0, LOG_CHARS_MAX);
   const text = (log ?? message.slice(-LOG_CHARS_MAX)).trim().replaceAll(/\s*\n\s*/g, "; ");
   const how = reason === "OOMKilled" ? "ran out of memory" : `ended with exit code ${exitCode}`;

@@ -3,7 +3,7 @@ import { describe, expect, test } from "@jest/globals";
 import { openApiSchema } from "../../../../crds/src/crd.ts";
 import { effectOf, type Spec } from "../../../../crds/src/index.ts";
 import type { Structural } from "../../../../crds/src/structural-schema.ts";
-import { ALL_TESTS } from "../../../../e2e/tools/all-tests.ts";
+import { casesOfTurn } from "../../../../e2e/tools/all-tests.ts";
 import { render } from "../../objects/cluster-objects.ts";
 import { RolloutModel, type Symptom } from "../../testing/rollout-model.ts";
 import { testMember } from "../../testing/test-members.ts";
@@ -136,7 +136,7 @@ const symptoms: readonly Symptom[] = [
 /** While the canary is created, before and after its switchover, and around its proof. */
 function momentsOf(cell: number): readonly number[] {
   const all = [2, 5, 8, 13];
-  return ALL_TESTS ? all : all.filter((_seconds, index) => index === cell % all.length);
+  return casesOfTurn(all, all.length, cell);
 }
 
 const disturbances: Readonly<Record<string, (model: RolloutModel) => void>> = {

@@ -74,7 +74,7 @@ export function isNewChange({ status }: MetaMasterCluster, change: SafeChange): 
 /** The StatefulSet as it will be while it creates the canary. */
 export function withCandidate({ cluster, set }: Observed, change: SafeChange): Observed["set"] {
   if (set?.spec === undefined || change.canary === undefined) return set;
-  const template = withLiveMetadata(cluster, change.candidate.template);
+  const template = withLiveMetadata(cluster, change.candidate.template, set.spec.serviceName);
   return { ...set, spec: { ...set.spec, template } };
 }
 

@@ -3,6 +3,7 @@ import { expect, test } from "@jest/globals";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { ManualClock } from "../../../../sidecar/src/base/testing/test-clock.ts";
 import type { Member } from "../../members/member.ts";
+import { withLiveMetadata } from "../../objects/live-metadata.ts";
 import { sidecarSettings } from "../../objects/sidecar-config.ts";
 import { podTemplate, statefulSet } from "../../objects/stateful-set.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
@@ -50,6 +51,25 @@ test.each<[string, object, object]>([
   );
   expect(metadata).toEqual(memberOf(after).pod.metadata);
   expect(metadata.labels?.["app.kubernetes.io/name"]).toBe("metamaster");
+});
+
+test("a running pod of an adopted cluster gets its subdomain, and keeps its template", async () => {
+  const spec = { bootstrap: { type: "Adopt" } };
+  const cluster = testCluster(spec);
+  const template = podTemplate(cluster, { image: "i", restartedAt: undefined });
+  const { metadata = {} } = withLiveMetadata(cluster, template);
+  const patches: unknown[] = [];
+  const patch = async (_pod: unknown, change: { metadata?: V1ObjectMeta }): Promise<void> => {
+    patches.push(change.metadata?.annotations);
+  };
+
+  const set = setOf(spec);
+  const updater = new PodUpdater({ writer: { patch }, clock: new ManualClock() });
+  await updater.update([memberOf(spec, { pod: { metadata } })], set);
+
+  expect(patches).toEqual([{ "metamaster.io/subdomain": "meta-members" }]);
+  // This includes the template's digest. With another digest, the operator would replace the pod.
+  expect(set.spec?.template.metadata?.annotations).toMatchObject({ ...metadata.annotations });
 });
 
 test("a patch that is refused is reported, and not sent again at once", async () => {

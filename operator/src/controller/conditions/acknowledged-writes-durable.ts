@@ -23,6 +23,7 @@ const STATUS_BY_REASON = {
   DirectClients: "False",
   FileTooLarge: "False",
   FileNameUnsupported: "False",
+  FileUnreadable: "False",
   Adopting: "False",
   EarlierRun: "False",
 } as const satisfies Record<string, Value["status"]>;

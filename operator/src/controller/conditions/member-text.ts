@@ -1,5 +1,12 @@
+import { describeAwaitedFile } from "../../../../api/src/awaited-file.ts";
 import { errorApartFromBucket, firstError, type Problem } from "../../../../api/src/problems.ts";
-import { canTakeOver, isFollowing, reportedError, type Member } from "../../members/member.ts";
+import {
+  canTakeOver,
+  isFollowing,
+  reportedError,
+  STUCK_SECONDS,
+  type Member,
+} from "../../members/member.ts";
 import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
 /** The first upload of a new database ends at once, and is no reason for an alarm. */
@@ -17,6 +24,13 @@ export function firstUploadText({ report }: Member): string | undefined {
   const left =
     tableSecondsLeft === undefined ? "" : `, about ${Math.ceil(tableSecondsLeft / 60)} min left`;
   return `The first upload has to end first: ${percent} %${left}.`;
+}
+
+/** Says which file a primary's writes are stuck behind. Undefined: none, or only for a moment. */
+export function awaitedFileText({ report }: Member): string | undefined {
+  const file = report?.ship?.awaitedFile;
+  if (file === undefined || file.seconds < STUCK_SECONDS) return undefined;
+  return describeAwaitedFile(file);
 }
 
 /** Describes a member's state and its cause for a message, such as `meta-1 is Syncing: ...`. */

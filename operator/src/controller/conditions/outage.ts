@@ -26,6 +26,7 @@ import { bestTarget } from "../switchover.ts";
 import { bucketReachable } from "./bucket-reachable.ts";
 import type { ConditionValue } from "./condition.ts";
 import {
+  awaitedFileText,
   describeMember,
   describeUnreachablePrimary,
   explain,
@@ -279,10 +280,13 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
   const error =
     bucket.status === "False"
       ? bucket.message
-      : (uploadProblem(report)?.message ?? firstUploadText(primary));
+      : (uploadProblem(report)?.message ?? firstUploadText(primary) ?? awaitedFileText(primary));
   if (error === undefined) return undefined;
+  // The tails take only WAL, so they don't help a write that waits for a file.
   const mayUseTails =
-    report?.successor?.hasTails === true && (report.ship?.durableLagSeconds ?? 0) < TAILS_SECONDS;
+    awaitedFileText(primary) === undefined &&
+    report?.successor?.hasTails === true &&
+    (report.ship?.durableLagSeconds ?? 0) < TAILS_SECONDS;
   const isBlocked = !mayUseTails && writesWait(primary);
   const failing = mayUseTails
     ? `so barriers fail after at most ${TAILS_SECONDS} s`

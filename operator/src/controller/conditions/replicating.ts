@@ -16,6 +16,7 @@ import { ownersOfFailures } from "./degraded.ts";
 import {
   describeMember,
   explain,
+  awaitedFileText,
   firstUploadText,
   reportsError,
   sentences,
@@ -34,7 +35,8 @@ export function replicating(state: ClusterState): Value {
   if (primary === undefined) return lacksPrimary(state, "False");
   const error =
     (uploadProblem(primary.report) ?? bucketFailure(primary.report?.problems))?.message ??
-    firstUploadText(primary);
+    firstUploadText(primary) ??
+    awaitedFileText(primary);
   if (error === undefined || onlyCheckpointsFail(primary)) return standbysOf(state, primary);
   const fact = `${primary.name} can't upload its writes`;
   if (bucketReachable(state).status === "False")

@@ -86,7 +86,8 @@ function selects(selector: V1NodeSelector | undefined, node: V1Node): boolean {
   );
 }
 
-function hasLabels(
+/** Returns whether the labels satisfy a selector. An empty selector matches all labels. */
+export function hasLabels(
   { matchLabels = {}, matchExpressions = [] }: V1LabelSelector,
   labels: Labels = {},
 ): boolean {

@@ -124,7 +124,12 @@ test("a drill can't write to shared volumes, takes no port of the node and knows
     "metamaster",
     "prepare",
     "master",
+    "metamaster-databases",
     "metamaster-check",
+  ]);
+  const [databasesCheck] = others.splice(2, 1);
+  expect(databasesCheck?.volumeMounts?.filter(({ readOnly }) => readOnly !== true)).toEqual([
+    { name: "metamaster-tmp", mountPath: "/tmp" },
   ]);
   for (const { volumeMounts = [] } of others)
     expect(volumeMounts.filter(({ readOnly }) => readOnly).map(({ name }) => name)).toEqual([

@@ -16,6 +16,7 @@ import type { Stores } from "./store-access.ts";
 // The pods of backups and drills (docs/decisions/0046).
 
 export const CHECK_CONTAINER = `${SIDECAR_CONTAINER}-check`;
+export const DATABASES_CONTAINER = `${SIDECAR_CONTAINER}-databases`;
 const RESTORED_DIRECTORY = "/restored";
 /** The user of the sidecar's image. */
 const NONROOT = 65_532;
@@ -60,6 +61,7 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
       },
       ...(initContainers ?? []).map((container) => isolated(spec, container)),
       master,
+      databasesCheck(spec, image),
     ],
     containers: [
       given({
@@ -78,6 +80,22 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
     ],
     volumes: [...(volumes ?? []), data, ...sidecarVolumes(stores)],
   });
+}
+
+/** Fails the drill if the master serves a new database, on which the user's check may pass too. */
+function databasesCheck(spec: Spec, image: string): V1Container {
+  const args = [
+    "drill-databases",
+    `--set=dataDirectory=${spec.dataDirectory}`,
+    `--set=exclude=${JSON.stringify(spec.exclude)}`,
+  ];
+  const container = commandContainer(spec, image, {}, args);
+  const data = { name: dataVolume(spec), mountPath: spec.dataDirectory, readOnly: true };
+  return {
+    ...container,
+    name: DATABASES_CONTAINER,
+    volumeMounts: [...(container.volumeMounts ?? []), data],
+  };
 }
 
 function commandContainer(spec: Spec, image: string, stores: Stores, args: string[]): V1Container {

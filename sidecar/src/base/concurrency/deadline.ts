@@ -9,6 +9,8 @@ export type Deadline = {
   readonly signal?: AbortSignal | undefined;
   /** Asked ten times in `ms`. If it returns true, the time begins again. */
   readonly hasProgressed?: (() => boolean) | undefined;
+  /** Asked when the time is up. Returns how many milliseconds to add, or 0. */
+  readonly extension?: (() => number) | undefined;
 } & (
   | {
       /** Names the work in `DeadlineExceeded` (transient), which is thrown when time is up. */
@@ -30,16 +32,23 @@ export async function withDeadline<T>(
   deadline: Deadline,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const { clock, ms, signal, hasProgressed } = deadline;
+  const { clock, ms, signal, hasProgressed, extension } = deadline;
   signal?.throwIfAborted();
   const scope = new Scope(...(signal === undefined ? [] : [signal]));
   const { promise: cut, reject } = Promise.withResolvers<never>();
   // Before `work` adds its own listener: its error on an abort must not come first.
   scope.signal.addEventListener("abort", () => reject(scope.signal.reason), { once: true });
-  const begin = (): void =>
-    scope.abortAfter(clock, ms, () =>
-      "what" in deadline ? exceeded(deadline.what, Math.round(ms)) : deadline.timeoutError(),
-    );
+  let limit: Timer | undefined;
+  const expire = (): void => {
+    const moreMs = extension?.() ?? 0;
+    if (moreMs > 0) limit = clock.after(moreMs, expire);
+    else if ("what" in deadline) scope.abort(exceeded(deadline.what, Math.round(ms)));
+    else scope.abort(deadline.timeoutError());
+  };
+  const begin = (): void => {
+    limit?.cancel();
+    limit = clock.after(ms, expire);
+  };
   let timer: Timer | undefined;
   const watch = (): void => {
     timer = clock.after(ms / 10, () => {
@@ -53,6 +62,7 @@ export async function withDeadline<T>(
     return await Promise.race([work(scope.signal), cut]);
   } finally {
     timer?.cancel();
+    limit?.cancel();
     scope.close();
   }
 }

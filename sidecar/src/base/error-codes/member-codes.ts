@@ -122,6 +122,12 @@ export const memberErrorCodes = {
     remedy:
       "Check with `kubectl describe pod` that the init containers end and the master's container starts. If its program loads no library, because it is statically linked or has file capabilities, add its `command` to the template. If an init container needs the databases, set `gate: HoldStart`.",
   },
+  MasterOverloaded: {
+    kind: "transient",
+    meaning: "The master answers no health check, because it waits for one barrier after another.",
+    remedy:
+      "If clients send long pipelines of writes, use `durability: OnReply`, which needs one barrier for a whole pipeline. After ten minutes without an answer, the master counts as hung.",
+  },
   MasterStartFailed: {
     kind: "invalid",
     meaning: "The master could not be started.",
@@ -194,7 +200,7 @@ export const memberErrorCodes = {
     kind: "transient",
     meaning: "A switchover started, but the new master does not serve.",
     remedy:
-      "The cluster recovers by itself. Check the member's log, and try again when the cluster is healthy.",
+      "The cluster returns to a working member by itself. Fix the cause that the message or the target's status gives, and try again.",
   },
   SwitchoverRefused: {
     kind: "conflict",

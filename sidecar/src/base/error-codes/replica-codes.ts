@@ -61,6 +61,12 @@ export const replicaErrorCodes = {
     remedy:
       "To stop replicating a database, let the master remove it first. Otherwise correct `exclude`.",
   },
+  DatabaseIgnored: {
+    kind: "invalid",
+    meaning: "The master has opened a new database, but not the one with the replicated data.",
+    remedy:
+      "Configure the master to open the existing database on every member, even if its path contains another member's name. Then restart the member.",
+  },
   DatabaseMissing: {
     kind: "invalid",
     meaning: "The data directory has no RocksDB database, or lacks one that `databases` lists.",

@@ -1,8 +1,10 @@
+import type { Clock } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import { azureSecretOf, type AzureSecret } from "../credentials/credential-files.ts";
 import { NoCredentials } from "../credentials/credentials-directory.ts";
 import { FileCredentials } from "../credentials/file-credentials.ts";
 import type { RenewingCredentials } from "../credentials/renewing-credentials.ts";
+import { withConnectionDeadline } from "../credentials/token-connections.ts";
 
 export type AzureCredentials = AzureSecret | { readonly type: "token"; readonly value: string };
 
@@ -16,6 +18,7 @@ const SCOPE = "https://storage.azure.com/.default";
 export async function azureAuth(
   source: FileCredentials<AzureSecret> | RenewingCredentials,
   accountUrl: string,
+  clock: Clock,
 ): Promise<() => Promise<AzureCredentials>> {
   if (source instanceof FileCredentials) return () => source.get();
   const { AZURE_STORAGE_KEY = "", AZURE_STORAGE_SAS_TOKEN = "" } = process.env;
@@ -30,7 +33,7 @@ export async function azureAuth(
   const { identityCredential } = await import("./azure-identity.ts");
   return source.from<AzureCredentials>(async () => {
     try {
-      const found = await identityCredential().getToken(SCOPE);
+      const found = await withConnectionDeadline(clock, () => identityCredential().getToken(SCOPE));
       if (found === null) throw new Error("no identity was found");
       const { token: value, expiresOnTimestamp: expiresWallMs } = found;
       return { credentials: { type: "token", value }, expiresWallMs };

@@ -9,6 +9,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { GcsCredentials } from "../credentials/credential-files.ts";
 import type { FileCredentials } from "../credentials/file-credentials.ts";
 import type { Issued, RenewingCredentials } from "../credentials/renewing-credentials.ts";
+import { withConnectionDeadline } from "../credentials/token-connections.ts";
 
 type AuthHeaders = Readonly<Record<string, string>>;
 
@@ -55,8 +56,10 @@ export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
     headers: async () => {
       if (anonymous) return {};
       const key = await files?.get();
-      if (made === undefined || made.key !== key)
-        made = { key, headers: tokens.from(() => issue(key)) };
+      if (made === undefined || made.key !== key) {
+        const headers = tokens.from(() => withConnectionDeadline(clock, () => issue(key)));
+        made = { key, headers };
+      }
       return await made.headers();
     },
   };

@@ -1,6 +1,7 @@
 import { Readable } from "node:stream";
 import type { ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
 import { connectionOptions, SecureAgent } from "../../base/http-transport.ts";
+import { keepBusyConnections } from "../../base/system/busy-connections.ts";
 import { http } from "../../base/system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "../../base/sliced-body.ts";
 import type { ListedObject } from "../bucket.ts";
@@ -48,6 +49,8 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
     httpsAgent.options.ca = pem;
   });
   const agents = { httpAgent: new http.Agent(agent), httpsAgent };
+  keepBusyConnections(agents.httpAgent);
+  keepBusyConnections(agents.httpsAgent);
   // We can't abort the requests for a token, and unanswered ones would use up the connections.
   const clientConfig = { requestHandler: { ...agents, socketTimeout: 30_000, logger: noLog } };
   const client: S3Client = new sdk.S3Client({

@@ -17,8 +17,11 @@ const LOW_SHARE = 0.02;
 const BLOCK = new Uint8Array(4096);
 
 export interface DiskFault {
-  /** `Low`: it accepts writes, but has so little space that the master may not. */
-  readonly kind: "Rejects" | "Hangs" | "Low";
+  /**
+   * - `Low`: it accepts writes, but has so little space that the master may not.
+   * - `CantShip`: it passes the check, but the primary can't ship the files on it.
+   */
+  readonly kind: "Rejects" | "Hangs" | "Low" | "CantShip";
   readonly error: Error;
   readonly isLasting: boolean;
 }

@@ -17,6 +17,7 @@ import {
   diskFailure,
   handOverIfDiskFails,
   leaveFailingDisk,
+  localFault,
   stopWatchingDisk,
 } from "../switchover/failing-disk.ts";
 import { mayWaitForTables } from "../switchover/handover-progress.ts";
@@ -153,6 +154,7 @@ async function stepDown(context: MemberContext, term: Term, failure: Failure): P
     `Stepping down, another member may take over: ${reason}`,
   );
   memory.steppedDown = true;
+  memory.wrongDatabase = term.substitutes.rejection;
   const handover: Handover = {
     to: term.probation?.fallback ?? "",
     term,
@@ -164,14 +166,30 @@ async function stepDown(context: MemberContext, term: Term, failure: Failure): P
     cause === "DiskDamaged"
       ? deps.damage.isOnlyTables && !term.shipper.hasEnded
       : cause !== "RestartRefused";
-  const fault = diskFailure(context, term);
+  const fault = localFault(context, term);
   // After a release all members take turns, with the growing pauses of `FailedTerms`.
   const isPlanned =
     canShip && fault !== undefined && fault.kind !== "Low"
       ? await leaveFailingDisk(context, handover, fault)
       : (canShip && (await stopAndRelease(context, handover))) ||
         (await releaseFailed(context, handover));
+  if (isPlanned) await reportChangesOfWrongMaster(context, term);
   return fencing(context, term, { reason, kind: "SteppedDown" }, isPlanned);
+}
+
+/**
+ * Reports as damage what a master with a discarded database has done to the replicated files, so
+ * that the disk is repaired. It may have deleted files that its empty database didn't know.
+ */
+async function reportChangesOfWrongMaster(context: MemberContext, term: Term): Promise<void> {
+  const { databaseUse, image } = term.shipper;
+  if (!databaseUse.mustDiscard) return;
+  try {
+    await context.replication.checkBeforeRestart(image, term.isShipped, context.forceStop);
+  } catch (error) {
+    // The check has reported the damage.
+    if (!hasCode(error, "LocalDamaged")) throw error;
+  }
 }
 
 async function stop(
@@ -244,7 +262,9 @@ async function switchOver(
   );
   let target: string;
   try {
-    target = await announce(context, { ...handover, mayWait: mayWaitForTables(context, term) });
+    const cantShip = localFault(context, term)?.kind === "CantShip";
+    const mayWait = mayWaitForTables(context, term);
+    target = await announce(context, { ...handover, mayWait, cantShip });
   } catch (error) {
     term.signal.throwIfAborted();
     if (hasCode(error, "SwitchoverRefused")) {
@@ -257,7 +277,7 @@ async function switchOver(
     switchovers.fail(switchoverFailed(message, error));
     return undefined;
   }
-  const fault = diskFailure(context, term);
+  const fault = localFault(context, term);
   if (ofDisk !== undefined && fault === undefined) {
     deps.logger.info({}, "The disk works again, this member stays primary");
     switchovers.fail(switchoverFailed("The disk works again."));

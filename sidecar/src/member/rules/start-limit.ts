@@ -1,4 +1,5 @@
 import type { MasterUsage } from "../master.ts";
+import type { Stopwatch } from "./stopwatch.ts";
 
 /** A master makes progress if it uses 5 % of a core, or moves a MiB, within this time. */
 export const PROGRESS_WINDOW_MS = 10_000;
@@ -21,8 +22,17 @@ export class StartLimit {
   #progressMs: number;
   #sampledMs: number;
   #window: MasterUsage & { readonly sinceMs: number };
+  readonly #stopwatch: Pick<Stopwatch, "heldMs">;
+  /** The stopwatch's `heldMs` at the time `#progressMs`. */
+  #heldAtProgressMs = 0;
 
-  constructor(usage: () => MasterUsage, nowMs: number) {
+  /** `stopwatch` has just been started. The time that it counts as held is not the master's. */
+  constructor(
+    usage: () => MasterUsage,
+    nowMs: number,
+    stopwatch: Pick<Stopwatch, "heldMs"> = { heldMs: 0 },
+  ) {
+    this.#stopwatch = stopwatch;
     this.#usage = usage;
     this.#startMs = this.#progressMs = this.#sampledMs = nowMs;
     this.#window = { ...usage(), sinceMs: nowMs };
@@ -31,7 +41,8 @@ export class StartLimit {
   /** Why the start has failed, as the end of a sentence about the master. Call it at each check. */
   exceeded(nowMs: number, timeoutMs: number): string | undefined {
     this.#sample(nowMs, timeoutMs);
-    if (nowMs - this.#progressMs < timeoutMs) return undefined;
+    const heldMs = Math.min(this.#stopwatch.heldMs - this.#heldAtProgressMs, PROGRESS_MS_MAX);
+    if (nowMs - this.#progressMs - heldMs < timeoutMs) return undefined;
     return this.#progressMs - this.#startMs > PROGRESS_MS_MAX - PROGRESS_WINDOW_MS
       ? "was busy for more than an hour"
       : `made no progress for ${Math.round(timeoutMs / 1000)} s`;
@@ -43,7 +54,7 @@ export class StartLimit {
 
   /** The master waits for something that no other start would get sooner. */
   excuse(nowMs: number): void {
-    this.#progressMs = nowMs;
+    this.#recordProgress(nowMs);
   }
 
   /**
@@ -54,6 +65,11 @@ export class StartLimit {
     return Math.min(intervalMs, Math.max(CHECK_MS_MIN, (nowMs - this.#startMs) / 100));
   }
 
+  #recordProgress(nowMs: number): void {
+    this.#progressMs = nowMs;
+    this.#heldAtProgressMs = this.#stopwatch.heldMs;
+  }
+
   #sample(nowMs: number, timeoutMs: number): void {
     if (nowMs - this.#sampledMs < SAMPLE_MS || nowMs - this.#startMs > PROGRESS_MS_MAX) return;
     this.#sampledMs = nowMs;
@@ -62,7 +78,7 @@ export class StartLimit {
     // A time-out that is shorter than the window must not demand a higher rate.
     const share = Math.min(1, timeoutMs / PROGRESS_WINDOW_MS);
     const hasProgress = cpuMs >= share * PROGRESS_CPU_MS || diskBytes >= share * PROGRESS_BYTES;
-    if (hasProgress) this.#progressMs = nowMs;
+    if (hasProgress) this.#recordProgress(nowMs);
     if (hasProgress || cpuMs < 0 || nowMs - before.sinceMs >= PROGRESS_WINDOW_MS)
       this.#window = { ...usage, sinceMs: nowMs };
   }

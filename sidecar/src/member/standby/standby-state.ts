@@ -29,7 +29,8 @@ export interface StandbyDeps {
   readonly terms: KnownTerms;
   readonly switchovers: Pick<Switchovers, "refused">;
   readonly undos: Pick<UndoRequests, "waiting" | "download">;
-  readonly memory: Pick<CandidateFacts, "steppedDown">;
+  /** See `MemberMemory`. */
+  readonly memory: { readonly steppedDown: boolean; readonly wrongDatabase?: Error | undefined };
   readonly disk: Pick<DiskCheck, "error" | "doubt">;
   readonly stop: AbortSignal;
 }
@@ -95,7 +96,7 @@ export class Standby {
       imageFiles: image.files.size,
       steppedDown: memory.steppedDown,
       hasUndo: undos.waiting !== undefined,
-      masterError: deps.master.ineligibleReason,
+      masterError: memory.wrongDatabase ?? deps.master.ineligibleReason,
       loadError: this.roleAware.loadError,
       diskError: disk.error,
       hasJoined: this.#hasJoined && !stale,

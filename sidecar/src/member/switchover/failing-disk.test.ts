@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
+import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { World, type Machine } from "../testing/member-world.ts";
 
 // The simulator's scenario `Outage` has the table. These cases need more than one fault.
@@ -349,3 +350,36 @@ for (const [name, end] of Object.entries(plannedEnds)) {
     expect(a.master.ends.map(({ exit }) => exit.code)).toEqual([0]);
   });
 }
+
+/** Lets the primary's rounds fail since `forMs`. */
+function failShipping({ shipper }: Machine, forMs: number, hasUploaded = true): void {
+  if (shipper === undefined) throw new Error("The member is not primary.");
+  shipper.localFailure = { error: new MetaMasterError("FileDenied", "Access is denied."), forMs };
+  const current = { kind: "small", bytes: new Uint8Array(), permissions: 0o644 } as const;
+  if (hasUploaded) shipper.image = { ...EMPTY_IMAGE, files: new Map([["db/CURRENT", current]]) };
+}
+
+test.each([
+  { forMs: 5000, barriers: 30, hasUploaded: true, primary: "b" },
+  { forMs: 3_600_000, barriers: 30, hasUploaded: true, primary: "b" },
+  { forMs: 5000, barriers: 0, hasUploaded: true, primary: "b" },
+  { forMs: 3_600_000, barriers: 1, hasUploaded: true, primary: "a" },
+  { forMs: 3_600_000, barriers: 0, hasUploaded: true, primary: "a" },
+  { forMs: 5000, barriers: 30, hasUploaded: false, primary: "a" },
+])("a primary that can't ship hands over, unless only it has the data: %j", async (cell) => {
+  for (let count = 0; count < cell.barriers; count++) {
+    await world.settle(a.member.barrier(never));
+    await world.pass(1000);
+  }
+  failShipping(a, cell.forMs, cell.hasUploaded);
+  await world.pass(15_000);
+  expect(world.primaries.map(({ name }) => name)).toEqual([cell.primary]);
+});
+
+test("unprotected writes are given up only once for a fault that follows the master", async () => {
+  failShipping(a, 5000);
+  await world.until(() => b.role === "Primary", 15_000);
+  failShipping(b, 5000);
+  await world.pass(60_000);
+  expect([b.role, a.master.starts]).toEqual(["Primary", 1]);
+});

@@ -1,6 +1,7 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { codeOf, hasCode, messageOf } from "../../base/errors.ts";
+import { databaseNames } from "../../log/format/image-state.ts";
 import { writeLagBytes } from "../../replica/ship/ship-types.ts";
 import type { DiskCheck, DiskFault } from "../failures/disk-check.ts";
 import type { KnownTerms } from "../known-terms.ts";
@@ -10,13 +11,16 @@ import { releaseUnshipped, shipAndRelease, stopAndRelease, stopMaster } from "./
 import type { Handover, HandoverDeps } from "./handover.ts";
 import type { Switchovers } from "./switchover.ts";
 
-// A primary whose disk fails hands over, but only to a standby that answers. So the same fault on
-// all members changes nothing, and the master can still serve reads.
+// A primary whose disk fails, or that can't ship its files, hands over, but only to a standby that
+// answers. So a disk fault on all members changes nothing, and the master can still serve reads.
 
 /** Each attempt costs requests to the bucket, but a repaired standby waits for the next one. */
 const RETRY = { minMs: 2000, maxMs: 8000 };
 /** Within this time, the role goes back to a repaired disk only once. */
 const NO_RETURN_MS = 600_000;
+
+/** A handover gives up at most this much of the writes that were acknowledged without a barrier. */
+const UNPROTECTED_MS_MAX = 20_000;
 
 interface FailingDiskDeps extends HandoverDeps {
   readonly disk: DiskCheck;
@@ -40,6 +44,32 @@ export function diskFailure(
   return isWriting || works ? undefined : fault;
 }
 
+/** Returns the fault on this machine for which the primary should hand over, if there is one. */
+export function localFault(context: FailingDiskDeps, term: Term): DiskFault | undefined {
+  return diskFailure(context, term) ?? shippingFailure(context, term);
+}
+
+/** Returns why the primary can't ship, unless a handover would lose more than staying does. */
+function shippingFailure({ terms }: FailingDiskDeps, term: Term): DiskFault | undefined {
+  const { shipper } = term;
+  const failure = shipper.localFailure;
+  if (failure === undefined) return undefined;
+
+  const hasOnlyCopy =
+    term.adoption?.phase !== undefined ||
+    term.facts.bucketProblem !== undefined ||
+    databaseNames(shipper.image).length === 0;
+  if (hasOnlyCopy) return undefined;
+
+  // A master that asks for no barrier keeps acknowledging writes, which only this disk has. Giving
+  // them up is no use if the fault has followed the master from another member.
+  const unshippedMs = Math.max(failure.forMs, 1000 * shipper.status.durableLagSeconds);
+  const hasFollowed = terms.failed.members.some(({ code }) => code === codeOf(failure.error));
+  if (!term.needsBarriers && (unshippedMs > UNPROTECTED_MS_MAX || hasFollowed)) return undefined;
+
+  return { kind: "CantShip", error: failure.error, isLasting: true };
+}
+
 /** On the primary, until `signal` aborts. Costs no request while the disk works. Never rejects. */
 export async function handOverIfDiskFails(
   context: FailingDiskDeps,
@@ -52,8 +82,9 @@ export async function handOverIfDiskFails(
   const startMs = clock.monotonicMs();
   let nextMs = -Infinity;
   while (await pause(clock, config.diskCheckMs / 4, signal)) {
-    const [fault, nowMs] = [diskFailure(context, term), clock.monotonicMs()];
-    if (disk.fault === undefined) backoff.reset();
+    const fault = localFault(context, term);
+    const nowMs = clock.monotonicMs();
+    if (disk.fault === undefined && fault === undefined) backoff.reset();
     if (fault?.isLasting !== true) continue;
     if (switchovers.pending !== undefined || nowMs < nextMs) continue;
     if (nowMs - startMs >= NO_RETURN_MS) terms.failed.clear();
@@ -90,7 +121,7 @@ export async function leaveFailingDisk(
   }
   if (kind !== "Hangs" && !master.running && !term.shipper.hasEnded) {
     // The last checkpoint may need to write. A backlog is worth the wait, if it can be read.
-    const isReadable = codeOf(error) !== "FileSystemFailure";
+    const isReadable = kind !== "CantShip" && codeOf(error) !== "FileSystemFailure";
     const waits = isReadable && writeLagBytes(term.shipper.status) > 0;
     const hurry = waits ? context.forceStop : AbortSignal.abort(error);
     const isReleased = await shipAndRelease(context, handover, false, hurry);

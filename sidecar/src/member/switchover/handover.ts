@@ -30,6 +30,8 @@ export interface Handover {
   readonly except?: readonly string[] | undefined;
   /** See `mayWaitForTables`. Without it, tables get `stop.shipTimeout`. */
   readonly mayWait?: (target: string) => boolean;
+  /** The primary's files can't be shipped, so no checkpoint is tried. */
+  readonly cantShip?: boolean;
   /** Called when everything is shipped. Must not reject. */
   readonly beforeRelease?: () => Promise<void>;
   /** Called at the end of each step, to measure it. */
@@ -63,7 +65,7 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
     const target =
       to === "" ? to : await waitForAnswer(context, { to, except, slot, ms: answerMs }, signal);
     const sinceMs = clock.monotonicMs();
-    const canShip = context.disk.error === undefined;
+    const canShip = context.disk.error === undefined && handover.cantShip !== true;
     if (canShip) await shipCheckpoint(context, { ...handover, to: target }, signal);
     if (to === "") return to;
     await withDeadline({ clock, ms, signal, what: `the answer of ${target}` }, (inner) =>

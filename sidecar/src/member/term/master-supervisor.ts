@@ -1,7 +1,7 @@
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
-import { pause, Scope } from "../../base/concurrency/scope.ts";
+import { pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { codeOf, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { MasterExit } from "../master.ts";
@@ -11,8 +11,10 @@ import type { RoleBoard } from "../role-board.ts";
 import { afterMasterFailure, FAILED_GRACE_MS, hasRecovered } from "../rules/decisions.ts";
 import type { FailedTerms } from "../rules/failed-terms.ts";
 import { PROGRESS_WINDOW_MS, StartLimit } from "../rules/start-limit.ts";
+import { Stopwatch } from "../rules/stopwatch.ts";
 import type { StatusRecord } from "../status/status-record.ts";
 import { SilenceAfterFault } from "./silence-after-fault.ts";
+import { wrongDatabase } from "./substitute-check.ts";
 import type { Term } from "./term.ts";
 import { watchWriteStall } from "./write-stall.ts";
 
@@ -26,6 +28,13 @@ const LAST_WRITES_MS_MAX = 5000;
 
 /** After so many failed checks in a row, a master gets no long grace. A single one is usual. */
 const HUNG_CHECKS = 2;
+
+/** A check that fails after this time may have run into a time limit of its own command. */
+const GAVE_UP_MS = 450;
+/** The least time by which a check is extended, so that it doesn't wake up all the time. */
+const EXTENSION_MS_MIN = 20;
+/** The status warns of a master that has passed no check for so long because of barriers. */
+const OVERLOADED_MS = 30_000;
 
 export interface SupervisorDeps {
   readonly config: MemberConfig;
@@ -122,6 +131,12 @@ export class MasterSupervisor {
       const facts = { nowMs, failingSinceMs, restartGraceMs, failedStarts, isOfDisk };
       const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere });
       if (next === "StepDown") return term.fail({ ...failure, isRollout });
+      const { substitute, mustDiscard } = term.shipper.databaseUse;
+      if (substitute !== undefined && mustDiscard) {
+        // Only the end of the term discards the substitute.
+        const { cause, reason } = wrongDatabase(substitute.error);
+        return term.fail({ cause, reason: `${reason}. Then ${failure.reason}`, isRollout });
+      }
       term.enter("Restarting");
       await this.#stopBeforeRestart(term, signal);
       if (!(await pause(clock, Math.min(backoff.nextMs(), restartGraceMs / 4), signal))) return;
@@ -160,9 +175,11 @@ export class MasterSupervisor {
     try {
       for (let checks = 0; checks < HUNG_CHECKS && !term.isMasterFailing; checks++) {
         const beforeMs = deps.clock.monotonicMs();
+        const stopwatch = new Stopwatch(deps.clock, term);
         if (!deps.master.running || (await this.#check(term, scope.signal)) === undefined) return;
         // A master that refuses at once may already be shutting down.
-        if (deps.clock.monotonicMs() - beforeMs < timeoutMs / 2 || term.isHeld(beforeMs)) return;
+        if (stopwatch.elapsedMs < timeoutMs / 2) return;
+        if (term.isHeld(beforeMs) || stopwatch.wasMostlyHeld) return;
       }
       term.isMasterFailing = true;
     } finally {
@@ -181,8 +198,10 @@ export class MasterSupervisor {
     const { term } = supervised;
     const isRoleAware = config.gate === "RoleAware";
     term.enter("Starting");
-    const isHot = isRoleAware && master.running;
+    let isHot: boolean;
     try {
+      await untilAborted(term.shipper.databaseUse.recordInherited(), signal);
+      isHot = isRoleAware && master.running;
       if (isHot) term.masterStarting();
       else await term.startMaster();
     } catch (error) {
@@ -205,6 +224,7 @@ export class MasterSupervisor {
       life.abort(new Error("the master has ended"));
     };
     void endOfLife();
+    void term.substitutes.run(life.signal);
     try {
       const startMs = clock.monotonicMs();
       status.startingSinceMs = startMs;
@@ -245,10 +265,17 @@ export class MasterSupervisor {
   ): Promise<Failure | undefined> {
     const { deps, config } = this.#deps;
     const { clock, problems, master } = deps;
-    const limit = new StartLimit(() => master.usage(), clock.monotonicMs());
+    const limit = new StartLimit(
+      () => master.usage(),
+      clock.monotonicMs(),
+      new Stopwatch(clock, term),
+    );
     let showsMs = clock.monotonicMs() + OPEN_QUIET_MS;
     for (let checkedMs = clock.monotonicMs(); ;) {
-      const failure = await this.#check(term, life);
+      const stopwatch = new Stopwatch(clock, term);
+      const patience = { ownMs: () => stopwatch.ownMs, phase: "Starting" } as const;
+      const failure: CheckFailure | undefined =
+        (await this.#check(term, life, patience)) ?? (await this.#checkDatabases(term, life));
       if (failure === undefined || failure.isFinal === true || life.aborted) return failure;
       const nowMs = clock.monotonicMs();
       if (term.isHeld(checkedMs)) limit.excuse(nowMs);
@@ -287,12 +314,16 @@ export class MasterSupervisor {
     let failures = 0;
     let failingSinceMs = 0;
     let isBusy: (() => boolean) | undefined;
+    let unanswered: Stopwatch | undefined;
+    problems.watch("Verification", () => this.#overloadWarning(term, unanswered));
     for (let checks = 1; ; checks++) {
       const beforeMs = deps.clock.monotonicMs();
-      const failure = await this.#check(term, life);
+      unanswered ??= new Stopwatch(deps.clock, term);
+      const { failure, isExcused, hadItsTime } = await this.#checkServing(term, unanswered, life);
       if (life.aborted || failure?.isFinal === true)
         return { failure: failure ?? { cause: "Exited", reason: "the member is stopping" } };
-      failures = failure === undefined || term.isHeld(beforeMs) ? 0 : failures + 1;
+      if (failure === undefined || (!hadItsTime && term.isHeld(beforeMs))) unanswered = undefined;
+      failures = unanswered === undefined || isExcused ? 0 : failures + 1;
       if (failures === 1) [failingSinceMs, isBusy] = [beforeMs, watchWriteStall(deps, term)];
       term.isMasterFailing = failures >= HUNG_CHECKS;
       // In a write stall, the threads that would answer may wait for a compaction.
@@ -317,19 +348,72 @@ export class MasterSupervisor {
     }
   }
 
-  /** Undefined: healthy. */
-  async #check(term: Term, life: AbortSignal): Promise<CheckFailure | undefined> {
+  /**
+   * Checks a master that has served. `unanswered` runs since the first check after the last
+   * success. `isExcused`: the check's own command has given up while the master was waiting for
+   * barriers. `hadItsTime`: the master has had its time in spite of waits, so they excuse nothing
+   * more.
+   */
+  async #checkServing(
+    term: Term,
+    unanswered: Stopwatch,
+    life: AbortSignal,
+  ): Promise<{
+    readonly failure: CheckFailure | undefined;
+    readonly isExcused: boolean;
+    readonly hadItsTime: boolean;
+  }> {
+    const { deps, config } = this.#deps;
+    const stopwatch = new Stopwatch(deps.clock, term);
+    const ownMs = (): number => (unanswered.isOverdue ? stopwatch.elapsedMs : stopwatch.ownMs);
+    const failure = await this.#check(term, life, { ownMs, phase: "Serving" });
+
+    const wasDelayed = stopwatch.elapsedMs >= GAVE_UP_MS && stopwatch.wasMostlyHeld;
+    if (wasDelayed && failure === undefined) term.lateAnswerMs = deps.clock.monotonicMs();
+    const hadLittleTime = ownMs() < config.health.timeoutMs / 2 && !unanswered.isOverdue;
+    const hadItsTime = stopwatch.heldMs > 0 && !hadLittleTime;
+    return { failure, isExcused: wasDelayed && hadLittleTime, hadItsTime };
+  }
+
+  /** Returns a warning while short barriers keep the master from passing its health check. */
+  #overloadWarning(term: Term, unanswered: Stopwatch | undefined): Error | undefined {
+    if (unanswered?.wasMostlyHeld !== true || unanswered.elapsedMs < OVERLOADED_MS)
+      return undefined;
+    // The status reports a barrier that doesn't return by its cause.
+    if (term.isBarrierSlow) return undefined;
+    return new MetaMasterError(
+      "MasterOverloaded",
+      `The master has passed no health check for more than ${OVERLOADED_MS / 1000} s, and waits for one barrier after another.`,
+    );
+  }
+
+  /**
+   * Runs one health check, and returns undefined if the master is healthy. With `patience`, the
+   * time limit counts only the master's own time, and the term stays in that phase in the
+   * meantime.
+   */
+  async #check(
+    term: Term,
+    life: AbortSignal,
+    patience?: { readonly ownMs: () => number; readonly phase: "Starting" | "Serving" },
+  ): Promise<CheckFailure | undefined> {
     const { master, clock } = this.#deps.deps;
     if (!master.running) return this.#exitOf(await master.exited());
     try {
       const { timeoutMs } = this.#deps.config.health;
+      const extension = (): number => {
+        const leftMs = timeoutMs - (patience?.ownMs() ?? timeoutMs);
+        if (patience === undefined || leftMs < 1 || life.aborted) return 0;
+        term.enter(patience.phase);
+        return Math.max(leftMs, EXTENSION_MS_MIN);
+      };
       const {
         ok,
         reason,
         isFinal = false,
       } = await withDeadline(
-        { clock, ms: timeoutMs, signal: life, what: "the health check" },
-        (inner) => master.healthy(inner),
+        { clock, ms: timeoutMs, signal: life, extension, what: "the health check" },
+        (inner) => master.healthy(inner, patience?.ownMs),
       );
       if (!master.running) return this.#exitOf(await master.exited());
       if (ok) return term.probation?.check?.();
@@ -337,6 +421,17 @@ export class MasterSupervisor {
     } catch (error) {
       if (!master.running) return this.#exitOf(await master.exited());
       return { cause: "Unhealthy", reason: messageOf(error) };
+    }
+  }
+
+  /** Returns why a master that has passed its first health check must not serve all the same. */
+  async #checkDatabases(term: Term, life: AbortSignal): Promise<Failure | undefined> {
+    try {
+      return await untilAborted(term.substitutes.recordHealthy(), life);
+    } catch (error) {
+      const { master } = this.#deps.deps;
+      if (!master.running) return this.#exitOf(await master.exited());
+      return { cause: "Unhealthy", reason: `its databases can't be listed: ${messageOf(error)}` };
     }
   }
 

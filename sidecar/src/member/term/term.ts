@@ -10,6 +10,7 @@ import type { StatusRecord } from "../status/status-record.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
 import { leads, type BarrierScope, type PrimaryFacts } from "../rules/acknowledgement.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
+import type { Holds } from "../rules/stopwatch.ts";
 import { isEnding, phaseLimitMs, type Phase } from "../rules/term-phases.ts";
 import { watchWriter } from "../status/watch-writer.ts";
 import { barrier, type Barrier, type Primary } from "./barrier.ts";
@@ -31,6 +32,7 @@ import { PieceQueue } from "../successor/piece-queue.ts";
 import type { Succession } from "../successor/succession.ts";
 import { makeSuccession } from "./make-succession.ts";
 import { StandbyDownloads } from "./standby-downloads.ts";
+import { SubstituteCheck } from "./substitute-check.ts";
 
 /**
  * After this many time limits without an entry or uploaded bytes, an epoch can't be opened, even
@@ -82,12 +84,13 @@ export interface TermOrigin {
  * leadership. It renews leadership, ships the master's writes and runs the primary's tasks.
  * `signal` aborts when leadership is lost, with the reason.
  */
-export class Term implements Primary {
+export class Term implements Primary, Holds {
   readonly writer: EpochWriter;
   readonly claim: Position;
   readonly traffic: DiskTraffic;
   readonly succession: Succession | undefined;
   readonly downloads: StandbyDownloads;
+  readonly substitutes: SubstituteCheck;
   readonly #context: TermDeps;
   readonly #origin: TermOrigin;
   readonly #scope = new Scope();
@@ -110,6 +113,8 @@ export class Term implements Primary {
   readonly #waits: BarrierWaits;
   /** When new WAL became durable last, monotonic. */
   wroteMs = -Infinity;
+  /** When the master last passed a health check that barriers had delayed, monotonic. */
+  lateAnswerMs = -Infinity;
   /** Everything that the last run of the master wrote in this term is in the log. */
   isShipped = true;
   /** The master's last health checks have failed. */
@@ -138,9 +143,17 @@ export class Term implements Primary {
     const { succession } = this;
     const standbys = succession && ((): Succession["standbys"] => succession.standbys);
     this.downloads = new StandbyDownloads(config.stop.shipTimeoutMs / 2, { ...deps, standbys });
+    this.substitutes = new SubstituteCheck({
+      config,
+      deps,
+      use: () => this.shipper.databaseUse,
+      isBarrierWaiting: () => this.#waits.isAnyWaiting,
+      fail: (failure) => this.fail({ ...failure, isRollout: this.probation?.isRollout }),
+    });
     this.switchedOverBy = origin.switchedOverBy;
     this.#problems = deps.problems.until(this.signal);
     watchWriter(this.#problems, this.writer);
+    this.#problems.watch("Master", () => this.substitutes.problem);
     this.#problems.watch("Successor", () => this.succession?.duplicateError);
     this.#problems.until().watch("Shipping", () => this.#problem);
     this.enter("Opening");
@@ -231,6 +244,7 @@ export class Term implements Primary {
     const { shipper, tasks } = await this.#context.replication.makeShipper({
       ...input,
       untilDownloaded: this.downloads.until,
+      untilWritesCount: (inner) => this.substitutes.untilWritesCount(inner),
     });
     this.#shipper = shipper;
     this.#checkShipping();
@@ -352,14 +366,50 @@ export class Term implements Primary {
     return answer;
   }
 
+  /** See `Member.checkDatabases`. */
+  async checkDatabases(signal: AbortSignal): Promise<void> {
+    const { databaseUse } = this.shipper;
+    // A search walks the whole data directory, which is too slow for each write of a long upload.
+    if (databaseUse.usesAll || databaseUse.servesOlderData) return;
+    const wait = new Scope(signal, this.signal);
+    try {
+      await this.#waits.during(databaseUse.search());
+      await this.#waits.during(this.substitutes.untilWritesCount(wait.signal));
+    } finally {
+      wait.close();
+    }
+  }
+
+  /** See `Member.whileMasterWaits`. */
+  whileMasterWaits(wait: Promise<void>): Promise<void> {
+    return this.#waits.during(wait);
+  }
+
+  /** The total time in which the master has waited for barriers. With `OnReply` only clients wait. */
+  get heldMs(): number {
+    return this.#context.config.settings.durability === "OnReply" ? 0 : this.#waits.totalMs;
+  }
+
   /**
-   * Whether the master has waited for the bucket since `sinceMs`, monotonic. It may answer nothing
-   * then, and a restart would not help.
+   * Whether the bucket is unavailable, or a single barrier has taken long since `sinceMs`,
+   * monotonic. The master may answer nothing then, and a restart would not help.
    */
   isHeld(sinceMs: number): boolean {
     const mustWait = this.#context.config.settings.durability !== "Async";
     const isAway = mustWait && bucketFailure(this.#context.deps.problems.list()) !== undefined;
     return isAway || this.#waits.wasSlowSince(sinceMs);
+  }
+
+  /** Whether the master's writes depend on barriers at present, so that none succeeds without one. */
+  get needsBarriers(): boolean {
+    // With `Async`, a single call may come from a script.
+    const isAsync = this.#context.config.settings.durability === "Async";
+    return isAsync ? this.#waits.areRegular : this.#waits.isRecent;
+  }
+
+  /** Whether a barrier that is waiting now has taken long. */
+  get isBarrierSlow(): boolean {
+    return this.#waits.wasSlowSince(this.#nowMs());
   }
 
   ship(signal: AbortSignal): Promise<ShippedCut> {
@@ -394,6 +444,7 @@ export class Term implements Primary {
   /** Completes the switchover that began this term, if one did, once writes can become durable. */
   reportServing(kind: "healthy" | "running"): void {
     if (this.switchedOverBy === undefined) return;
+    if (this.shipper.databaseUse.substitute !== undefined) return;
     const report = async (): Promise<void> => {
       await this.#catchUp(this.signal);
       if (this.switchedOverBy === undefined || this.isStopping) return;

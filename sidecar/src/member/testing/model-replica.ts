@@ -160,7 +160,8 @@ export class ModelShipper implements Shipper {
   uploadedBytes = 0;
   masterStarts = 0;
   readonly checkpoints: CheckpointReason[] = [];
-  readonly image = EMPTY_IMAGE;
+  image = EMPTY_IMAGE;
+  localFailure: Shipper["localFailure"];
   hasEnded = false;
   isCompacting = false;
 
@@ -222,6 +223,23 @@ export class ModelShipper implements Shipper {
   async beforeRestart(signal: AbortSignal): Promise<void> {
     await this.barrier(signal);
   }
+
+  /** The model has one database, which its master always opens. */
+  readonly databaseUse: Shipper["databaseUse"] = {
+    substitute: undefined,
+    doubt: undefined,
+    hasServed: true,
+    hasDurableWrites: false,
+    usesAll: true,
+    servesOlderData: true,
+    mustDiscard: false,
+    recordInherited: async () => {},
+    search: async () => {},
+    review: async () => {},
+    mayBeRebuilt: async () => false,
+    accept: () => {},
+    reject: () => {},
+  };
 
   masterStarting(): void {
     this.masterStarts += 1;

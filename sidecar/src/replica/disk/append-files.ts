@@ -4,6 +4,7 @@ import { isZeros } from "../../log/format/chunks.ts";
 import type { Directories } from "./files/directories.ts";
 import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { Staging } from "./staging.ts";
+import { isDenied } from "./files/unreadable-files.ts";
 
 const OPEN_MAX = 64;
 const COPY_BYTES = 256 * 1024;
@@ -29,7 +30,7 @@ export class AppendFiles {
     this.#staging = staging;
   }
 
-  /** How many files were replaced by a copy, because they had a second hard link. */
+  /** How many files were replaced by a copy, because they had a second hard link or another owner. */
   get copies(): number {
     return this.#copies;
   }
@@ -57,6 +58,10 @@ export class AppendFiles {
 
   /** Truncates the file to `size`, or creates an empty one. Returns its former size. */
   async truncate(path: string, size: number): Promise<number> {
+    // A file that needs no change isn't opened, because it may belong to another user.
+    const stat = this.#open.has(path) ? undefined : await this.#fs.stat(path);
+    if (stat?.kind === "file" && stat.size === size && stat.links === 1) return size;
+
     const file = await this.#file(path);
     const { size: before } = await file.stat();
     if (before <= size) return before;
@@ -111,19 +116,29 @@ export class AppendFiles {
     await this.#directories.ensure(dirname(path));
     const stat = await this.#fs.stat(path);
     if (stat === undefined) this.#directories.changed(dirname(path));
-    else if (stat.links > 1) {
-      await breakLink(this.#fs, this.#staging, this.#directories, path, this.#access);
-      this.#copies++;
-    }
+    else if (stat.links > 1) await this.#replaceByCopy(path);
     // Only root can open a read-only file for writing.
     const permissions = stat?.permissions ?? PRIVATE_FILE;
     const writable = permissions | PRIVATE_FILE;
     if (writable !== permissions) await this.#access.apply(path, { permissions: writable });
-    const file = await this.#fs.open(path, "readWrite", PRIVATE_FILE);
+    const file = await this.#fs
+      .open(path, "readWrite", PRIVATE_FILE)
+      .catch(async (error: unknown) => {
+        if (stat?.kind !== "file" || !isDenied(error)) throw error;
+        // Another user has created the file while this member was primary.
+        await this.#replaceByCopy(path);
+        await this.#access.apply(path, { permissions: writable });
+        return await this.#fs.open(path, "readWrite");
+      });
     this.#open.set(path, file);
     if (writable !== permissions) await this.#access.apply(path, { permissions });
     if (this.#open.size > OPEN_MAX) await this.#closeOldest();
     return file;
+  }
+
+  async #replaceByCopy(path: string): Promise<void> {
+    await breakLink(this.#fs, this.#staging, this.#directories, path, this.#access);
+    this.#copies++;
   }
 
   async #closeOldest(): Promise<void> {

@@ -52,7 +52,7 @@ export const EXACT: Expectation = { isAhead: false, shippedThroughMs: Infinity, 
 /** `tablesMs` before a master starts. It adds to every failover. */
 export const TABLES_BEFORE_OPEN_MS = 250;
 
-type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests">;
+type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests" | "folders">;
 
 /** Compares the bytes on the disk with the image. Reads nothing from the bucket. */
 export async function findDamage(

@@ -9,7 +9,7 @@ import { FileAccess } from "./files/file-access.ts";
 import type { EffectiveEntry } from "./image-builder.ts";
 import { Staging } from "./staging.ts";
 import { bytesToFetch, checkFits, TableFetcher, type FetchRequest } from "./table-fetch.ts";
-import { localFilesOf, removeIfUnused } from "./local-files.ts";
+import { localFilesOf, removeIfPermitted, removeIfUnused } from "./local-files.ts";
 import { OwnFiles, type NewFile } from "./own-files.ts";
 import type { FileIdentity } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
@@ -178,7 +178,7 @@ export class DiskImage {
         this.directories.forget(local);
       } else if (stat !== undefined && !(await this.own.isForeign(local, stat))) {
         await this.appends.forget(local);
-        await fs.unlink(local);
+        await removeIfPermitted(this.#replica, local);
       }
       this.#removals.delete(local);
     }

@@ -7,11 +7,13 @@ import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../log/format/i
 import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
 import { databaseFileKind, rootsOf } from "./files/image-layout.ts";
 import { EXTRA_FILES } from "./files/extra-files.ts";
-import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
+import { below, directoriesOf, type DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 import { removeOwn } from "./files/own-folders.ts";
 import type { OwnFiles } from "./own-files.ts";
+import { isDenied, isUnreadableDirectory } from "./files/unreadable-files.ts";
+import { mayChangeDirectory } from "./files/check-directories.ts";
 
 /** A file or directory that may be part of an image. */
 export interface LocalFile {
@@ -20,6 +22,9 @@ export interface LocalFile {
   readonly size: number;
   readonly kind: "file" | "directory";
 }
+
+const CANT_REMOVE =
+  "has files that the log lacks, and this member has no permission to remove them. Remove them yourself, or it will replicate them as primary";
 
 type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout">;
 type Files = Pick<ImageState, "files">;
@@ -30,14 +35,22 @@ export async function listDataDirectory(
   { files }: Files,
 ): Promise<DataListing & { readonly databases: readonly DatabaseLocation[] }> {
   const known = layout.databasesOf(files).filter(({ path }) => !layout.isExcluded(path));
-  const listing = await new DataDirectory(fs, new Listings(fs, clock), layout.layout).list(known);
+  const directory = new DataDirectory(fs, new Listings(fs, clock), layout.layout, files);
+  const listing = await directory.list(known);
   return { ...listing, databases: [...known, ...listing.found] };
 }
 
-/** Lists the replicated files on this disk. Those that the image has get its names for them. */
-export async function listLocalFiles(replica: Deps, image: Files): Promise<LocalFile[]> {
+/**
+ * Lists the replicated files on this disk. Those that the image has get its names for them. With
+ * `own`, it also lists the crash dumps that this member has copied from the log.
+ */
+export async function listLocalFiles(
+  replica: Deps,
+  image: Files,
+  own?: OwnFiles,
+): Promise<LocalFile[]> {
   const { fs, layout } = replica;
-  const { databases, extraFiles } = await listDataDirectory(replica, image);
+  const { databases, extraFiles, crashDumps } = await listDataDirectory(replica, image);
   const found: LocalFile[] = [];
   const roots = databases.flatMap((each) => rootsOf(layout.layout.dataDirectory, each));
   for (const { root, directory, walOnly } of roots) {
@@ -57,6 +70,12 @@ export async function listLocalFiles(replica: Deps, image: Files): Promise<Local
   for (const { path, local, stat } of extraFiles) {
     const kind = stat.kind === "file" ? "file" : "directory";
     if (path !== "") found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind });
+  }
+  for (const path of crashDumps) {
+    const local = below(layout.layout.dataDirectory, path);
+    const stat = await fs.stat(local);
+    if (stat === undefined || own === undefined || (await own.isForeign(local, stat))) continue;
+    found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind: "file" });
   }
   // The master may have opened a checkpoint, whose files the image has as extra files.
   const names = new Map([...image.files.keys()].map((path) => [layout.toLocal(path), path]));
@@ -119,6 +138,8 @@ async function databaseNames(
   for (const { name, kind } of await fs.list(directory)) {
     if (kind === "file") names.push(name);
     else if (kind === "directory" && name === "archive") {
+      // RocksDB needs no archived WAL, and this may be a person's folder.
+      if (await isUnreadableDirectory(fs, `${directory}/archive`)) continue;
       for (const archived of await fs.list(`${directory}/archive`))
         names.push(`archive/${archived.name}`);
     }
@@ -145,20 +166,20 @@ export async function removeUnknownFiles(
 ): Promise<readonly string[]> {
   const { fs, logger } = replica;
   await removeExcluded(replica, own, image);
-  const unknown = (await listLocalFiles(replica, image)).filter(
+  const unknown = (await listLocalFiles(replica, image, own)).filter(
     ({ path }) => !image.files.has(path) && !keep(path),
   );
   const foreign = new Set<string>();
   for (const { local } of unknown)
     if (await own.isForeign(local, await fs.stat(local))) foreign.add(local);
-  await own.quarantine([...foreign]);
+  await own.quarantine(await onlyMovable(replica, [...foreign]));
   const ours = unknown.filter(({ local }) => !foreign.has(local));
   const changed = new Set<string>();
   // Directories come after the files in them.
   for (const { local, kind } of ours.toSorted((left, right) =>
     left.local < right.local ? 1 : -1,
   )) {
-    if (kind === "file") await fs.unlink(local);
+    if (kind === "file") await removeIfPermitted(replica, local);
     else if (!(await removeIfUnused(fs, own, local))) continue;
     changed.add(dirname(local));
   }
@@ -172,6 +193,33 @@ export async function removeUnknownFiles(
   return [...changed];
 }
 
+/** Removes a file of ours. If it is in another user's directory, it stays, with a warning. */
+export async function removeIfPermitted(
+  { fs, logger }: Pick<ReplicaDeps, "fs" | "logger">,
+  local: string,
+): Promise<void> {
+  try {
+    await fs.unlink(local);
+  } catch (error) {
+    if (!isDenied(error)) throw error;
+    logger.warn({ err: error }, `${dirname(local)} ${CANT_REMOVE}`);
+  }
+}
+
+/** Leaves out the files in directories that this process may not change, such as one of root. */
+async function onlyMovable(
+  { fs, logger }: Pick<ReplicaDeps, "fs" | "logger">,
+  locals: readonly string[],
+): Promise<string[]> {
+  const byDirectory = Map.groupBy(locals, (local) => dirname(local));
+  for (const directory of byDirectory.keys()) {
+    if (await mayChangeDirectory(fs, directory)) continue;
+    byDirectory.delete(directory);
+    logger.warn({ directory }, `${directory} ${CANT_REMOVE}`);
+  }
+  return [...byDirectory.values()].flat();
+}
+
 /** Removes a directory that has nothing but what RocksDB leaves of a database. False otherwise. */
 export async function removeIfUnused(
   fs: FileSystem,
@@ -183,8 +231,14 @@ export async function removeIfUnused(
     if (!isLeftover(name) || (await own.isForeign(path, await fs.stat(path)))) return false;
     if (kind === "directory" && (await fs.list(path)).length > 0) return false;
   }
-  await fs.removeTree(directory);
-  return true;
+  try {
+    await fs.removeTree(directory);
+    return true;
+  } catch (error) {
+    // It has no data, so it may stay in another user's directory.
+    if (isDenied(error)) return false;
+    throw error;
+  }
 }
 
 /** Removes the copies of excluded files once the log no longer has any. */

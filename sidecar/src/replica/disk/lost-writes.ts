@@ -1,7 +1,11 @@
+import { hasCode } from "../../base/errors.ts";
+import type { FileSystem } from "../../base/file-system.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
-import { walFileName } from "../../rocksdb/file-names.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
+import { parseFileName, walFileName } from "../../rocksdb/file-names.ts";
+import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import type { LocalDatabase } from "./database/local-database.ts";
+import { readWal } from "./database/read-wal.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**
@@ -12,22 +16,62 @@ import type { ReplicaDeps } from "./replica-deps.ts";
  * The disk is then repaired although it was intact, which is safe.
  */
 export async function findLostWrites(
-  { fs, layout }: Pick<ReplicaDeps, "fs" | "layout">,
-  { location, state }: LocalDatabase,
+  { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
+  { location, state, manifestNumber }: LocalDatabase,
   { files, sequences }: ImageState,
 ): Promise<string | undefined> {
-  const shipped = [...files.keys()].flatMap((path) => {
-    const name = databaseOf(path) === location.name ? layout.nameOf(path) : undefined;
-    return name?.type === "wal" ? [name.number] : [];
-  });
-  const newest = Math.max(...shipped);
+  const shipped = [...files.keys()]
+    .filter((path) => databaseOf(path) === location.name)
+    .flatMap((path) => layout.nameOf(path) ?? []);
+  const shippedWals = shipped.flatMap((name) => (name.type === "wal" ? [name.number] : []));
+  if (shippedWals.length === 0) return undefined;
+
+  const newest = Math.max(...shippedWals);
   const directory = location.walPath ?? location.path;
-  if (shipped.length === 0) return undefined;
   // A WAL that the MANIFEST has given up is never replayed, even if a power failure brings it back.
   const isKept = newest >= state.oldestWalToKeep();
   if (isKept && (await fs.stat(`${directory}/${walFileName(newest)}`)) !== undefined)
     return undefined;
+
   const last = BigInt(sequences.get(location.name) ?? 0);
-  if (state.lastSequence >= last) return undefined;
-  return `ends with sequence number ${state.lastSequence} without WAL ${newest}, and the log with ${last}`;
+  if (state.lastSequence < last) {
+    return `ends with sequence number ${state.lastSequence} without WAL ${newest}, and the log with ${last}`;
+  }
+
+  // RocksDB begins a new MANIFEST whenever it opens a database.
+  if (shipped.some((name) => name.type === "manifest" && name.number === manifestNumber))
+    return undefined;
+  // A flush of newer writes hides the loss from the MANIFEST, but our link retains their WAL.
+  const next = await firstBatchAfter(fs, [directory, `${folders.links}/${location.name}`], newest);
+  if (next === undefined || next.sequence > last) return undefined;
+  return `begins WAL ${next.wal} with sequence number ${next.sequence}, but the log has reached ${last}`;
+}
+
+/** Finds the oldest batch in the WALs of these directories whose numbers are above `after`. */
+async function firstBatchAfter(
+  fs: FileSystem,
+  directories: readonly string[],
+  after: number,
+): Promise<{ readonly wal: number; readonly sequence: bigint } | undefined> {
+  const wals: { file: string; fileNumber: number }[] = [];
+  for (const directory of directories) {
+    if ((await fs.stat(directory)) === undefined) continue;
+    for (const { name } of await fs.list(directory)) {
+      const parsed = parseFileName(name);
+      if (parsed?.type !== "wal" || parsed.number <= after) continue;
+      wals.push({ file: `${directory}/${name}`, fileNumber: parsed.number });
+    }
+  }
+
+  for (const wal of wals.toSorted((a, b) => a.fileNumber - b.fileNumber)) {
+    try {
+      for await (const records of readWal(fs, new WalCursor(wal))) {
+        if (records.length > 0) return { wal: wal.fileNumber, sequence: records.sequence(0) };
+      }
+    } catch (error) {
+      // `verify` may run beside a master, which deletes its WALs.
+      if (!hasCode(error, "FileNotFound")) throw error;
+    }
+  }
+  return undefined;
 }

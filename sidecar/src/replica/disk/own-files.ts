@@ -14,6 +14,9 @@ type Deps = Pick<ReplicaDeps, "fs" | "clock" | "logger" | "layout" | "folders">;
 /** The same limit as that of the state, which has more bytes for each name. */
 const JOURNAL_BYTES_MAX = 512 * 1024 * 1024;
 
+const NOT_OURS =
+  "MetaMaster has not written this and the log doesn't have it. Keep your own files outside the data directory, or add them to `exclude`";
+
 /** A file that the log is about to write. `bytes`: its whole content, if that is at hand. */
 export interface NewFile {
   readonly local: string;
@@ -126,8 +129,8 @@ export class OwnFiles {
     return !(await isRocksDbLeftover(this.#replica.fs, local, stat));
   }
 
-  /** Moves files by renaming them, so their size doesn't matter. */
-  async quarantine(locals: readonly string[]): Promise<void> {
+  /** Moves files by renaming them, so their size doesn't matter. `why` ends the logged sentence. */
+  async quarantine(locals: readonly string[], why = NOT_OURS): Promise<void> {
     if (locals.length === 0) return;
     const { fs, clock, folders, logger } = this.#replica;
     const folder = new QuarantineFolder(fs, folders.quarantine);
@@ -148,7 +151,7 @@ export class OwnFiles {
     const files = locals.slice(0, 20).map((local) => this.#relative(local));
     logger.warn(
       { directory, count: locals.length, files },
-      `Moved ${files[0]}${locals.length > 1 ? ` and ${locals.length - 1} more files` : ""} to ${directory}, because MetaMaster has not written this and the log doesn't have it. Keep your own files outside the data directory, or add them to \`exclude\``,
+      `Moved ${files[0]}${locals.length > 1 ? ` and ${locals.length - 1} more files` : ""} to ${directory}, because ${why}`,
     );
   }
 
@@ -186,7 +189,12 @@ export class OwnFiles {
     for (let parent = dirname(local); parent.length > length; parent = dirname(parent))
       if ((await fs.stat(parent))?.kind !== "directory") return false;
     if (stat?.kind !== "file" || stat.size !== bytes?.length) return true;
-    return Buffer.compare(await fs.readFile(local, bytes.length), bytes) !== 0;
+    try {
+      return Buffer.compare(await fs.readFile(local, bytes.length), bytes) !== 0;
+    } catch (error) {
+      if (hasCode(error, "FileDenied")) return true;
+      throw error;
+    }
   }
 
   async #load(): Promise<void> {

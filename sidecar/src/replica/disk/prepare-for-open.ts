@@ -18,6 +18,7 @@ import { findTornWals, truncateTornWals } from "./torn-wals.ts";
 import { removeLinks } from "./files/own-folders.ts";
 import type { RemovedDatabases } from "./database/removed-databases.ts";
 import { settledAtMs } from "./files/listing.ts";
+import { isUnreadableDirectory } from "./files/unreadable-files.ts";
 
 export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
@@ -90,9 +91,12 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   await adaptForMaster(replica, disk, databases);
   // A removal that a power failure takes back would count as the master's write from now on. An
   // earlier run may have made it, so all directories are synced.
+  for (const archive of directoriesOf(databases).map((each) => `${each}/archive`)) {
+    if (!(await isUnreadableDirectory(fs, archive))) disk.directories.changed(archive);
+  }
   for (const directory of [
     layout.layout.dataDirectory,
-    ...directoriesOf(databases).flatMap((each) => [each, `${each}/archive`]),
+    ...directoriesOf(databases),
     ...extraFiles.flatMap(({ local, stat }) => (stat.kind === "directory" ? local : [])),
   ])
     disk.directories.changed(directory);

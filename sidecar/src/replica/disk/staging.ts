@@ -5,6 +5,7 @@ import type { Directories } from "./files/directories.ts";
 import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import { removeNamed, STAGED_NAME } from "./files/own-folders.ts";
+import { isDenied } from "./files/unreadable-files.ts";
 
 /**
  * Keeps new files until they are renamed into place, and displaced files until the next state is
@@ -51,8 +52,19 @@ export class Staging {
       await file.close();
     }
     await directories.ensure(dirname(path));
-    await this.#fs.rename(staged, path);
+    try {
+      await this.#fs.rename(staged, path);
+    } catch (error) {
+      // Root may have made the directory while this member was primary. The next primary then ships
+      // the same bytes again, because its copy has another owner.
+      if (!isDenied(error) || !(await this.#holds(path, bytes))) throw error;
+    }
     directories.changed(dirname(path));
+  }
+
+  async #holds(path: string, bytes: Uint8Array): Promise<boolean> {
+    if ((await this.#fs.stat(path))?.size !== bytes.length) return false;
+    return Buffer.compare(await this.#fs.readFile(path, bytes.length), bytes) === 0;
   }
 
   /**

@@ -3,6 +3,7 @@ import { seal } from "../../log/format/sealed-json.ts";
 import {
   appendFile,
   cp,
+  link,
   readFile,
   rename,
   rm,
@@ -469,4 +470,30 @@ test("a copied directory is compared with the log, because its files have other 
   const copy = world.member("c", { directory: `${world.root}/copy` });
   expect(await copy.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
   expect(await world.differencesFromLog(copy)).toEqual([]);
+});
+
+describe.each([
+  { lost: 0, expected: { state: "Ahead" } },
+  { lost: 1, expected: { state: "Following", how: "Repaired" } },
+])("after a master has opened without $lost shipped rows", ({ lost, expected }) => {
+  test.each(["not flushed", "flushed", "flushed and deleted", "recovered"])(
+    `a new sidecar finds the disk ${expected.how ?? expected.state} if the next WAL is %s`,
+    async (fate) => {
+      const { member, database } = await world.primary();
+      await member.die();
+      await database.reopen(lost);
+      await database.put(5);
+
+      if (fate === "flushed") await database.flush({ keepWals: true });
+      else if (fate !== "not flushed") {
+        // The shipper has linked the WAL, as it does with each one that it has not shipped.
+        const inLinks = `${member.directory}/.metamaster/links`;
+        await link(database.walFile, database.walFile.replace(member.directory, inLinks));
+        await (fate === "recovered" ? database.reopen() : database.flush());
+      }
+
+      await member.restart();
+      expect(await member.reconcile()).toMatchObject(expected);
+    },
+  );
 });

@@ -86,4 +86,12 @@ export interface ShipDeps extends TransferDeps {
   readonly untilDownloaded?: UntilDownloaded | undefined;
   /** Does a process hold RocksDB's lock on this file? */
   readonly isLocked: (path: string) => boolean;
+  /** Returns the name of this member, and the names and addresses of its host. */
+  readonly ownNames: () => readonly string[];
+  /**
+   * Called before a cut with a substitute is shipped (database-use.ts). It rejects to forbid that.
+   */
+  readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
+  /** Moves files and directories to quarantine. `why` ends the sentence that is logged. */
+  readonly quarantine: (paths: readonly string[], why: string) => Promise<void>;
 }

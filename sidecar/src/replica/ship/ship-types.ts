@@ -1,3 +1,4 @@
+import type { AwaitedFile } from "../../../../api/src/status.ts";
 import type { MetaMasterError } from "../../base/errors.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { ChangingFile } from "./source/cut.ts";
@@ -10,6 +11,8 @@ import type {
   UploadStatus,
 } from "./checkpoint/checkpoint-types.ts";
 import type { DatabaseActivity, NewestFiles } from "./source/database-activity.ts";
+import type { LocalFailure } from "./failed-rounds.ts";
+import type { DatabaseUse } from "./source/database-use.ts";
 
 export type { BackgroundError, InfoLogResult } from "../../rocksdb/info-log.ts";
 
@@ -21,6 +24,7 @@ export interface ShipStatus extends UploadStatus {
   readonly durableLagSeconds: number;
   /** All bytes that are not uploaded yet, including `tableLagBytes`. */
   readonly durableLagBytes: number;
+  readonly awaitedFile?: AwaitedFile | undefined;
   readonly unprotectedFiles: readonly UnprotectedFile[];
   readonly retainedBytes: number;
   readonly lastCheckpointSlot: number | undefined;
@@ -59,6 +63,11 @@ export interface Shipper {
   /** The files of a `CachedBarrier` (member/cached-barrier.ts). */
   changingFiles(): readonly ChangingFile[];
   readonly activity: Pick<DatabaseActivity, "writes" | "backgroundErrors">;
+  /** Which of its databases the master has opened, and whether it has a substitute for one. */
+  readonly databaseUse: Omit<
+    DatabaseUse,
+    "admit" | "filesToDiscard" | "mayHaveCopied" | "keepsInLog"
+  >;
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
   /** Before the master first starts on a disk that is ahead: makes all of its writes durable. */
   catchUp(signal: AbortSignal): Promise<void>;
@@ -72,7 +81,8 @@ export interface Shipper {
   /**
    * The master has ended: ships its last records, and a checkpoint unless that has many new tables.
    * Resolves with the last durable position. `wasStopped`: it has not crashed, so it may have
-   * removed a database on its way out.
+   * removed a database on its way out. If `databaseUse.mustDiscard`, it ships nothing more, and
+   * removes the substitute from the disk and the log.
    */
   finish(signal: AbortSignal, wasStopped?: boolean): Promise<Position>;
   /**
@@ -84,6 +94,8 @@ export interface Shipper {
   readonly image: ImageState;
   /** Nothing more can be shipped in this epoch. */
   readonly hasEnded: boolean;
+  /** Set while rounds keep failing for a reason on this machine, such as an unreadable file. */
+  readonly localFailure: LocalFailure | undefined;
   readonly status: ShipStatus;
   readonly writer: LogWriter;
 }

@@ -1,4 +1,4 @@
-import { statSync } from "node:fs";
+import { statSync, writeFileSync } from "node:fs";
 import { appendFile, mkdir, rename, rm, utimes, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
@@ -96,6 +96,15 @@ test.each(changes)("one of the changing files shows %s", async (_, write) => {
   await sleep(SETTLED_MS);
   expect(marks()).toEqual(before);
   await write(database);
+  expect(marks()).not.toEqual(before);
+});
+
+test("one of the changing files shows data in a file that has looked like a crash dump", async () => {
+  await idle();
+  writeFileSync(`${notes()}/a.hprof`, "");
+  await bench.barrier();
+  const before = marks();
+  writeFileSync(`${notes()}/a.hprof`, "rows");
   expect(marks()).not.toEqual(before);
 });
 

@@ -15,9 +15,12 @@ import type { Position, ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
 import type { LastEpoch } from "./source/master-files.ts";
+import { isWithin } from "../../base/glob.ts";
+import { appendGroup } from "./append/entry-batcher.ts";
 import { CoveredSaver } from "./covered-saver.ts";
 import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
 import { Image } from "../../log/format/image.ts";
+import { FailedRounds, type LocalFailure } from "./failed-rounds.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
 import { Pacer, type Outcome } from "./pacer.ts";
@@ -43,6 +46,7 @@ type Shipped = Omit<ShippedCut, "waitedMs">;
  */
 export class PrimaryShipper implements Shipper {
   readonly writer: LogWriter;
+  readonly #config: ShipConfig;
   readonly #deps: ShipDeps;
   /** Ends everything of this epoch. */
   readonly #life = new AbortController();
@@ -64,6 +68,7 @@ export class PrimaryShipper implements Shipper {
   readonly #saver: StateSaver;
   readonly #coveredSaver: CoveredSaver;
   readonly #lag = new Lag();
+  readonly #failedRounds = new FailedRounds();
   readonly #startedMs: number;
   #shippedBytes = 0;
   #isFinishing = false;
@@ -83,12 +88,14 @@ export class PrimaryShipper implements Shipper {
   #saving: Promise<unknown> | undefined;
 
   constructor(config: ShipConfig, deps: ShipDeps) {
+    this.#config = config;
     this.#deps = deps;
     const { fs, clock, writer } = deps;
     const { signal } = this.#life;
     this.#startedMs = clock.monotonicMs();
     const problems = deps.problems.until(signal);
     problems.watch("Shipping", () => this.#absentError);
+    problems.watch("Verification", () => this.#files.use.doubt?.error);
     problems.watch("Disk", () => this.#files.linkError);
     this.writer = writer;
     this.#image = new Image(deps.image);
@@ -172,6 +179,7 @@ export class PrimaryShipper implements Shipper {
       this.#running = this.#loop();
       await this.#running;
     } catch (error) {
+      this.#failedRounds.recordFailure(error, this.#deps.clock.monotonicMs());
       // If it could not begin (a database on another file system) it may be run again.
       if (this.#running !== undefined || this.#life.signal.aborted) await this.#end(error);
       throw error;
@@ -208,6 +216,10 @@ export class PrimaryShipper implements Shipper {
 
   get activity(): Shipper["activity"] {
     return this.#files.activity;
+  }
+
+  get databaseUse(): Shipper["databaseUse"] {
+    return this.#files.use;
   }
 
   changingFiles(): readonly ChangingFile[] {
@@ -255,6 +267,14 @@ export class PrimaryShipper implements Shipper {
     try {
       this.#isFinishing = true;
       this.#pacer.wake();
+      // The master may have opened its older databases at the last moment.
+      if (this.#files.use.mustDiscard) await this.#files.use.review();
+      const { substitute, mustDiscard } = this.#files.use;
+      if (substitute !== undefined && mustDiscard) {
+        await this.#discardSubstitute();
+        await this.#end(substitute.error);
+        return this.writer.position;
+      }
       await this.#running;
       this.#uploader.progress.startOver();
       await this.#shipTheRest();
@@ -287,12 +307,17 @@ export class PrimaryShipper implements Shipper {
       durableLagSeconds: this.#lag.seconds(this.#deps.clock.monotonicMs()),
       durableLagBytes: this.#lag.bytes + tables.tableLagBytes,
       ...tables,
+      awaitedFile: this.#uploader.awaited.largest,
       unprotectedFiles: this.#files.unprotected,
       retainedBytes: this.#walRetention.retainedBytes,
       lastCheckpointSlot: this.#checkpoints.lastSlot,
       lastCheckpointWallMs: this.#checkpoints.lastWallMs,
       gaps: this.#required.gaps,
     };
+  }
+
+  get localFailure(): LocalFailure | undefined {
+    return this.#failedRounds.lasting(this.#deps.clock.monotonicMs());
   }
 
   get #absentError(): Error | undefined {
@@ -418,6 +443,7 @@ export class PrimaryShipper implements Shipper {
       this.#saver.cutTaken(round.wallMs, cut.extraFiles);
       void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, round);
       this.#deps.problems.clear("Shipping");
+      this.#failedRounds.recordSuccess();
       this.#suspicion.clear();
       return isNew ? "shipped" : "nothing";
     } catch (error) {
@@ -425,6 +451,8 @@ export class PrimaryShipper implements Shipper {
         rejectAll(callers, barrierFailed(error)),
       );
       return "failed";
+    } finally {
+      this.#uploader.awaited.endRound();
     }
   }
 
@@ -438,6 +466,7 @@ export class PrimaryShipper implements Shipper {
     }
     this.#checkAlive();
     if (hasCode(error, "GroupUnfinished")) throw error;
+    this.#failedRounds.recordFailure(error, this.#deps.clock.monotonicMs());
     this.#deps.problems.set("Shipping", error, what);
   }
 
@@ -471,6 +500,28 @@ export class PrimaryShipper implements Shipper {
     } catch (error) {
       rejectAll(callers, barrierFailed(error));
     }
+  }
+
+  /** Moves the substitute to quarantine, and removes what the log has of it as extra files. */
+  async #discardSubstitute(): Promise<void> {
+    const { use, extraFiles } = this.#files;
+    use.reject();
+    const discarded = await use.filesToDiscard();
+    await this.#deps.quarantine(discarded, "the master has used it instead of the replicated data");
+
+    await this.#running;
+    await this.#appendQueue.stored();
+    const isDiscarded = (file: ImagePath): boolean => {
+      const local = extraFiles.toLocal(file);
+      return local !== undefined && discarded.some((path) => isWithin(path, local));
+    };
+    // A directory is removed after the files in it.
+    const files = [...this.image.files.keys()].filter(isDiscarded).toSorted().toReversed();
+    const group = { kind: "wal", bodyBytesMax: this.#config.entryBodyBytesMax } as const;
+    await appendGroup(this.#appendQueue, group, async (batcher) => {
+      for (const file of files) await batcher.add({ type: "remove", file });
+    });
+    await this.#appendQueue.stored();
   }
 
   /** The master has ended: its last whole records, then a checkpoint if anything changed. */

@@ -1,6 +1,7 @@
 import { Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
+import { hostNames } from "../../base/system/host-names.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
 import { runTask } from "../../base/concurrency/run-task.ts";
 import { Problems } from "../../base/problems.ts";
@@ -203,6 +204,7 @@ function environmentOf(
     bootId: readProcFile("/proc/sys/kernel/random/boot_id").trim(),
     ...storesOf(config, { system, logger, problems }, metrics),
     isLocked: (path) => holdersOf([path]).length > 0,
+    hostNames,
     lease: kubernetes && { ...kubernetes, store: kubernetes.leases },
   };
 }
@@ -317,6 +319,7 @@ function makeProxies(run: ServedRun): readonly ReplyProxy[] {
         problems,
         barrier,
         isAdopting,
+        checkDatabases: (signal) => served.member.checkDatabases(signal),
         program: REPLY_PROGRAM,
         onConnection: (port, isOpen) => {
           direct.ownConnection(port, each.master.port, isOpen);
@@ -332,8 +335,10 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
   return new SyncServer(syncSocketOf(config), {
     ...masterFilesOf(run),
     barrier: (signal) => served.member.barrier(signal, "Existing"),
+    whileMasterWaits: (wait) => served.member.whileMasterWaits(wait),
     onFileSynced: (inode, isMapping) => served.member.fileSynced(inode, isMapping),
     manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
+    checkDatabases: (signal) => served.member.checkDatabases(signal),
     adoption: () => served.member.adoption,
     isStandby: () => served.board.state.role === "Standby",
   });
@@ -358,13 +363,14 @@ function masterFilesOf({ config, system, logger, served }: ServedRun): MasterIns
   };
 }
 
-/** Keeps the master's processes waiting at the gate, with `gate: HoldProcess`. */
+/** Answers the probes of the master's container, and holds its process with `gate: HoldProcess`. */
 async function holdProcesses(run: ServedRun, master: Master): Promise<void> {
   const { config, system, logger, served, inBackground } = run;
   const { hold, gate } = run.master.container ?? {};
   const { syncDirectory: directory } = config;
-  if (hold === undefined || gate === undefined || directory === undefined) return;
-  const probes = makeProbes(config, { ...system, board: served.board, gate, master });
+  if (gate === undefined || directory === undefined) return;
+  if (hold === undefined && config.probes.length === 0) return;
+  const probes = makeProbes(config, { ...system, member: served.member, gate, master });
   const server = makeHoldServer(hold, probes, { directory, logger });
   served.probes = probes;
   await server.listen();

@@ -16,6 +16,7 @@ import type { Replication, ShipperInput, Shipping } from "../../member/member-de
 import { checkDirectories } from "../../replica/disk/files/check-directories.ts";
 import type { KnownDamage } from "../../replica/disk/known-damage.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
+import { OwnFiles } from "../../replica/disk/own-files.ts";
 import { PrimaryState } from "../../replica/disk/primary-state.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import type { Follower } from "../../replica/follow/follower.ts";
@@ -195,8 +196,8 @@ export class WiredReplica {
   }
 
   async #makeShipper(input: ShipperInput, local: LocalReplica): Promise<Shipping> {
-    const { writer, image, ahead, signal, problems, untilDownloaded } = input;
-    const { config, system, metrics, isLocked } = this.#wiring;
+    const { writer, image, ahead, signal, problems, untilDownloaded, untilWritesCount } = input;
+    const { config, system, metrics, isLocked, hostNames } = this.#wiring;
     const replica = this.#replica;
     const { fs, bucket, clock, logger, progress, damage, manifests } = replica;
     const shared = {
@@ -220,7 +221,10 @@ export class WiredReplica {
       manifests,
       onDiffers: this.#onDiffers,
       untilDownloaded,
+      untilWritesCount,
       isLocked,
+      ownNames: () => [config.member.member, ...hostNames()],
+      quarantine: (paths, why) => new OwnFiles(replica).quarantine(paths, why),
     });
     this.#follower = undefined;
     this.verifier.use(primaryDisk(replica, shipper));

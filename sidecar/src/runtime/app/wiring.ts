@@ -41,6 +41,8 @@ export interface Wiring {
   readonly isRetryable: (error: unknown) => boolean;
   /** Does a process hold RocksDB's lock on this file? */
   readonly isLocked: (path: string) => boolean;
+  /** Returns the names and addresses of this machine. */
+  readonly hostNames: () => readonly string[];
   /** Only with `election.type: Lease`. */
   readonly lease:
     | (Pick<LeaseElectionDeps, "store" | "holderCheck"> & { readonly podUid: string })
@@ -50,7 +52,10 @@ export interface Wiring {
 }
 
 /** What it takes to found or join a cluster. */
-export type BucketWiring = Omit<Wiring, "metrics" | "hooks" | "master" | "bootId" | "isLocked">;
+export type BucketWiring = Omit<
+  Wiring,
+  "metrics" | "hooks" | "master" | "bootId" | "isLocked" | "hostNames"
+>;
 
 export interface ConnectedBucket {
   readonly history: History;

@@ -173,7 +173,10 @@ const health = z.strictObject({
     duration("Time between health checks.", { min: 100, max: 10 * MINUTE }).prefault("2s"),
   ),
   timeout: advanced(
-    duration("Time limit of a health check.", { min: 100, max: 10 * MINUTE }).prefault("2s"),
+    duration("Time limit of a health check, not counting the master's waits for barriers.", {
+      min: 100,
+      max: 10 * MINUTE,
+    }).prefault("2s"),
   ),
   failureThreshold: advanced(
     integer("Failed checks in a row before the master counts as failed.", {
@@ -196,10 +199,11 @@ const health = z.strictObject({
 const probes = z
   .array(
     z.strictObject({
-      type: choice(
-        "`HoldProcess`: which probe of the master's container this is. The operator sets `probes`.",
-        ["startup", "liveness", "readiness"],
-      ),
+      type: choice("Which probe of the master's container this is. The operator sets `probes`.", [
+        "startup",
+        "liveness",
+        "readiness",
+      ]),
       grace: duration("Time that the master has until this probe may fail.", {
         min: 0,
         max: 30 * DAY,
@@ -216,7 +220,8 @@ const probes = z
   .max(3)
   .prefault([])
   .meta({
-    description: "`HoldProcess`: the probes of the master's container. The operator sets them.",
+    description:
+      "The probes of the master's container that the sidecar answers. The operator sets them.",
     expected: "a list with `type` in each item",
   });
 
@@ -228,7 +233,7 @@ export const configSchema = z.strictObject({
   cluster: name("Name of the cluster, and of its Kubernetes Lease; it can't be changed later."),
   member: name("Name of this member, unique in the cluster; default: the host name.").optional(),
   dataDirectory: path(
-    "The master's directory. Everything in it is replicated, except `.metamaster/` and `exclude`.",
+    "The master's directory. Everything in it is replicated, except `.metamaster/`, crash dumps and `exclude`.",
   ),
   bucket,
   exclude: z.array(z.string().min(1).max(1024)).max(256).prefault([]).meta({

@@ -20,14 +20,30 @@ export interface Overrides {
 
 const PREFIX = "METAMASTER_";
 
+/**
+ * Kubernetes gives each container variables for the Services in its namespace, such as
+ * METAMASTER_BUCKET_PORT for a Service `metamaster-bucket`. These are the endings of their names.
+ */
+const SERVICE_LINK_ENDINGS = [
+  /_SERVICE_HOST$/,
+  /_SERVICE_PORT_\w+$/,
+  /_PORT$/,
+  /_PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_ADDR)?$/,
+];
+
+function isServiceLink(name: string): boolean {
+  return SERVICE_LINK_ENDINGS.some((ending) => ending.test(name));
+}
+
 /** `wal.maxDelay` -> `METAMASTER_WAL_MAX_DELAY`. */
 function environmentName(path: string): string {
   return PREFIX + path.replaceAll(/[A-Z]/g, "_$&").replaceAll(".", "_").toUpperCase();
 }
 
 /**
- * Reads settings from METAMASTER_ variables. Unknown ones are ignored, because Kubernetes sets some
- * for each Service, unless they differ from a setting's by one letter.
+ * Reads settings from METAMASTER_ variables. An unknown variable is a problem if it looks like a
+ * misspelled setting, and is ignored otherwise. Kubernetes' variables for Services are always
+ * ignored.
  */
 export function fromEnvironment(
   environment: Readonly<Record<string, string | undefined>>,
@@ -36,7 +52,7 @@ export function fromEnvironment(
   const overrides: Override[] = [];
   const problems: Problem[] = [];
   for (const [name, text] of Object.entries(environment)) {
-    if (!name.startsWith(PREFIX) || text === undefined) continue;
+    if (!name.startsWith(PREFIX) || text === undefined || isServiceLink(name)) continue;
     const node = known.get(name);
     if (node !== undefined) {
       addValue({ overrides, problems }, node, { path: node.path.split("."), source: name }, text);

@@ -1,5 +1,6 @@
 import { posix } from "node:path";
 import type { FileStat } from "../../base/file-system.ts";
+import { CrashDumps } from "../../replica/disk/files/crash-dumps.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
 import { walkFiles } from "./walk-files.ts";
@@ -25,12 +26,14 @@ export interface FileChange {
  */
 export class FileChanges {
   readonly #deps: SyncedFilesDeps;
+  readonly #crashDumps: CrashDumps;
   /** By inode, so that a new name is no change. */
   #stats: ReadonlyMap<bigint, FileStat> | undefined;
   #paths: ReadonlySet<string> = new Set();
 
   constructor(deps: SyncedFilesDeps) {
     this.#deps = deps;
+    this.#crashDumps = new CrashDumps(deps.fs);
   }
 
   /** The number of files that the last call has compared. */
@@ -52,6 +55,8 @@ export class FileChanges {
     for await (const { path, stat } of walkFiles(fs, dataDirectory, isWanted)) {
       // A checkpoint begins with links to the tables of its database.
       if (stat.kind !== "file" || (stat.links > 1 && isTableOrBlob(path))) continue;
+      // A dump is neither a write that lacks its sync, nor proof that writes reach a file.
+      if (await this.#crashDumps.isDump(`${dataDirectory}/${path}`, stat)) continue;
       files.set(path, stat);
       const directory = posix.dirname(path);
       newestWals.set(directory, Math.max(newestWals.get(directory) ?? 0, walNumber(path) ?? 0));

@@ -61,7 +61,7 @@ export interface HiddenProcess {
 type OptionFindings = Pick<Inspection, "hasDatabase" | "manualWalFlush" | "filteredMerges">;
 
 export interface MasterInspectorDeps extends SyncedFilesDeps {
-  readonly fs: Pick<FileSystem, "list" | "stat" | "readFile">;
+  readonly fs: Pick<FileSystem, "list" | "stat" | "open" | "readFile">;
   readonly clock: Clock;
   readonly logger: Logger;
   /** The directories of the databases, absolute. */

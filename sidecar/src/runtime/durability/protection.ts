@@ -83,6 +83,10 @@ export const DURABILITY_REASONS = {
     "Unprotected",
     "The name of FILES is too long, not UTF-8, or has a control character, so the file is not replicated. Rename it. If a failover doesn't need it, add it to `exclude`.",
   ],
+  FileUnreadable: [
+    "Unprotected",
+    "The sidecar has no permission to read FILES, so it doesn't replicate it. If the master needs it, make the sidecar's user its owner. Otherwise remove it, or add it to `exclude`.",
+  ],
   EarlierRun: [
     "Unprotected",
     "Before its restart, the master may have acknowledged writes that are not in the bucket yet. Keep this member until they are.",
@@ -187,12 +191,15 @@ function cautionsFor(reason: Verdict["reason"]): Record<FileReason, string | fal
   return {
     TooLarge: reason !== "FileTooLarge" && DURABILITY_REASONS.FileTooLarge[1],
     Name: reason !== "FileNameUnsupported" && DURABILITY_REASONS.FileNameUnsupported[1],
+    Unreadable: reason !== "FileUnreadable" && DURABILITY_REASONS.FileUnreadable[1],
     NoWal: reason !== "NoWal" && DURABILITY_REASONS.NoWal[1],
     NoOwnWal:
       "The master writes to FILES with RocksDB's `disableWAL`. Unless it recovers those rows from a journal in the data directory, turn its WAL on.",
     Restless:
       "Files come and go in FILES faster than the sidecar can list them. After a failover, one that was created or renamed in the last milliseconds can be missing. If they are temporary, add them to `exclude`.",
     Link: "FILES is a symbolic link, which is not replicated. If the master needs it after a failover, create it on every member. Then add it to `exclude`.",
+    CrashDump:
+      "Crash dumps are not replicated, so only this member has FILES. Delete a dump when you no longer need it.",
     ChangesWhileRead:
       !isHeld &&
       "The master changes FILES while the sidecar reads. After a failover, some blocks can be newer than the other files. If the master doesn't tolerate that, use `durability: OnSync`.",
@@ -207,16 +214,24 @@ function verdictOf(
   inspection: Inspection | undefined,
   named: (why: FileReason) => readonly string[],
 ): Verdict {
-  const [tooLarge, misnamed] = [named("TooLarge"), named("Name")];
+  const tooLarge = named("TooLarge");
+  const misnamed = named("Name");
+  const unreadable = named("Unreadable");
   const { reason } = mechanism;
   const [state] = DURABILITY_REASONS[reason];
   if (state === "Async" && inspection?.hasDatabase === false) return { reason: "MasterStarting" };
   // A barrier doesn't cover these files.
-  const uncovered = [...tooLarge, ...misnamed, ...(inspection?.outsideDatabases ?? [])];
+  const uncovered = [
+    ...tooLarge,
+    ...misnamed,
+    ...unreadable,
+    ...(inspection?.outsideDatabases ?? []),
+  ];
   if (reason === "Barrier" && uncovered.length > 0) return { reason: "Async" };
   if (state === "Async" || state === "Unprotected") return mechanism;
   if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
   if (misnamed.length > 0) return { reason: "FileNameUnsupported", files: misnamed };
+  if (unreadable.length > 0) return { reason: "FileUnreadable", files: unreadable };
   if (named("NoWal").length > 0) return { reason: "NoWal", files: named("NoWal") };
   if (inspection === undefined) return { reason: "MasterStarting" };
   const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;

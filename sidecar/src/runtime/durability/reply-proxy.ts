@@ -50,6 +50,8 @@ export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection"> 
   readonly barrier: (signal: AbortSignal) => Promise<CachedBarrier>;
   /** Databases from before the cluster are being uploaded for the first time. */
   readonly isAdopting: () => boolean;
+  /** Takes the place of the barrier during that upload: `Member.checkDatabases`. */
+  readonly checkDatabases: (signal: AbortSignal) => Promise<void>;
   /** The path of `hold-replies`. */
   readonly program: string;
   readonly connectionsMax?: number;
@@ -188,9 +190,12 @@ export class ReplyProxy {
 
   /** During the first upload of existing databases no reply waits, because that may take hours. */
   async #durable(signal: AbortSignal): Promise<CachedBarrier> {
-    const { barrier, isAdopting } = this.#deps;
+    const { barrier, isAdopting, checkDatabases } = this.#deps;
     let cachedBarrier = UNKNOWN;
-    if (isAdopting()) return cachedBarrier;
+    if (isAdopting()) {
+      await this.#retry.until(() => checkDatabases(signal), signal);
+      return cachedBarrier;
+    }
     await this.#retry.until(async () => (cachedBarrier = await barrier(signal)), signal);
     this.#hasReplied = true;
     return cachedBarrier;

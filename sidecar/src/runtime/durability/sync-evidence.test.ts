@@ -64,6 +64,8 @@ async function pass(ticks: number, each?: (index: number) => void, isServing = t
 /** What the master does each second beside a synced write, and the file that is named. */
 const HABITS: Readonly<Record<string, readonly [(index: number) => void, string?]>> = {
   "nothing else": [() => undefined],
+  "writes a heap dump": [() => write("heap.hprof", "JAVA PROFILE 1.0.2")],
+  "never syncs data with the name of a dump": [() => write("core.1"), "core.1"],
   "syncs a journal": [() => commit("journal")],
   "never syncs a journal": [() => write("journal"), "journal"],
   "syncs a journal only when it rotates it": [

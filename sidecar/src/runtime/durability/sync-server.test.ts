@@ -70,6 +70,7 @@ beforeEach(async () => {
     logger,
     barrier: (signal) =>
       new Promise<void>((resolve, reject) => void barriers.push({ resolve, reject, signal })),
+    whileMasterWaits: (wait) => wait,
     fs: new NodeFileSystem(),
     dataDirectory: join(directory, "data"),
     isReplicated: (path) => !path.startsWith("other") && path !== "state/lock",
@@ -80,6 +81,7 @@ beforeEach(async () => {
         ? undefined
         : { name: manifest, size: manifestBytes, inode: 1n };
     },
+    checkDatabases: async () => undefined,
     adoption: () => adoption,
     isServing: () => {
       ticks++;

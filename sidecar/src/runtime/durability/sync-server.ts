@@ -29,6 +29,8 @@ export interface SyncServerDeps extends SyncedFilesDeps {
   readonly logger: Logger;
   /** Resolves when everything that the master wrote before the call is durable. */
   readonly barrier: (signal: AbortSignal) => Promise<unknown>;
+  /** Records that the master waits for us until `wait` ends: `Member.whileMasterWaits`. */
+  readonly whileMasterWaits: (wait: Promise<void>) => Promise<void>;
   /** A replicated file is synced, perhaps through a mapping. Called before the barrier. */
   readonly onFileSynced: (inode: bigint | "All", isMapping: boolean) => void;
   /** The directories of the databases, absolute. */
@@ -37,6 +39,8 @@ export interface SyncServerDeps extends SyncedFilesDeps {
   readonly manifestOf: (directory: string) => Promise<ManifestFile | undefined>;
   /** Undefined unless databases from before the cluster are being uploaded for the first time. */
   readonly adoption: () => AdoptionPhase | undefined;
+  /** Takes the place of the barrier during that upload: `Member.checkDatabases`. */
+  readonly checkDatabases: (signal: AbortSignal) => Promise<void>;
   /** The master's health check has succeeded. */
   readonly isServing: () => boolean;
   /** The member is a standby, so no master that was started by a primary runs any more. */
@@ -271,6 +275,8 @@ export class SyncServer {
     signal: AbortSignal,
     barrier = (): Promise<unknown> => this.#deps.barrier(signal),
   ): Promise<void> {
-    if (this.#deps.adoption() !== "Uploading") await this.#retry.until(barrier, signal);
+    const { adoption, checkDatabases, whileMasterWaits } = this.#deps;
+    const attempt = adoption() === "Uploading" ? () => checkDatabases(signal) : barrier;
+    await whileMasterWaits(this.#retry.until(attempt, signal));
   }
 }

@@ -1,7 +1,7 @@
 import { hasCode } from "../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../base/file-system.ts";
 
-export type ReadableFiles = Pick<FileSystem, "stat" | "list">;
+export type ReadableFiles = Pick<FileSystem, "stat" | "list" | "open">;
 
 export interface FoundFile {
   /** Relative to the root of the walk, which itself is "". */

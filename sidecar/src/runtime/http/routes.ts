@@ -230,7 +230,9 @@ async function probe({ member, request, query, within }: RouteCall): Promise<Ans
     throw new MetaMasterError(
       "HttpNotFound",
       `The member doesn't answer for the master's ${type} probe.`,
-      { hint: "It does so with `gate: HoldProcess`, for probes with httpGet or tcpSocket." },
+      {
+        hint: "It does so with `gate: HoldProcess` or `durability: OnSync`, for probes with httpGet or tcpSocket.",
+      },
     );
   }
   return json(health.ok ? 200 : 503, health);

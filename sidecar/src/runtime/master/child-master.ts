@@ -9,6 +9,7 @@ import type { Output } from "../../base/output.ts";
 import { launchScript } from "./child-watchdog-script.ts";
 import { ChildWatchdog } from "./child-watchdog.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
+import { anyHasClient, anyListens } from "../proc/server-state.ts";
 import { lockHolders, type LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere, lockedByAnyProcess } from "./lock-probe.ts";
 import { MasterOutput } from "./master-output.ts";
@@ -193,12 +194,12 @@ export class ChildMaster implements Master {
     run.watchdog.extend(run.deadlineMs);
   }
 
-  async healthy(signal: AbortSignal): Promise<Health> {
+  async healthy(signal: AbortSignal, ownMs?: () => number): Promise<Health> {
     const run = this.#run;
     if (run === undefined) return { ok: false, reason: "it is not running" };
     let health: Health;
     try {
-      health = await this.#probe(signal);
+      health = await this.#probe(signal, ownMs);
     } catch (error) {
       health = { ok: false, reason: messageOf(error) };
     }
@@ -217,6 +218,14 @@ export class ChildMaster implements Master {
 
   rocksDbThreads(): RocksDbThreads {
     return rocksDbThreadsOf(() => (this.#run === undefined ? [] : this.#living(this.#run)));
+  }
+
+  hasClient(): boolean | undefined {
+    return anyHasClient(this.#run === undefined ? [] : this.#living(this.#run));
+  }
+
+  isListening(): boolean | undefined {
+    return anyListens(this.#run === undefined ? [] : this.#living(this.#run));
   }
 
   placement(): Placement {

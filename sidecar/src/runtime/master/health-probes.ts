@@ -7,6 +7,8 @@ import { http } from "../../base/system/node-http.ts";
 import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
 
 const reasonCharsMax = 300;
+/** While the master waits for a barrier, the time that it has left stays the same. */
+const WAIT_MS_MIN = 20;
 const SILENT =
   " is open but silent: the master neither sent a byte nor closed the connection. If it works, use health.http or health.exec";
 
@@ -31,7 +33,7 @@ export function healthProbe(check: HealthCheck, environment: ProbeEnvironment): 
     case "Tcp":
       break;
   }
-  return (signal) => answer(signal, (report) => askTcp(check, report));
+  return (signal, ownMs) => answer(signal, (report) => askTcp(check, report, ownMs));
 }
 
 type Report = (health: Health) => void;
@@ -133,6 +135,7 @@ function askHttp(
 function askTcp(
   { host, port, reactionMs }: HealthCheck & { readonly type: "Tcp" },
   report: Report,
+  ownMs: () => number = () => Infinity,
 ): () => void {
   const socket = connect({ host, port });
   const end = (ok: boolean, what: string): void => report({ ok, reason: `${host}:${port}${what}` });
@@ -140,7 +143,11 @@ function askTcp(
   socket.on("connect", () => {
     if (reactionMs === undefined) return end(true, " accepts connections");
     socket.on("data", reacted).on("end", reacted).end();
-    socket.setTimeout(reactionMs, () => end(false, SILENT));
+    socket.setTimeout(reactionMs).on("timeout", () => {
+      const leftMs = reactionMs - ownMs();
+      if (leftMs > 0) socket.setTimeout(Math.max(leftMs, WAIT_MS_MIN));
+      else end(false, SILENT);
+    });
   });
   socket.on("error", (error) =>
     // Some servers close each connection with a reset.

@@ -46,7 +46,8 @@ export function lockDirectories(dataDirectory: string, exclude: readonly string[
 }
 
 function listDirectory(directory: string, known: Listed | undefined): Listed {
-  const { mtimeMs, ino } = lstatSync(directory);
+  // With the dot, this also fails for a directory that can be listed but not entered.
+  const { mtimeMs, ino } = lstatSync(`${directory}/.`);
   if (known?.modifiedMs === mtimeMs && known.inode === ino) return known;
   const entries = readdirSync(directory, { withFileTypes: true });
   const has = (name: string): boolean => entries.some((entry) => entry.name === name);

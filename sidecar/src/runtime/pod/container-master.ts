@@ -9,6 +9,7 @@ import {
   rootProcesses,
   stillRunning,
 } from "./container-processes.ts";
+import { anyHasClient, anyListens } from "../proc/server-state.ts";
 import { rocksDbThreadsOf, usageOf } from "../proc/processes.ts";
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 import type { Gate } from "./gate.ts";
@@ -136,7 +137,7 @@ export class ContainerMaster implements Master {
     this.#deps.watchdog.extend(fromMs + leaseMs);
   }
 
-  async healthy(signal: AbortSignal): Promise<Health> {
+  async healthy(signal: AbortSignal, ownMs?: () => number): Promise<Health> {
     const run = this.#run;
     if (run === undefined) return { ok: false, reason: "it is not running" };
     if (run.processes.length === 0) {
@@ -147,7 +148,7 @@ export class ContainerMaster implements Master {
       };
     }
     try {
-      return await this.#deps.probe(signal);
+      return await this.#deps.probe(signal, ownMs);
     } catch (error) {
       return { ok: false, reason: messageOf(error) };
     }
@@ -159,6 +160,14 @@ export class ContainerMaster implements Master {
 
   rocksDbThreads(): RocksDbThreads {
     return rocksDbThreadsOf(() => this.#pids());
+  }
+
+  hasClient(): boolean | undefined {
+    return anyHasClient(this.#pids());
+  }
+
+  isListening(): boolean | undefined {
+    return anyListens(this.#pids());
   }
 
   #pids(): number[] {

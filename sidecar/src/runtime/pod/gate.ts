@@ -8,7 +8,7 @@ import { Notify } from "../../base/concurrency/notify.ts";
 export class Gate {
   readonly #changes = new Notify();
   #open = false;
-  #everOpen = false;
+  #openings = 0;
 
   get isOpen(): boolean {
     return this.#open;
@@ -16,12 +16,17 @@ export class Gate {
 
   /** After the first opening the kubelet restarts the master's container without asking again. */
   get wasOpened(): boolean {
-    return this.#everOpen;
+    return this.#openings > 0;
+  }
+
+  /** How often the master has been started. */
+  get openings(): number {
+    return this.#openings;
   }
 
   open(): void {
     this.#open = true;
-    this.#everOpen = true;
+    this.#openings += 1;
     this.#changes.notify();
   }
 

@@ -1,6 +1,7 @@
 import { beforeEach, expect, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import type { HealthCheck } from "../../member/health.ts";
+import { Stopwatch } from "../../member/rules/stopwatch.ts";
 import { MasterProbes, type MasterProbe, type ProbeType } from "./master-probes.ts";
 
 const { signal } = new AbortController();
@@ -29,9 +30,18 @@ beforeEach(() => {
   isServing = false;
   isHealthy = false;
   asked = [];
-  master = new MasterProbes({
+  master = makeProbes();
+});
+
+function makeProbes(changes: Partial<ConstructorParameters<typeof MasterProbes>[0]> = {}) {
+  return new MasterProbes({
+    startCount: () => 1,
     clock: Object.assign(new SystemClock(), { monotonicMs: () => nowMs }),
     probes,
+    isProcessHeld: true,
+    stopwatch: () => new Stopwatch({ monotonicMs: () => nowMs }),
+    timeoutMs: 2000,
+    lateAnswerMs: () => -Infinity,
     isServing: () => isServing,
     startupTimeoutMs: 60_000,
     usage: () => ({ cpuMs, diskBytes: 0, readBytes: 0 }),
@@ -39,8 +49,9 @@ beforeEach(() => {
       asked.push(check);
       return { ok: isHealthy, reason: "asked" };
     },
+    ...changes,
   });
-});
+}
 
 async function succeeds(type: ProbeType): Promise<boolean | undefined> {
   return (await master.check(type, "fd00::1", signal))?.ok;
@@ -91,4 +102,24 @@ test("a liveness probe that has never succeeded waits for a start that makes pro
   }
   nowMs += 60_000;
   expect(await succeeds("liveness")).toBe(false);
+});
+
+test("with another gate, barriers don't use up the time that each start gets from liveness", async () => {
+  const holds = { heldMs: 0, isHeld: () => false };
+  let startCount = 0;
+  master = makeProbes({
+    isProcessHeld: false,
+    probes: probes.map((probe) => ({ ...probe, grace: 6000 })),
+    startCount: () => startCount,
+    stopwatch: () => new Stopwatch({ monotonicMs: () => nowMs }, holds),
+  });
+
+  for (startCount of [1, 2]) {
+    expect([await succeeds("liveness"), await succeeds("readiness")]).toEqual([true, false]);
+    nowMs += 60_000;
+    holds.heldMs += 55_000;
+    expect(await succeeds("liveness")).toBe(true);
+    nowMs += 1000;
+    expect(await succeeds("liveness")).toBe(false);
+  }
 });

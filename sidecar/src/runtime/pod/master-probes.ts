@@ -1,7 +1,8 @@
-import type { Clock } from "../../base/clock.ts";
 import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
 import type { MasterUsage } from "../../member/master.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
+import type { Stopwatch } from "../../member/rules/stopwatch.ts";
+import { PatientCommand, PatientProbe, type PatienceDeps } from "../master/patient-probe.ts";
 
 export const probeTypes = ["startup", "liveness", "readiness"] as const;
 export type ProbeType = (typeof probeTypes)[number];
@@ -18,8 +19,11 @@ export interface MasterProbe {
   readonly headers: readonly string[];
 }
 
-interface MasterProbesDeps {
-  readonly clock: Clock;
+interface MasterProbesDeps extends PatienceDeps {
+  /** `gate: HoldProcess`. With the other gates, the kubelet knows when the master starts. */
+  readonly isProcessHeld: boolean;
+  /** How often the master has been started. */
+  readonly startCount: () => number;
   readonly probes: readonly MasterProbe[];
   /** The master's health check has succeeded. */
   readonly isServing: () => boolean;
@@ -32,16 +36,24 @@ interface MasterProbesDeps {
 const starting: Health = { ok: true, reason: "the master is not running or still starting" };
 
 /**
- * `gate: HoldProcess`: the probes of the master's container. All of them succeed until the master
- * serves. When it starts, the kubelet has long finished the startup probe and
- * `initialDelaySeconds`. So startup and liveness probes can fail only after one has succeeded, or
- * after the time that they give a new container and the limit of a start.
+ * Answers the kubelet's probes of the master's container, and excuses the time that the master
+ * waits for barriers (patient-probe.ts).
+ *
+ * With `gate: HoldProcess`, all probes succeed until the master serves. When it starts, the kubelet
+ * has long finished the startup probe and `initialDelaySeconds`. So startup and liveness probes can
+ * fail only after one has succeeded, or after the time that they give a new container and the limit
+ * of a start.
  */
 export class MasterProbes {
   readonly #deps: MasterProbesDeps;
   /** From when a probe first found the master serving, in monotonic ms. Undefined: it isn't. */
   #serving: { readonly sinceMs: number; readonly limit: StartLimit } | undefined;
   #hasStarted = false;
+  /** With the other gates: which start of the master the first liveness probe saw, and when. */
+  #start: { readonly count: number; readonly stopwatch: Stopwatch } | undefined;
+  /** By type and host. */
+  readonly #probes = new Map<string, PatientProbe>();
+  readonly #commands = new Map<ProbeType, PatientCommand>();
 
   constructor(deps: MasterProbesDeps) {
     this.#deps = deps;
@@ -53,10 +65,24 @@ export class MasterProbes {
     const probe = probes.find((each) => each.type === type);
     if (probe?.port === undefined) return undefined;
     const mayFail = this.mayFail(type);
-    if (this.#serving === undefined) return starting;
-    const health = await probeOf(checkOf({ ...probe, port: probe.port }, host))(signal);
-    if (health.ok && type !== "readiness") this.#hasStarted = true;
+    if (this.#serving === undefined && !mayFail) return starting;
+
+    const key = `${type} ${host}`;
+    const patient =
+      this.#probes.get(key) ??
+      new PatientProbe(probeOf(checkOf({ ...probe, port: probe.port }, host)), this.#deps);
+    this.#probes.set(key, patient);
+    const { isExcuse = false, ...health } = await patient.check(signal);
+
+    if (health.ok && !isExcuse && type !== "readiness") this.#hasStarted = true;
     return health.ok || mayFail ? health : starting;
+  }
+
+  /** Returns the state of the exec probe of this type, in this run of the master. */
+  command(type: ProbeType): PatientCommand {
+    const command = this.#commands.get(type) ?? new PatientCommand(this.#deps);
+    this.#commands.set(type, command);
+    return command;
   }
 
   /** Why a probe with a port fails now, whether or not the kubelet would act on it yet. */
@@ -74,14 +100,18 @@ export class MasterProbes {
 
   /** False: a failure of the probe means nothing yet. */
   mayFail(type: ProbeType): boolean {
-    const { clock, isServing, startupTimeoutMs, probes, usage } = this.#deps;
+    const { clock, isServing, startupTimeoutMs, probes, usage, stopwatch } = this.#deps;
+    if (!this.#deps.isProcessHeld) return type !== "liveness" || this.#hadTimeToStart();
     if (!isServing()) {
+      for (const probe of this.#probes.values()) probe.close();
+      this.#probes.clear();
+      this.#commands.clear();
       this.#serving = undefined;
       this.#hasStarted = false;
       return false;
     }
     const nowMs = clock.monotonicMs();
-    this.#serving ??= { sinceMs: nowMs, limit: new StartLimit(usage, nowMs) };
+    this.#serving ??= { sinceMs: nowMs, limit: new StartLimit(usage, nowMs, stopwatch()) };
     const graceMs = Math.max(startupTimeoutMs, ...probes.map(({ grace }) => grace));
     // The sidecar doesn't see a command succeed, so a master's work would look like its start.
     const mayStart = (limit: StartLimit): boolean =>
@@ -89,6 +119,15 @@ export class MasterProbes {
       limit.exceeded(nowMs, startupTimeoutMs) === undefined;
     this.#hasStarted ||= !mayStart(this.#serving.limit) && nowMs - this.#serving.sinceMs >= graceMs;
     return type === "readiness" || this.#hasStarted;
+  }
+
+  /** Barriers make a start longer, so the time that the liveness probe allows is the master's own. */
+  #hadTimeToStart(): boolean {
+    const { probes, startCount, stopwatch } = this.#deps;
+    const count = startCount();
+    if (this.#start?.count !== count) this.#start = { count, stopwatch: stopwatch() };
+    const graceMs = probes.find(({ type }) => type === "liveness")?.grace ?? 0;
+    return this.#start.stopwatch.ownMs >= graceMs;
   }
 }
 

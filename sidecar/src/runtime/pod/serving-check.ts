@@ -9,6 +9,7 @@ import type { Serving } from "../../../../api/src/status.ts";
 import type { Master } from "../../member/master.ts";
 import type { Member } from "../../member/member.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
+import type { Stopwatch } from "../../member/rules/stopwatch.ts";
 import type { Gate } from "./gate.ts";
 import type { MasterView, OwnPod } from "./own-pod.ts";
 import type { Sockets } from "./pod-sockets.ts";
@@ -21,7 +22,7 @@ const SLOW_AFTER_MS = 20_000;
 /** On other pods than a canary only the time of the start is measured, for at most this long. */
 const MEASURE_MS_MAX = 3_600_000;
 const PROBE_MS_MAX = 2000;
-/** A master hangs if the same connection waits to be accepted in two samples this far apart. */
+/** A master hangs if a connection waits to be accepted for this much of the master's own time. */
 const SAMPLE_MS = 3000;
 /** The kernel lists the closed connections of an earlier run for this long. */
 const TIME_WAIT_MS = 60_000;
@@ -33,7 +34,7 @@ const NOT_READY = "the kubelet reports that its container is not ready";
 export interface ServingCheckDeps extends TaskDeps {
   readonly member: Pick<
     Member,
-    "roles" | "status" | "isHeld" | "problems" | "setProbation" | "failTerm"
+    "roles" | "status" | "isHeld" | "stopwatch" | "problems" | "setProbation" | "failTerm"
   >;
   readonly master: Pick<Master, "usage">;
   readonly startupTimeoutMs: number;
@@ -60,7 +61,8 @@ interface Run {
   /** It has not served yet, but makes progress. Undefined until a check has found out. */
   isStarting?: boolean;
   problem: string | undefined;
-  sample: { readonly unaccepted: Sockets["unaccepted"]; readonly atMs: number } | undefined;
+  /** `waiting` has a stopwatch for each connection that is not accepted, from its first sample. */
+  sample: { readonly waiting: ReadonlyMap<string, Stopwatch>; readonly atMs: number } | undefined;
   databases: Serving["databases"];
   ports: Serving["ports"];
   hungPorts: readonly number[];
@@ -217,7 +219,7 @@ export class ServingCheck {
         failingSinceMs: sinceMs,
         shippedMs: sinceMs,
         startMs: undefined,
-        limit: new StartLimit(() => master.usage(), sinceMs),
+        limit: new StartLimit(() => master.usage(), sinceMs, member.stopwatch()),
         problem: "it is starting",
         sample: undefined,
         databases: undefined,
@@ -248,8 +250,10 @@ export class ServingCheck {
     const hung = canary?.ports.find((port) => hungPorts.includes(port));
     if (hung !== undefined) return `it accepts no connection on port ${hung}`;
     // The kubelet has found the waiting container ready, and needs several periods to change that.
+    const stopwatch = member.stopwatch();
+    const extension = (): number => (stopwatch.ownMs < PROBE_MS_MAX - 1 ? CHECK_MS : 0);
     const failure = await withDeadline(
-      { clock, ms: PROBE_MS_MAX, signal, what: "a probe of its container" },
+      { clock, ms: PROBE_MS_MAX, signal, extension, what: "a probe of its container" },
       (inner) => probeFailure(master.host, inner),
     ).catch(messageOf);
     if (failure !== undefined) return failure;
@@ -257,6 +261,7 @@ export class ServingCheck {
   }
 
   async #sample(run: Run, isSettled: boolean): Promise<void> {
+    const stopwatch = this.#deps.member.stopwatch();
     const atMs = this.#deps.clock.monotonicMs();
     const isDue = atMs - (run.sample?.atMs ?? -Infinity) >= SAMPLE_MS;
     if (isSettled && !isDue) return;
@@ -270,8 +275,12 @@ export class ServingCheck {
     if (!isDue) return;
     // A master whose sync waits for the bucket may accept nothing, through no fault of its own.
     const isHeld = this.#deps.member.isHeld(run.sample?.atMs ?? atMs);
-    const hung = [...unaccepted].filter(([key]) => !isHeld && run.sample?.unaccepted.has(key));
+    const before = isHeld ? undefined : run.sample?.waiting;
+    const hung = [...unaccepted].filter(([key]) => (before?.get(key)?.ownMs ?? 0) >= SAMPLE_MS);
     run.hungPorts = [...new Set(hung.map(([, port]) => port))];
-    run.sample = { unaccepted, atMs };
+    const waiting = new Map(
+      [...unaccepted.keys()].map((key) => [key, before?.get(key) ?? stopwatch]),
+    );
+    run.sample = { waiting, atMs };
   }
 }

@@ -35,7 +35,7 @@ export const exitCodes = {
   unprotected: {
     code: 11,
     meaning:
-      "`status`: writes are not protected, a write has no proof of it, the first upload still runs, or the master has opened no database yet. `init`: it has finished, but printed `NOT PROTECTED` or `UNPROVEN`.",
+      "`status`: writes are not protected, a write has no proof of it, the first upload still runs, or the master has opened no database yet or may be ignoring one. `init`: it has finished, but printed `NOT PROTECTED` or `UNPROVEN`.",
   },
   notWorking: {
     code: 12,

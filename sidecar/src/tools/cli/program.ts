@@ -43,6 +43,7 @@ const commands = {
   member: () => import("./commands/member-command.ts"),
   probe: () => import("./commands/probe-command.ts"),
   drill: () => import("./commands/drill-command.ts"),
+  drillDatabases: () => import("./commands/drill-databases-command.ts"),
   acceptLoss: () => import("./commands/accept-loss-command.ts"),
   restore: () => import("./commands/restore-command.ts"),
   run: () => import("./commands/run-command.ts"),
@@ -379,6 +380,17 @@ function addDrill(program: Command, invoke: Invoke): void {
     .action((command: string[], options: CommonOptions & DrillOptions) =>
       invoke(options, async (context) =>
         (await commands.drill()).drillCommand(context, command, options),
+      ),
+    );
+  program
+    .command("drill-databases", { hidden: true })
+    .summary("check that the master of a drill has opened the restored databases")
+    .description(
+      "The operator runs this in the pod of a drill, after the master has started. It fails if the master has created a new database instead of opening the restored one.",
+    )
+    .action((options: CommonOptions) =>
+      invoke(options, async (context) =>
+        (await commands.drillDatabases()).drillDatabasesCommand(context),
       ),
     );
 }

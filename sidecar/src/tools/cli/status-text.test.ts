@@ -26,6 +26,14 @@ test.each([
     { ship: { durableLagBytes: 2048, tableLagBytes: 2048, tableSecondsLeft: 21 } },
     /^lag +none\ntables +2.*KiB to upload, about 21 s left$/m,
   ],
+  [
+    { ship: { awaitedFile: { path: "a.tar", bytes: 9, otherFiles: 2, seconds: 3 } } },
+    /^delayed .* a\.tar and other/m,
+  ],
+  [
+    { ship: { awaitedFile: { path: "a.tar", bytes: 9, otherFiles: 0, seconds: 0.1 } } },
+    /^lag .*\ncheckpoint/m,
+  ],
   [{ downloadLagBytes: 2048 }, /^tables +2.*KiB to download$/m],
   [{ ship: { firstUpload: { doneBytes: 1, totalBytes: 9 } } }, /^UPLOADING +1 .* of 9 /m],
   [{ ship: { durableLagBytes: 0 }, problems: [denied] }, /^lag .*the bucket fails$/m],

@@ -1,6 +1,8 @@
+import { describeAwaitedFile } from "../../../../api/src/awaited-file.ts";
 import { bucketFailure, firstError, type Problem } from "../../../../api/src/problems.ts";
 import {
   memberListSchema,
+  shipSchema,
   statusSchema,
   type ClusterMember,
   type MasterStart,
@@ -24,6 +26,7 @@ export const STATUS_LABELS = [
   "position",
   "tables",
   "lag",
+  "delayed",
   "UPLOADING",
   "retained",
   "checkpoint",
@@ -116,6 +119,10 @@ export function statusExitCode(status: Fields): number {
     firstError(problemsOf(status)) !== undefined ||
     successorError(status) !== undefined;
   if (hasError || !isWorking(status)) return exitCodes.notWorking.code;
+  // Other warnings leave the exit code at 0, but this master may be serving without its data.
+  if (problemsOf(status).some(({ code }) => code === "DatabaseIgnored")) {
+    return exitCodes.unprotected.code;
+  }
   const isLacking = lackOf(status) !== undefined || backupRows(status)[0]?.[0] === "BACKUP";
   return isLacking ? exitCodes.noStandby.code : exitCodes.ok.code;
 }
@@ -258,11 +265,18 @@ function positionRows(status: Fields): Row[] {
   const retainedBytes = Number(ship["retainedBytes"] ?? 0);
   const checkpoint = ship["lastCheckpointSlot"];
   if (lagBytes > 0 || !isUploadingFirst(status)) rows.push(["lag", lag]);
-  rows.push(...tableRows(ship));
+  rows.push(...awaitedFileRows(ship), ...tableRows(ship));
   if (retainedBytes > 0)
     rows.push(["retained", `${approximateSize(retainedBytes)} on disk until uploaded`]);
   rows.push(["checkpoint", checkpoint === undefined ? "none yet" : `slot ${word(checkpoint)}`]);
   return rows;
+}
+
+/** Returns a row for the file that delays the writes. A wait of under a second is normal. */
+function awaitedFileRows(ship: Fields): Row[] {
+  const file = shipSchema.shape.awaitedFile.parse(ship["awaitedFile"]);
+  if (file === undefined || file.seconds < 1) return [];
+  return [["delayed", describeAwaitedFile(file)]];
 }
 
 function isUploadingFirst({ ship }: Fields): boolean {

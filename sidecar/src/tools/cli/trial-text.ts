@@ -1,4 +1,5 @@
 import { MetaMasterError } from "../../base/errors.ts";
+import { ownNameIn } from "../../replica/disk/database/substitute-rule.ts";
 import { formatAddress } from "../../runtime/config/address.ts";
 import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";
 import { hiddenTexts, withoutWalText } from "../../runtime/durability/protection.ts";
@@ -72,7 +73,13 @@ export function observationText(seen: Observation, recommendation?: Recommendati
     ["databases", seen.databases.length === 0 ? ["none"] : oneLine(seen.databases)],
     ["other files", oneLine(seen.otherFiles)],
     ["excluded", oneLine(seen.exclusions.map(({ glob, reason }) => `${glob} (${reason})`))],
-    ["skipped", seen.skipped.map((path) => `${path}: a link or an unusual name, not replicated`)],
+    [
+      "skipped",
+      seen.skipped.map(
+        (path) =>
+          `${path}: not replicated, because it is a link, has an unusual name or is unreadable`,
+      ),
+    ],
     ["outside", seen.writtenOutside.map((path) => `${path}: written, but not replicated`)],
     ["hidden", hiddenTexts(seen.inspection.hidden)],
     ["changed", seen.files.length === 0 ? ["no file"] : oneLine(changed)],
@@ -84,18 +91,43 @@ export function observationText(seen: Observation, recommendation?: Recommendati
   ]);
 }
 
+/** Warns if the path of a database has this machine's name or address. Otherwise undefined. */
+export function ownNameWarning(
+  databases: readonly string[],
+  ownNames: readonly string[],
+): string | undefined {
+  for (const path of databases) {
+    const name = ownNameIn(path, ownNames);
+    if (name === undefined) continue;
+    return `The path of the database ${path} contains "${name}", which identifies this machine. If the master chooses another path on another machine, it won't find its data there, and no standby can take over. Configure the fixed path ${path} on every member.`;
+  }
+  return undefined;
+}
+
 /**
  * Says whether an acknowledged write will survive the loss of a machine, as text and as exit code.
  * A chosen `Async` is no exception: a user also chooses it for a master that should call the
  * barrier.
  */
-export function verdictOf(proposal: Proposal): { text: string; code: number } {
+export function verdictOf(
+  proposal: Proposal,
+  ownNames: readonly string[],
+): { text: string; code: number } {
   const { recommendation, observation } = proposal;
   const { durability, risks } = recommendation;
-  const { code } = exitCodes.unprotected;
-  if (risks.length > 0) return { text: labelled([["NOT PROTECTED", risks]]), code };
   const files = changedWithoutWal(observation);
-  if (files.length > 0) return { text: labelled([["UNPROVEN", [withoutWalText(files)]]]), code };
+  const doubts = [
+    risks.length === 0 && files.length > 0 ? withoutWalText(files) : undefined,
+    ownNameWarning(observation.databases, ownNames),
+  ].filter((doubt) => doubt !== undefined);
+  if (risks.length > 0 || doubts.length > 0) {
+    const text = labelled([
+      ["NOT PROTECTED", risks],
+      ["UNPROVEN", doubts],
+    ]);
+    return { text, code: exitCodes.unprotected.code };
+  }
+
   const outside = observation.writtenOutside.length > 0 ? ', and needs no file "outside"' : "";
   const text = `Writes will be protected, if ${ASSUMPTIONS[durability]}${outside}.`;
   return { text, code: exitCodes.ok.code };

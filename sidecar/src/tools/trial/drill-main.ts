@@ -2,16 +2,18 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { join, relative, dirname } from "node:path";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
-import { messageOf } from "../../base/errors.ts";
+import { messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { standardError } from "../../base/output.ts";
-import { SystemClock } from "../../base/system/system-clock.ts";
 import type { Health } from "../../member/health.ts";
+import { databaseIgnored } from "../../replica/disk/database/substitute-rule.ts";
+import { openSystem } from "../../runtime/app/system.ts";
 import { lockHolders } from "../../runtime/proc/lock-holders.ts";
 import type { Master } from "../../member/master.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
 import type { DrillAnswer, DrillRequest, DrillResult } from "./drill.ts";
+import { lastingSubstitute } from "./lasting-substitute.ts";
 import { exitText, TrialMaster } from "./trial-master.ts";
 
 /** Process 1 in the namespaces of drill.ts. When it exits, the kernel ends all others. */
@@ -21,11 +23,15 @@ const NOTE_EVERY_MS = 10_000;
 /** A master may open its port first, and fail on its data a moment later. */
 const STEADY_MS = 2000;
 
-const clock = new SystemClock();
+const system = openSystem();
+const { clock } = system;
 const report = (_fields: object, message: string): void => standardError.write(`${message}\n`);
 const logger: Logger = { debug: () => undefined, info: report, warn: report, error: report };
 
-type Outcome = Pick<DrillResult, "failure" | "checkFailure" | "opened" | "health" | "seconds">;
+type Outcome = Pick<
+  DrillResult,
+  "failure" | "checkFailure" | "doubt" | "opened" | "health" | "seconds"
+>;
 
 async function untilServing(master: Master, request: DrillRequest): Promise<Outcome> {
   const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
@@ -47,7 +53,12 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
     const seen = { opened, health: reason, seconds: ((servingMs ?? nowMs) - startMs) / 1000 };
     if (!master.running) return { ...seen, failure: `it ${exitText(await master.exited())}` };
     if (isFinal === true) return { ...seen, failure: reason };
-    if (servingMs !== undefined && nowMs - servingMs >= STEADY_MS) return seen;
+    const isSteady = servingMs !== undefined && nowMs - servingMs >= STEADY_MS;
+    if (isSteady) return { ...seen, ...(await checkDatabases(request)) };
+    if (ok && opened.length === 0 && (request.health.type !== "None" || master.isListening?.())) {
+      const { failure } = await checkDatabases(request);
+      if (failure !== undefined) return { ...seen, failure };
+    }
     if (servingMs === undefined) {
       const lacks =
         opened.length === 0
@@ -62,6 +73,15 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
     }
     await clock.sleep(limit.pauseMs(nowMs, CHECK_MS_MAX));
   }
+}
+
+/** Says whether the master uses a new database instead of a restored one. */
+async function checkDatabases(request: DrillRequest): Promise<Pick<Outcome, "failure" | "doubt">> {
+  const { dataDirectory, layout, ownNames } = request;
+  const substitute = await lastingSubstitute(system, { ...layout, dataDirectory }, ownNames);
+  if (substitute === undefined) return {};
+  const text = messageWithHint(databaseIgnored(dataDirectory, substitute));
+  return substitute.evidence === "Unclear" ? { doubt: text } : { failure: text };
 }
 
 async function runCheck(

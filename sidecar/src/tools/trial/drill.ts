@@ -17,6 +17,10 @@ export interface DrillConfig {
   readonly stage: string;
   /** Relative to the data directory. */
   readonly databases: readonly string[];
+  /** The settings of the same names. */
+  readonly layout: { readonly exclude: readonly string[]; readonly databases: readonly string[] };
+  /** The name of this member, and the names and addresses of its host. */
+  readonly ownNames: readonly string[];
   readonly health: HealthCheck;
   /** A shell command that runs once the master is healthy. */
   readonly check?: string | undefined;
@@ -33,6 +37,8 @@ export interface DrillResult {
   readonly failure?: string | undefined;
   /** How the user's check has failed while the master was serving. */
   readonly checkFailure?: string | undefined;
+  /** Says which database the master may be ignoring, if a correct master could do the same. */
+  readonly doubt?: string | undefined;
   /** The databases whose `LOCK` the master held. */
   readonly opened: readonly string[];
   /** The last answer of the health check. */

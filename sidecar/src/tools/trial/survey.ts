@@ -23,13 +23,13 @@ export function survey(root: string, isWanted = (_path: string): boolean => true
   const entries = new Map<string, SurveyEntry>();
   const visit = (directory: string): void => {
     const prefix = directory === "." ? "" : `${directory}/`;
-    const names = (unlessGone(join(root, directory), list) ?? [])
+    const names = (ifReadable(join(root, directory), list) ?? [])
       .filter((entry) => !entry.isFile() || isWanted(prefix + entry.name))
       .map(({ name }) => name);
     for (const name of names.toSorted()) {
       const path = prefix + name;
       if (NOT_THE_MASTERS.has(path)) continue;
-      const stat = unlessGone(join(root, path), (each) => lstatSync(each, { bigint: true }));
+      const stat = ifReadable(join(root, path), (each) => lstatSync(each, { bigint: true }));
       if (stat === undefined) continue;
       entries.set(path, {
         kind: kindOf(stat),
@@ -51,11 +51,12 @@ function versionOf({ ino, size, mtimeNs }: BigIntStats): string {
   return `${ino} ${size} ${mtimeNs}`;
 }
 
-function unlessGone<T>(path: string, read: (path: string) => T): T | undefined {
+function ifReadable<T>(path: string, read: (path: string) => T): T | undefined {
   try {
     return read(path);
   } catch (error) {
-    if (errnoOf(error) === "ENOENT") return undefined;
+    // `DataDirectory` decides what an unreadable directory means.
+    if (errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES") return undefined;
     throw fileError(error, "read", path);
   }
 }

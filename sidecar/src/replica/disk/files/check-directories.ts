@@ -3,6 +3,7 @@ import type { FileSystem } from "../../../base/file-system.ts";
 import { excludedBy } from "../../../base/glob.ts";
 import { below, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
+import { isDenied, isUnreadableDirectory } from "./unreadable-files.ts";
 
 /** RocksDB ignores and removes files of this kind, and never uses the number 0. */
 export const TRIAL_FILE = "000000.dbtmp";
@@ -28,10 +29,13 @@ export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<
   const isExcluded = excludedBy(layout.exclude);
   await fs.makeDirectory(folders.links);
   await fs.unlink(`${folders.root}/${TRIAL_FILE}`);
+  const currentFiles: string[] = [];
   // An array visits what is added on the way.
   const paths = [""];
   for (const path of paths) {
     const directory = below(dataDirectory, path);
+    // `DataDirectory` decides whether such a directory is left out, or is an error.
+    if (path !== "" && (await isUnreadableDirectory(fs, directory))) continue;
     const entries = await fs.list(directory).catch(unlessGone([]));
     const replicated = entries
       .map(({ name, kind }) => ({ kind, path: path === "" ? name : `${path}/${name}` }))
@@ -41,10 +45,23 @@ export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<
     const rename = (): Promise<void> =>
       fs.rename(`${folders.root}/${TRIAL_FILE}`, `${directory}/${TRIAL_FILE}`);
     await attempt(directory, folders.root, "rename", rename).catch(unlessGone(undefined));
-    if (entries.some(({ name }) => name === "CURRENT"))
-      await linkExisting(fs, `${directory}/CURRENT`, `${folders.links}/${TRIAL_FILE}`);
+    if (entries.some(({ name }) => name === "CURRENT")) currentFiles.push(`${directory}/CURRENT`);
   }
+  await linkAny(fs, currentFiles, `${folders.links}/${TRIAL_FILE}`);
   await tryDirectory(fs, dataDirectory, folders);
+}
+
+/** Tries whether the permissions let this process add and remove files in a directory. */
+export async function mayChangeDirectory(fs: FileSystem, directory: string): Promise<boolean> {
+  const path = `${directory}/${TRIAL_FILE}`;
+  try {
+    await (await fs.open(path, "readWrite")).close();
+    await fs.unlink(path);
+    return true;
+  } catch (error) {
+    if (isDenied(error)) return false;
+    throw error;
+  }
 }
 
 function unlessGone<T>(value: T): (error: unknown) => T {
@@ -72,6 +89,17 @@ async function tryDirectory(
     await attempt(directory, links, "sync of a directory", () => fs.syncDirectory(directory));
   } finally {
     await remove();
+  }
+}
+
+/** One success is enough, because another file may be part of root's copy of a database. */
+async function linkAny(fs: FileSystem, paths: readonly string[], link: string): Promise<void> {
+  for (const path of paths) {
+    try {
+      return await linkExisting(fs, path, link);
+    } catch (error) {
+      if (path === paths.at(-1)) throw error;
+    }
   }
 }
 

@@ -30,7 +30,10 @@ function list(
 ): Promise<DataListing> {
   const fs = new NodeFileSystem();
   const layout = { dataDirectory: root, exclude, databases: [] };
-  return new DataDirectory(fs, new Listings(fs, new SystemClock()), layout).list(known, isLocked);
+  return new DataDirectory(fs, new Listings(fs, new SystemClock()), layout).list(
+    known,
+    isLocked && { isLocked },
+  );
 }
 
 const filesOf = ({ extraFiles }: DataListing): string[] =>

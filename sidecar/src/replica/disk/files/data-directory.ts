@@ -5,10 +5,17 @@ import { excludedBy } from "../../../base/glob.ts";
 import { DATABASE_NAME_BYTES_MAX, databaseName } from "../../../log/format/database-name.ts";
 import { imagePathFault } from "../../../log/format/image-path.ts";
 import { newestOptions, parseFileName } from "../../../rocksdb/file-names.ts";
+import { CrashDumps } from "./crash-dumps.ts";
 import { EXTRA_FILES, type ExtraFile, type ExtraFileListing } from "./extra-files.ts";
 import { findWals, looksLikeDatabase, type FindDatabaseDeps } from "./find-database.ts";
 import { below, locationOf, type DatabaseLocation, type Layout } from "./layout.ts";
 import type { Listings } from "./listing.ts";
+import {
+  isLogged,
+  UnreadableFiles,
+  type LoggedFiles,
+  type UnreadableFile,
+} from "./unreadable-files.ts";
 
 const EXTRA_FILES_MAX = 100_000;
 
@@ -16,13 +23,15 @@ const EXTRA_FILES_MAX = 100_000;
 interface SkippedFile {
   /** Relative to the data directory. */
   readonly path: string;
-  /** A symbolic link, or a name that an image can't have. */
-  readonly reason: "Link" | "Name";
+  /** A symbolic link, a name that an image can't have, or a file that this process may not read. */
+  readonly reason: "Link" | "Name" | "Unreadable";
 }
 
 /** Everything in a data directory. */
 export interface DataListing {
   readonly extraFiles: ExtraFileListing;
+  /** The crash dumps that are not replicated, relative to the data directory. */
+  readonly crashDumps: readonly string[];
   /** The databases that were not known before. */
   readonly found: readonly DatabaseLocation[];
   readonly skipped: readonly SkippedFile[];
@@ -43,14 +52,23 @@ interface Sorted {
   readonly skipped: readonly SkippedFile[];
 }
 
-interface Walk {
+/** What the caller of `DataDirectory.list` knows about the master. */
+export interface ListOptions {
+  /** Whether a process holds this LOCK file. By default none does. */
+  readonly isLocked?: (path: string) => boolean;
+  /** Decides whether a new database counts as one. Otherwise its files are listed as extra files. */
+  readonly admit?: (database: DatabaseLocation) => Promise<boolean>;
+}
+
+interface Walk extends Required<ListOptions> {
   /** By absolute path. */
   readonly uses: ReadonlyMap<string, Use>;
   readonly hasKnown: boolean;
-  readonly isLocked: (path: string) => boolean;
   readonly extraFiles: ExtraFile[];
+  readonly crashDumps: string[];
   readonly found: DatabaseLocation[];
   readonly skipped: SkippedFile[];
+  readonly unreadable: UnreadableFile[];
   problem: MetaMasterError | undefined;
 }
 
@@ -61,22 +79,34 @@ interface Walk {
 export class DataDirectory {
   readonly #deps: FindDatabaseDeps;
   readonly #listings: Listings;
+  readonly #unreadable: UnreadableFiles;
+  readonly #crashDumps: CrashDumps;
+  readonly #imageFiles: LoggedFiles;
   /** A database's directory may have thousands of entries, and rarely changes. */
   readonly #sorted = new WeakMap<readonly DirectoryEntry[], Sorted>();
 
-  constructor(fs: FileSystem, listings: Listings, { dataDirectory, exclude }: Layout) {
+  /** `imageFiles` are the files that the log has, by image path. The map may change later. */
+  constructor(
+    fs: FileSystem,
+    listings: Listings,
+    { dataDirectory, exclude }: Layout,
+    imageFiles: LoggedFiles = new Map(),
+  ) {
     this.#deps = { fs, dataDirectory, isExcluded: excludedBy(exclude) };
     this.#listings = listings;
+    this.#unreadable = new UnreadableFiles(fs);
+    this.#crashDumps = new CrashDumps(fs);
+    this.#imageFiles = imageFiles;
   }
 
   /**
    * The files of `known` databases are never extra files, whatever is left of them. Next to those,
    * a database counts only once a process holds its LOCK: a person's copy may be incomplete. Throws
-   * `CrossDevice`, `ExtraFilesTooMany` and `DatabasePathTooLong` (invalid).
+   * `CrossDevice`, `FileDenied`, `ExtraFilesTooMany` and `DatabasePathTooLong` (invalid).
    */
   async list(
     known: readonly DatabaseLocation[],
-    isLocked: (path: string) => boolean = () => false,
+    { isLocked = () => false, admit = async () => true }: ListOptions = {},
   ): Promise<DataListing> {
     const { fs, dataDirectory } = this.#deps;
     const found: DatabaseLocation[] = [];
@@ -86,7 +116,10 @@ export class DataDirectory {
         uses,
         hasKnown: known.length > 0,
         isLocked,
+        admit,
+        unreadable: [],
         extraFiles: [],
+        crashDumps: [],
         found: [],
         skipped: [],
         problem: undefined,
@@ -97,11 +130,15 @@ export class DataDirectory {
       // The WAL directory of a new database may have been visited before it.
       found.push(...walk.found);
       if (walk.found.length > 0) continue;
-      const { extraFiles, skipped, problem } = walk;
+      const { extraFiles, crashDumps, skipped, unreadable, problem } = walk;
+      if (unreadable.length > 0) {
+        await this.#unreadable.checkNoDatabase(unreadable, [...known, ...found]);
+        for (const { path } of unreadable) skipped.push({ path, reason: "Unreadable" });
+      }
       extraFiles.sort((left, right) => (left.path < right.path ? -1 : 1));
       // An image without files means that no master has written anything.
       const isEmpty = extraFiles.length === 1 && uses.size === 0;
-      return { extraFiles: isEmpty ? [] : extraFiles, found, skipped, problem };
+      return { extraFiles: isEmpty ? [] : extraFiles, crashDumps, found, skipped, problem };
     }
   }
 
@@ -122,12 +159,30 @@ export class DataDirectory {
     for (const path of sorted.paths) {
       const local = below(dataDirectory, path);
       const stat = await fs.stat(local);
-      if (stat !== undefined && (await this.#isEmptyLock(local, stat))) continue;
-      if (stat?.kind === "file") add({ path, local, stat }, walk);
-      if (stat?.kind !== "directory") continue;
-      checkDevice(local, stat, directory.stat);
-      await this.#walk({ path, local, stat }, walk);
+      if (stat?.kind !== "file" && stat?.kind !== "directory") continue;
+      const file = { path, local, stat };
+      const mayBeUnreadable = !this.#unreadable.isKnownReadable(stat);
+      if (mayBeUnreadable && (await this.#skipIfUnreadable(file, walk))) continue;
+      if (await this.#isEmptyLock(local, stat)) continue;
+
+      if (stat.kind === "directory") {
+        checkDevice(local, stat, directory.stat);
+        await this.#walk(file, walk);
+        continue;
+      }
+      // A file that the log has stays replicated, so that no member removes it or misses a change.
+      const isNew = !isLogged(file, this.#imageFiles);
+      if (isNew && (await this.#crashDumps.isDump(local, stat))) walk.crashDumps.push(path);
+      else add(file, walk);
     }
+  }
+
+  /** Returns true if the walk leaves this file or directory out. */
+  async #skipIfUnreadable(file: ExtraFile, walk: Walk): Promise<boolean> {
+    const unreadable = await this.#unreadable.try(file);
+    if (unreadable === undefined || isLogged(file, this.#imageFiles)) return false;
+    walk.unreadable.push(unreadable);
+    return true;
   }
 
   /** In a pod it is a directory on a standby. */
@@ -181,8 +236,8 @@ export class DataDirectory {
       walk.uses.has(local) || walk.found.some(({ walPath }) => walPath === local);
     const location = locationOf(dataDirectory, path, wals.walPath);
     const { walPath } = location;
-    if (walPath === undefined || !(isTaken(walPath) || (await this.#isDatabase(walPath))))
-      walk.found.push(location);
+    if (walPath !== undefined && (isTaken(walPath) || (await this.#isDatabase(walPath)))) return;
+    if (await walk.admit(location)) walk.found.push(location);
   }
 
   /** A copy made of hard links has the LOCK of its original. */

@@ -7,6 +7,8 @@ import type { Access } from "../../../log/format/entry.ts";
 export const PRIVATE_FILE = 0o600;
 export const PRIVATE_DIRECTORY = 0o700;
 
+const ROOT_UID = 0;
+
 /**
  * Gives files and directories the permissions and the owner that they have on the primary. Only
  * root may give a file to another user: other processes keep their own.
@@ -33,10 +35,14 @@ export class FileAccess {
       } catch (error) {
         if (!hasCode(error, "FileDenied")) throw error;
         this.#denied.add(keyOf(owner));
-        this.#logger.warn(
-          { path, ...owner, err: error },
-          `Can't give files to user ${owner.uid} and group ${owner.gid}, as on the primary: this process keeps them. Run it as that user, or as root.`,
-        );
+        // A member that isn't root runs as its master's user, so its files already have the right
+        // owner. That user's uid may differ from machine to machine.
+        if (stat.owner.uid === ROOT_UID) {
+          this.#logger.warn(
+            { path, ...owner, err: error },
+            `This member can't give files of root to user ${owner.uid} and group ${owner.gid}, who own them on the primary. A master that isn't root may fail to open them. Give the data directory to the master's user and run the member as that user, or grant the member CAP_CHOWN.`,
+          );
+        }
       }
     }
     const reachable = this.#reachable(stat, permissions, owner);

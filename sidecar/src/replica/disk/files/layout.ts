@@ -12,7 +12,7 @@ export interface DatabaseLocation {
 
 /** What the user says about the master's files. All others are found. */
 export interface Layout {
-  /** Absolute. Everything in it is replicated, except `.metamaster/` and what `exclude` matches. */
+  /** Absolute. docs/reference/data-directory.md says what is replicated. */
   readonly dataDirectory: string;
   /** Globs relative to `dataDirectory`. */
   readonly exclude: readonly string[];

@@ -1,5 +1,6 @@
 import { hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
+import { EXTRA_FILES } from "../../disk/files/extra-files.ts";
 import type { Listings } from "../../disk/files/listing.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { Links } from "../source/links.ts";
@@ -15,7 +16,7 @@ import {
 import { planDatabase, type DatabasePlan, type PlannedTable } from "./database-plan.ts";
 import { planExtraFiles, type ExtraFilePlan } from "./extra-file-plan.ts";
 import { PlanLinks, type KeptLinks } from "./plan-links.ts";
-import type { Uploaded } from "./uploader.ts";
+import type { Upload, Uploaded } from "./uploader.ts";
 
 export interface CheckpointRequest {
   readonly kind: CheckpointKind;
@@ -96,10 +97,21 @@ export class CheckpointJob {
   /** Throws `CutOutdated` if a file changed. */
   async upload(signal: AbortSignal): Promise<void> {
     const byUpload = new Map(tablesOf(this.plan).map((table) => [table.upload, table]));
+    const { uploader } = this.#deps;
+    const awaitedPaths = new Map<Upload, string>();
+    for (const { file, upload } of this.plan.extraFiles?.tables ?? []) {
+      if (uploader.has(upload.stat)) continue;
+      const path = file.slice(EXTRA_FILES.length + 1);
+      awaitedPaths.set(upload, path);
+      uploader.awaited.add(path, upload.stat.size);
+    }
+
     try {
-      await this.#deps.uploader.all([...byUpload.keys()], signal, (upload, uploaded) => {
+      await uploader.all([...byUpload.keys()], signal, (upload, uploaded) => {
         const table = byUpload.get(upload);
         if (table !== undefined) this.#uploaded.set(table, uploaded);
+        const path = awaitedPaths.get(upload);
+        if (path !== undefined) uploader.awaited.remove(path);
       });
     } catch (error) {
       throw hasCode(error, "FileChanged") || hasCode(error, "FileNotFound")

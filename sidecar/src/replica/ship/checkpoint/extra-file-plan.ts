@@ -1,4 +1,4 @@
-import { basename } from "node:path";
+import { basename, dirname } from "node:path";
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import { hasCode } from "../../../base/errors.ts";
 import type { FileHandle, FileStat, FileSystem } from "../../../base/file-system.ts";
@@ -71,12 +71,12 @@ export async function planExtraFiles(
   listing: ExtraFileListing,
   deps: ExtraFilePlanDeps,
 ): Promise<ExtraFilePlan> {
-  const wanted = new Set(listing.map(({ path }) => imagePath(path)));
-  const plan: MutablePlan = { operations: removals(wanted, deps), tables: [], ...folding(deps) };
+  const plan: MutablePlan = { operations: removals(listing, deps), tables: [], ...folding(deps) };
   await foldSmallFiles(listing, plan, deps);
   if (listing.length > 0) await deps.extraFiles.reading();
   await deps.extraFiles.lists.keepOnly(listing);
   deps.extraFiles.missed.clear();
+  deps.uploader.awaited.beginPlan();
   const [chunked, fleeting]: [ExtraFile[], ExtraFile[]] = [[], []];
   for (const extraFile of listing) {
     const { stat } = extraFile;
@@ -114,12 +114,18 @@ async function eachBySize(
   { extraFiles, uploader, signal }: ExtraFilePlanDeps,
   planOne: (file: ExtraFile) => Promise<void>,
 ): Promise<void> {
+  for (const { path, stat } of files) uploader.awaited.add(path, stat.size);
+  async function planAwaited(file: ExtraFile): Promise<void> {
+    await planOne(file);
+    uploader.awaited.remove(file.path);
+  }
+
   // Small files first: the master may replace one in less time than it takes to read a large one.
   const sorted = files.toSorted((left, right) => left.stat.size - right.stat.size);
   const small = sorted.filter(({ stat }) => stat.size <= extraFiles.chunkBytes / SMALL_UPLOADS);
   // A failure doesn't abort the other puts: the next plan needs their objects.
-  await eachParallel(small, SMALL_UPLOADS * uploader.parallel, signal, planOne);
-  for (const each of sorted.slice(small.length)) await planOne(each);
+  await eachParallel(small, SMALL_UPLOADS * uploader.parallel, signal, planAwaited);
+  for (const each of sorted.slice(small.length)) await planAwaited(each);
 }
 
 /** Takes a replaced file as it is by now. If it is gone, the image keeps what it has for now. */
@@ -328,11 +334,18 @@ function imagePath(path: string): ImagePath {
   return `${EXTRA_FILES}/${path}`;
 }
 
-/** Deepest first, so that a directory is empty when it is removed. */
-function removals(wanted: ReadonlySet<ImagePath>, { shipped }: PlanDeps): Operation[] {
+/** Removes what the listing lacks, deepest first, so that a directory is empty when it is removed. */
+function removals(
+  listing: ExtraFileListing,
+  { shipped, extraFiles }: ExtraFilePlanDeps,
+): Operation[] {
+  const kinds = new Map(listing.map(({ path, stat }) => [imagePath(path), stat.kind]));
+  // Nothing can stay in a directory that a file has replaced.
+  const isBelowFile = (file: ImagePath): boolean =>
+    file.includes("/") && (kinds.get(file) === "file" || isBelowFile(dirname(file)));
   return shipped
     .filesOf("")
-    .filter((file) => !wanted.has(file))
+    .filter((file) => !kinds.has(file) && (!extraFiles.isKept(file) || isBelowFile(file)))
     .toSorted((left, right) => (left < right ? 1 : -1))
     .map((file) => ({ type: "remove", file }));
 }

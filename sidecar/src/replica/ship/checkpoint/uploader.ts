@@ -12,6 +12,7 @@ import { putFile } from "../../../bucket/put-file.ts";
 import type { Digest, ImagePath, Operation, StoredPart } from "../../../log/format/entry.ts";
 import type { ImageState } from "../../../log/format/image-state.ts";
 import { identityOf, FileDigests } from "../../disk/file-digests.ts";
+import { AwaitedFiles } from "./awaited-files.ts";
 import type { TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 import { TableKeys, type StoredFile } from "./table-keys.ts";
@@ -58,6 +59,7 @@ export class Uploader {
   readonly parallel: number;
   readonly entries: UploadEntries;
   readonly progress: UploadProgress;
+  readonly awaited: AwaitedFiles;
   /** The objects of the checkpoints in progress. */
   readonly planned = new Set<ReadonlyMap<unknown, Uploaded>>();
   /** What `all` uploads now. */
@@ -96,6 +98,7 @@ export class Uploader {
     this.parallel = parallel;
     this.entries = new UploadEntries(deps.writer, backlogBytesMax, deps.signal);
     this.progress = new UploadProgress(deps.clock);
+    this.awaited = new AwaitedFiles(deps.clock);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
     this.#atClaim = digestsByIdentity(deps);
     for (const { key, size, sha256 } of deps.image.uploads.values()) {
@@ -338,6 +341,8 @@ export class Uploader {
       if (hasCode(error, "SourceChanged") || hasCode(error, "FileNotFound"))
         throw fileChanged(`${folder}/${file}`, error);
       if (!isKind(error, "transient")) throw error;
+      // The round must fail, so that a primary that can't read its disk hands over.
+      if (hasCode(error, "FileSystemFailure") && isLasting(error, attempt)) throw error;
       const what = `Can't upload ${folder}/${file} to ${bucket.url}, retrying`;
       if (isLasting(error, attempt)) this.#problems.set("Checkpoint", error, what);
     };

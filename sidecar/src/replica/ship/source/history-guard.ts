@@ -36,6 +36,8 @@ export interface HistoryGuardDeps extends DatabaseInstanceDeps {
   readonly others: () => readonly { readonly path: string; readonly manifest: string }[];
   /** Is the master known to have outlived the removal of a database that was seen now? */
   readonly hasOutlived: (database: string) => boolean;
+  /** `DatabaseUse.mayHaveCopied` */
+  readonly mayHaveCopied: (database: string) => Promise<boolean>;
 }
 
 /**
@@ -115,7 +117,7 @@ export class HistoryGuard {
     const { logger } = this.#deps;
     const wasRemoved = (await this.#instance.wasRemoved()) === true || (await this.#wasMoved());
     if (!wasRemoved) throw this.withoutManifest(MISSING);
-    if (!this.#isRemovalIntended()) throw databaseGone(location);
+    if (!(await this.#isRemovalIntended())) throw databaseGone(location);
     logger.info(
       { database: location.name },
       `The master has removed the database ${location.name}. \`metamaster restore --time\` has it.`,
@@ -132,12 +134,14 @@ export class HistoryGuard {
     if (!(await this.#instance.wasRemoved()) || !(await this.#instance.isLockGone())) return false;
     const { name, inode } = this.#database.manifest.position;
     const stat = await this.#deps.fs.stat(`${this.#database.location.path}/${name}`);
-    return String(stat?.inode) !== inode && this.#isRemovalIntended();
+    return String(stat?.inode) !== inode && (await this.#isRemovalIntended());
   }
 
-  #isRemovalIntended(): boolean {
+  async #isRemovalIntended(): Promise<boolean> {
     const { name } = this.#database.location;
-    return !(this.#isStarting && this.#isAlone()) && this.#deps.hasOutlived(name);
+    if (this.#isStarting && this.#isAlone() && !(await this.#deps.mayHaveCopied(name)))
+      return false;
+    return this.#deps.hasOutlived(name);
   }
 
   /**

@@ -1,4 +1,5 @@
 import { posix } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
 import type { ImagePath } from "../../../log/format/entry.ts";
@@ -7,11 +8,12 @@ import type { ImageState } from "../../../log/format/image-state.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
 import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
-import { directoriesOf, type Layout } from "../../disk/files/layout.ts";
+import { below, directoriesOf, type Layout } from "../../disk/files/layout.ts";
 import type { ManifestPositions } from "../../disk/database/covered-manifests.ts";
 import type { ChangingFile, Cut, DatabaseCut } from "./cut.ts";
 import { DatabaseActivity } from "./database-activity.ts";
 import { DatabaseSet, type DatabaseSetDeps } from "./database-set.ts";
+import { DatabaseUse, type DatabaseUseDeps } from "./database-use.ts";
 import type { ShippedDatabase } from "./shipped-database.ts";
 import { ShippedExtraFiles, type UnprotectedFile } from "./shipped-extra-files.ts";
 import { CutTaker } from "./take-cut.ts";
@@ -45,12 +47,20 @@ export interface MasterFilesConfig {
   readonly writeListDirectory?: string | undefined;
 }
 
+export interface MasterFilesDeps
+  extends Omit<DatabaseSetDeps, "mayHaveCopied">, Pick<DatabaseUseDeps, "ownNames"> {
+  readonly identities: Identities;
+  /** See `ShipDeps`. */
+  readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
+}
+
 /** All files of the master that are shipped: its databases, and the extra files beside them. */
 export class MasterFiles {
   readonly extraFiles: ShippedExtraFiles;
   readonly activity: DatabaseActivity;
+  readonly use: DatabaseUse;
   readonly #layout: Layout;
-  readonly #deps: DatabaseSetDeps;
+  readonly #deps: MasterFilesDeps;
   readonly #databases: DatabaseSet;
   readonly #directory: DataDirectory;
   readonly #cuts: CutTaker;
@@ -58,19 +68,29 @@ export class MasterFiles {
   #listing: DataListing | undefined;
   #isPrepared = false;
 
-  constructor(config: MasterFilesConfig, deps: DatabaseSetDeps & { identities: Identities }) {
+  constructor(config: MasterFilesConfig, deps: MasterFilesDeps) {
     const { layout, chunkBytes, writeListDirectory } = config;
     this.#layout = layout;
     this.#deps = deps;
-    this.#databases = new DatabaseSet(layout, deps);
+    this.#databases = new DatabaseSet(layout, {
+      ...deps,
+      mayHaveCopied: (name) => this.use.mayHaveCopied(name),
+    });
     this.extraFiles = new ShippedExtraFiles({
       ...deps,
       chunkBytes,
       writeListDirectory,
       dataDirectory: layout.dataDirectory,
+      keepsInLog: (path) => this.use.keepsInLog(path),
     });
     this.activity = new DatabaseActivity({ ...deps, databases: () => this.databases });
-    this.#directory = new DataDirectory(deps.fs, deps.listings, layout);
+    this.use = new DatabaseUse(layout, {
+      ...deps,
+      databases: () =>
+        this.databases.filter(({ isGone }) => !isGone).map(({ location }) => location),
+      list: () => this.#list(),
+    });
+    this.#directory = new DataDirectory(deps.fs, deps.listings, layout, deps.shipped.files);
     this.#cuts = new CutTaker({
       clock: deps.clock,
       list: () => this.#discover(),
@@ -102,7 +122,12 @@ export class MasterFiles {
     return [
       ...this.extraFiles.unprotected,
       ...firstOfEach([...unordered, ...restless, ...skipped, ...this.#withoutWal()]),
+      ...firstOfEach(this.#crashDumps.map((path) => ({ path, reason: "CrashDump" }))),
     ];
+  }
+
+  get #crashDumps(): readonly string[] {
+    return this.#listing?.crashDumps ?? [];
   }
 
   #withoutWal(): UnprotectedFile[] {
@@ -169,7 +194,7 @@ export class MasterFiles {
   /** Measures all files at one instant and reads the MANIFESTs up to there. */
   async takeCut(signal: AbortSignal): Promise<Cut> {
     await this.#databases.forgetRemoved();
-    const cut = await this.#cuts.take(signal);
+    const cut = await this.#takeShippableCut(signal);
     this.extraFiles.noticed(cut.extraFiles);
     this.#deps.listings.keepOnly(this.directories());
     await this.#databases.follow(cut, signal);
@@ -178,6 +203,17 @@ export class MasterFiles {
       if (wal !== undefined) wal.wasBypassed = true;
     }
     return cut;
+  }
+
+  /** Takes a cut. If the master has a substitute for its database, waits for the verdict on that. */
+  async #takeShippableCut(signal: AbortSignal): Promise<Cut> {
+    for (;;) {
+      const cut = await this.#cuts.take(signal);
+      if (this.use.substitute === undefined) return cut;
+      await this.#deps.untilWritesCount(signal);
+      // Otherwise the new database was admitted, and the next cut has it as a database.
+      if (this.use.substitute !== undefined) return cut;
+    }
   }
 
   /**
@@ -193,8 +229,10 @@ export class MasterFiles {
       const part = cut.databases.get(database.name);
       if (part === undefined || !(await database.isUnchanged(part))) return false;
     }
-    const { extraFiles, found, problem } = await this.#list();
+    const { extraFiles, crashDumps, found, problem } = await this.#list();
     if (found.length > 0 || problem !== undefined) return false;
+    if (this.use.substitute !== undefined) return false;
+    if (!isDeepStrictEqual(crashDumps, this.#crashDumps)) return false;
     return sameListing(cut.extraFiles, extraFiles) && this.extraFiles.isCurrent(extraFiles);
   }
 
@@ -207,6 +245,10 @@ export class MasterFiles {
     const files = this.databases.map((each) => each.changingFiles(cut.databases.get(each.name)));
     if (files.length === 0 || files.some(({ length }) => length === 0)) return [];
     const extraFiles = cut.extraFiles.map(({ local }) => ({ path: local, onlyGrows: false }));
+    // The master may write data into a file that has looked like a dump so far.
+    for (const path of this.#crashDumps) {
+      extraFiles.push({ path: below(this.#layout.dataDirectory, path), onlyGrows: false });
+    }
     return [...new Map([...files.flat(), ...extraFiles].map((each) => [each.path, each])).values()];
   }
 
@@ -314,7 +356,10 @@ export class MasterFiles {
 
   #list(): Promise<DataListing> {
     const known = this.databases.map(({ location }) => location);
-    return this.#directory.list(known, this.#deps.isLocked);
+    return this.#directory.list(known, {
+      isLocked: this.#deps.isLocked,
+      admit: (database) => this.use.admit(database),
+    });
   }
 
   async #discover(): Promise<ExtraFileListing> {

@@ -36,19 +36,22 @@ export interface UnprotectedFile {
   /**
    * - `TooLarge`: a barrier may miss a change, which then reaches the log later.
    * - `ChangesWhileRead`: a copy may have bytes that are newer than the other files.
+   * - `CrashDump`: it is a crash dump, which stays on this member.
    * - `Unordered`: the last cut could not measure it and the other files at one instant.
    * - `Restless`: files come and go in this directory so fast that a cut may lack one.
-   * - `Link`, `Name`: it is not replicated.
+   * - `Link`, `Name`, `Unreadable`: it is not replicated.
    * - `NoWal`: this database is written with `disableWAL`, and no other file can have its rows.
    * - `NoOwnWal`: the same, but another database or an extra file may be its journal.
    */
   readonly reason:
     | "TooLarge"
     | "ChangesWhileRead"
+    | "CrashDump"
     | "Unordered"
     | "Restless"
     | "Link"
     | "Name"
+    | "Unreadable"
     | "NoWal"
     | "NoOwnWal";
 }
@@ -72,6 +75,8 @@ export interface ShippedExtraFilesDeps {
   readonly writeListDirectory: string | undefined;
   /** So many more bytes on the disk are not in the log. */
   readonly onSeen: (bytes: number) => void;
+  /** `DatabaseUse.keepsInLog` */
+  readonly keepsInLog: (path: string) => boolean;
 }
 
 /** The extra files that the image has, as they were on the disk when they were read for it. */
@@ -142,6 +147,11 @@ export class ShippedExtraFiles {
   async listOf(file: ExtraFile, equalsImage = false): Promise<WriteList | undefined> {
     if (file.stat.size <= this.chunkBytes) return this.lists.get(file);
     return await this.lists.getOrCreate(file, equalsImage);
+  }
+
+  /** Whether the removal of this extra file must not be shipped yet. */
+  isKept(file: ImagePath): boolean {
+    return this.#deps.keepsInLog(file.slice(EXTRA_FILES.length + 1));
   }
 
   /** Undefined if it is not an extra file. */

@@ -11,7 +11,16 @@ export function diskDeps(
   logger: Logger,
 ): Pick<
   ShipDeps,
-  "state" | "identities" | "damage" | "manifests" | "onDiffers" | "isLocked" | "problems"
+  | "state"
+  | "identities"
+  | "damage"
+  | "manifests"
+  | "onDiffers"
+  | "isLocked"
+  | "problems"
+  | "ownNames"
+  | "untilWritesCount"
+  | "quarantine"
 > {
   return {
     identities: new Map(),
@@ -19,6 +28,9 @@ export function diskDeps(
     damage: new KnownDamage(logger),
     manifests: new ParsedManifests(fs),
     problems: testProblems(logger),
+    ownNames: () => [],
+    untilWritesCount: async () => undefined,
+    quarantine: async () => undefined,
     onDiffers: () => undefined,
     isLocked: (path) => !path.includes("/.metamaster/"),
   };

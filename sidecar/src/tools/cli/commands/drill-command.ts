@@ -4,6 +4,7 @@ import { healthCheck, layoutOf } from "../../../runtime/app/layer-config.ts";
 import { openRestoreSource } from "../../../runtime/app/open-backups.ts";
 import { replicaDeps } from "../../../runtime/app/open-history.ts";
 import { messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { hostNames } from "../../../base/system/host-names.ts";
 import { fileError } from "../../../base/system/node-file-errors.ts";
 import type { LoadedConfig } from "../../../runtime/config/load-config.ts";
 import { realPath } from "../../../runtime/config/real-path.ts";
@@ -15,7 +16,7 @@ import { missingFiles, type MissingFile } from "../../trial/missing-files.ts";
 import { runDrill, type DrillResult } from "../../trial/drill.ts";
 import { survey, type Survey } from "../../trial/survey.ts";
 import type { CommandContext } from "../command-context.ts";
-import { labelled, masterCommand } from "../trial-text.ts";
+import { labelled, masterCommand, ownNameWarning } from "../trial-text.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { isWithin } from "../../../base/glob.ts";
 
@@ -48,6 +49,7 @@ export async function drillCommand(
     throw new MetaMasterError("UsageInvalid", "--check is empty, so it would always succeed.");
   const { config } = await context.config();
   const { dataDirectory, member, cluster, exclude, health } = config;
+  const ownNames = [member, ...hostNames()];
   const before = survey(dataDirectory);
   const scratch = makeScratch(realPath(options.scratch), dataDirectory, before);
   try {
@@ -76,6 +78,8 @@ export async function drillCommand(
         copy,
         stage,
         databases,
+        layout: layoutOf(config),
+        ownNames,
         health: healthCheck(config),
         check: options.check,
         healthTimeoutMs: health.timeout,
@@ -83,7 +87,9 @@ export async function drillCommand(
       },
       context.signal,
     );
-    const report: Report = { slot, databases, missing, ...result };
+    // On another machine, the drill itself would show whether the path depends on the name.
+    const doubt = result.doubt ?? ownNameWarning(result.opened, ownNames);
+    const report: Report = { slot, databases, missing, ...result, doubt };
     context.console.result(report, () =>
       reportText(report, options, healthCheck(config).type !== "None"),
     );
@@ -182,6 +188,7 @@ function reportText(
     ["copy lacks", backup === undefined ? compared : []],
     ["master", [failure === undefined ? start : "FAILED"]],
     ["not opened", databases.filter((path) => !opened.includes(path))],
+    ["warning", report.doubt === undefined ? [] : [report.doubt]],
     ["health", [(hasHealthCheck && report.health) || "not checked"]],
     ["check", check !== undefined && failure === undefined ? [checked] : []],
     ["outside", report.writtenOutside.map((path) => `${path}: written, but not replicated`)],

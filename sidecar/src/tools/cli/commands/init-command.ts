@@ -4,6 +4,7 @@ import { checkFoundable, foundCluster } from "../../../runtime/app/founding.ts";
 import { lockDirectory } from "../../../runtime/app/lock-directory.ts";
 import { Scope } from "../../../base/concurrency/scope.ts";
 import { hasCode, messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { hostNames } from "../../../base/system/host-names.ts";
 import { fileError } from "../../../base/system/node-file-errors.ts";
 import {
   ConfigInvalid,
@@ -73,7 +74,7 @@ export async function initCommand(
     return propose(context, config, given, observation);
   });
   const { observation, recommendation, proxies } = proposal;
-  const verdict = verdictOf(proposal);
+  const verdict = verdictOf(proposal, [config.member, ...hostNames()]);
   if (options.printsResource) {
     const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
     context.console.note(observationText(observation, recommendation));

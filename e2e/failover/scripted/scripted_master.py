@@ -1,0 +1,110 @@
+"""`scripted_master.py DATA PORT DURABILITY STEP...` runs the steps of its start, and then serves.
+
+Each step is a function below with its arguments, like `open:shards/a`. Paths are relative to DATA.
+One thread answers all requests, so a request that waits for a barrier also holds up health checks.
+
+PUT /kv/KEY     writes to the database that the steps have opened last
+PUT /DB/kv/KEY  writes to the database DB, and opens it if necessary
+GET /list       lists the rows; also /DB/list
+GET /hang       stops the thread forever
+"""
+
+import json
+import os
+import shutil
+import sys
+import threading
+import time
+import urllib.request
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+from rocksdict import AccessType, Rdict, WriteOptions
+
+data, port, durability, *steps = sys.argv[1:]
+options = WriteOptions()
+options.sync = durability == "OnSync"
+without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+databases = {}
+default_path = None
+
+
+def database(path):
+    if path not in databases:
+        os.makedirs(f"{data}/{path}", exist_ok=True)
+        databases[path] = Rdict(f"{data}/{path}")
+    return databases[path]
+
+
+def put(path, key, value):
+    database(path).put(key, value, options)
+    if durability == "Async":
+        without_proxy.open(f"{os.environ['METAMASTER_URL']}/v1/barrier", b"").read()
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_PUT(self):
+        path, key = self.path.split("/kv/")
+        value = self.rfile.read(int(self.headers["content-length"])).decode()
+        put(path[1:] or default_path, key, value)
+        self.answer({})
+
+    def do_GET(self):
+        if self.path == "/hang":
+            threading.Event().wait()
+        if not self.path.endswith("/list"):
+            return self.answer({})
+        rows = database(self.path[1:-5] or default_path).items()
+        self.answer({"rows": [row for row in rows if row[0] != "own"]})
+
+    def answer(self, body):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    def log_message(self, *_):
+        pass
+
+
+class Steps:
+    def open(path):
+        global default_path
+        default_path = path
+        database(path)
+
+    def write():
+        put(default_path, "own", "")
+
+    def copy(source):
+        """Fills the database from another one, which it opens only for reading."""
+        for key, value in Rdict(f"{data}/{source}", access_type=AccessType.read_only()).items():
+            database(default_path)[key] = value
+
+    def file(path):
+        os.makedirs(os.path.dirname(f"{data}/{path}"), exist_ok=True)
+        with open(f"{data}/{path}", "w") as file:
+            file.write("content " * 20)
+
+    def remove(path):
+        shutil.rmtree(f"{data}/{path}")
+
+    def move(path, new_path):
+        os.rename(f"{data}/{path}", f"{data}/{new_path}")
+
+    def sleep(seconds):
+        time.sleep(float(seconds))
+
+    def heartbeat(pause_seconds):
+        def beat():
+            while True:
+                Steps.write()
+                Steps.sleep(pause_seconds)
+
+        threading.Thread(target=beat).start()
+
+    def listen():
+        threading.Thread(target=HTTPServer(("127.0.0.1", int(port)), Handler).serve_forever).start()
+
+
+for step in steps if "listen" in steps else [*steps, "listen"]:
+    name, *arguments = step.split(":")
+    getattr(Steps, name)(*arguments)

@@ -1,0 +1,20 @@
+import { expect, test } from "@jest/globals";
+import { described, member } from "../../testing/test-status.ts";
+
+test.each([
+  { seconds: 4, durable: true, hasTails: false, ready: /^True AsExpected / },
+  { seconds: 6, durable: true, hasTails: false, ready: /^False WritesNotDurable .*export\.tar/ },
+  { seconds: 6, durable: true, hasTails: true, ready: /^False WritesNotDurable .*export\.tar/ },
+  { seconds: 6, durable: false, hasTails: false, ready: /^Unknown WritesNotDurable .*export\.tar/ },
+])(
+  "after $seconds s of waiting for a file, Ready is $ready (protected: $durable, tails: $hasTails)",
+  ({ seconds, durable, hasTails, ready }) => {
+    const awaitedFile = { path: "export.tar", bytes: 3e8, otherFiles: 0, seconds };
+    const primary = member(0, "Primary", {
+      ship: { durableLagSeconds: seconds, awaitedFile },
+      acknowledgedWrites: { durable, reason: durable ? "OnSync" : "Async" },
+      successor: { hasTails },
+    });
+    expect(described([primary])["Ready"]).toMatch(ready);
+  },
+);

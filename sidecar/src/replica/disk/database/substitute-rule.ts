@@ -1,0 +1,232 @@
+/**
+ * Tells a master that adds a database from one that starts over beside its data.
+ *
+ * If the path of a database depends on the machine, the master finds nothing there after a
+ * failover. RocksDB then creates an empty database, and the master serves it as a substitute for
+ * the replicated one. But correct masters create databases too, such as shards. The only evidence
+ * is the names, the time of the creation, and which of the older databases the master has opened.
+ * See docs/decisions/0084-a-master-continues-with-the-data.md.
+ *
+ * All paths are relative to the data directory.
+ */
+import { MetaMasterError } from "../../../base/errors.ts";
+import { below } from "../files/layout.ts";
+
+/** A master that is ready for clients gets this long to open one of its older databases. */
+export const SUBSTITUTE_GRACE_MS = 5000;
+
+const BETWEEN_WORDS = /[-_.]/;
+
+/** What is known of one run of the master. */
+export interface RunFacts {
+  /** The databases that existed before this run. */
+  readonly inherited: readonly string[];
+  /** Those of `inherited` that this run has neither opened nor removed. */
+  readonly ignored: readonly string[];
+  /** Those of `inherited` that this run has removed before it served, and has not moved. */
+  readonly removed?: readonly string[];
+  /** First the name of this member, then the names and addresses of its host. */
+  readonly ownNames: readonly string[];
+  /** The setting `databases`. */
+  readonly listed: readonly string[];
+}
+
+/** A database that the master has created in this run. */
+export interface CreatedDatabase {
+  readonly path: string;
+  /** The master was not seen to serve without it, so no client has asked for it. */
+  readonly isFromStart: boolean;
+}
+
+/** A new database that the master may be using instead of an older one. */
+export interface Substitute {
+  readonly path: string;
+  readonly ignoredPath: string;
+  /** The master has opened `ignoredPath` too, so only the names are suspicious. */
+  readonly isOlderOpen?: boolean;
+  /**
+   * - `OwnName`: the paths differ only where the new one has this machine's name or address.
+   * - `FreshStart`: the master has created it at its start, and has opened no older database.
+   * - `Unclear`: a correct master could do the same, so this one may serve.
+   */
+  readonly evidence: "OwnName" | "FreshStart" | "Unclear";
+}
+
+/** Returns the evidence that a new database replaces an older one, or undefined if there is none. */
+export function findSubstitute(created: CreatedDatabase, run: RunFacts): Substitute | undefined {
+  const { path, isFromStart } = created;
+  const { inherited, ownNames } = run;
+  const mayBeReplaced = (each: string): boolean => !areBothListed(run, path, each);
+  const ignored = run.ignored.filter(mayBeReplaced);
+  const unused = [...ignored, ...(run.removed ?? []).filter(mayBeReplaced)];
+  const similar = (paths: readonly string[]): string[] =>
+    paths.filter((each) => differOnlyInNumbers(each, path));
+
+  // A master that opens `shards/1` may well add `shards/2`, unless that is named after the machine.
+  if (similar(unused).length < similar(inherited).length) {
+    const [named] = pathsOfOtherMachines(path, similar(inherited).filter(mayBeReplaced), ownNames);
+    const ofOtherOrdinal = similar(ignored).find((each) => !hasOrdinal(each, run));
+    const numbered = isFromStart && hasOrdinal(path, run) ? ofOtherOrdinal : undefined;
+    return unclear(path, named ?? numbered);
+  }
+
+  const ofOtherMachine = mostSimilar(path, pathsOfOtherMachines(path, unused, ownNames));
+  if (ofOtherMachine !== undefined) {
+    return { path, ignoredPath: ofOtherMachine, evidence: "OwnName" };
+  }
+
+  const hasOpenedNone = unused.length === inherited.length;
+  const ignoredPath = mostSimilar(path, hasOpenedNone ? unused : ignored);
+  if (ignoredPath === undefined) return undefined;
+  if (hasOpenedNone) {
+    const isFreshStart = isFromStart && !extendsShards(path, inherited);
+    return { path, ignoredPath, evidence: isFreshStart ? "FreshStart" : "Unclear" };
+  }
+
+  // The master uses a part of its data, but it may still have a substitute for another part.
+  if (similar(ignored).length > 0 || isFromStart) return unclear(path, ignoredPath);
+  const isSibling = (each: string): boolean => onlyDifference(each, path) !== undefined;
+  const siblings = ignored.filter(isSibling);
+  const ignoresAllSiblings = siblings.length === inherited.filter(isSibling).length;
+  return ignoresAllSiblings ? unclear(path, siblings[0]) : undefined;
+}
+
+/**
+ * Finds a substitute that is in the log already, because its evidence was unclear or an earlier
+ * version has let it in. Of several numbered databases, the master has then opened one with this
+ * machine's name, or only those with its ordinal. All may have acknowledged writes by now, so a
+ * person must choose.
+ */
+export function findEarlierSubstitute(run: RunFacts): Substitute | undefined {
+  const ignored = new Set(run.ignored);
+
+  for (const similar of Map.groupBy(run.inherited, withoutNumbers).values()) {
+    const opened = similar.filter((each) => !ignored.has(each));
+    const path = opened.find((each) => ownNameIn(each, run.ownNames) !== undefined) ?? opened[0];
+    if (path === undefined) continue;
+
+    const others = similar.filter((each) => each !== path && !areBothListed(run, path, each));
+    const [named] = pathsOfOtherMachines(path, others, run.ownNames);
+    const opensOnlyOwn = opened.every((each) => hasOrdinal(each, run));
+    const numbered = opensOnlyOwn ? others.find((each) => !hasOrdinal(each, run)) : undefined;
+    const found = unclear(path, named ?? numbered);
+    if (found !== undefined) return found;
+  }
+  return undefined;
+}
+
+/** Returns the part of a path that is one of these names or addresses, if there is one. */
+export function ownNameIn(path: string, ownNames: readonly string[]): string | undefined {
+  return namePattern(ownNames)?.exec(path)?.[0];
+}
+
+/** Builds the error `DatabaseIgnored`, with both paths and the remedy. */
+export function databaseIgnored(dataDirectory: string, substitute: Substitute): MetaMasterError {
+  const path = below(dataDirectory, substitute.path);
+  const ignoredPath = below(dataDirectory, substitute.ignoredPath);
+  const remedy = `the master so that it opens ${ignoredPath} on every member`;
+  const hints: Record<Substitute["evidence"], string> = {
+    OwnName: `The path depends on the name or address of the machine. Configure ${remedy}, and then restart the members. If the database is only a cache, add it to \`exclude\`.`,
+    FreshStart: `Configure ${remedy}, and then restart the members. If the master needs both databases, list both in \`databases\`.`,
+    Unclear: `Check that clients find their older data. If they don't, stop them, and configure ${remedy}. If the master opens its databases on demand, this warning ends when it opens the older one. If it needs both, list both in \`databases\`.`,
+  };
+  return new MetaMasterError(
+    "DatabaseIgnored",
+    substitute.isOlderOpen === true
+      ? `The master has opened the database ${path}, and may be using it instead of ${ignoredPath}, which has the replicated data.`
+      : `The master has opened the database ${path}, but not ${ignoredPath}, which has the replicated data.`,
+    { hint: hints[substitute.evidence], details: { path, ignoredPath } },
+  );
+}
+
+/** Selects the candidates that equal `path`, except where that has a name of this machine. */
+function pathsOfOtherMachines(
+  path: string,
+  candidates: readonly string[],
+  ownNames: readonly string[],
+): string[] {
+  const names = namePattern(ownNames);
+  if (names?.test(path) !== true) return [];
+  const fixedParts = path.split(names).map((part) => part.replaceAll(/[^\w/]/g, "\\$&"));
+  const withAnyName = new RegExp(`^${fixedParts.join("[^/]+")}$`);
+  return candidates.filter((each) => withAnyName.test(each));
+}
+
+/** Matches any of the names as whole words. Programs often write 10.0.0.7 as 10-0-0-7 or 10_0_0_7. */
+function namePattern(ownNames: readonly string[]): RegExp | undefined {
+  // A shard could be named by a number or a single letter just as well.
+  const distinctive = ownNames.filter((name) => !/^(\d*|.)$/.test(name));
+  if (distinctive.length === 0) return undefined;
+  const alternatives = distinctive
+    .toSorted((a, b) => b.length - a.length)
+    .map((name) => name.replaceAll(/[^a-z\d]/gi, "[^a-z\\d/]"));
+  return new RegExp(`(?<![a-z\\d])(?:${alternatives.join("|")})(?![a-z\\d])`, "i");
+}
+
+/**
+ * Whether several older databases differ from `path` in the same one directory, as `shards/a` and
+ * `shards/b` do from `shards/c`. So this master has added databases there before.
+ */
+function extendsShards(path: string, inherited: readonly string[]): boolean {
+  const names = path.split("/");
+  return names.some((name, index) => {
+    const siblings = inherited
+      .filter((each) => onlyDifference(each, path) === index)
+      .map((each) => each.split("/")[index] ?? "");
+    return siblings.length >= 2 && !areOfOneMachine(siblings, name);
+  });
+}
+
+/**
+ * Whether these names share a number or a word that `newName` replaces. `meta-0` and `journal-0`
+ * are no shards of which `meta-1` is the next, and neither are `meta-east` and `journal-east`.
+ */
+function areOfOneMachine(names: readonly string[], newName: string): boolean {
+  const numbers = new Set(names.map((name) => /\d+/.exec(name)?.[0]));
+  const similar = names.filter((name) => differOnlyInNumbers(name, newName));
+  if (numbers.size === 1 && similar.length === 1) return true;
+
+  return names.some((name) => {
+    const index = onlyDifference(name, newName, BETWEEN_WORDS);
+    const word = name.split(BETWEEN_WORDS)[index ?? -1] ?? "";
+    // Shards may share a plain number, such as the year.
+    return /\D/.test(word) && names.every((each) => each.split(BETWEEN_WORDS).includes(word));
+  });
+}
+
+/** Returns the index of the part in which two paths differ, if there is exactly one. */
+function onlyDifference(left: string, right: string, separator = /\//): number | undefined {
+  const leftParts = left.split(separator);
+  const rightParts = right.split(separator);
+  if (leftParts.length !== rightParts.length) return undefined;
+  const indexes = [...leftParts.keys()].filter((index) => leftParts[index] !== rightParts[index]);
+  return indexes.length === 1 ? indexes[0] : undefined;
+}
+
+/** Whether a path contains the number at the end of this member's name. */
+function hasOrdinal(path: string, { ownNames }: RunFacts): boolean {
+  const ordinal = /\d+$/.exec(ownNames[0] ?? "")?.[0];
+  return ordinal !== undefined && path.split(/\D+/).includes(ordinal);
+}
+
+/** A user who lists both databases says that the master needs both. */
+function areBothListed({ listed }: RunFacts, path: string, other: string): boolean {
+  return listed.includes(path) && listed.includes(other);
+}
+
+function unclear(path: string, ignoredPath: string | undefined): Substitute | undefined {
+  return ignoredPath === undefined ? undefined : { path, ignoredPath, evidence: "Unclear" };
+}
+
+/** Picks the candidate that `path` most likely stands in for. */
+function mostSimilar(path: string, candidates: readonly string[]): string | undefined {
+  return candidates.find((each) => differOnlyInNumbers(each, path)) ?? candidates[0];
+}
+
+function differOnlyInNumbers(left: string, right: string): boolean {
+  return withoutNumbers(left) === withoutNumbers(right);
+}
+
+function withoutNumbers(path: string): string {
+  return path.replaceAll(/\d+/g, "0");
+}

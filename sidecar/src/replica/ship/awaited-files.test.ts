@@ -1,0 +1,36 @@
+import { randomBytes } from "node:crypto";
+import { writeFileSync } from "node:fs";
+import { afterEach, expect, test } from "@jest/globals";
+import { eventually } from "../testing/replica-world.ts";
+import { GatedBucket } from "./testing/gated-bucket.ts";
+import { Bench } from "./testing/harness.ts";
+
+const MIB = 1024 ** 2;
+
+let bench: Bench;
+afterEach(() => bench.close());
+
+test.each([
+  { what: "a large file", path: "export.tar", others: [] },
+  { what: "the largest of several files", path: "b.tar", others: ["a.tar", "c.tar"] },
+  { what: "a copy of a table", path: "000099.sst", others: [] },
+])("the status reports $what while a barrier waits for it", async ({ path, others }) => {
+  const bucket = new GatedBucket();
+  bench = await Bench.open({ bucket });
+  await bench.create();
+  bench.start();
+  await bench.barrier();
+  const earlierPuts = bucket.waiting;
+
+  bucket.shut();
+  writeFileSync(`${bench.directory}/${path}`, randomBytes(3 * MIB));
+  for (const other of others) writeFileSync(`${bench.directory}/${other}`, randomBytes(2 * MIB));
+  const barrier = bench.barrier();
+  await eventually(() => bucket.waiting > earlierPuts);
+  const expected = { path, bytes: 3 * MIB, otherFiles: others.length };
+  expect(bench.shipper.status.awaitedFile).toMatchObject(expected);
+
+  bucket.open();
+  await barrier;
+  await eventually(() => bench.shipper.status.awaitedFile === undefined);
+});

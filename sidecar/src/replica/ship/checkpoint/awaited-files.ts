@@ -1,0 +1,49 @@
+import type { AwaitedFile } from "../../../../../api/src/status.ts";
+import type { Clock } from "../../../base/clock.ts";
+
+/**
+ * Tracks the extra files that the current round still has to read or upload. No later write becomes
+ * durable before them, so the status reports the largest one.
+ */
+export class AwaitedFiles {
+  readonly #clock: Clock;
+  /** The size of each file, by its path relative to the data directory. */
+  readonly #sizes = new Map<string, number>();
+  /** When the round began to wait for its first file, monotonic. */
+  #sinceMs: number | undefined;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  add(path: string, bytes: number): void {
+    this.#sinceMs ??= this.#clock.monotonicMs();
+    this.#sizes.set(path, bytes);
+  }
+
+  remove(path: string): void {
+    this.#sizes.delete(path);
+  }
+
+  /** Forgets the files of an outdated plan. The time keeps running, because writes still wait. */
+  beginPlan(): void {
+    this.#sizes.clear();
+  }
+
+  endRound(): void {
+    this.#sizes.clear();
+    this.#sinceMs = undefined;
+  }
+
+  /** Returns the largest file, or undefined if the round waits for none. */
+  get largest(): AwaitedFile | undefined {
+    let largest: Pick<AwaitedFile, "path" | "bytes"> | undefined;
+    for (const [path, bytes] of this.#sizes) {
+      if (largest === undefined || bytes > largest.bytes) largest = { path, bytes };
+    }
+    if (largest === undefined || this.#sinceMs === undefined) return undefined;
+
+    const seconds = (this.#clock.monotonicMs() - this.#sinceMs) / 1000;
+    return { ...largest, otherFiles: this.#sizes.size - 1, seconds };
+  }
+}
