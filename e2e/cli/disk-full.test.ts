@@ -74,15 +74,21 @@ test("a primary with a full disk lists that until there is space", async () => {
   expect(alpha.output.match(/"msg":"Can't save the state of this disk/g)).toHaveLength(1);
 });
 
-test("a standby with a full disk reports it, and catches up once there is space", async () => {
-  if (!mountable) return;
+/** Starts a primary, and writes more rows than its standby has space for. */
+async function startWithFullStandby() {
   const alpha = await cluster.start("alpha", "Primary");
   const beta = cluster.member("beta");
   const disk = cluster.smallDisk(beta.data, 8);
   beta.startKeyValueMaster();
   await beta.untilRole("Standby");
-  await putRows(await alpha.masterUrl());
+  const rows = await putRows(await alpha.masterUrl());
   await untilStatusShowsFull(beta, "Follow");
+  return { alpha, beta, disk, rows };
+}
+
+test("a standby with a full disk reports it, and catches up once there is space", async () => {
+  if (!mountable) return;
+  const { alpha, beta, disk } = await startWithFullStandby();
   expect((await beta.status())?.["role"]).toBe("Standby");
   expect(beta.output).toContain('"code":"DiskFull"');
   disk.grow(64);
@@ -92,13 +98,7 @@ test("a standby with a full disk reports it, and catches up once there is space"
 
 test("a standby with a full disk does not take over before it has every acknowledged row", async () => {
   if (!mountable) return;
-  const alpha = await cluster.start("alpha", "Primary");
-  const beta = cluster.member("beta");
-  const disk = cluster.smallDisk(beta.data, 8);
-  beta.startKeyValueMaster();
-  await beta.untilRole("Standby");
-  const rows = await putRows(await alpha.masterUrl());
-  await untilStatusShowsFull(beta, "Follow");
+  const { alpha, beta, disk, rows } = await startWithFullStandby();
   await alpha.end();
   await sleep(TAKEOVER_MS);
   expect(await beta.status()).toMatchObject({ ...unable, epoch: 1 });

@@ -3,8 +3,6 @@ import { filesOfTurn, readFullRun, seedsOfTurn, TURNS } from "../tools/rotation.
 import { filesOf } from "./documents.ts";
 
 const turns = Array.from({ length: TURNS }, (_, turn) => turn);
-/** These fail in `make all-tests` (see docs/plan.md), so CI runs only their basic tests. */
-const FAILING_IN_FULL = ["e2e/failover/features.test.ts"];
 
 test("each system test has one turn in CI (else: make all-tests SUITES=suite FILES=its-name)", () => {
   const inE2e = filesOf("e2e/**/*.test.ts").filter(
@@ -12,7 +10,7 @@ test("each system test has one turn in CI (else: make all-tests SUITES=suite FIL
   );
   const all = new Set([...inE2e, ...filesOf("**/{*.root,*.kube,kube}.test.ts")]);
   const rotating = turns.flatMap((turn) => filesOfTurn(readFullRun(), turn));
-  expect([...rotating, ...FAILING_IN_FULL].toSorted()).toEqual([...all].toSorted());
+  expect(rotating.toSorted()).toEqual([...all].toSorted());
 });
 
 test.each([

@@ -194,36 +194,6 @@ if (ALL_TESTS)
     await loseEachAfterPromotion(members);
   });
 
-const SHARDS = ALL_TESTS ? 200 : 10;
-
-test(`with ${SHARDS} databases that come and go, a lost machine loses no acknowledged row`, async () => {
-  if (pythonPath === undefined) return;
-  const master = new URL("shards_master.py", import.meta.url).pathname;
-  const more = "durability: OnSync";
-  const members = ["alpha", "beta"].map((name) => cluster.member(name, { more, lease: "4s" }));
-  for (const member of members) {
-    const options = [join(member.data, "shards"), String(SHARDS)];
-    member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, ...options);
-  }
-  let acknowledged = 0;
-  for (const rows of [2 * SHARDS, SHARDS]) {
-    const primary = await until(
-      `a member acknowledges ${rows} more rows`,
-      () => members.find((member) => progressOf(member).acknowledged > acknowledged + rows),
-      {
-        timeoutMs: 400_000,
-        details: () => members.map(({ output }) => output.slice(-2000)).join("\n\n"),
-      },
-    );
-    primary.signal("SIGKILL");
-    await primary.ended;
-    expect(progressOf(primary).opens).toEqual([expect.any(Number)]);
-    expect(progressOf(primary).opens[0]).toBeGreaterThanOrEqual(acknowledged);
-    expect(primary.output).not.toMatch(/LocalDamaged/);
-    ({ acknowledged } = progressOf(primary));
-  }
-}, 900_000);
-
 test("OnSync protects the rows that a master appends to a large mapped file", async () => {
   if (pythonPath === undefined) return;
   const master = new URL("mapping_master.py", import.meta.url).pathname;

@@ -17,8 +17,13 @@ def path_of(number):
     return f"{directory}/{number}"
 
 
+def open_shard(number):
+    print(f"shard {number}", flush=True)
+    return Rdict(path_of(number))
+
+
 numbers = sorted(int(name) for name in os.listdir(directory))
-shards = {number: Rdict(path_of(number)) for number in numbers[-count - 1 :]}
+shards = {number: open_shard(number) for number in numbers[-count - 1 :]}
 row = max((number for number, shard in shards.items() if "row" in shard), default=0)
 for number in range(max(1, row - count + 2), row + 1):
     assert shards[number]["row"] == number, f"shard {number} lacks its row"
@@ -26,7 +31,7 @@ print(f"open {row}", flush=True)
 while True:
     row += 1
     if row not in shards:
-        shards[row] = Rdict(path_of(row))
+        shards[row] = open_shard(row)
     shards[row].put("row", row, synced)
     print(f"ack {row} ", flush=True)
     for number in [each for each in map(int, os.listdir(directory)) if each <= row - count]:

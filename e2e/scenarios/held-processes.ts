@@ -98,6 +98,9 @@ export function heldProcessScenarios(scenario: ScenarioFunction, testBed: () => 
 
 async function switchOver(target: string, client: ServiceClient): Promise<void> {
   await meta.apply({ switchover: { target, maxLag: "10s" } });
-  await eventually(`${target} is primary`, async () => (await meta.primary()) === target);
+  await eventually(`${target} is primary`, async () => {
+    if ((await meta.primary()) === target) return true;
+    throw new Error(await meta.describeSwitchover());
+  });
   await client.untilAcknowledged();
 }

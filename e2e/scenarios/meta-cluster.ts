@@ -118,6 +118,7 @@ interface Resource {
   readonly status?: {
     readonly successor?: { readonly member?: string };
     readonly lastFailover?: { readonly to: string; readonly cause: string };
+    readonly switchover?: { readonly error?: string };
     readonly primary?: string;
     readonly readyReplicas?: number;
     readonly replicas?: number;
@@ -301,6 +302,14 @@ export class MetaCluster {
   /** Returns the pod of the primary according to the status of the resource. */
   async primary(): Promise<string> {
     return (await this.#resource()).status?.primary ?? "";
+  }
+
+  /** Says why a requested switchover has not happened, for the message of a failed test. */
+  async describeSwitchover(): Promise<string> {
+    const resource = await this.#resource();
+    const { switchover, lastFailover } = resource.status ?? {};
+    const why = switchover?.error ?? conditionOf(resource, "Progressing")?.message;
+    return `${why} Last failover: ${JSON.stringify(lastFailover)}`;
   }
 
   /** Waits until the status names a primary. It names none while that answers too slowly. */

@@ -8,7 +8,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-export const TURNS = 20;
+export const TURNS = 30;
 /** The projects of jest.config.js whose files take turns. */
 export const ROTATING_SUITES = ["integration", "kube", "timing", "cluster"];
 

@@ -1,13 +1,14 @@
-import { existsSync, readdirSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
 import { hostNames } from "../../../sidecar/src/base/system/host-names.ts";
-import { listKeys, put, tryPut } from "../../cli/key-value.ts";
+import { listKeys, tryPut } from "../../cli/key-value.ts";
 import { TestCluster } from "../../cli/test-cluster.ts";
 import { variants } from "../../tools/all-tests.ts";
 import { slowTest } from "../../tools/slow-test.ts";
-import { DURABILITIES, ScriptedMember, type ScriptedOptions } from "./scripted-member.ts";
+import { DURABILITIES, ScriptedMember } from "./scripted-member.ts";
+import { expectRefusal, expectRowsOn, namesIn, startIn, startPair } from "./takeover.ts";
 
 // The rule: a new primary continues with the data, or doesn't serve. These masters look for their
 // database in another folder than the master before them. right-masters.test.ts has the other side.
@@ -30,38 +31,6 @@ const cells = Object.entries(folders).flatMap(([cause, [right, wrong]]) =>
   DURABILITIES.map((durability) => ({ cause, right, wrong, durability })),
 );
 
-/** Like many masters, it marks its folder, and writes before it opens its port. */
-const startIn = (folder: string): string => `file:${folder}/marker open:${folder}/db write`;
-
-/** Starts a primary that has one row, and a standby. */
-async function startPair(options: ScriptedOptions, firstSteps: string, nextSteps: string) {
-  const first = await ScriptedMember.create(cluster, "meta-0", options);
-  const next = await ScriptedMember.create(cluster, "meta-1", options);
-  first.start(...first.command(firstSteps));
-  await first.untilServing();
-  await put(first.clientUrl, "row", "1");
-  next.start(...next.command(nextSteps));
-  await next.untilCandidate();
-  return { first, next };
-}
-
-/** Checks that `event` ends with a stopped master on this member, and with no acknowledged write. */
-async function expectRefusal(
-  member: ScriptedMember,
-  paths: RegExp,
-  event: () => unknown,
-): Promise<void> {
-  const acknowledged = await member.writeDuring(async () => {
-    await event();
-    await member.untilProblem("Takeover", "DatabaseIgnored", paths);
-  });
-  expect(acknowledged).toEqual([]);
-  expect(await member.status()).toMatchObject({ masterRunning: false, canTakeOver: false });
-}
-
-const namesIn = (directory: string): string[] =>
-  readdirSync(directory).filter((name) => name !== ".metamaster");
-
 const isSampled = ({ cause, durability }: (typeof cells)[number]): boolean =>
   cause === "ordinal" && durability === "OnSync";
 
@@ -74,7 +43,12 @@ test.each(
   "a path that depends on the $cause fails a drill, a switchover, a failover and a recovery ($durability)",
   async ({ right, wrong, durability }) => {
     const paths = new RegExp(`/${wrong}/db, but not \\S*/${right}/db.* on every member`);
-    const { first, next } = await startPair({ durability }, startIn(right), startIn(wrong));
+    const { first, next } = await startPair(
+      cluster,
+      { durability },
+      startIn(right),
+      startIn(wrong),
+    );
 
     const drill = await next.cli("drill", "--", ...next.command(startIn(wrong)));
     expect(drill).toMatchObject({ code: 1, err: expect.stringMatching(paths) });
@@ -84,8 +58,7 @@ test.each(
       expect(switchover.code).not.toBe(0);
       expect(switchover.err).toMatch(paths);
     });
-    await first.untilServing();
-    expect(await listKeys(first.clientUrl)).toEqual(["row"]);
+    await expectRowsOn(first);
     expect([namesIn(first.data), namesIn(next.data)]).toEqual([[right], [right]]);
 
     await next.stop();
@@ -109,8 +82,7 @@ test.each(
     // The remedy that the status names.
     for (const member of [next, recovered]) {
       member.start(...member.command(startIn(right)));
-      await member.untilServing();
-      expect(await listKeys(member.clientUrl)).toEqual(["row"]);
+      await expectRowsOn(member);
       expect(namesIn(member.data)).toEqual([right]);
     }
   },
@@ -158,17 +130,21 @@ const shapes = [
 test.each(variants(shapes.slice(0, 1), shapes.slice(1)))(
   "a master with a wrong path that $what leaves nothing behind",
   async ({ options, firstSteps, nextSteps }) => {
-    const { first, next } = await startPair(options, firstSteps, nextSteps);
+    const { first, next } = await startPair(cluster, options, firstSteps, nextSteps);
     const before = namesIn(first.data);
     await expectRefusal(next, /but not/, () => first.cli("switchover"));
-    await first.untilServing();
-    expect(await listKeys(first.clientUrl)).toEqual(["row"]);
+    await expectRowsOn(first);
     expect([namesIn(first.data), namesIn(next.data)]).toEqual([before, before]);
   },
 );
 
 slowTest("a database with the member's name is refused even if a client asks for it", async () => {
-  const { first, next } = await startPair({ durability: "OnReply" }, "open:meta-0", "listen");
+  const { first, next } = await startPair(
+    cluster,
+    { durability: "OnReply" },
+    "open:meta-0",
+    "listen",
+  );
   await first.stop();
   await next.untilServing();
   expect(await tryPut(`${next.clientUrl}/meta-1`, "lost", "1")).not.toBe(200);
@@ -177,7 +153,7 @@ slowTest("a database with the member's name is refused even if a client asks for
 
 slowTest("a master that renames the folder of the last primary serves", async () => {
   const steps = ["open:meta-0", "move:meta-0:meta-1 open:meta-1"] as const;
-  const { first, next } = await startPair({ durability: "OnReply" }, ...steps);
+  const { first, next } = await startPair(cluster, { durability: "OnReply" }, ...steps);
   expect(await first.cli("switchover")).toMatchObject({ code: 0 });
   expect(await listKeys(next.clientUrl)).toEqual(["row"]);
   expect(await next.problems()).toEqual([]);
@@ -185,7 +161,7 @@ slowTest("a master that renames the folder of the last primary serves", async ()
 
 slowTest("files that a master has deleted because of its empty database come back", async () => {
   const steps = ["file:blocks/1 open:meta", "open:mta remove:blocks write"] as const;
-  const { first, next } = await startPair({ durability: "OnSync" }, ...steps);
+  const { first, next } = await startPair(cluster, { durability: "OnSync" }, ...steps);
   await expectRefusal(next, /mta, but not/, () => first.stop());
   await next.stop();
   next.start(...next.command("open:meta"));
@@ -194,32 +170,23 @@ slowTest("files that a master has deleted because of its empty database come bac
 });
 
 slowTest(
-  "a master that deletes the replicated database beside its new one doesn't serve",
-  async () => {
-    const steps = ["open:meta", "open:mta sleep:1 remove:meta"] as const;
-    const { first, next } = await startPair({ durability: "OnSync" }, ...steps);
-    // The first write of a client must not be as large as all the data, or it looks like a copy.
-    expect(await tryPut(first.clientUrl, "row", "x".repeat(5000))).toBe(200);
-    await expectRefusal(next, /mta, but not/, () => first.cli("switchover"));
-    await first.untilServing();
-    expect(await listKeys(first.clientUrl)).toEqual(["row"]);
-    await next.untilRole("Standby");
-  },
-);
-
-slowTest(
   "a master that takes writes before it passes its health check gets none acknowledged",
   async () => {
     const more = 'health: { exec: [test, "!", -e, data/mta, -a, -e, data/meta/LOCK] }';
     const options = { durability: "OnSync", hasHealthCheck: false, more } as const;
-    const { first, next } = await startPair(options, "open:meta", "open:mta");
+    const { first, next } = await startPair(cluster, options, "open:meta", "open:mta");
     await expectRefusal(next, /mta, but not/, () => first.stop());
   },
 );
 
 slowTest("a sidecar that dies before its verdict comes to the same one again", async () => {
   const wrong = `${startIn("mta")} sleep:2`;
-  const { first, next } = await startPair({ durability: "OnSync" }, startIn("meta"), wrong);
+  const { first, next } = await startPair(
+    cluster,
+    { durability: "OnSync" },
+    startIn("meta"),
+    wrong,
+  );
   await first.stop();
   await next.untilProblem("Master", "DatabaseIgnored", /but not/);
   await next.end();
@@ -228,7 +195,7 @@ slowTest("a sidecar that dies before its verdict comes to the same one again", a
 
 slowTest("a master with a journal may recreate its database, and then add another", async () => {
   const steps = ["file:journal open:meta", "remove:meta sleep:0.5 open:meta open:index"] as const;
-  const { first, next } = await startPair({ durability: "OnSync" }, ...steps);
+  const { first, next } = await startPair(cluster, { durability: "OnSync" }, ...steps);
   expect(await first.cli("switchover")).toMatchObject({ code: 0 });
   expect(await tryPut(next.clientUrl, "later", "1")).toBe(200);
 });

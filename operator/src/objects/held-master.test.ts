@@ -57,6 +57,19 @@ test("the sidecar answers the kubelet's probes, and knows what to ask the master
   ]);
 });
 
+test.each([
+  [{ periodSeconds: 1, failureThreshold: 2 }, 4],
+  [{ failureThreshold: 1 }, 8],
+  [{ periodSeconds: 1, timeoutSeconds: 5 }, 5],
+  [{}, undefined],
+])("a probe with %j can't kill the master while the sidecar is busy", (timing, seconds) => {
+  const probe = { tcpSocket: { port: 81 }, ...timing };
+  const { master } = rendered({ startupProbe: probe, livenessProbe: probe, readinessProbe: probe });
+  expect(master.startupProbe?.timeoutSeconds).toBe(seconds);
+  expect(master.livenessProbe?.timeoutSeconds).toBe(seconds);
+  expect(master.readinessProbe).toEqual({ ...timing, ...through("readiness") });
+});
+
 test("the kubelet asks a sidecar with TLS over HTTPS", () => {
   const tls = { tls: { secretRef: { name: "t" } } };
   const container = { livenessProbe: { tcpSocket: { port: 81 } } };

@@ -10,6 +10,8 @@ import { masterContainerOf } from "./user-pod.ts";
 
 const HANDLERS: ReadonlySet<string> = new Set(["exec", "httpGet", "tcpSocket"]);
 const types = ["startup", "liveness", "readiness"] as const;
+/** A sidecar that is busy for less than this must not make the kubelet kill the master. */
+const SIDECAR_STALL_SECONDS = 8;
 
 /** An item of `probes` in the sidecar's configuration. */
 interface ProbeSetting {
@@ -84,7 +86,18 @@ function askFirst(spec: Spec, type: ProbeSetting["type"], probe: V1Probe): V1Pro
     ? { exec: { command: [HOLD_PROGRAM, type, ...(exec.command ?? [])] } }
     : { httpGet: sidecarGet(spec, `/v1/probe?type=${type}`) };
   const rhythm = Object.entries(probe).filter(([name]) => !HANDLERS.has(name));
-  return { ...Object.fromEntries(rhythm), ...handler };
+  const patience = type === "readiness" ? {} : timeForSidecar(probe);
+  return { ...Object.fromEntries(rhythm), ...patience, ...handler };
+}
+
+/** Raises the time limit of a probe whose failures would add up while the sidecar is only busy. */
+function timeForSidecar(probe: V1Probe): Pick<V1Probe, "timeoutSeconds"> {
+  const failures = probe.failureThreshold ?? 3;
+  const timeout = probe.timeoutSeconds ?? 1;
+  // The kubelet begins the next attempt only after the last one has ended.
+  const untilKill = (failures - 1) * Math.max(probe.periodSeconds ?? 10, timeout) + timeout;
+  if (untilKill >= SIDECAR_STALL_SECONDS) return {};
+  return { timeoutSeconds: Math.ceil(SIDECAR_STALL_SECONDS / failures) };
 }
 
 /** How long the kubelet waits in a new container before a failure has an effect. */

@@ -113,6 +113,8 @@ export interface ShipperInput {
   readonly untilDownloaded: UntilDownloaded;
   /** `SubstituteCheck.untilWritesCount` */
   readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
+  /** `SubstituteCheck.mayHaveClient` */
+  readonly mayHaveClient: (signal: AbortSignal) => Promise<boolean>;
 }
 
 export interface Shipping {

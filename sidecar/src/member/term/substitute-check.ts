@@ -120,6 +120,20 @@ export class SubstituteCheck {
     }
   }
 
+  /** Whether a client of a master that was not seen to serve yet may be waiting for a barrier. */
+  async mayHaveClient(signal: AbortSignal): Promise<boolean> {
+    const { config, deps, isBarrierWaiting } = this.#context;
+    // Nothing will show when a master without a health check and without a port serves.
+    const runningMs = deps.clock.monotonicMs() - this.#startMs;
+    const isPastStart = runningMs >= config.failover.openTimeoutMs / 2;
+    if (config.health.hasNoCheck === true && isPastStart) return true;
+
+    // A master whose sockets are hidden may have a client at any time.
+    if (deps.master.hasClient?.() === undefined) return true;
+    if (!isBarrierWaiting()) return false;
+    return config.settings.durability === "OnReply" || (await this.#hasLastingClient(signal));
+  }
+
   /** Whether a passed health check shows that the master has finished its start. */
   #servesIfHealthy(): boolean {
     const { config, deps } = this.#context;
@@ -158,8 +172,7 @@ export class SubstituteCheck {
     } else if (hasOwnName) {
       suspicion.reachableSinceMs = nowMs;
     } else if (await this.#isReachable(life)) {
-      if (await use.mayBeRebuilt()) use.accept();
-      else suspicion.reachableSinceMs = nowMs;
+      if (!(await use.acceptIfRebuilt())) suspicion.reachableSinceMs = nowMs;
     } else if (config.health.hasNoCheck === true) {
       // Nothing will show when a master without a health check and without a port serves.
       if (nowMs - suspicion.sinceMs >= config.failover.openTimeoutMs / 2) use.accept();
@@ -193,12 +206,15 @@ export class SubstituteCheck {
    */
   async #isReachable(signal: AbortSignal): Promise<boolean> {
     const { config, deps, isBarrierWaiting } = this.#context;
-    const { clock, master } = deps;
-    if (config.health.hasNoCheck === true) return master.isListening?.() !== false;
+    if (config.health.hasNoCheck === true) return deps.master.isListening?.() !== false;
     if (await this.#isHealthy(signal)) return true;
     if (config.settings.durability === "OnReply" || !isBarrierWaiting()) return false;
+    return await this.#hasLastingClient(signal);
+  }
 
-    // A client that waits for the barrier stays connected, and a refused health check doesn't.
+  /** A client that waits for the barrier stays connected, and a refused health check doesn't. */
+  async #hasLastingClient(signal: AbortSignal): Promise<boolean> {
+    const { clock, master } = this.#context.deps;
     for (let looks = 0; looks < CLIENT_LOOKS; looks++) {
       if (master.hasClient?.() === false) return false;
       await clock.sleep(POLL_MS, signal);

@@ -245,6 +245,7 @@ export class Term implements Primary, Holds {
       ...input,
       untilDownloaded: this.downloads.until,
       untilWritesCount: (inner) => this.substitutes.untilWritesCount(inner),
+      mayHaveClient: (inner) => this.substitutes.mayHaveClient(inner),
     });
     this.#shipper = shipper;
     this.#checkShipping();

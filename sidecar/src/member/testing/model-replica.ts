@@ -236,7 +236,7 @@ export class ModelShipper implements Shipper {
     recordInherited: async () => {},
     search: async () => {},
     review: async () => {},
-    mayBeRebuilt: async () => false,
+    acceptIfRebuilt: async () => false,
     accept: () => {},
     reject: () => {},
   };

@@ -2,10 +2,10 @@ import { hasCode } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
-import { parseFileName, walFileName } from "../../rocksdb/file-names.ts";
+import { walFileName } from "../../rocksdb/file-names.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import type { LocalDatabase } from "./database/local-database.ts";
-import { readWal } from "./database/read-wal.ts";
+import { readWal, walNumbersFrom } from "./database/read-wal.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**
@@ -56,10 +56,8 @@ async function firstBatchAfter(
   const wals: { file: string; fileNumber: number }[] = [];
   for (const directory of directories) {
     if ((await fs.stat(directory)) === undefined) continue;
-    for (const { name } of await fs.list(directory)) {
-      const parsed = parseFileName(name);
-      if (parsed?.type !== "wal" || parsed.number <= after) continue;
-      wals.push({ file: `${directory}/${name}`, fileNumber: parsed.number });
+    for (const fileNumber of await walNumbersFrom(fs, directory, after + 1)) {
+      wals.push({ file: `${directory}/${walFileName(fileNumber)}`, fileNumber });
     }
   }
 

@@ -1,12 +1,12 @@
 import type { Damage } from "../disk/known-damage.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { parseFileName, walFileName } from "../../rocksdb/file-names.ts";
+import { walFileName } from "../../rocksdb/file-names.ts";
 import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
 import { listDataDirectory } from "../disk/local-files.ts";
-import { readWal } from "../disk/database/read-wal.ts";
+import { readWal, walNumbersFrom } from "../disk/database/read-wal.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /**
@@ -41,7 +41,7 @@ async function gapOf(
   for (const { largestSequence } of state.tables())
     if (largestSequence > last) last = largestSequence;
   const sequenceCounter = new SequenceCounter();
-  for (const number of await neededWals(fs, directory, state.oldestWalToKeep())) {
+  for (const number of await walNumbersFrom(fs, directory, state.oldestWalToKeep())) {
     const path = `${directory}/${walFileName(number)}`;
     const range = await sequencesOf(fs, path, number, sequenceCounter);
     if (range === undefined) continue;
@@ -50,16 +50,6 @@ async function gapOf(
     if (range.last > last) ({ last } = range);
   }
   return undefined;
-}
-
-async function neededWals(fs: FileSystem, directory: string, floor: number): Promise<number[]> {
-  const numbers: number[] = [];
-  for (const { name } of await fs.list(directory)) {
-    const parsed = parseFileName(name);
-    if (parsed?.type === "wal" && !parsed.archived && parsed.number >= floor)
-      numbers.push(parsed.number);
-  }
-  return numbers.toSorted((left, right) => left - right);
 }
 
 /** The sequence numbers of the complete records; undefined if there are none. */

@@ -92,6 +92,8 @@ export interface ShipDeps extends TransferDeps {
    * Called before a cut with a substitute is shipped (database-use.ts). It rejects to forbid that.
    */
   readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
+  /** Whether a client may be waiting for the barrier of the current cut. */
+  readonly mayHaveClient: (signal: AbortSignal) => Promise<boolean>;
   /** Moves files and directories to quarantine. `why` ends the sentence that is logged. */
   readonly quarantine: (paths: readonly string[], why: string) => Promise<void>;
 }

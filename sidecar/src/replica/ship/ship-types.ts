@@ -66,7 +66,7 @@ export interface Shipper {
   /** Which of its databases the master has opened, and whether it has a substitute for one. */
   readonly databaseUse: Omit<
     DatabaseUse,
-    "admit" | "filesToDiscard" | "mayHaveCopied" | "keepsInLog"
+    "admit" | "filesToDiscard" | "mayHaveCopied" | "keepsInLog" | "keepsDatabase"
   >;
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
   /** Before the master first starts on a disk that is ahead: makes all of its writes durable. */

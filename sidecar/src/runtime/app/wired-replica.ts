@@ -222,6 +222,7 @@ export class WiredReplica {
       onDiffers: this.#onDiffers,
       untilDownloaded,
       untilWritesCount,
+      mayHaveClient: input.mayHaveClient,
       isLocked,
       ownNames: () => [config.member.member, ...hostNames()],
       quarantine: (paths, why) => new OwnFiles(replica).quarantine(paths, why),

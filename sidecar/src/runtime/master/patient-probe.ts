@@ -11,6 +11,7 @@ import type { Stopwatch } from "../../member/rules/stopwatch.ts";
 /** The kubelet gets an excuse after this time, well within its shortest time limit. */
 const EXCUSE_AFTER_MS = 400;
 
+export const STARTING: Health = { ok: true, reason: "the master is not running or still starting" };
 const EXCUSED: Health = { ok: true, reason: "the master is waiting for barriers" };
 
 export interface PatienceDeps {
@@ -30,6 +31,8 @@ interface Question {
 
 /** An HTTP or TCP probe that stays open after the kubelet's call has ended. */
 export class PatientProbe {
+  /** The master has passed this probe, even if only after the kubelet got an excuse. */
+  hasPassed = false;
   readonly #probe: HealthProbe;
   readonly #deps: PatienceDeps;
   #question: Question | undefined;
@@ -41,8 +44,11 @@ export class PatientProbe {
     this.#deps = deps;
   }
 
-  /** Answers one call of the kubelet. Rejects when `signal` aborts. */
-  async check(signal: AbortSignal): Promise<Health & { readonly isExcuse?: true }> {
+  /**
+   * Answers one call of the kubelet. While the master `isStarting`, any late answer is excused.
+   * Rejects when `signal` aborts.
+   */
+  async check(signal: AbortSignal, isStarting = false): Promise<Health> {
     const { clock, timeoutMs } = this.#deps;
     if ((this.#question?.stopwatch.ownMs ?? 0) >= timeoutMs) {
       this.#isFailing = true;
@@ -56,8 +62,9 @@ export class PatientProbe {
       for (;;) {
         const health = await Promise.race([answer, clock.sleep(EXCUSE_AFTER_MS, call.signal)]);
         if (health !== undefined) return health;
+        if (isStarting) return STARTING;
         if (!this.#isFailing && stopwatch.wasMostlyHeld && stopwatch.ownMs < timeoutMs) {
-          return { ...EXCUSED, isExcuse: true };
+          return EXCUSED;
         }
       }
     } finally {
@@ -78,6 +85,7 @@ export class PatientProbe {
       if (scope.signal.aborted) return health;
       this.#question = undefined;
       this.#isFailing = !health.ok;
+      this.hasPassed ||= health.ok;
       return health;
     });
     return { answer, stopwatch, scope };

@@ -1,6 +1,6 @@
 import { beforeEach, expect, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
-import type { HealthCheck } from "../../member/health.ts";
+import type { Health, HealthCheck } from "../../member/health.ts";
 import { Stopwatch } from "../../member/rules/stopwatch.ts";
 import { MasterProbes, type MasterProbe, type ProbeType } from "./master-probes.ts";
 
@@ -92,6 +92,20 @@ test("a master that starts slowly isn't killed by its liveness probe", async () 
   expect(await succeeds("liveness")).toBe(true);
   nowMs += 30_000;
   expect(await succeeds("liveness")).toBe(false);
+});
+
+test("the kubelet doesn't wait for a starting master that accepts the probe but is silent", async () => {
+  let answer = Promise.withResolvers<Health>();
+  master = makeProbes({ clock: new SystemClock(), probeOf: () => () => answer.promise });
+  isServing = true;
+  expect(await succeeds("liveness")).toBe(true);
+  expect(master.mayFail("liveness")).toBe(false);
+
+  answer.resolve({ ok: true, reason: "late" });
+  await answer.promise;
+  answer = Promise.withResolvers();
+  await succeeds("liveness");
+  expect(master.mayFail("liveness")).toBe(true);
 });
 
 test("a liveness probe that has never succeeded waits for a start that makes progress", async () => {

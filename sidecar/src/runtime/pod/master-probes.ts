@@ -2,7 +2,12 @@ import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
 import type { MasterUsage } from "../../member/master.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
 import type { Stopwatch } from "../../member/rules/stopwatch.ts";
-import { PatientCommand, PatientProbe, type PatienceDeps } from "../master/patient-probe.ts";
+import {
+  PatientCommand,
+  PatientProbe,
+  STARTING,
+  type PatienceDeps,
+} from "../master/patient-probe.ts";
 
 export const probeTypes = ["startup", "liveness", "readiness"] as const;
 export type ProbeType = (typeof probeTypes)[number];
@@ -32,8 +37,6 @@ interface MasterProbesDeps extends PatienceDeps {
   readonly usage: () => MasterUsage;
   readonly probeOf: (check: HealthCheck) => HealthProbe;
 }
-
-const starting: Health = { ok: true, reason: "the master is not running or still starting" };
 
 /**
  * Answers the kubelet's probes of the master's container, and excuses the time that the master
@@ -65,17 +68,17 @@ export class MasterProbes {
     const probe = probes.find((each) => each.type === type);
     if (probe?.port === undefined) return undefined;
     const mayFail = this.mayFail(type);
-    if (this.#serving === undefined && !mayFail) return starting;
+    if (this.#serving === undefined && !mayFail) return STARTING;
 
     const key = `${type} ${host}`;
     const patient =
       this.#probes.get(key) ??
       new PatientProbe(probeOf(checkOf({ ...probe, port: probe.port }, host)), this.#deps);
     this.#probes.set(key, patient);
-    const { isExcuse = false, ...health } = await patient.check(signal);
+    const health = await patient.check(signal, !mayFail);
 
-    if (health.ok && !isExcuse && type !== "readiness") this.#hasStarted = true;
-    return health.ok || mayFail ? health : starting;
+    if (patient.hasPassed && type !== "readiness") this.#hasStarted = true;
+    return health.ok || mayFail ? health : STARTING;
   }
 
   /** Returns the state of the exec probe of this type, in this run of the master. */

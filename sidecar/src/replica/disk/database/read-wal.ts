@@ -1,4 +1,5 @@
 import type { FileSystem } from "../../../base/file-system.ts";
+import { parseFileName } from "../../../rocksdb/file-names.ts";
 import type { WalCursor } from "../../../rocksdb/wal-cursor.ts";
 import type { WalRecords } from "../../../rocksdb/wal-records.ts";
 
@@ -22,4 +23,19 @@ export async function* readWal(fs: FileSystem, cursor: WalCursor): AsyncGenerato
   } finally {
     await file.close();
   }
+}
+
+/** Lists the WALs in a directory whose numbers are at least `floor`, in ascending order. */
+export async function walNumbersFrom(
+  fs: FileSystem,
+  directory: string,
+  floor: number,
+): Promise<number[]> {
+  const numbers: number[] = [];
+  for (const { name } of await fs.list(directory)) {
+    const parsed = parseFileName(name);
+    if (parsed?.type === "wal" && !parsed.archived && parsed.number >= floor)
+      numbers.push(parsed.number);
+  }
+  return numbers.toSorted((left, right) => left - right);
 }

@@ -12,12 +12,7 @@ const FILLED_BYTES = 16 << 20;
  * The size is the only sign of that, because opening a database for reading changes none of its
  * files. Ask before clients have written to the new databases.
  */
-export async function mayBeRebuilt(
-  fs: FileSystem,
-  created: readonly DatabaseLocation[],
-  olderBytes: number,
-): Promise<boolean> {
-  const bytes = await dataBytes(fs, created);
+export function mayBeRebuilt(bytes: number, olderBytes: number): boolean {
   return bytes > EMPTY_BYTES_MAX && mayHoldRowsOf(bytes, olderBytes);
 }
 

@@ -49,7 +49,7 @@ export async function inspectCopy(
   let substitute = all.find(({ evidence }) => evidence !== "Unclear") ?? all[0];
   if (
     substitute?.evidence === "FreshStart" &&
-    (await mayBeRebuilt(fs, created, await dataBytes(fs, ignored)))
+    mayBeRebuilt(await dataBytes(fs, created), await dataBytes(fs, ignored))
   ) {
     substitute = { ...substitute, evidence: "Unclear" };
   }

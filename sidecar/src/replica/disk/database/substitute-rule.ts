@@ -115,6 +115,18 @@ export function findEarlierSubstitute(run: RunFacts): Substitute | undefined {
   return undefined;
 }
 
+/**
+ * Whether a master that has deleted this database may be about to start over: it has opened no
+ * older database, or the path has a name like this member's, with another number.
+ */
+export function mayGetSubstitute(path: string, run: RunFacts): boolean {
+  const { inherited, ignored, removed = [], ownNames } = run;
+  if (new Set([...ignored, ...removed]).size === inherited.length) return true;
+  const anyMember = ownNames.slice(0, 1).map(withoutNumbers);
+  const hasMemberName = ownNameIn(withoutNumbers(path), anyMember) !== undefined;
+  return hasMemberName && ownNameIn(path, ownNames) === undefined;
+}
+
 /** Returns the part of a path that is one of these names or addresses, if there is one. */
 export function ownNameIn(path: string, ownNames: readonly string[]): string | undefined {
   return namePattern(ownNames)?.exec(path)?.[0];
@@ -136,6 +148,20 @@ export function databaseIgnored(dataDirectory: string, substitute: Substitute): 
       ? `The master has opened the database ${path}, and may be using it instead of ${ignoredPath}, which has the replicated data.`
       : `The master has opened the database ${path}, but not ${ignoredPath}, which has the replicated data.`,
     { hint: hints[substitute.evidence], details: { path, ignoredPath } },
+  );
+}
+
+/** Builds the warning `DatabaseIgnored` for a master that has deleted the older database. */
+export function databaseDeleted(dataDirectory: string, substitute: Substitute): MetaMasterError {
+  const path = below(dataDirectory, substitute.path);
+  const ignoredPath = below(dataDirectory, substitute.ignoredPath);
+  return new MetaMasterError(
+    "DatabaseIgnored",
+    `The master has created the database ${path}, and has deleted ${ignoredPath}, which had the replicated data.`,
+    {
+      hint: `Check that clients find their older data. If they don't, configure the master so that it opens ${ignoredPath}, and run \`metamaster undo\` to get that back. This warning ends with the next switchover.`,
+      details: { path, ignoredPath },
+    },
   );
 }
 

@@ -129,3 +129,13 @@ test("what is not replicated is excluded, has no data, or is named", async () =>
     { path: "sub/.metamaster", reason: "Name" },
   ]);
 });
+
+test("a directory that a file replaces just before it is listed counts as gone", async () => {
+  const fs = new NodeFileSystem();
+  const path = join(root, "LOCK");
+  mkdirSync(path);
+  const stat = await fs.stat(path);
+  rmSync(path, { recursive: true });
+  create("", "LOCK");
+  expect(await new Listings(fs, new SystemClock()).list(path, stat)).toEqual([]);
+});

@@ -75,8 +75,10 @@ export class Listings {
       cached !== undefined && cached.modifiedNs === stat.modifiedNs && cached.inode === stat.inode;
     if (same && cached.trusted) return cached.entries;
     const firstSeenMs = same ? cached.firstSeenMs : nowMs;
-    const entries = await this.#fs.list(directory).catch((error: unknown) => {
+    const entries = await this.#fs.list(directory).catch(async (error: unknown) => {
       if (hasCode(error, "FileNotFound")) return undefined;
+      // In a pod, a starting master puts its LOCK file in the place of a directory.
+      if ((await this.#fs.stat(directory))?.kind === "file") return undefined;
       throw error;
     });
     // The directory was deleted after `stat`.

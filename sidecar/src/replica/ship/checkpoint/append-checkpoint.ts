@@ -46,7 +46,7 @@ export function tablesOf(plan: CheckpointPlan): readonly PlannedTable[] {
 }
 
 export async function closePlan(plan: CheckpointPlan): Promise<void> {
-  for (const { manifestHandle } of plan.databases) await manifestHandle.close();
+  for (const { manifestHandle } of plan.databases) await manifestHandle?.close();
 }
 
 /**
@@ -135,7 +135,8 @@ function minimumOf(plan: CheckpointPlan, database: ShippedDatabase): number {
 
 /** What the image has and the cut's MANIFESTs do not need. */
 function removals(plan: CheckpointPlan, { shipped, databases }: AppendCheckpointDeps): Operation[] {
-  const kept = new Set(databases().flatMap(({ name, isGone }) => (isGone ? [] : [name])));
+  const staying = databases().filter(({ isGone, isKeptInLog }) => !isGone || isKeptInLog);
+  const kept = new Set(staying.map(({ name }) => name));
   // The master has removed the others, or they are excluded now.
   const operations = shipped.databases
     .flatMap((name) => (kept.has(name) ? [] : shipped.filesOf(name)))
@@ -190,6 +191,7 @@ async function addManifest(
   deps: AppendCheckpointDeps,
 ): Promise<void> {
   const { manifestFile: file, manifestHandle: handle, manifestEnd: end } = plan;
+  if (handle === undefined) return;
   const access = await handle.stat();
   const start = plan.replaced ? 0 : (deps.shipped.sizeOf(file) ?? 0);
   // The numbers of the database that was here before say nothing about this one's WAL.

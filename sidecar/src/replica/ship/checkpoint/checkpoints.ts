@@ -27,6 +27,10 @@ const RETRY_MS = 50;
  * the next one, which has little left to upload.
  */
 const OUTDATED_MAX = 3;
+/** A master causes checkpoints with these reasons for each database that it opens. */
+const OPENING_REASONS: ReadonlySet<CheckpointReason> = new Set(["Start", "Reopen", "Options"]);
+/** Those checkpoints get no snapshot while there were already this many in the last minute. */
+const SNAPSHOTS_PER_MINUTE = 6;
 
 /** A cut whose MANIFESTs were read, and the last required checkpoint that it satisfies. */
 export interface FollowedCut {
@@ -92,8 +96,10 @@ export class Checkpoints {
   /** Shipped since the last checkpoint. */
   #walBytes = 0;
   #hasChanged = true;
-  /** The last snapshot has failed, so a checkpoint is due also without a change. */
+  /** The last snapshot has failed or was put off, so a checkpoint is due also without a change. */
   #lacksSnapshot = false;
+  /** When the last few snapshots were stored, monotonic. */
+  #snapshotsMs: readonly number[] = [];
   lastWallMs: number | undefined;
   lastSlot: number | undefined;
 
@@ -393,7 +399,9 @@ export class Checkpoints {
       this.lastWallMs = clock.wallMs();
       await before;
       const isDue = isAppended || callers.length > 0 || this.#lacksSnapshot;
-      const snapshotError = isDue ? await this.#storeSnapshot() : undefined;
+      let snapshotError: Error | undefined;
+      if (isDue && this.#mayPutOffSnapshot(request)) this.#lacksSnapshot = true;
+      else if (isDue) snapshotError = await this.#storeSnapshot();
       this.#deps.problems.clear("Checkpoint");
       const tookMs = clock.monotonicMs() - startedMs;
       metrics.checkpointed(reason, tookMs);
@@ -411,12 +419,26 @@ export class Checkpoints {
     }
   }
 
+  /** Whether a later checkpoint had better store the snapshot. */
+  #mayPutOffSnapshot({ reason, callers }: Request): boolean {
+    if (callers.length > 0) return false;
+    // A snapshot may have to read a database's files from the disk.
+    if (this.#deps.databases().some(({ isKeptInLog }) => isKeptInLog)) return true;
+
+    // Each snapshot lists all databases. With one for each database that it opens, a master with
+    // hundreds of them would keep the sidecar busy for minutes.
+    if (!OPENING_REASONS.has(reason)) return false;
+    const oldestMs = this.#snapshotsMs.at(-SNAPSHOTS_PER_MINUTE) ?? -Infinity;
+    return this.#deps.clock.monotonicMs() - oldestMs < 60_000;
+  }
+
   /** Resolves with its error: without a snapshot, restores only take longer. */
   async #storeSnapshot(): Promise<Error | undefined> {
-    const { appendQueue, problems, snapshotter } = this.#deps;
+    const { appendQueue, clock, problems, snapshotter } = this.#deps;
     let failure: Error | undefined;
     try {
       await snapshotter.store(appendQueue.signal);
+      this.#snapshotsMs = [...this.#snapshotsMs, clock.monotonicMs()].slice(-SNAPSHOTS_PER_MINUTE);
       problems.clear("Retention");
     } catch (error) {
       failure = explained("Can't store the snapshot of a checkpoint", error);

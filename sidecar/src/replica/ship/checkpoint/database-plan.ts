@@ -33,8 +33,8 @@ export interface DatabasePlan {
   readonly manifestFile: ImagePath;
   /** End of the last whole edit or group in the cut. */
   readonly manifestEnd: number;
-  /** Open, so that its bytes stay if the master deletes the file. */
-  readonly manifestHandle: FileHandle;
+  /** Keeps the bytes if the master deletes the file. Undefined if the image has them all. */
+  readonly manifestHandle: FileHandle | undefined;
   readonly minimumWal: number;
   /** All files of this database that the image keeps, apart from WALs. */
   readonly live: ReadonlySet<ImagePath>;
@@ -66,12 +66,10 @@ export async function planDatabase(
   const { manifest } = cut;
   if (manifest === undefined) return undefined;
   const path = `${database.location.path}/${manifest.name}`;
-  const manifestHandle = await deps.fs.open(path, "read").catch((error: unknown) => {
-    throw hasCode(error, "FileNotFound") ? new CutOutdated(`${path} is gone`) : error;
-  });
+  const manifestHandle = database.hasManifestGrown ? await openManifest(deps.fs, path) : undefined;
   try {
-    if ((await manifestHandle.stat()).inode !== manifest.inode)
-      throw new CutOutdated(`${path} is another file`);
+    const stat = await (manifestHandle?.stat() ?? deps.fs.stat(path));
+    if (stat?.inode !== manifest.inode) throw new CutOutdated(`${path} is another file`);
     const live = new Set<ImagePath>([database.imagePath(manifest.name)]);
     const tables = await planTables(database, manifest, live, deps);
     const inodes = new Map<string, bigint>();
@@ -96,8 +94,16 @@ export async function planDatabase(
       ),
     };
   } catch (error) {
-    await manifestHandle.close();
+    await manifestHandle?.close();
     throw error;
+  }
+}
+
+async function openManifest(fs: FileSystem, path: string): Promise<FileHandle> {
+  try {
+    return await fs.open(path, "read");
+  } catch (error) {
+    throw hasCode(error, "FileNotFound") ? new CutOutdated(`${path} is gone`) : error;
   }
 }
 
@@ -254,12 +260,15 @@ async function planOne(
     });
     return;
   }
+  const final = isFinal(database, name, stat.inode) ? deps.shipped.files.get(file) : undefined;
+  // A master may have hundreds of databases, and each checkpoint looks at all of them.
+  if (final?.kind === "small" && hasAccess(final, stat)) return;
+
   const bytes = await readWhole(deps.fs, path, stat.size);
   if (name.startsWith("OPTIONS-")) checkOptions(bytes, path);
   if (!database.replaced && sameSmall(deps.shipped, file, bytes, stat)) return;
-  const known = isFinal(database, name, stat.inode) && deps.shipped.files.get(file);
-  // Other bytes are damage then, which the disk's verification reports.
-  if (known && known.kind === "small" && known.sha256 !== sha256Hex(bytes)) return;
+  // Other bytes in a final file are damage, which the disk's verification reports.
+  if (final?.kind === "small" && final.sha256 !== sha256Hex(bytes)) return;
   const { permissions, owner } = stat;
   into.operations.push({ type: "write", file, permissions, owner, bytes });
 }
@@ -270,6 +279,7 @@ async function planOne(
  */
 function isFinal(database: ShippedDatabase, name: string, inode: bigint): boolean {
   const { smallInodes, shippedOptions, manifest } = database;
+  if (database.replaced) return false;
   if (smallInodes.get(name) === inode) return true;
   return shippedOptions?.name === name && shippedOptions.manifest === manifest.name;
 }

@@ -11,7 +11,13 @@ import { instanceAt, type RemovedDatabases } from "../../disk/database/removed-d
 /** The end of a master is noticed within this time. It is shorter than that of `Suspicion`. */
 const OUTLIVED_MS = 1000;
 
-export type DatabaseSetDeps = Omit<ShippedDatabaseDeps, "others" | "hasOutlived" | "dataDirectory">;
+export interface DatabaseSetDeps extends Omit<
+  ShippedDatabaseDeps,
+  "others" | "hasOutlived" | "dataDirectory"
+> {
+  /** `DatabaseUse.keepsDatabase` */
+  readonly keepsDatabase: (database: ShippedDatabase, signal: AbortSignal) => Promise<boolean>;
+}
 
 /** The databases that are shipped: those of the image, and those that the master creates. */
 export class DatabaseSet {
@@ -76,7 +82,10 @@ export class DatabaseSet {
       const part = cut.databases.get(database.name);
       if (part?.manifest !== undefined) this.#removedMs.delete(database.name);
       if (part !== undefined) await database.follow(part, signal);
-      if (database.replaced) {
+      if (database.isGone || database.isKeptInLog) {
+        database.keepInLog(await this.#deps.keepsDatabase(database, signal));
+      }
+      if (database.replaced && !database.isKeptInLog) {
         await this.#noteRemoval(database);
         this.#removedInCut.add(database.name);
       } else if (!this.#removedInCut.has(database.name)) this.removed.delete(database.name);

@@ -19,9 +19,11 @@ import {
   mayHoldRowsOf,
 } from "../../disk/database/rebuilt-database.ts";
 import {
+  databaseDeleted,
   databaseIgnored,
   findEarlierSubstitute,
   findSubstitute,
+  mayGetSubstitute,
   ownNameIn,
   type CreatedDatabase,
   type RunFacts,
@@ -29,6 +31,7 @@ import {
 } from "../../disk/database/substitute-rule.ts";
 import type { DataListing } from "../../disk/files/data-directory.ts";
 import {
+  below,
   directoriesOf,
   relativeTo,
   type DatabaseLocation,
@@ -36,7 +39,8 @@ import {
 } from "../../disk/files/layout.ts";
 import type { Listings } from "../../disk/files/listing.ts";
 import { sha256Hex } from "../../../base/sha256.ts";
-import type { ShippedImage } from "./shipped-image.ts";
+import type { ShippedDatabase } from "./shipped-database.ts";
+import type { ShippedFile, ShippedImage } from "./shipped-image.ts";
 
 /** Each question for a LOCK reads /proc/locks, which blocks this thread for milliseconds. */
 const LOCKS_ASKED_MAX = 8;
@@ -48,6 +52,8 @@ export interface DatabaseUseDeps {
   readonly isLocked: (path: string) => boolean;
   /** Returns the name of this member, and the names and addresses of its host. */
   readonly ownNames: () => readonly string[];
+  /** See `ShipDeps`. */
+  readonly mayHaveClient: (signal: AbortSignal) => Promise<boolean>;
   /** Returns the databases that are shipped as such. */
   readonly databases: () => readonly DatabaseLocation[];
   /** Lists the data directory, and passes each new database to `admit`. */
@@ -72,6 +78,15 @@ interface Ignored {
   fileNames: string;
 }
 
+interface Removed extends Ignored {
+  /** The size of its rows in the log, before the removal. */
+  readonly bytes: number;
+  /** Its IDENTITY in the log, which shows where the master has moved it. */
+  readonly identity: ShippedFile | undefined;
+  /** What the last cut has done with the removal. `Shipped` is final. */
+  state: "Unseen" | "HeldBack" | "Shipped";
+}
+
 /** Which databases the master uses in one epoch. Paths are relative to the data directory. */
 export class DatabaseUse {
   /** While this is set, nothing is shipped unless the member allows it. */
@@ -88,7 +103,9 @@ export class DatabaseUse {
   #inherited: readonly string[] = [];
   #ignored = new Map<string, Ignored>();
   /** See `RunFacts.removed`. A master may delete the folders of other machines at its start. */
-  readonly #removed = new Map<string, Ignored>();
+  readonly #removed = new Map<string, Removed>();
+  /** A doubt that nothing can resolve, because the older database is gone. */
+  #lastingDoubt: Finding | undefined;
   /** The new databases that are or may be substitutes. */
   readonly #created = new Map<string, Created>();
   /** The extra files and directories from before this run. */
@@ -176,15 +193,42 @@ export class DatabaseUse {
     this.#judge();
   }
 
-  /** Whether the substitute may have been filled from the older databases: see `mayBeRebuilt`. */
-  async mayBeRebuilt(): Promise<boolean> {
+  /**
+   * Calls `accept` if the master may have filled the substitute from its older data. Returns
+   * whether it has. Ask before clients have written much.
+   */
+  async acceptIfRebuilt(): Promise<boolean> {
     const { fs } = this.#deps;
-    if (this.#ignored.size === 0) {
-      const removed = [...this.#removed.values()].map(({ location }) => location.name);
-      return mayHoldRowsOf(await dataBytes(fs, this.#notAdmitted()), this.#bytesInLog(removed));
+    const ignored = [...this.#ignored.values()].map(({ location }) => location);
+    let olderBytes = await dataBytes(fs, ignored);
+    for (const { bytes } of this.#removed.values()) olderBytes += bytes;
+    const newBytes = await dataBytes(fs, this.#notAdmitted());
+
+    if (!mayBeRebuilt(newBytes, olderBytes)) {
+      if (ignored.length > 0) return false;
+      // A master that deletes its databases knows of them. It may have copied very few rows, or
+      // replay a journal into its memory.
+      if (!mayHoldRowsOf(newBytes + (await this.#journalBytes()), olderBytes)) return false;
+      if (this.substitute !== undefined) this.#doubtForGood(this.substitute);
     }
-    const older = [...this.#ignored.values()].map(({ location }) => location);
-    return await mayBeRebuilt(fs, this.#notAdmitted(), await dataBytes(fs, older));
+    this.accept();
+    return true;
+  }
+
+  /**
+   * Decides whether the log keeps a database for now, although the master has deleted it. A master
+   * with a wrong path may delete the folders of other machines long before it creates its own. No
+   * client can have asked for a deletion that is held back.
+   */
+  async keepsDatabase(database: ShippedDatabase, signal: AbortSignal): Promise<boolean> {
+    const path = this.#relative(database.location.path);
+    if (this.#ignored.has(path) || database.isKeptInLog) await this.review();
+    const removed = this.#removed.get(path);
+    if (removed === undefined || removed.state === "Shipped") return false;
+
+    const isKept = database.isGone && (await this.#mayStartOver(path, signal));
+    removed.state = isKept ? "HeldBack" : "Shipped";
+    return isKept;
   }
 
   /** Whether the other databases are large enough to hold the rows of one that was removed. */
@@ -192,7 +236,7 @@ export class DatabaseUse {
     const { fs, databases } = this.#deps;
     const others = databases().filter((each) => each.name !== name);
     if (others.length === 0) return false;
-    return mayHoldRowsOf(await dataBytes(fs, others), this.#bytesInLog([name]));
+    return mayHoldRowsOf(await dataBytes(fs, others), this.#bytesInLog(name));
   }
 
   /** Lets the master serve with its new databases. The substitute becomes a doubt. */
@@ -234,15 +278,23 @@ export class DatabaseUse {
    * an empty database may take all its other files for garbage.
    */
   keepsInLog(path: string): boolean {
-    if (this.substitute === undefined || !this.#olderFiles.has(path)) return false;
-    return !this.#created.has(posix.dirname(path));
+    if (this.usesAll || !this.#olderFiles.has(path)) return false;
+    if (this.substitute !== undefined) return !this.#created.has(posix.dirname(path));
+    return [...this.#removed.values()].some(({ state }) => state === "HeldBack");
   }
 
-  /** Adds up the sizes of the files with rows that the log has of the databases with these names. */
-  #bytesInLog(names: readonly string[]): number {
+  /** Whether the verdict on a master that has deleted this database is still open. */
+  async #mayStartOver(path: string, signal: AbortSignal): Promise<boolean> {
+    if (this.substitute !== undefined) return true;
+    if (this.hasServed || !mayGetSubstitute(path, this.#facts())) return false;
+    return !(await this.#deps.mayHaveClient(signal));
+  }
+
+  /** Adds up the sizes of the files with rows that the log has of the database with this name. */
+  #bytesInLog(name: string): number {
     const { shipped } = this.#deps;
     let bytes = 0;
-    for (const path of names.flatMap((name) => shipped.filesOf(name))) {
+    for (const path of shipped.filesOf(name)) {
       const file = shipped.files.get(path);
       if (file === undefined || file.kind === "directory") continue;
       if (holdsRows(posix.basename(path))) bytes += file.size;
@@ -250,14 +302,33 @@ export class DatabaseUse {
     return bytes;
   }
 
-  #judge(): void {
-    const run: RunFacts = {
+  /** Adds up the sizes of the older extra files that are still on the disk. */
+  async #journalBytes(): Promise<number> {
+    let bytes = 0;
+    for (const path of this.#olderFiles) {
+      const stat = await this.#deps.fs.stat(below(this.#layout.dataDirectory, path));
+      if (stat?.kind === "file") bytes += stat.size;
+    }
+    return bytes;
+  }
+
+  #facts(): RunFacts {
+    return {
       inherited: this.#inherited,
       ignored: [...this.#ignored.keys()],
       removed: [...this.#removed.keys()],
       ownNames: this.#ownNames,
       listed: this.#layout.databases,
     };
+  }
+
+  #doubtForGood(found: Substitute): void {
+    const error = databaseDeleted(this.#layout.dataDirectory, found);
+    this.#lastingDoubt = { ...found, evidence: "Unclear", error };
+  }
+
+  #judge(): void {
+    const run = this.#facts();
     let substitute: Substitute | undefined;
     let doubt = findEarlierSubstitute(run);
 
@@ -266,13 +337,19 @@ export class DatabaseUse {
       if ((created.isAdmitted ? doubt : substitute) !== undefined) continue;
       const found = findSubstitute(created, run);
       if (found === undefined || found.evidence === "Unclear") created.isAdmitted = true;
+      else if (!created.isAdmitted && this.#removed.get(found.ignoredPath)?.state === "Shipped") {
+        // Stopping this master is no use, because the next one would not find the data either.
+        created.isAdmitted = true;
+        this.#doubtForGood(found);
+      }
+
       if (found === undefined) this.#created.delete(created.path);
       else if (created.isAdmitted) doubt ??= { ...found, evidence: "Unclear" };
       else substitute = found;
     }
 
     this.substitute = substitute && this.#findingOf(substitute);
-    this.doubt = doubt && this.#findingOf(doubt);
+    this.doubt = this.#lastingDoubt ?? (doubt && this.#findingOf(doubt));
   }
 
   #findingOf(found: Substitute): Finding {
@@ -294,8 +371,15 @@ export class DatabaseUse {
       const names = await this.#fileNames(location);
       const hasChanged = names !== fileNames;
       // Opening a database always creates a file, so this one is being removed.
-      if (hasChanged && !hasNewFile(fileNames, names) && !this.hasServed) {
-        this.#removed.set(path, { location, fileNames: names });
+      if (
+        hasChanged &&
+        !hasNewFile(fileNames, names) &&
+        !this.hasServed &&
+        !this.#removed.has(path)
+      ) {
+        const bytes = this.#bytesInLog(location.name);
+        const identity = this.#deps.shipped.files.get(`${location.name}/IDENTITY`);
+        this.#removed.set(path, { location, fileNames: names, bytes, identity, state: "Unseen" });
       }
       if (hasChanged || (locksLeft-- > 0 && this.#deps.isLocked(`${location.path}/LOCK`))) {
         opened.push(path);
@@ -304,11 +388,13 @@ export class DatabaseUse {
     return opened;
   }
 
-  /** Keeps in `#removed` only what the log still has, and the master has not moved or recreated. */
+  /**
+   * Forgets the removals of databases that were moved or recreated, and all once the master serves.
+   */
   async #forgetHarmlessRemovals(): Promise<void> {
-    const { fs, shipped } = this.#deps;
+    const { fs } = this.#deps;
     for (const [path, removed] of this.#removed) {
-      const identity = shipped.files.get(`${removed.location.name}/IDENTITY`);
+      const { identity } = removed;
       const fileNames = await this.#fileNames(removed.location);
       const isRecreated = hasNewFile(removed.fileNames, fileNames);
       const isSettled = this.hasServed && this.substitute === undefined;
@@ -331,7 +417,9 @@ export class DatabaseUse {
   /** Joins the names of the files that RocksDB replaces whenever it opens a database for writing. */
   async #fileNames({ path }: DatabaseLocation): Promise<string> {
     const names = (await this.#deps.listings.list(path)).map(({ name }) => name);
-    return names.filter((name) => /^(MANIFEST-|OPTIONS-|LOG$|LOG\.old\.)/.test(name)).join("/");
+    return names
+      .filter((name) => /^(CURRENT$|MANIFEST-|OPTIONS-|LOG$|LOG\.old\.)/.test(name))
+      .join("/");
   }
 
   /** Lists the data directory. The shipper meets the same errors, and reports them. */

@@ -48,7 +48,9 @@ export interface MasterFilesConfig {
 }
 
 export interface MasterFilesDeps
-  extends Omit<DatabaseSetDeps, "mayHaveCopied">, Pick<DatabaseUseDeps, "ownNames"> {
+  extends
+    Omit<DatabaseSetDeps, "mayHaveCopied" | "keepsDatabase">,
+    Pick<DatabaseUseDeps, "ownNames" | "mayHaveClient"> {
   readonly identities: Identities;
   /** See `ShipDeps`. */
   readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
@@ -75,6 +77,7 @@ export class MasterFiles {
     this.#databases = new DatabaseSet(layout, {
       ...deps,
       mayHaveCopied: (name) => this.use.mayHaveCopied(name),
+      keepsDatabase: (database, signal) => this.use.keepsDatabase(database, signal),
     });
     this.extraFiles = new ShippedExtraFiles({
       ...deps,

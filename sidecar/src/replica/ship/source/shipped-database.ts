@@ -57,6 +57,8 @@ export class ShippedDatabase implements CutDatabase {
   replaced = false;
   /** The last cut found no database here. */
   isGone = false;
+  /** It is gone, but checkpoints don't remove its files yet. */
+  isKeptInLog = false;
   /**
    * The disk has newer OPTIONS than the image. RocksDB writes them after it has added a column
    * family to the MANIFEST. Some masters, such as MyRocks, can't open a database whose OPTIONS lack
@@ -155,6 +157,7 @@ export class ShippedDatabase implements CutDatabase {
 
   /** Does the disk still have exactly what the cut measured? False if that isn't certain. */
   async isUnchanged({ wals, manifest }: DatabaseCut): Promise<boolean> {
+    if (this.isKeptInLog) return false;
     return (
       (await this.wals.areUnchanged(wals)) && sameManifest(manifest, await this.manifestStat())
     );
@@ -522,6 +525,14 @@ export class ShippedDatabase implements CutDatabase {
       reason: "Reopen",
       message: `${this.name} ${what}`,
     });
+  }
+
+  /** Sets `isKeptInLog`. When that ends, the removal comes before any more WAL. */
+  keepInLog(isKept: boolean): void {
+    if (this.isKeptInLog && !isKept) {
+      this.#deps.requireCheckpoint({ reason: "Reopen", message: `${this.name} was removed` });
+    }
+    this.isKeptInLog = isKept;
   }
 
   /** A running RocksDB always has a WAL file, if only an empty one. */

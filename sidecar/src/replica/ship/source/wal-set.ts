@@ -292,7 +292,8 @@ export class WalSet {
       present.add(number);
       const known = this.#files.get(number);
       if (known === undefined) await this.#add(number, name);
-      else if (!this.#isRetained(known) && !known.done) await this.#retain(known);
+      else if (this.#isRetained(known) || known.done) continue;
+      else if (!(await this.#isEmptyAndLinked(known))) await this.#retain(known);
     }
     // RocksDB may create the next WAL in advance, and delete it unused.
     if (present.size === 1) this.#newest = Math.max(this.#newest, ...present);
@@ -344,6 +345,15 @@ export class WalSet {
 
   #isRetained(file: WalFile): boolean {
     return this.#copies.has(file.number) || this.#linked.has(file.number);
+  }
+
+  /** Whether `#retain` would find nothing new. An idle database's WAL stays empty for good. */
+  async #isEmptyAndLinked(file: WalFile): Promise<boolean> {
+    const { fs, links } = this.#deps;
+    const name = walFileName(file.number);
+    if (file.linkError !== undefined || !links.has(this.#database.name, name)) return false;
+    const stat = await fs.stat(`${this.directory}/${name}`);
+    return stat?.size === 0 && stat.inode === file.inode && stat.links > 1;
   }
 
   /**

@@ -19,6 +19,7 @@ export function diskDeps(
   | "isLocked"
   | "problems"
   | "ownNames"
+  | "mayHaveClient"
   | "untilWritesCount"
   | "quarantine"
 > {
@@ -29,6 +30,7 @@ export function diskDeps(
     manifests: new ParsedManifests(fs),
     problems: testProblems(logger),
     ownNames: () => [],
+    mayHaveClient: async () => true,
     untilWritesCount: async () => undefined,
     quarantine: async () => undefined,
     onDiffers: () => undefined,
