@@ -36,6 +36,7 @@ for (const { when, steps, durability } of deletions) {
     await expectRefusal(next, /mta\/db, but not/, () => first.cli("switchover"));
     await expectRowsOn(first);
     expect(existsSync(join(first.data, "meta/marker"))).toBe(true);
+    await next.untilRole("Standby");
 
     await next.stop();
     await first.stop();

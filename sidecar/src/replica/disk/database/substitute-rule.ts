@@ -159,7 +159,7 @@ export function databaseDeleted(dataDirectory: string, substitute: Substitute): 
     "DatabaseIgnored",
     `The master has created the database ${path}, and has deleted ${ignoredPath}, which had the replicated data.`,
     {
-      hint: `Check that clients find their older data. If they don't, configure the master so that it opens ${ignoredPath}, and run \`metamaster undo\` to get that back. This warning ends with the next switchover.`,
+      hint: `Check that clients find their older data. If they don't, configure the master so that it opens ${ignoredPath}, and undo the deletion (docs/operations/undo.md). This warning ends with the next switchover.`,
       details: { path, ignoredPath },
     },
   );

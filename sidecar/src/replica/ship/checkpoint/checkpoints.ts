@@ -419,10 +419,10 @@ export class Checkpoints {
     }
   }
 
-  /** Whether a later checkpoint had better store the snapshot. */
+  /** Whether this checkpoint leaves the snapshot to a later one. */
   #mayPutOffSnapshot({ reason, callers }: Request): boolean {
     if (callers.length > 0) return false;
-    // A snapshot may have to read a database's files from the disk.
+    // A snapshot may have to read files from the disk, which a deleted database no longer has.
     if (this.#deps.databases().some(({ isKeptInLog }) => isKeptInLog)) return true;
 
     // Each snapshot lists all databases. With one for each database that it opens, a master with

@@ -194,8 +194,8 @@ export class DatabaseUse {
   }
 
   /**
-   * Calls `accept` if the master may have filled the substitute from its older data. Returns
-   * whether it has. Ask before clients have written much.
+   * Calls `accept` if the master may have filled the substitute from its older data. Returns true
+   * in that case. Ask before clients have written much.
    */
   async acceptIfRebuilt(): Promise<boolean> {
     const { fs } = this.#deps;
@@ -389,7 +389,8 @@ export class DatabaseUse {
   }
 
   /**
-   * Forgets the removals of databases that were moved or recreated, and all once the master serves.
+   * Forgets the removals of databases that were moved or recreated. Once the master serves without
+   * a substitute, it forgets all removals.
    */
   async #forgetHarmlessRemovals(): Promise<void> {
     const { fs } = this.#deps;
