@@ -10,8 +10,8 @@ import { SeededRandom } from "../../sidecar/sim/environment/seeded-random.ts";
 import type { FileHandle, FileStat } from "../../sidecar/src/base/file-system.ts";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
-import { shipDefaults } from "../../sidecar/src/replica/ship/ship-config.ts";
 import { LIST_FORMAT } from "../../sidecar/src/replica/ship/source/write-list.ts";
+import { barriersOnly } from "../../sidecar/src/replica/ship/testing/barriers-only.ts";
 import { Bench } from "../../sidecar/src/replica/ship/testing/harness.ts";
 import { HookedFileSystem } from "../../sidecar/src/replica/ship/testing/hooked-file-system.ts";
 import { withSyncLibrary } from "../../sidecar/src/runtime/durability/preload.ts";
@@ -80,8 +80,7 @@ function startProgram(compiler = "cc"): void {
 
 /** A primary that ships only when a barrier waits, and whose journal has a complete list. */
 async function start(compiler = "cc", size = SIZE): Promise<void> {
-  const wal = { ...shipDefaults.wal, maxDelayMs: 60_000 };
-  const config = { wal, chunkBytes: CHUNK, writeListDirectory: join(root, "writes") };
+  const config = { ...barriersOnly, chunkBytes: CHUNK, writeListDirectory: join(root, "writes") };
   bench = await Bench.open({ fs: new CountingFileSystem(new NodeFileSystem()), config });
   journal = join(bench.directory, "journal");
   await bench.create();

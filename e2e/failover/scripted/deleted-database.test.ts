@@ -58,6 +58,17 @@ slowTest(
   },
 );
 
+slowTest(
+  "a probe that connects to a starting master doesn't get its deletion shipped",
+  async () => {
+    const steps = [startIn("meta"), "probed remove:meta sleep:4 open:mta/db write"] as const;
+    const { first, next } = await startPair(cluster, { durability: "OnSync" }, ...steps);
+    await put(first.clientUrl, "row", "x".repeat(5000));
+    await expectRefusal(next, /mta\/db, but not/, () => first.cli("switchover"));
+    await expectRowsOn(first);
+  },
+);
+
 slowTest("files that the master has deleted with its database are no journal", async () => {
   const steps = ["file:id file:old/blob open:old/db", "remove:old sleep:3 open:new/db"] as const;
   const { first, next } = await startPair(cluster, { durability: "OnReply" }, ...steps);

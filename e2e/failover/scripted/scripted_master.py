@@ -12,6 +12,7 @@ GET /hang       stops the thread forever
 import json
 import os
 import shutil
+import socket
 import sys
 import threading
 import time
@@ -25,6 +26,7 @@ options = WriteOptions()
 options.sync = durability == "OnSync"
 without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 databases = {}
+open_sockets = []
 default_path = None
 
 
@@ -100,6 +102,11 @@ class Steps:
                 Steps.sleep(pause_seconds)
 
         threading.Thread(target=beat).start()
+
+    def probed():
+        """Opens a second port with one connection, like that of a probe or of Prometheus."""
+        server = socket.create_server(("127.0.0.1", 0))
+        open_sockets.extend([server, socket.create_connection(server.getsockname()), server.accept()])
 
     def listen():
         threading.Thread(target=HTTPServer(("127.0.0.1", int(port)), Handler).serve_forever).start()

@@ -17,6 +17,7 @@ import { patchBytes } from "../../log/format/chunks.ts";
 import { MIB } from "../../log/format/entry.ts";
 import { objectKeysOf } from "../../log/format/image.ts";
 import { shipDefaults } from "./ship-config.ts";
+import { barriersOnly } from "./testing/barriers-only.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
@@ -64,8 +65,7 @@ class WatchedFileSystem extends HookedFileSystem {
 /** A primary whose journal is in the log. It ships only when a barrier waits. */
 async function start(content: Uint8Array | number, options: BenchOptions = {}): Promise<void> {
   fs = new WatchedFileSystem(new NodeFileSystem());
-  const wal = { ...shipDefaults.wal, maxDelayMs: 60_000 };
-  const config = { wal, chunkBytes: CHUNK, ...options.config };
+  const config = { ...barriersOnly, chunkBytes: CHUNK, ...options.config };
   bench = await Bench.open({ fs, ...options, config });
   journal = `${bench.directory}/journal`;
   await bench.create();

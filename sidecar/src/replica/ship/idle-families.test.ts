@@ -2,7 +2,8 @@ import { unlink } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
 import { walNumberOf } from "../../log/format/database-name.ts";
 import { walFileName } from "../../rocksdb/file-names.ts";
-import { barriersOnly, bench, startShipping } from "./testing/bench-fixture.ts";
+import { barriersOnly } from "./testing/barriers-only.ts";
+import { bench, startShipping } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
 afterEach(() => bench.close());

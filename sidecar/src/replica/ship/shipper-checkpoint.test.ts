@@ -6,12 +6,12 @@ import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import {
   afterBarrier,
-  barriersOnly,
   bench,
   openBench,
   openDatabase,
   startShipping,
 } from "./testing/bench-fixture.ts";
+import { barriersOnly } from "./testing/barriers-only.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 

@@ -3,7 +3,8 @@ import { afterEach, describe, expect, test } from "@jest/globals";
 import { GroupAssembler } from "../../log/format/image.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
-import { barriersOnly, bench, openDatabase } from "./testing/bench-fixture.ts";
+import { barriersOnly } from "./testing/barriers-only.ts";
+import { bench, openDatabase } from "./testing/bench-fixture.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
 afterEach(() => bench.close());

@@ -8,6 +8,7 @@ import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { encodeImage } from "../../log/format/image-json.ts";
 import { World } from "../testing/replica-world.ts";
 import { shipDefaults } from "./ship-config.ts";
+import { barriersOnly } from "./testing/barriers-only.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
 import { HookedFileSystem } from "./testing/hooked-file-system.ts";
@@ -31,8 +32,7 @@ describe("small extra files on the primary", () => {
   let bench: Bench;
   let bucket: GatedBucket;
   let fs: HookedFileSystem;
-  // Only barriers begin rounds.
-  const config = { chunkBytes: 0, wal: { ...shipDefaults.wal, maxDelayMs: 60_000 } };
+  const config = { chunkBytes: 0, ...barriersOnly };
   const imageBytes = async (): Promise<number> => (await encodeImage(bench.image())).length;
   const areShipped = async (contents: readonly Buffer[]): Promise<boolean> => {
     const files = await bench.replay();

@@ -1,8 +1,8 @@
 import { afterEach, expect, test } from "@jest/globals";
 import { createHash } from "node:crypto";
-import { readFile, rm } from "node:fs/promises";
+import { readFile, rm, writeFile } from "node:fs/promises";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
-import { partsOf } from "../../log/format/image.ts";
+import { oldestSlotNeeded, partsOf } from "../../log/format/image.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 
@@ -165,4 +165,43 @@ test("a base never gets the key of an earlier one, which a trim may have named",
   await bench.checkpoint();
   expect(before.some((key) => key.includes("MANIFEST"))).toBe(true);
   expect(keysOfBases().filter((key) => before.includes(key))).toEqual([]);
+});
+
+test("no snapshot needs trimmed slots of a database whose deletion is held back", async () => {
+  await open();
+  // Without a journal, the deletion would look like a lost disk.
+  await writeFile(`${bench.directory}/journal`, "content ".repeat(100));
+  const database = await bench.create();
+  bench.start();
+  await database.put(20);
+  await bench.checkpoint();
+  await bench.die();
+
+  // From now on a snapshot needs a base of the WAL, and the shipper reads that from the disk.
+  const trimmedThrough = bench.image().position.slot;
+  bench.restart({ ...bench.image(), trimmedThrough });
+  bench.snapshots.length = 0;
+  bench.mayHaveClient = false;
+  await bench.shipper.diskEqualsImage();
+  await bench.shipper.databaseUse.recordInherited();
+  bench.shipper.masterStarting();
+  await rm(`${bench.directory}/db`, { recursive: true });
+  await writeFile(`${bench.directory}/marker`, "gives the checkpoint something to append");
+  bench.start();
+  // Barriers fail until the master has outlived the deletion.
+  await bench.until(() =>
+    bench.shipper.barrier(AbortSignal.timeout(20_000)).then(
+      () => true,
+      () => false,
+    ),
+  );
+  expect((await bench.rows()).size).toBe(20);
+
+  bench.mayHaveClient = true;
+  await bench.create();
+  await bench.checkpoint();
+  expect(bench.snapshots.length).toBeGreaterThan(0);
+  for (const snapshot of bench.snapshots) {
+    expect(oldestSlotNeeded(snapshot)).toBeGreaterThan(trimmedThrough);
+  }
 });

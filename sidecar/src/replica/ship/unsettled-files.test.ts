@@ -2,14 +2,13 @@ import { appendFile, open, writeFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { shipDefaults } from "./ship-config.ts";
+import { barriersOnly } from "./testing/barriers-only.ts";
 import { CoarseFileSystem } from "./testing/coarse-file-system.ts";
 import { Bench } from "./testing/harness.ts";
 import type { FileCall } from "./testing/hooked-file-system.ts";
 
 let bench: Bench;
 let fs: CoarseFileSystem;
-const config = { wal: { ...shipDefaults.wal, maxDelayMs: 60_000 } };
 
 afterEach(async () => {
   await bench.close();
@@ -18,7 +17,7 @@ afterEach(async () => {
 /** A primary with an extra file. It ships only when a barrier waits. */
 async function start(content: string): Promise<string> {
   fs = new CoarseFileSystem(new NodeFileSystem());
-  bench = await Bench.open({ fs, config });
+  bench = await Bench.open({ fs, config: barriersOnly });
   await bench.create();
   const note = `${bench.directory}/note`;
   await writeFile(note, content);
@@ -67,7 +66,6 @@ test("an extra file that may have changed is read again by each barrier, but not
   const { length } = bench.writer.entries;
   const calls: FileCall[] = [];
   fs.before = (call, path) => void (path === note && call !== "stat" && calls.push(call));
-  // After four rounds without new data the pacer may run one without a barrier, which reads too.
   for (let barriers = 1; barriers <= 2; barriers++) {
     await bench.barrier();
     expect(calls.length).toBeLessThanOrEqual(barriers);

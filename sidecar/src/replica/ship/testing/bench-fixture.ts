@@ -9,9 +9,6 @@ export async function openBench(options: BenchOptions = {}): Promise<void> {
   bench = await Bench.open(options);
 }
 
-/** The shipper works only for barriers, so that everything between two of them is in one cut. */
-export const barriersOnly = { wal: { maxDelayMs: 60_000, maxRetainedBytes: 1e9 } };
-
 /** A data directory with an empty database. The shipper doesn't run yet. */
 export async function openDatabase(options: BenchOptions = {}): Promise<ModelDatabase> {
   await openBench(options);

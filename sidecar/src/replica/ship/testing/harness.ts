@@ -1,3 +1,4 @@
+import { allowIdleRounds, barriersOnly, preventIdleRounds } from "./barriers-only.ts";
 import { diskDeps } from "./disk-deps.ts";
 import { KnownDamage } from "../../disk/known-damage.ts";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -47,6 +48,8 @@ export class Bench {
   readonly differing: string[] = [];
   /** The master has a database open whose directory was removed. */
   isLocked = false;
+  /** False: the master is still starting, so none of its writes can come from a client. */
+  mayHaveClient = true;
   /** LOCK files in the data directory that the master doesn't hold. */
   readonly closed = new Set<string>();
   readonly directory: string;
@@ -75,6 +78,7 @@ export class Bench {
   }
 
   static async open(options: BenchOptions = {}): Promise<Bench> {
+    if (options.config?.wal === barriersOnly.wal) preventIdleRounds();
     return new Bench(await mkdtemp(join(tmpdir(), "ship-")), options);
   }
 
@@ -195,6 +199,7 @@ export class Bench {
   }
 
   async close(): Promise<void> {
+    allowIdleRounds();
     this.#abort.abort(new Error("the test is over"));
     this.writer.back();
     await this.#running;
@@ -219,6 +224,7 @@ export class Bench {
       ...(state && { state }),
       problems: this.problems,
       damage: this.damage,
+      mayHaveClient: async () => this.mayHaveClient,
       onDiffers: (file) => void this.differing.push(file),
       isLocked: (path) => (path.includes("/.metamaster/") ? this.isLocked : !this.closed.has(path)),
       fs: this.fs,
