@@ -8,7 +8,7 @@ import {
   writeFileSync,
   writeSync,
 } from "node:fs";
-import { appendFile, readFile, rename, stat, truncate, writeFile } from "node:fs/promises";
+import { readFile, rename, stat, truncate, writeFile } from "node:fs/promises";
 import { afterEach, expect, test } from "@jest/globals";
 import { SeededRandom } from "../../../sim/environment/seeded-random.ts";
 import type { FileHandle, FileStat } from "../../base/file-system.ts";
@@ -169,7 +169,8 @@ test.each([1, 2])("the log has the file after any change (seed %i)", async (seed
 test.each([false, true])(
   "of a large file that grows, a barrier reads the ends and ships the new bytes (new epoch: %s)",
   async (isNewEpoch) => {
-    await start(randomBytes(200 * CHUNK + 10));
+    // The header isn't random, so that overwriting one of its bytes is always a change.
+    await start(randomBytes(200 * CHUNK + 10).fill("h", 0, 8));
     if (isNewEpoch) {
       await bench.die();
       bench.restart();
@@ -177,14 +178,16 @@ test.each([false, true])(
       bench.start();
     }
     for (const text of ["a", "bb"]) {
-      await appendFile(journal, text).then(touch);
+      // Synchronous, or a new epoch's first round could ship the bytes before `cost` counts them.
+      appendFileSync(journal, text);
+      touch();
       const { uploaded, read } = await cost();
       expect(uploaded).toBe(text.length);
       expect(read).toBeLessThan(10 * CHUNK);
     }
     // As MariaDB closes a binlog.
     write(3, "H");
-    await appendFile(journal, "c");
+    appendFileSync(journal, "c");
     expect((await cost()).uploaded).toBe(BLOCK + 1);
     expect(await isShipped()).toBe(true);
   },
