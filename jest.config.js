@@ -41,7 +41,7 @@ const withoutBasicTests = globSync(
   [
     "e2e/cluster/node-faults.cluster.test.ts",
     "e2e/scenarios/full/*.test.ts",
-    "e2e/scenarios/{third-party,outages}.cluster.test.ts",
+    "e2e/scenarios/{third-party,outages,changes}.cluster.test.ts",
     "e2e/cli/{damaged-history,shared-outage,backup-store-full}.test.ts",
     "e2e/failover/binlog.test.ts",
   ],

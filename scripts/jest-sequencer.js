@@ -14,11 +14,6 @@ const SLOW = [
   "/replayed-stream.test.ts",
   "/binlog.test.ts",
   "/contract.test.ts",
-  "/third-party.cluster.test.ts",
-  "/faults.cluster.test.ts",
-  "/operations.cluster.test.ts",
-  "/adopt.cluster.test.ts",
-  "/quickstart.cluster.test.ts",
 ];
 
 /** On a clean clone Jest knows no times, and starts the largest files first. */

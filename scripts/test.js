@@ -63,8 +63,9 @@ const suites = {
   kube: jest("kube", "--maxWorkers=4"),
   // The next suite measures times, so its files must not disturb each other.
   timing: jest("timing", "--runInBand"),
-  // With three, so many steps run out of time and are repeated that it takes longer.
-  cluster: jest("cluster", "--maxWorkers=2"),
+  // One cluster keeps two CPUs busy. Beside a second one, a file takes about twice as long, and its
+  // clients time out. The memory limit makes Jest use a worker, which it ends after the last file.
+  cluster: jest("cluster", "--maxWorkers=1", "--workerIdleMemoryLimit=2GB"),
   sim: simulator("sim", seedsOf("sim")),
   damage: simulator("damage", seedsOf("damage"), "--scenario=Damage"),
   bench: {

@@ -110,8 +110,8 @@ scenario("the commands of the quick start create three members, then five", asyn
 const SILENT = /^meta-\d +Unknown|because it is Unknown|other pods may not reach it/m;
 
 /**
- * Two clusters share two processors, so a member may not answer within 2 s. A status that says so
- * is right. Any other one must be healthy at once.
+ * Five members and Kubernetes share two CPUs, so a member may not answer within 2 s. A status that
+ * says so is right. Any other one must be healthy at once.
  */
 async function whenAllAnswer(read: () => Promise<string>): Promise<string> {
   return await until("all members answer", async () => {
