@@ -205,7 +205,6 @@ node_modules/.installed: package-lock.json
 	@$(NEEDS) node
 	@echo "Installing the npm packages ..."
 	@$(NPM_INSTALL)
-	@node scripts/drop-libatomic.js
 	@touch $@
 
 docs/node_modules/.installed: docs/package-lock.json

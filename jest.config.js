@@ -29,8 +29,6 @@ export const common = {
   modulePathIgnorePatterns: ["<rootDir>/dist/", "<rootDir>/.cache/"],
 };
 
-const sharedModules = { ...common, testRunner: "<rootDir>/scripts/jest-shared-modules.js" };
-
 const slow = "\\.slow\\.test\\.ts$";
 const root = "\\.root\\.test\\.ts$";
 const kube = "[./]kube\\.test\\.ts$";
@@ -56,13 +54,13 @@ export default {
   testSequencer: "<rootDir>/scripts/jest-sequencer.js",
   projects: [
     {
-      ...sharedModules,
+      ...common,
       displayName: "unit",
       testMatch: ["<rootDir>/{api,crds,operator,kubectl,sidecar,examples,e2e/docs}/**/*.test.ts"],
       testPathIgnorePatterns: ["/node_modules/", slow, root, kube],
     },
-    { ...sharedModules, displayName: "smoke", testMatch: ["<rootDir>/e2e/smoke/*.test.ts"] },
-    { ...sharedModules, displayName: "slow", testRegex: slow },
+    { ...common, displayName: "smoke", testMatch: ["<rootDir>/e2e/smoke/*.test.ts"] },
+    { ...common, displayName: "slow", testRegex: slow },
     {
       ...common,
       displayName: "integration",

@@ -35,7 +35,7 @@ spec:
         - name: Durability
           type: string
           jsonPath: .spec.durability
-          description: When clients get the master's replies.
+          description: What waits until the master's writes are durable.
         - name: Lag
           type: string
           jsonPath: .status.lag
@@ -136,7 +136,7 @@ spec:
                       description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
                       type: boolean
                     credentials:
-                      description: credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.
+                      description: credentials refers to a Secret with the store's credentials. For S3 it has the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. For Google Cloud Storage it has `credentials.json`. For Azure it has `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. If unset, the pods use workload identity; see serviceAccount.annotations.
                       type: object
                       properties:
                         secretRef:
@@ -146,7 +146,7 @@ spec:
                               type: string
                               minLength: 1
                               maxLength: 253
-                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                               description: name is the name of a Secret in the same namespace.
                           required:
                             - name
@@ -154,7 +154,7 @@ spec:
                       required:
                         - secretRef
                     encryption:
-                      description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. It can't be added to a prefix or removed from it later.
+                      description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. Encryption can't be turned on or off for a prefix later.
                       type: object
                       properties:
                         secretRef:
@@ -164,7 +164,7 @@ spec:
                               type: string
                               minLength: 1
                               maxLength: 253
-                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                               description: name is the name of a Secret in the same namespace.
                           required:
                             - name
@@ -172,7 +172,7 @@ spec:
                       required:
                         - secretRef
                     originalUrl:
-                      description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
+                      description: originalUrl is the URL at which an encrypted cluster was created. Set it if you have copied the cluster's objects to another url, because members otherwise refuse the copy.
                       type: string
                       maxLength: 512
                       pattern: ^(s3|gs|az|file):\/\/[!-~]+$
@@ -187,7 +187,7 @@ spec:
                               type: string
                               minLength: 1
                               maxLength: 253
-                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                               description: name is the name of a Secret in the same namespace.
                           required:
                             - name
@@ -347,7 +347,7 @@ spec:
                           description: hostPID must not be true.
                           type: boolean
                         shareProcessNamespace:
-                          description: "shareProcessNamespace must not be false: the sidecar stops the master's processes through it."
+                          description: shareProcessNamespace must not be false, because the sidecar needs the shared namespace to stop the master's processes.
                           type: boolean
                         restartPolicy:
                           description: restartPolicy must be Always or unset.
@@ -399,7 +399,7 @@ spec:
                   pattern: ^\/[^\0]*[^/\0]$
                 exclude:
                   default: []
-                  description: "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated, except crash dumps."
+                  description: "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in dataDirectory is replicated, except crash dumps."
                   x-kubernetes-list-type: set
                   maxItems: 64
                   type: array
@@ -413,7 +413,7 @@ spec:
                         message: "must be a path below dataDirectory: relative, without '..' and without a leading '/'"
                 databases:
                   default: []
-                  description: "databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed: all databases are found by their files."
+                  description: databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed, because the sidecar finds all databases by their files.
                   x-kubernetes-list-type: atomic
                   maxItems: 16
                   type: array
@@ -437,26 +437,26 @@ spec:
                           minLength: 1
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                          description: name is the name of the volume in the pods, and begins those of the PersistentVolumeClaims. If unset, it is `data`. Immutable.
+                          description: name is the name of the volume in the pods, and the prefix of the names of the PersistentVolumeClaims. If unset, it is `data`. Immutable.
                         labels:
                           type: object
                           additionalProperties:
                             type: string
                             maxLength: 4096
-                          description: labels are added to the PersistentVolumeClaims, also to existing ones. Removed labels stay on them.
+                          description: labels are added to the PersistentVolumeClaims, including existing ones. A label that you remove here stays on them.
                           maxProperties: 64
                         annotations:
                           type: object
                           additionalProperties:
                             type: string
                             maxLength: 4096
-                          description: annotations are added to the PersistentVolumeClaims, also to existing ones. Removed annotations stay on them.
+                          description: annotations are added to the PersistentVolumeClaims, including existing ones. An annotation that you remove here stays on them.
                           maxProperties: 64
                     spec:
                       type: object
                       properties:
                         storageClassName:
-                          description: storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Another class replaces the volumes.
+                          description: storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Changing the class replaces the volumes.
                           type: string
                           maxLength: 253
                         accessModes:
@@ -498,7 +498,7 @@ spec:
                       message: metadata.name is immutable, because the members' volumes are named after it
                 durability:
                   default: Async
-                  description: durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
+                  description: durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
                   type: string
                   enum:
                     - Async
@@ -512,13 +512,13 @@ spec:
                   properties:
                     waitFor:
                       default: Bucket
-                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` the volumes of the primary and its successor are enough, which is faster. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. Defaults to "Bucket".
+                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. Defaults to "Bucket".
                       type: string
                       enum:
                         - Bucket
                         - Standby
                 wal:
-                  description: wal configures how the write-ahead log is shipped to the bucket.
+                  description: wal configures how the write-ahead log is uploaded to the bucket.
                   default:
                     maxDelay: 500ms
                     maxRetained: 8GiB
@@ -538,7 +538,7 @@ spec:
                       type: string
                       maxLength: 12
                       pattern: ^[0-9]{1,9}(KiB|MiB|GiB|TiB)$
-                      description: maxRetained is the most disk space for files that RocksDB has deleted but that are not uploaded yet. Defaults to "8GiB".
+                      description: maxRetained limits the disk space for keeping files that RocksDB has deleted but that are not uploaded yet. Defaults to "8GiB".
                       x-kubernetes-validations:
                         - rule: quantity(self.replace('B', '')).compareTo(quantity('16Mi')) >= 0 && quantity(self.replace('B', '')).compareTo(quantity('1Pi')) <= 0
                           message: must be a size such as 256MiB or 8GiB, between 16MiB and 1024TiB
@@ -563,7 +563,7 @@ spec:
                       type: string
                       maxLength: 12
                       pattern: ^[0-9]{1,9}(KiB|MiB|GiB|TiB)$
-                      description: walBytes is the amount of shipped WAL after which the next checkpoint starts early. Defaults to "256MiB".
+                      description: walBytes is the amount of uploaded WAL after which the next checkpoint starts early. Defaults to "256MiB".
                       x-kubernetes-validations:
                         - rule: quantity(self.replace('B', '')).compareTo(quantity('1Mi')) >= 0 && quantity(self.replace('B', '')).compareTo(quantity('1Pi')) <= 0
                           message: must be a size such as 256MiB or 8GiB, between 1MiB and 1024TiB
@@ -601,7 +601,7 @@ spec:
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 720h
                 restoreInPlace:
                   default: Allow
-                  description: restoreInPlace determines whether the running cluster may go back to an earlier state. With `Forbid` the members refuse that, while copies and recoveries stay possible. Set it if the master has data nodes. Defaults to "Allow".
+                  description: restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Forbid` if the master manages data that lives elsewhere, such as blocks on data nodes. Defaults to "Allow".
                   type: string
                   enum:
                     - Allow
@@ -624,7 +624,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a lost node costs leaseDuration. Defaults to "5s".
+                      description: detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a failover after the loss of a node waits for leaseDuration. Defaults to "5s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('1m')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 1m
@@ -642,7 +642,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: restartGrace is for how long after a failure the master is restarted in place. If it fails later, another member takes over. Defaults to "10s".
+                      description: restartGrace is how long the sidecar keeps restarting a failed master in place. If the master still fails after this time, another member takes over. Defaults to "10s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h
@@ -700,7 +700,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk. A restart without any progress can fail after failover.restartGrace. Defaults to "2m".
+                      description: startupTimeout is how long a starting master may go without passing a check or making progress. Any use of CPU or disk counts as progress. A restart that makes no progress at all can fail earlier, after failover.restartGrace. Defaults to "2m".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 24h
@@ -725,12 +725,12 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: shipTimeout is how long the sidecar's last uploads may make no progress after the master has exited. Defaults to "30s".
+                      description: shipTimeout is how long the sidecar's final uploads, after the master has exited, may stall before it gives up. Defaults to "30s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h
                 switchover:
-                  description: switchover requests a planned change of the primary. The operator makes it once and then records it in status.switchover; it does not repeat it after a later failover.
+                  description: switchover requests a planned change of the primary. The operator performs the switchover once, and records the result in status.switchover. It does not repeat the switchover after a later failover.
                   type: object
                   properties:
                     target:
@@ -744,7 +744,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: maxLag is how far the target may be behind the primary. The operator waits until it is closer. Defaults to "10s".
+                      description: maxLag is how far the target may be behind the primary. The operator delays the switchover until the target is within this limit. Defaults to "10s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h
@@ -764,7 +764,7 @@ spec:
                   properties:
                     policy:
                       default: Automatic
-                      description: policy determines who replaces the pods. With `Automatic` the operator replaces one standby, the canary, and switches over to it. It replaces the other pods once the canary has served for minReady, and goes back if the canary fails. With `Supervised` it waits for you before the switchover. With `OnDelete` a pod is replaced when you delete it, and nothing goes back. Defaults to "Automatic".
+                      description: policy determines who replaces the pods. With `Automatic` the operator replaces one standby, the canary, and switches over to it. It replaces the other pods once the canary has served for minReady, and rolls back if the canary fails. With `Supervised` it waits for you before the switchover. With `OnDelete` a pod is replaced when you delete it, and there is no automatic rollback. Defaults to "Automatic".
                       type: string
                       enum:
                         - Automatic
@@ -772,7 +772,7 @@ spec:
                         - OnDelete
                     paused:
                       default: false
-                      description: paused stops a rollout where it is. A canary that fails is still replaced by the previous template. Defaults to false.
+                      description: paused stops a rollout where it is. A canary that fails is still rolled back to the previous template. Defaults to false.
                       type: boolean
                     minReady:
                       default: 30s
@@ -787,7 +787,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: startTimeout is how long the canary's master may take until it serves. If unset, it may take as long as it makes progress, and fails after health.startupTimeout plus the last start's time without any.
+                      description: startTimeout is how long the canary's master may take to start serving. If unset, the master may take up to an hour as long as it makes progress. It fails if it makes no progress for health.startupTimeout plus the duration of the last start.
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 24h
@@ -821,14 +821,14 @@ spec:
                       type: object
                       properties:
                         type:
-                          description: type is as in a Service.
+                          description: type has the same meaning as in a Service.
                           type: string
                           enum:
                             - ClusterIP
                             - NodePort
                             - LoadBalancer
                         ports:
-                          description: "ports replace those of the master's container. With `durability: OnReply` they also lead through the sidecar."
+                          description: "ports lists the Service's ports. If unset, the ports of the master's container are used. With `durability: OnReply` these ports are also routed through the sidecar."
                           maxItems: 512
                           type: array
                           items:
@@ -837,56 +837,56 @@ spec:
                             description: A ServicePort.
                             x-kubernetes-preserve-unknown-fields: true
                         clusterIP:
-                          description: clusterIP is as in a Service.
+                          description: clusterIP has the same meaning as in a Service.
                           type: string
                           maxLength: 317
                         ipFamilies:
-                          description: ipFamilies is as in a Service.
+                          description: ipFamilies has the same meaning as in a Service.
                           maxItems: 256
                           type: array
                           items:
                             type: string
                             maxLength: 64
                         ipFamilyPolicy:
-                          description: ipFamilyPolicy is as in a Service.
+                          description: ipFamilyPolicy has the same meaning as in a Service.
                           type: string
                           maxLength: 317
                         loadBalancerClass:
-                          description: loadBalancerClass is as in a Service.
+                          description: loadBalancerClass has the same meaning as in a Service.
                           type: string
                           maxLength: 317
                         loadBalancerSourceRanges:
-                          description: loadBalancerSourceRanges is as in a Service.
+                          description: loadBalancerSourceRanges has the same meaning as in a Service.
                           maxItems: 256
                           type: array
                           items:
                             type: string
                             maxLength: 64
                         allocateLoadBalancerNodePorts:
-                          description: allocateLoadBalancerNodePorts is as in a Service.
+                          description: allocateLoadBalancerNodePorts has the same meaning as in a Service.
                           type: boolean
                         externalTrafficPolicy:
-                          description: externalTrafficPolicy is as in a Service.
+                          description: externalTrafficPolicy has the same meaning as in a Service.
                           type: string
                           maxLength: 317
                 primaryPlacement:
-                  description: primaryPlacement determines where the primary runs. Each switchover for a rollout, a drain or a scale-in chooses the node with the fewest primaries of all clusters, and then the zone with the fewest.
+                  description: primaryPlacement determines where the primary runs. Each switchover for a rollout, a drain or a scale-in prefers the node that runs the fewest primaries, counting all clusters. If nodes are tied, it prefers the zone with the fewest primaries.
                   default:
                     rebalance: false
                   type: object
                   properties:
                     preferredZone:
-                      description: preferredZone is a value of the node label `topology.kubernetes.io/zone`. Switchovers prefer members in that zone to all others. Without rebalance it causes no switchover.
+                      description: preferredZone is a value of the node label `topology.kubernetes.io/zone`. Switchovers prefer members in that zone to all others. This field causes a switchover by itself only if rebalance is true.
                       type: string
                       minLength: 1
                       maxLength: 63
                     rebalance:
                       default: false
-                      description: rebalance lets the operator switch over only because a standby has a better place. It moves one cluster a minute, and only a healthy one that has not changed for ten minutes. A primary that switchover.target names stays. Defaults to false.
+                      description: rebalance lets the operator start a switchover just to move the primary to a better node or zone. The operator moves at most one cluster per minute, and only a healthy cluster that has not changed for ten minutes. It doesn't move a primary that switchover.target specifies. Defaults to false.
                       type: boolean
                 primaryEviction:
                   default: AfterSwitchover
-                  description: primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over. Defaults to "AfterSwitchover".
+                  description: primaryEviction determines when a node drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over. Defaults to "AfterSwitchover".
                   type: string
                   enum:
                     - AfterSwitchover
@@ -899,7 +899,7 @@ spec:
                   properties:
                     type:
                       default: New
-                      description: type is the kind of start without from. With `New` the databases are empty. With `Adopt` the cluster takes over the databases on the first member's volume. Immutable. Defaults to "New".
+                      description: type determines the initial data if bootstrap.from is not set. With `New` the databases are empty. With `Adopt` the cluster takes over the databases on the first member's volume. Immutable. Defaults to "New".
                       x-kubernetes-validations:
                         - rule: self == oldSelf
                           message: is immutable; to start in another way, set from, or create a new MetaMasterCluster
@@ -908,16 +908,16 @@ spec:
                         - New
                         - Adopt
                     from:
-                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores it, the others replicate from the first. It has no effect on a cluster that has data. On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/guides/data-nodes.md).
+                      description: from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores the data, and the others replicate from it. This field has no effect on a cluster that already has data. On an older state or a copy, the master may miss data that lives elsewhere, delete it as unknown, or overwrite it. If it has data nodes, first cut it off from them and its clients (docs/guides/data-nodes.md).
                       x-kubernetes-validations:
                         - rule: has(self.url) || !(has(self.region) || has(self.endpoint) || has(self.forcePathStyle) || has(self.credentials) || has(self.encryption) || has(self.originalUrl) || has(self.ca))
-                          message: the settings of a store need url; without both, those of backup.bucket apply
+                          message: the settings of a store need url; set url, or remove them to use backup.bucket
                         - rule: "[has(self.slot), has(self.time), has(self.backup)].filter(given, given).size() <= 1"
                           message: slot, time and backup can't be combined; choose one of them
                       type: object
                       properties:
                         url:
-                          description: url is the bucket and prefix of the other cluster, or of its backups. It is never written to. If unset, the source is backup.bucket with its settings, and the members get its Secrets. If it has the scheme of bucket.url and none of the store's settings is set here, those of bucket apply.
+                          description: url is the bucket and prefix of the cluster to copy, or of its backups. This source is only read. If url has the same scheme as spec.bucket.url and no store setting (such as region or credentials) is given here, the settings of spec.bucket apply. If url is unset, the source is spec.backup.bucket with its settings, and the members get that store's Secrets.
                           type: string
                           maxLength: 512
                           pattern: ^(s3|gs|az):\/\/[!-~]+$
@@ -931,7 +931,7 @@ spec:
                           type: string
                           maxLength: 64
                         backup:
-                          description: "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`. One from before this cluster's last recovery is refused."
+                          description: "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`. A backup from before this cluster's last recovery is refused."
                           type: string
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
@@ -948,7 +948,7 @@ spec:
                           description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
                           type: boolean
                         credentials:
-                          description: credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.
+                          description: credentials refers to a Secret with the store's credentials. For S3 it has the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. For Google Cloud Storage it has `credentials.json`. For Azure it has `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. If unset, the pods use workload identity; see serviceAccount.annotations.
                           type: object
                           properties:
                             secretRef:
@@ -958,7 +958,7 @@ spec:
                                   type: string
                                   minLength: 1
                                   maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   description: name is the name of a Secret in the same namespace.
                               required:
                                 - name
@@ -966,7 +966,7 @@ spec:
                           required:
                             - secretRef
                         encryption:
-                          description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. It can't be added to a prefix or removed from it later.
+                          description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. Encryption can't be turned on or off for a prefix later.
                           type: object
                           properties:
                             secretRef:
@@ -976,7 +976,7 @@ spec:
                                   type: string
                                   minLength: 1
                                   maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   description: name is the name of a Secret in the same namespace.
                               required:
                                 - name
@@ -984,7 +984,7 @@ spec:
                           required:
                             - secretRef
                         originalUrl:
-                          description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
+                          description: originalUrl is the URL at which an encrypted cluster was created. Set it if you have copied the cluster's objects to another url, because members otherwise refuse the copy.
                           type: string
                           maxLength: 512
                           pattern: ^(s3|gs|az|file):\/\/[!-~]+$
@@ -999,7 +999,7 @@ spec:
                                   type: string
                                   minLength: 1
                                   maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   description: name is the name of a Secret in the same namespace.
                               required:
                                 - name
@@ -1013,7 +1013,7 @@ spec:
                           required:
                             - secretRef
                 backup:
-                  description: backup regularly copies the cluster's data to a second store. Removing it deletes no backup.
+                  description: backup regularly copies the cluster's data to a second store. Removing this field doesn't delete existing backups.
                   type: object
                   properties:
                     bucket:
@@ -1023,7 +1023,7 @@ spec:
                           type: string
                           maxLength: 512
                           pattern: ^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$
-                          description: url is the bucket and prefix of the backups. Each cluster needs its own prefix, outside that of any log.
+                          description: url is the bucket and prefix of the backups. Each cluster needs its own prefix for backups, which must not be inside the prefix of any cluster's log.
                           x-kubernetes-validations:
                             - rule: "!self.matches('^s3://[^/]*--xa?-s3(/|$)')"
                               message: S3 Express One Zone is not supported; use a general purpose bucket
@@ -1040,7 +1040,7 @@ spec:
                           description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
                           type: boolean
                         credentials:
-                          description: credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.
+                          description: credentials refers to a Secret with the store's credentials. For S3 it has the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. For Google Cloud Storage it has `credentials.json`. For Azure it has `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. If unset, the pods use workload identity; see serviceAccount.annotations.
                           type: object
                           properties:
                             secretRef:
@@ -1050,7 +1050,7 @@ spec:
                                   type: string
                                   minLength: 1
                                   maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   description: name is the name of a Secret in the same namespace.
                               required:
                                 - name
@@ -1058,7 +1058,7 @@ spec:
                           required:
                             - secretRef
                         encryption:
-                          description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. It can't be added to a prefix or removed from it later.
+                          description: encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. Encryption can't be turned on or off for a prefix later.
                           type: object
                           properties:
                             secretRef:
@@ -1068,7 +1068,7 @@ spec:
                                   type: string
                                   minLength: 1
                                   maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   description: name is the name of a Secret in the same namespace.
                               required:
                                 - name
@@ -1076,7 +1076,7 @@ spec:
                           required:
                             - secretRef
                         originalUrl:
-                          description: originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.
+                          description: originalUrl is the URL at which an encrypted cluster was created. Set it if you have copied the cluster's objects to another url, because members otherwise refuse the copy.
                           type: string
                           maxLength: 512
                           pattern: ^(s3|gs|az|file):\/\/[!-~]+$
@@ -1091,7 +1091,7 @@ spec:
                                   type: string
                                   minLength: 1
                                   maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                                   description: name is the name of a Secret in the same namespace.
                               required:
                                 - name
@@ -1106,14 +1106,14 @@ spec:
                             - secretRef
                       required:
                         - url
-                      description: bucket is the object store that holds the backups. It inherits nothing from spec.bucket, and members get its Secrets only while bootstrap.from is set without url.
+                      description: bucket is the object store that holds the backups. It inherits nothing from spec.bucket. The members' pods get this store's Secrets only while bootstrap.from is set without url.
                     schedule:
                       type: string
                       minLength: 1
                       maxLength: 128
                       description: schedule is when a backup starts, as five cron fields in UTC, such as `0 * * * *`.
                     keep:
-                      description: keep determines which backups stay, by periods in UTC. Named backups stay too, and so do those of the last hour and one for each hour of the last day.
+                      description: keep determines how many daily, weekly and monthly backups are kept. These periods are in UTC. Also kept are all named backups, all backups of the last hour, and one backup for each hour of the last day.
                       default:
                         daily: 7
                         weekly: 4
@@ -1178,14 +1178,14 @@ spec:
                           items:
                             type: string
                             maxLength: 4096
-                          description: check is a command that tests the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and reaches it on localhost.
+                          description: check is a command that tests the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and can reach the master on localhost.
                           x-kubernetes-list-type: atomic
                         timeout:
                           default: 1h
                           type: string
                           maxLength: 10
                           pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                          description: timeout is the time after which a drill is ended and counts as failed. Defaults to "1h".
+                          description: timeout is the time after which a drill is stopped and counts as failed. Defaults to "1h".
                           x-kubernetes-validations:
                             - rule: duration(self) >= duration('10s') && duration(self) <= duration('48h')
                               message: must be a duration such as 500ms, 15s, 5m or 1h, between 10s and 48h
@@ -1220,14 +1220,14 @@ spec:
                     - schedule
                 deletionPolicy:
                   default: Retain
-                  description: "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. A volume with a quarantine stays. The data in the bucket always stays. Defaults to \"Retain\"."
+                  description: "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. A volume that holds quarantined writes also stays. The data in the bucket always stays. Defaults to \"Retain\"."
                   type: string
                   enum:
                     - Retain
                     - Delete
                 gate:
                   default: HoldProcess
-                  description: gate determines where the master runs. With `HoldProcess` its container runs on every member, and its process starts when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member and must follow its member's role itself. Defaults to "HoldProcess".
+                  description: gate determines how much of the master runs on a standby. With `HoldProcess` the master's container runs on every member, but its process starts only when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member, as a hot standby, and must itself react to changes of its member's role. Defaults to "HoldProcess".
                   type: string
                   enum:
                     - HoldStart
@@ -1253,15 +1253,15 @@ spec:
                     resources:
                       type: object
                       properties: {}
-                      description: resources are the sidecar's resource requirements, as in a Container. If unset, it requests 100m and 192Mi, and its memory is limited to 1Gi.
+                      description: resources are the sidecar's resource requirements, as in a Container. If unset, the sidecar requests 100m of CPU and 192Mi of memory, and its memory is limited to 1Gi.
                       x-kubernetes-preserve-unknown-fields: true
                     watchdogResources:
                       type: object
                       properties: {}
-                      description: watchdogResources are the watchdog's resource requirements, as in a Container. It uses about 70 MB, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.
+                      description: watchdogResources are the watchdog's resource requirements, as in a Container. The watchdog uses about 70 MB of memory, most of it shared with the sidecar. If unset, its memory is limited to 128Mi.
                       x-kubernetes-preserve-unknown-fields: true
                     env:
-                      description: env lists more environment variables of the sidecar, such as `HTTPS_PROXY` and `NO_PROXY` for the way to the bucket.
+                      description: env lists additional environment variables of the sidecar, such as `HTTPS_PROXY` and `NO_PROXY` to reach the bucket through a proxy.
                       x-kubernetes-list-type: map
                       x-kubernetes-list-map-keys:
                         - name
@@ -1279,19 +1279,19 @@ spec:
                             maxLength: 253
                             description: name is the name of the variable.
                           value:
-                            description: value is its value.
+                            description: value is the value of the variable.
                             type: string
                             maxLength: 4096
                           valueFrom:
                             type: object
                             properties: {}
-                            description: valueFrom is the source of its value, as in a Container.
+                            description: valueFrom is the source of the variable's value, as in a Container.
                             x-kubernetes-preserve-unknown-fields: true
                         required:
                           - name
                         description: An EnvVar.
                     tls:
-                      description: "tls refers to a Secret with the keys `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. The sidecar then serves status and metrics over HTTPS, and only to clients with a certificate from a CA in `ca.crt`. The operator needs one: set tls.secretName in its chart. If unset, every pod can read status and metrics over HTTP."
+                      description: tls refers to a Secret with the keys `tls.crt`, `tls.key` and `ca.crt`, as cert-manager writes it. The sidecar then serves status and metrics over HTTPS, and only to clients with a certificate from a CA in `ca.crt`. The operator needs such a certificate too, so set tls.secretName in its Helm chart. If unset, every pod can read status and metrics over HTTP.
                       type: object
                       properties:
                         secretRef:
@@ -1301,7 +1301,7 @@ spec:
                               type: string
                               minLength: 1
                               maxLength: 253
-                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                               description: name is the name of a Secret in the same namespace.
                           required:
                             - name
@@ -1346,7 +1346,7 @@ spec:
                       description: annotations are added to the ServiceAccount that the operator creates, for example to grant access to the bucket by workload identity.
                       maxProperties: 64
                 inheritedMetadata:
-                  description: inheritedMetadata is added to all objects that the operator manages, also to running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.
+                  description: inheritedMetadata holds labels and annotations for all objects that the operator manages, including running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.
                   default:
                     labels: &a7 {}
                     annotations: &a8 {}
@@ -1565,7 +1565,7 @@ spec:
                     summary:
                       type: string
                       maxLength: 63
-                      description: summary is the successor, or else None or Unknown. The condition SuccessorReady says why.
+                      description: summary is the name of the successor, or else None or Unknown. The condition SuccessorReady says why.
                     member:
                       description: member is the standby that takes over after failover.detection.
                       type: string
@@ -1578,7 +1578,7 @@ spec:
                         type: string
                         maxLength: 63
                     waitsFor:
-                      description: waitsFor is set while no member can take over. One of these members must come back with its volume. It is empty if no intact volume is known.
+                      description: waitsFor lists the lost members that may have the newest acknowledged writes. While it is set, no member can take over until one of them returns with its volume. The list is empty if no intact volume is known.
                       maxItems: 2
                       type: array
                       items:
@@ -1631,17 +1631,17 @@ spec:
                     time:
                       type: string
                       maxLength: 64
-                      description: time is when it took effect.
+                      description: time is when the undo took effect.
                       format: date-time
                     fromSlot:
                       type: integer
                       minimum: 0
-                      description: fromSlot is the state that it has replaced, and the slot that takes it back.
+                      description: fromSlot is the slot of the state that the undo replaced. Restore this slot to revert the undo.
                       format: int64
                     to:
                       type: string
                       maxLength: 256
-                      description: to names the slot or the backup.
+                      description: to describes the slot or the backup that was restored.
                   required:
                     - time
                     - fromSlot
@@ -1653,11 +1653,11 @@ spec:
                     target:
                       type: string
                       maxLength: 63
-                      description: target is the member that was chosen.
+                      description: target is the member that was chosen as the new primary.
                     time:
                       type: string
                       maxLength: 64
-                      description: time is when the operator chose it.
+                      description: time is when the operator chose the target.
                       format: date-time
                     epoch:
                       type: integer
@@ -1674,18 +1674,18 @@ spec:
                     - time
                     - epoch
                     - generation
-                  description: lastRebalance is the latest move for primaryPlacement.rebalance. If its target isn't primary, the next one waits for a day or for a change of the spec.
+                  description: lastRebalance describes the latest switchover for primaryPlacement.rebalance. If its target isn't the primary, the operator rebalances again only after a day or after a change of the spec.
                 replacement:
                   type: object
                   properties:
                     member:
                       type: string
                       maxLength: 63
-                      description: member is the primary that took no writes.
+                      description: member is the primary that stopped accepting writes.
                     epoch:
                       type: integer
                       minimum: 0
-                      description: epoch is its epoch.
+                      description: epoch is the epoch of that primary.
                       format: int64
                     symptom:
                       type: string
@@ -1695,9 +1695,9 @@ spec:
                     - member
                     - epoch
                     - symptom
-                  description: replacement is set from when the operator replaces a primary that takes no writes until Ready has been True for ten minutes. In that time it replaces no other one.
+                  description: replacement records that the operator has replaced a primary that stopped accepting writes. It is cleared once Ready has been True for ten minutes. Until then, the operator replaces no other primary for this reason.
                 switchoverAttempts:
-                  description: switchoverAttempts lists recent switchovers. The operator doesn't repeat one whose target has not stayed primary.
+                  description: switchoverAttempts lists recent switchovers. The operator doesn't repeat a switchover whose target has not stayed primary.
                   x-kubernetes-list-type: atomic
                   maxItems: 128
                   type: array
@@ -1707,11 +1707,11 @@ spec:
                       target:
                         type: string
                         maxLength: 63
-                        description: target is the member that was chosen.
+                        description: target is the member that was chosen as the new primary.
                       revision:
                         type: string
                         maxLength: 64
-                        description: revision identifies its pod template.
+                        description: revision identifies the target's pod template.
                       epoch:
                         type: integer
                         minimum: 0
@@ -1737,30 +1737,30 @@ spec:
                     elapsedSeconds:
                       type: integer
                       minimum: 0
-                      description: elapsedSeconds is how long that start has run, in steps of 10 seconds.
+                      description: elapsedSeconds is how long the master has been starting, rounded down to a multiple of 10 seconds.
                       format: int64
                     lastSeconds:
                       type: integer
                       minimum: 0
                       description: lastSeconds is how long the last complete start took.
                       format: int64
-                  description: masterStart describes the starts of the master, and the load of a standby's master.
+                  description: masterStart describes the master's current and last startup. A hot standby's master that is loading its state also counts as starting.
                 rollout:
                   type: object
                   properties:
                     change:
                       type: string
                       maxLength: 64
-                      description: change is a digest of the spec that is tried.
+                      description: change is a digest of the spec that is being rolled out.
                     state:
                       type: string
                       enum:
                         - Preparing
                         - Proving
                         - Failed
-                      description: state is Preparing until the canary is primary, and then Proving. Failed lasts until the spec changes.
+                      description: state is Preparing until the canary is primary, and then Proving while the operator checks that it serves. Failed lasts until the spec changes.
                     member:
-                      description: member is the canary.
+                      description: member is the canary, which tries the new template first.
                       type: string
                       maxLength: 63
                     epoch:
@@ -1771,22 +1771,22 @@ spec:
                     interruptions:
                       type: integer
                       minimum: 0
-                      description: interruptions counts the canary's terms that ended without a verdict.
+                      description: interruptions counts how often the canary lost the primary role before it had either passed or failed.
                       format: int64
                     unreachedSince:
                       type: string
                       maxLength: 64
-                      description: unreachedSince is since when the canary's master serves, but its pod is no ready endpoint.
+                      description: unreachedSince is the time since which the canary's master has been serving while its pod is not a ready endpoint of the Service.
                       format: date-time
                     servingSince:
                       type: string
                       maxLength: 64
-                      description: servingSince is since when the canary serves clients.
+                      description: servingSince is when the canary began to serve clients.
                       format: date-time
                     servingEpoch:
                       type: integer
                       minimum: 0
-                      description: servingEpoch is the epoch in which it does.
+                      description: servingEpoch is the epoch in which the canary serves clients.
                       format: int64
                     failedAt:
                       type: string
@@ -1810,7 +1810,7 @@ spec:
                     - state
                     - epoch
                     - interruptions
-                  description: rollout is set while the pod template of the spec is not proven.
+                  description: rollout describes the trial of a changed pod template on a canary. It is set until the template has passed that trial.
                 founding:
                   type: object
                   properties:
@@ -1821,14 +1821,14 @@ spec:
                         - CheckFailed
                         - HistoryLost
                         - Allowed
-                      description: state is Allowed once the members may found a cluster. With CheckFailed it is unknown whether there are backups. With HistoryLost the cluster waits for you.
+                      description: state is Allowed once the members may initialize a cluster, and Pending until that is decided. CheckFailed means that it is unknown whether backups exist. HistoryLost means that a cluster existed before, so the members wait for your decision.
                     message:
                       description: message says what the members wait for, and what to do.
                       type: string
                       maxLength: 1024
                   required:
                     - state
-                  description: "founding is set while the bucket has no data of the cluster: at its first start, and after the loss of its history."
+                  description: "founding reports whether the members may initialize a cluster. It is set while the bucket holds no data for the cluster: at the first start, and after that data was lost."
                 backup:
                   type: object
                   properties:
@@ -1841,7 +1841,7 @@ spec:
                         - Blocked
                         - Missed
                         - Invalid
-                      description: state is Pending until the first run has ended, and then Succeeded or Failed. With Blocked a Job can't start, with Missed no run has succeeded by dueBy, and with Invalid the settings can't be applied.
+                      description: state is Pending until the first run has finished, and then Succeeded or Failed. Blocked means that a Job can't start. Missed means that no run has succeeded by dueBy. Invalid means that the settings can't be applied.
                     message:
                       type: string
                       maxLength: 2048
@@ -1849,28 +1849,28 @@ spec:
                     store:
                       type: string
                       maxLength: 1100
-                      description: store is where the backups are. Runs with another one don't count.
+                      description: store is the location of the backups. Runs that used another location are ignored.
                     schedule:
                       type: string
                       maxLength: 128
-                      description: schedule is the schedule that dueBy follows from.
+                      description: schedule is the cron schedule from which dueBy is computed.
                     since:
                       type: string
                       maxLength: 64
-                      description: since is when this store and schedule came into force. It is unset while the CronJob is suspended, because there is nothing to back up or to restore yet.
+                      description: since is when this store and schedule took effect. It is unset while the CronJob is suspended, because there is nothing to back up or to restore yet.
                       format: date-time
                     countsFrom:
                       type: string
                       maxLength: 64
-                      description: countsFrom is when the last suspension ended. Earlier Jobs don't count.
+                      description: countsFrom is when the CronJob was last resumed after a suspension. Earlier Jobs are ignored.
                       format: date-time
                     dueBy:
                       type: string
                       maxLength: 64
-                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus the time to the run after it, from 3 minutes to one hour."
+                      description: dueBy is the deadline for the next run to succeed. It is the run's scheduled time, plus the duration of the last successful run, plus a margin. The margin is one interval of the schedule, but at least 3 minutes and at most one hour. Before the first success it is one hour.
                       format: date-time
                     active:
-                      description: active is the oldest Job that has not ended.
+                      description: active is the oldest Job that has not finished.
                       type: object
                       properties:
                         job:
@@ -1880,7 +1880,7 @@ spec:
                         problem:
                           type: string
                           maxLength: 1024
-                          description: problem is why it doesn't get ahead.
+                          description: problem explains why the Job is stuck.
                       required:
                         - job
                     lastSuccess:
@@ -1899,7 +1899,7 @@ spec:
                         time:
                           type: string
                           maxLength: 64
-                          description: time is when it ended.
+                          description: time is when the Job finished.
                           format: date-time
                       required:
                         - job
@@ -1916,7 +1916,7 @@ spec:
                         time:
                           type: string
                           maxLength: 64
-                          description: time is when it failed.
+                          description: time is when the Job failed.
                           format: date-time
                         reason:
                           type: string
@@ -1948,7 +1948,7 @@ spec:
                         - Blocked
                         - Missed
                         - Invalid
-                      description: state is Pending until the first run has ended, and then Succeeded or Failed. With Blocked a Job can't start, with Missed no run has succeeded by dueBy, and with Invalid the settings can't be applied.
+                      description: state is Pending until the first run has finished, and then Succeeded or Failed. Blocked means that a Job can't start. Missed means that no run has succeeded by dueBy. Invalid means that the settings can't be applied.
                     message:
                       type: string
                       maxLength: 2048
@@ -1956,28 +1956,28 @@ spec:
                     store:
                       type: string
                       maxLength: 1100
-                      description: store is where the backups are. Runs with another one don't count.
+                      description: store is the location of the backups. Runs that used another location are ignored.
                     schedule:
                       type: string
                       maxLength: 128
-                      description: schedule is the schedule that dueBy follows from.
+                      description: schedule is the cron schedule from which dueBy is computed.
                     since:
                       type: string
                       maxLength: 64
-                      description: since is when this store and schedule came into force. It is unset while the CronJob is suspended, because there is nothing to back up or to restore yet.
+                      description: since is when this store and schedule took effect. It is unset while the CronJob is suspended, because there is nothing to back up or to restore yet.
                       format: date-time
                     countsFrom:
                       type: string
                       maxLength: 64
-                      description: countsFrom is when the last suspension ended. Earlier Jobs don't count.
+                      description: countsFrom is when the CronJob was last resumed after a suspension. Earlier Jobs are ignored.
                       format: date-time
                     dueBy:
                       type: string
                       maxLength: 64
-                      description: "dueBy is when the next run must have succeeded: its scheduled time, plus the duration of the last success, plus the time to the run after it, from 3 minutes to one hour."
+                      description: dueBy is the deadline for the next run to succeed. It is the run's scheduled time, plus the duration of the last successful run, plus a margin. The margin is one interval of the schedule, but at least 3 minutes and at most one hour. Before the first success it is one hour.
                       format: date-time
                     active:
-                      description: active is the oldest Job that has not ended.
+                      description: active is the oldest Job that has not finished.
                       type: object
                       properties:
                         job:
@@ -1987,7 +1987,7 @@ spec:
                         problem:
                           type: string
                           maxLength: 1024
-                          description: problem is why it doesn't get ahead.
+                          description: problem explains why the Job is stuck.
                       required:
                         - job
                     lastSuccess:
@@ -2006,7 +2006,7 @@ spec:
                         time:
                           type: string
                           maxLength: 64
-                          description: time is when it ended.
+                          description: time is when the Job finished.
                           format: date-time
                       required:
                         - job
@@ -2023,7 +2023,7 @@ spec:
                         time:
                           type: string
                           maxLength: 64
-                          description: time is when it failed.
+                          description: time is when the Job failed.
                           format: date-time
                         reason:
                           type: string
@@ -2044,15 +2044,15 @@ spec:
                     - schedule
                   description: drill describes the runs of spec.backup.drill.
                 switchover:
-                  description: switchover is the result of the latest switchover of the spec.
+                  description: switchover is the result of the latest request in spec.switchover.
                   type: object
                   properties:
                     target:
                       type: string
                       maxLength: 63
-                      description: target is the target that was requested.
+                      description: target is the value of spec.switchover.target in that request.
                     requestedAt:
-                      description: requestedAt is the value that was requested.
+                      description: requestedAt is the value of spec.switchover.requestedAt in that request.
                       type: string
                       maxLength: 64
                     time:

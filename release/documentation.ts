@@ -27,8 +27,9 @@ const nothing = (): void => undefined;
 
 /** `homepage` may be empty. */
 export async function addDocumentation(folder: string, homepage: string): Promise<void> {
-  for (const name of SHIPPED)
+  for (const name of SHIPPED) {
     await cp(join(root, name), join(folder, name), { recursive: true, filter: isShipped });
+  }
   for (const page of globSync(["*.md", "{docs,examples}/**/*.md"], { cwd: folder })) {
     const text = await readFile(join(folder, page), "utf8");
     await writeFile(join(folder, page), withoutDeadLinks(text, page, folder, homepage));
@@ -55,6 +56,7 @@ export async function addCompletions(folder: string): Promise<void> {
     "metamaster.fish": fishCompletion(program),
   };
   await mkdir(join(folder, "completions"));
-  for (const [name, text] of Object.entries(files))
+  for (const [name, text] of Object.entries(files)) {
     await writeFile(join(folder, "completions", name), text);
+  }
 }

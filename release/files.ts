@@ -47,10 +47,11 @@ export async function downloadPackage(
   const { stdout } = await run("npm", ["pack", name, ...options], { cwd: folder });
   const archive = join(folder, stdout.trim());
   const found = `sha512-${createHash("sha512").update(readFileSync(archive)).digest("base64")}`;
-  if (found !== integrity)
+  if (found !== integrity) {
     throw new Error(
       `${name} has the checksum ${found}, not ${integrity}. After an update of Node.js, change it in release/programs.ts.`,
     );
+  }
   await run("tar", ["-xzf", archive, "--strip-components=1", "--no-same-owner", "-C", folder]);
   await rm(archive);
 }

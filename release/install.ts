@@ -15,7 +15,8 @@ const COMMANDS = ["metamaster", "kubectl-metamaster"];
 const [, , given = ""] = process.argv;
 // Not every shell expands the tilde after `PREFIX=`.
 const prefix = resolve((given || "~/.local").replace(/^~(?=\/|$)/, homedir));
-const [bin, lib] = [join(prefix, "bin"), join(prefix, "lib")];
+const bin = join(prefix, "bin");
+const lib = join(prefix, "lib");
 const target = join(lib, "metamaster");
 
 async function layOut(folder: string): Promise<void> {
@@ -24,8 +25,9 @@ async function layOut(folder: string): Promise<void> {
   await cp(process.execPath, join(folder, "lib/node"));
   await addLauncher(folder);
   await addCommonFiles(folder, "");
-  for (const name of ["kubectl-metamaster", "package.json"])
+  for (const name of ["kubectl-metamaster", "package.json"]) {
     await cp(join(root, "dist/bin", name), join(folder, "bin", name));
+  }
 }
 
 /** Throws if the installation would remove a user's file. `names` are those in an installation. */
@@ -62,8 +64,9 @@ async function install(): Promise<void> {
 try {
   await install();
   console.log(`Installed ${COMMANDS.join(" and ")} ${VERSION} in ${bin}.`);
-  if (!process.env["PATH"]?.split(delimiter).includes(bin))
+  if (!process.env["PATH"]?.split(delimiter).includes(bin)) {
     console.log(`Add that folder to your PATH: export PATH="${bin}:$PATH"`);
+  }
 } catch (error) {
   const why = messageOf(error);
   console.error(

@@ -28,8 +28,9 @@ export async function releaseChart(out: string, work: string, image: string): Pr
 
 async function setImage(path: string, image: string): Promise<void> {
   const [, repository, digest = ""] = /^((?:[^@]+\/)?[^@:/]+)(?:@(.+))?$/.exec(image) ?? [];
-  if (repository === undefined)
+  if (repository === undefined) {
     throw new Error(`IMAGE is ${image}. Use REPOSITORY or REPOSITORY@DIGEST, without a tag.`);
+  }
   const values = (await readFile(path, "utf8"))
     .replace(/^ {2}repository: .*$/m, `  repository: "${repository}"`)
     .replace(/^ {2}digest: .*$/m, `  digest: "${digest}"`);

@@ -23,8 +23,9 @@ function noticeOf(folder: string): Notice {
     .filter((file) => /^(licen[cs]e|notice)/i.test(file))
     .toSorted()
     .map((file) => readFileSync(join(folder, file), "utf8"));
-  if (texts.length === 0 && license === undefined)
+  if (texts.length === 0 && license === undefined) {
     throw new Error(`${name} ${version} names no license, so it can't be shipped. Replace it.`);
+  }
   const text = texts.join("\n") || `The package has no license file. Its license is ${license}.`;
   return { title: `${name} ${version}`, text };
 }

@@ -28,9 +28,11 @@ function checkVersions(): void {
     ["The chart", /^version: (.*)$/m.exec(text)?.[1]],
     ["The chart's appVersion", /^appVersion: (.*)$/m.exec(text)?.[1]],
   ];
-  for (const [name, found] of versions)
-    if (found !== VERSION)
+  for (const [name, found] of versions) {
+    if (found !== VERSION) {
       throw new Error(`${name} has the version ${found}, the sidecar ${VERSION}. Make them equal.`);
+    }
+  }
 }
 
 async function release(): Promise<void> {

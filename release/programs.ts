@@ -36,8 +36,12 @@ interface AppTree {
 /** `work` is an empty folder for temporary files. */
 export async function releasePrograms(out: string, work: string, homepage: string): Promise<void> {
   const trees = await Promise.all(ARCHITECTURES.map((each) => layOut(each, work)));
-  for (const folder of [npmFolder(work), ...ARCHITECTURES.map((each) => tarballFolder(each, work))])
+  for (const folder of [
+    npmFolder(work),
+    ...ARCHITECTURES.map((each) => tarballFolder(each, work)),
+  ]) {
     await addCommonFiles(folder, homepage);
+  }
   await writeNpmPackage(trees, out, work);
   await Promise.all(trees.map((tree) => writeTarball(tree, out, work)));
 }
@@ -53,10 +57,11 @@ async function requireCompiler({ name, cpu, compiler }: Architecture): Promise<v
   const packages =
     cpu === process.arch ? ["gcc", "libc6-dev"] : [`gcc-${triple}`, `libc6-dev-${name}-cross`];
   const problem = await aptInstall(packages);
-  if (problem !== undefined)
+  if (problem !== undefined) {
     throw new Error(
       `\`make release\` needs ${compiler} (${problem}): install ${packages.join(" and ")}, or use \`make install\` for this machine alone.`,
     );
+  }
 }
 
 /** The same files as in the container image, without the operator. */
@@ -78,8 +83,9 @@ async function compile({ compiler }: Architecture, folder: string): Promise<void
   const { stderr } = await run("make", ["native", ...variables], options);
   // `make native` succeeds without them.
   const missing = NATIVE_PROGRAMS.filter((name) => !existsSync(join(folder, name)));
-  if (missing.length > 0)
+  if (missing.length > 0) {
     throw new Error(`${compiler} can't compile ${missing.join(", ")}:\n${stderr}`);
+  }
 }
 
 type LockedPackages = Record<string, { version: string; integrity: string; cpu?: string[] }>;
@@ -94,8 +100,9 @@ async function replaceNativeModules({ cpu }: Architecture, folder: string): Prom
   for (const path of installed) {
     const other = path.replace(`-${process.arch}`, `-${cpu}`);
     const locked = packages[other];
-    if (locked?.cpu?.includes(cpu) !== true)
+    if (locked?.cpu?.includes(cpu) !== true) {
       throw new Error(`package-lock.json has no package like ${path} for ${cpu}.`);
+    }
     await rm(join(folder, path), { recursive: true });
     const name = `${other.split("node_modules/").at(-1)}@${locked.version}`;
     await downloadPackage(name, locked.integrity, join(folder, other));
@@ -150,8 +157,9 @@ async function writeNpmPackage(
   work: string,
 ): Promise<void> {
   const folder = npmFolder(work);
-  for (const tree of trees)
+  for (const tree of trees) {
     await cp(tree.folder, join(folder, tree.architecture.cpu), { recursive: true, filter: isOurs });
+  }
   const { NOT_BUNDLED } = (await import(join(root, "scripts/bundle.js"))) as {
     NOT_BUNDLED: string[];
   };

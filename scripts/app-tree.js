@@ -11,8 +11,9 @@ import { bundle, NOT_BUNDLED, SIDECAR } from "./bundle.js";
 
 const project = resolve(import.meta.dirname, "..");
 const [target, ...workspaces] = process.argv.slice(2);
-if (target === undefined || workspaces.length === 0)
+if (target === undefined || workspaces.length === 0) {
   throw new Error("usage: node scripts/app-tree.js TARGET WORKSPACE...");
+}
 const app = join(resolve(target), "app");
 
 /** @param {string} from @param {string} to @param {(path: string) => boolean} wanted */
@@ -53,8 +54,9 @@ function visit(folder, found) {
   const { dependencies = {}, optionalDependencies = {} } = JSON.parse(
     readFileSync(join(folder, "package.json"), "utf8"),
   );
-  for (const name of Object.keys({ ...dependencies, ...optionalDependencies }))
+  for (const name of Object.keys({ ...dependencies, ...optionalDependencies })) {
     if (!name.startsWith("@metamaster/")) add(name, folder, found, name in optionalDependencies);
+  }
 }
 
 /**
@@ -107,10 +109,11 @@ for (const at of [...packages].toSorted((a, b) => a.length - b.length)) {
   if (!existsSync(to)) copy(at, to, isNeeded);
 }
 // Scanners find the parts of a bundle by these files.
-for (const at of parts)
+for (const at of parts) {
   for (const name of readdirSync(at).filter((each) =>
     /^(package\.json|licen[cs]e.*|notice.*)$/i.test(each),
   )) {
     const to = join(app, relative(project, at), name);
     if (!existsSync(to)) copy(join(at, name), to, () => true);
   }
+}

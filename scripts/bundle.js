@@ -66,6 +66,7 @@ if (import.meta.main) {
   const parts = metafile?.outputs ?? {};
   writeFileSync(join(SIDECAR, "parts.json"), JSON.stringify(parts));
   const names = new Set(Object.keys(parts).map((path) => basename(path)));
-  for (const name of readdirSync(SIDECAR))
+  for (const name of readdirSync(SIDECAR)) {
     if (name.endsWith(".js") && !names.has(name)) rmSync(join(SIDECAR, name), { force: true });
+  }
 }

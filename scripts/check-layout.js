@@ -1,13 +1,12 @@
 /**
  * Checks the layers and public files of layers.js, the size of folders, that file names are unique
- * in their package, and that public functions and classes have a docstring. `make lint` runs it in
- * the project's root. oxlint finds import cycles.
+ * in their package, and that exported functions and classes have a docstring. `make lint` runs it
+ * in the project's root. oxlint finds import cycles.
  */
 import { existsSync, globSync, readFileSync } from "node:fs";
 import { basename, dirname, join, relative } from "node:path";
 import { layers, publicFiles } from "./layers.js";
 
-const MODULES = "sidecar/src";
 /** It builds the parts of all modules, so it may import their private files. */
 const WIRING = "sidecar/src/runtime/app";
 const FILES_MAX = 25;
@@ -15,14 +14,6 @@ const FILES_MAX = 25;
 const SHARED_NAMES = new Set(["index.ts", "main.ts"]);
 /** Matches `from "./x"`, `import "./x"` and `import("./x")`, also with `type`. */
 const IMPORT = /(?:^(?:import|export)\b[^;"=]*?|\bimport\(\s*)"(\.\.?\/[^"]+\.[jt]s)"/gm;
-/** In these files and folders, each exported function and class needs a docstring. */
-const DOCUMENTED = [
-  "api",
-  "operator/src/controller",
-  ...Object.entries(publicFiles).flatMap(([module, names]) =>
-    names.map((name) => join(MODULES, module, name)),
-  ),
-];
 /** Matches an exported function, class or arrow constant, unless a docstring ends above it. */
 const UNDOCUMENTED =
   /(?<!\*\/\n(?:\/\/.*\n)*)^export (?:(?:async |abstract )?(?:function\*?|class)|const(?= \w+(?::.*)? =\s+(?:async )?[(<][^;]*=>)) (\w+)/gm;
@@ -58,13 +49,14 @@ const unused = new Set(
 
 /** Why `target` is closed to `file`, or undefined. @param {string} file @param {string} target */
 function privateError(file, target) {
-  const module = Object.keys(publicFiles).find((each) => isIn(target, join(MODULES, each)));
-  if (module === undefined || isIn(file, join(MODULES, module))) return undefined;
+  const module = Object.keys(publicFiles).find((each) => isIn(target, each));
+  if (module === undefined || isIn(file, module)) return undefined;
   if (isTestCode(file) || isIn(file, WIRING)) return undefined;
-  const path = relative(join(MODULES, module), target).replace(/\.ts$/, "");
+  const path = relative(module, target).replace(/\.ts$/, "");
   const name = publicFiles[module].find((each) => isIn(path, each));
-  if (name === undefined)
+  if (name === undefined) {
     return `It is private to ${module}/. Use a public file, or add it to \`publicFiles\` in scripts/layers.js.`;
+  }
   unused.delete(`${module}/${name}`);
   return undefined;
 }
@@ -82,8 +74,7 @@ function importErrors(file) {
 
 /** @param {string} file */
 function missingDocstrings(file) {
-  const path = file.replace(/\.ts$/, "");
-  if (isTestCode(file) || !DOCUMENTED.some((part) => isIn(path, part))) return [];
+  if (isTestCode(file)) return [];
   const text = readFileSync(file, "utf8");
   return [...text.matchAll(UNDOCUMENTED)].map(
     ({ 1: name, index }) =>

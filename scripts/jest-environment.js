@@ -7,8 +7,9 @@ let lastFile = "";
 // If a worker crashes, Jest silently runs its file again. test.js counts these lines as failures.
 process.on("exit", (code) => {
   const { CRASHED_WORKERS_FILE: list } = process.env;
-  if (code !== 0 && list !== undefined && process.send !== undefined)
+  if (code !== 0 && list !== undefined && process.send !== undefined) {
     appendFileSync(list, `A worker exited with code ${code} in or after ${lastFile}\n`);
+  }
 });
 
 /**

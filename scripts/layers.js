@@ -106,14 +106,14 @@ export const layers = {
 };
 
 /**
- * The files and folders of each module in `sidecar/src/` that code outside of it may import. All
- * others can change without a look at another module. Tests and `runtime/app/` may import any
- * file.
+ * The files and folders that code outside of a module may import, for each module of the sidecar
+ * and for the operator. All other files can change without a look at another module. Tests may
+ * import any file, and `runtime/app/` any file of the sidecar.
  *
  * @type {Record<string, string[]>}
  */
 export const publicFiles = {
-  base: [
+  "sidecar/src/base": [
     "assert",
     "buffer-pool",
     "clock",
@@ -153,7 +153,7 @@ export const publicFiles = {
     "text",
     "utf8",
   ],
-  rocksdb: [
+  "sidecar/src/rocksdb": [
     "batch-layouts",
     "byte-reader",
     "classify-edit",
@@ -176,7 +176,7 @@ export const publicFiles = {
     "wal-records",
     "wal-summary",
   ],
-  bucket: [
+  "sidecar/src/bucket": [
     "backup-name",
     "bucket",
     "bucket-url",
@@ -192,7 +192,7 @@ export const publicFiles = {
     "transfer",
     "wrapped-bucket",
   ],
-  log: [
+  "sidecar/src/log": [
     "cluster-identity",
     "cluster-location",
     "deletion-check",
@@ -221,7 +221,7 @@ export const publicFiles = {
     "standby-answers",
     "strays",
   ],
-  replica: [
+  "sidecar/src/replica": [
     "disk/database/substitute-in-copy",
     "disk/database/substitute-rule",
     "disk/files/crash-dumps",
@@ -262,7 +262,7 @@ export const publicFiles = {
     "verify/object-fault",
     "verify/verify-bucket",
   ],
-  member: [
+  "sidecar/src/member": [
     "cached-barrier",
     "election/lease-store",
     "election/lease-times",
@@ -282,7 +282,7 @@ export const publicFiles = {
     "term/adoption",
     "term/barrier",
   ],
-  runtime: [
+  "sidecar/src/runtime": [
     "app/connect-bucket",
     "app/founding",
     "app/layer-config",
@@ -330,7 +330,7 @@ export const publicFiles = {
     "proc/processes",
     "proc/sockets",
   ],
-  tools: [
+  "sidecar/src/tools": [
     "cli/attached",
     "cli/changes-options",
     "cli/option-parsers",
@@ -345,5 +345,41 @@ export const publicFiles = {
     "ui/ui-server",
     "ui/ui-session",
     "ui/ui-types",
+  ],
+  // The kubectl plugin uses these, so that it judges a cluster exactly as the operator does.
+  "operator/src": [
+    "base/duration",
+    "base/object",
+    "controller/action",
+    "controller/backups/job-result",
+    "controller/backups/run-state",
+    "controller/conditions/member-text",
+    "controller/conditions/outage",
+    "controller/conditions/ready",
+    "controller/conditions/user-services",
+    "controller/failover",
+    "controller/master-start",
+    "controller/placement/node-filter",
+    "controller/status",
+    "controller/switchover",
+    "controller/validate",
+    "kube/job-pods",
+    "kube/kinds",
+    "members/member",
+    "members/node-check",
+    "members/observe-members",
+    "members/pod-failure",
+    "members/replication-lag",
+    "members/status-client",
+    "objects/cluster-objects",
+    "objects/held-master",
+    "objects/rendering",
+    "objects/reply-proxy",
+    "objects/security-context",
+    "objects/served-ports",
+    "objects/stores/cron-jobs",
+    "objects/stores/run-pods",
+    "objects/stores/store-access",
+    "objects/user-pod",
   ],
 };

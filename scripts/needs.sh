@@ -28,8 +28,11 @@ for need; do
       ;;
     rocksdb)
       why=$(node -e 'try { require("rocksdb-native") } catch (error) {
-        console.log((error.cause ?? error).message.split("\n")[0]); process.exit(1) }') ||
-        fail "a system as new as Debian 12 or Ubuntu 22.04 for its RocksDB ($why): run it in the devcontainer"
+        console.log((error.cause ?? error).message.split("\n")[0]); process.exit(1) }') && continue
+      case $why in
+        libatomic.so*) fail "libatomic for its RocksDB: install the package libatomic1 (Debian, Ubuntu) or libatomic (Fedora)" ;;
+        *) fail "a system as new as Debian 12 or Ubuntu 22.04 for its RocksDB ($why): run it in the devcontainer" ;;
+      esac
       ;;
     amd64) [ "$(uname -m)" = x86_64 ] || fail "an amd64 processor: run \`make test\` here, and leave the rest to CI" ;;
     debian) has apt-get || fail "Debian's packages: run it in the devcontainer" ;;

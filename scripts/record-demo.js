@@ -20,7 +20,8 @@ const COLORS = { text: "#d4d4d8", dim: "#8b8b96", 1: "#f87171", 2: "#4ade80" };
 /** @param {import("@xterm/headless").IBufferCell} cell */
 function styleOf(cell) {
   const color = cell.isDim() ? COLORS.dim : (COLORS[cell.getFgColor()] ?? COLORS.text);
-  return `fill="${color}"${cell.isBold() ? ' font-weight="bold"' : ""}`;
+  const weight = cell.isBold() ? ' font-weight="bold"' : "";
+  return `fill="${color}"${weight}`;
 }
 
 /**
@@ -70,8 +71,9 @@ async function record(command) {
       const line = active.getLine(active.viewportY + row);
       return line === undefined ? "" : drawLine(line);
     });
-    if (lines.join("\n") !== frames.at(-1)?.lines.join("\n"))
+    if (lines.join("\n") !== frames.at(-1)?.lines.join("\n")) {
       frames.push({ atMs: performance.now() - startMs, lines });
+    }
   };
   const sized = `stty cols ${COLUMNS} rows ${ROWS}; exec ${command}`;
   const child = spawn("script", ["--quiet", "--return", "--command", sized, "/dev/null"], {

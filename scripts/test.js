@@ -50,10 +50,12 @@ const filesInFull = ALL_TESTS ? [] : filesOfTurn(readFullRun(), turn);
 
 /** @type {Readonly<Record<string, Suite>>} */
 const suites = {
-  // A third of their time is waiting for the disk or a timer. A worker needs up to a gigabyte.
+  // A third of their time is waiting for the disk or a timer. A worker's memory grows with each
+  // file that it runs, so Jest replaces the worker when its heap reaches the limit.
   unit: jest(
     "unit",
     `--maxWorkers=${Math.min(availableParallelism() + 1, 4)}`,
+    "--workerIdleMemoryLimit=700MB",
     "--selectProjects=smoke",
   ),
   seeds: simulator("seeds", BASIC_SEEDS),
@@ -186,8 +188,9 @@ function failuresOf(report) {
       (/** @type {any} */ test) => test.status !== "passed",
     );
     // Without a failed test, the file itself could not run.
-    if (tests.length === 0)
+    if (tests.length === 0) {
       return file.status === "failed" ? [`${file.name}\n${file.message}`] : [];
+    }
     return tests.map(
       (/** @type {any} */ test) =>
         `${test.fullName}\n${test.failureMessages.join("\n") || "It was skipped."}`,
@@ -220,11 +223,12 @@ function start({ command, isIsolated = false }, inBackground) {
   const child = spawn(program, args, { stdio: ["ignore", output, output] });
   /** @type {Buffer[] | undefined} */
   let kept = [];
-  for (const stream of [child.stdout, child.stderr])
+  for (const stream of [child.stdout, child.stderr]) {
     stream?.on("data", (/** @type {Buffer} */ chunk) => {
       if (kept === undefined) process.stdout.write(chunk);
       else kept.push(chunk);
     });
+  }
   const ended = once(child, "close").then(([/** @type {number | null} */ code]) => ({
     code,
     seconds: Math.round((performance.now() - startMs) / 1000),
@@ -312,8 +316,9 @@ for (const group of groups) {
     const result = await finish();
     total.passed += result.passed;
     total.failed += result.failed;
-    for (const failure of result.failures ?? [])
+    for (const failure of result.failures ?? []) {
       failures.push(`${names[index]}: ${failure.slice(0, FAILURE_CHARACTERS_MAX)}`);
+    }
   }
 }
 for (const crash of readFileSync(crashes, "utf8").match(/.+/g) ?? []) {

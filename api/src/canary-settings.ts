@@ -4,22 +4,25 @@ import { CANARY_ANNOTATION } from "./labels.ts";
 const canarySettings = z.object({
   /** The member that takes over if the canary fails. */
   fallback: z.string(),
-  /** The canary fails when the master has neither served nor advanced its start for this long. */
+  /** The canary fails if its master neither serves nor makes progress in starting for this long. */
   timeoutSeconds: z.number(),
-  /** The user has set the time, so progress doesn't extend it. */
+  /** True if the user has set `update.startTimeout`. Progress then doesn't extend the timeout. */
   isFixed: z.boolean().optional(),
-  /** The master must listen on all of these. */
+  /** The ports on which the master must listen. */
   ports: z.array(z.number()),
-  /** The previous master had these open. */
+  /** The databases that the previous master had open. */
   databases: z.array(z.string()).readonly().optional(),
 });
 
-/** The operator writes them to a canary's pod as JSON, and its sidecar enforces them. */
+/**
+ * What a canary's master must achieve, and who takes over otherwise. The operator writes these
+ * settings to an annotation of the canary's pod as JSON, and the pod's sidecar enforces them.
+ */
 export type CanarySettings = z.output<typeof canarySettings>;
 
 /**
- * Reads a canary's settings from the annotations of its pod. Undefined: the pod is no canary, or
- * its annotation is invalid.
+ * Parses a canary's settings from the annotations of its pod. Returns undefined if the pod is not a
+ * canary, or if the annotation is invalid.
  */
 export function canarySettingsIn(
   annotations: Readonly<Record<string, unknown>> | undefined,

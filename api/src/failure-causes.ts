@@ -1,30 +1,33 @@
 /**
- * Why a primary gives up its term, so that another member takes over. The term's release has the
- * cause, and the status passes it on. To add a reason to fail over, add it here. Then:
+ * Why a primary steps down, so that another member takes over. The primary records the cause with
+ * its release in the log, and the status reports it. To add a reason to fail over, add it here.
+ * Then:
  *
  * - If a restart in place may help, return it from `#check` in member/term/master-supervisor.ts.
  * - To step down at once, pass it to `Term.fail`, or from runtime/ to `Member.failTerm`.
  * - To step down only if a standby can do better, follow member/switchover/failing-disk.ts.
  *
- * Two more ways lead to a failover, and need no cause here:
+ * Two other mechanisms also lead to a failover, and need no cause here:
  *
- * - If only a new pod helps, the sidecar deletes its own: runtime/pod/pod-maintenance.ts.
+ * - If only a new pod helps, the sidecar deletes its own pod: runtime/pod/pod-maintenance.ts.
  * - If only others can see the fault, the operator acts: controller/placement/stalled-primary.ts.
  */
 export type FailureCause =
-  /** The master has ended by itself. The reason has its last lines. */
+  /** The master has exited by itself. `Failure.reason` quotes its last lines of output. */
   | "Exited"
-  /** The same, but only the kubelet knows how. */
+  /** The master has exited in a pod, and only the kubelet knows the exit code. */
   | "Ended"
-  /** Its process could not be started. */
+  /** The master's process could not be started. */
   | "StartFailed"
-  /** Its start has made no progress for too long. */
+  /** The master's startup has made no progress for too long. */
   | "StartTimeout"
-  /** It has failed too many health checks in a row. */
+  /** The master has failed too many health checks in a row. */
   | "Unhealthy"
-  /** It has opened a database outside of the data directory, or another one than before. */
+  /**
+   * The master has opened a database outside the data directory, or a different one than before.
+   */
   | "WrongDatabase"
-  /** It runs, but clients can't use it. */
+  /** The master runs, but clients can't use it. */
   | "NotServing"
   /** The check of the disk before a restart has failed. */
   | "RestartRefused"
@@ -38,18 +41,24 @@ export type FailureCause =
   /** The member could not prepare its disk for the master. */
   | "OpenFailed";
 
+/** Describes a failure of the primary's master or disk. */
 export interface Failure {
   readonly cause: FailureCause;
   /** An exit code, a signal or an error code. Two failures are alike if cause and code are equal. */
   readonly code?: string | undefined;
-  /** It is the verdict on a new pod template, so the operator ends the rollout. */
+  /**
+   * True if the failure is blamed on a new pod template, so that the operator stops the rollout.
+   */
   readonly isRollout?: boolean | undefined;
-  /** For people, for example "it exited with code 1: no space is left". */
+  /** An explanation for people, for example "it exited with code 1: no space is left". */
   readonly reason: string;
 }
 
-/** Appends the last 400 characters of a container's log to a reason, on one line. */
-export function withLines(reason: string, log: string): string {
+/**
+ * Returns `reason` followed by the last 400 characters of a container's log, on one line. If the
+ * log is empty, returns only `reason`.
+ */
+export function withLastLogLines(reason: string, log: string): string {
   const end = log.trim().slice(-400);
   return end === "" ? reason : `${reason}. Its last lines: "${end.replaceAll(/\s*\n\s*/g, " | ")}"`;
 }

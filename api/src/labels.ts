@@ -1,24 +1,34 @@
+/**
+ * The labels and annotations through which the operator, the sidecars and the kubectl plugin
+ * communicate. Most comments begin with the kind of object that carries the key, and then describe
+ * the value.
+ */
 import { GROUP } from "./group.ts";
 
-/** Owns the fields that the operator applies, and labels the objects that it manages. */
+/** The operator's field manager for server-side apply, and its value of `MANAGED_BY_LABEL`. */
 export const FIELD_MANAGER = "metamaster-operator";
+/** Marks the objects that the operator manages. */
 export const MANAGED_BY_LABEL = "app.kubernetes.io/managed-by";
 /** The name of the MetaMasterCluster that an object belongs to. */
 export const CLUSTER_LABEL = `${GROUP}/cluster`;
 /**
- * On a Job whose result counts for the status: `backup`, `drill` or `check`. Its pod has the label
- * `metamaster.io/backup` or `metamaster.io/drill` with the cluster's name, and no other of ours.
+ * On a Job whose result counts for the status: `backup`, `drill` or `check`. The Job's pod carries
+ * only one of our labels, `metamaster.io/backup` or `metamaster.io/drill`, with the cluster's
+ * name.
  */
 export const RUN_LABEL = `${GROUP}/run`;
-/** On such a Job: where the backups are that it writes or reads. */
+/** On a Job with `RUN_LABEL`: the location of the backups that the Job writes or reads. */
 export const STORE_ANNOTATION = `${GROUP}/store`;
-/** On such a Job: the name that a user has asked for. */
+/** On a backup Job: the name that a user has requested for the backup. */
 export const BACKUP_NAME_ANNOTATION = `${GROUP}/backup-name`;
 /** On an EndpointSlice: the name of its Service. */
 export const SERVICE_NAME_LABEL = "kubernetes.io/service-name";
-/** Set by the sidecars: `primary` or `standby`. */
+/** On a pod: `primary` or `standby`. The sidecars set it. */
 export const ROLE_LABEL = `${GROUP}/role`;
-/** Set by the primary's sidecar while the master is ready: `true`. `<name>-primary` selects it. */
+/**
+ * On the primary's pod: `true` while the master is ready. The sidecar sets this label, and the
+ * Service `<name>-primary` selects it.
+ */
 export const SERVING_LABEL = `${GROUP}/serving`;
 /**
  * On a pod: the master's ports whose replies the sidecar holds back. `9500-9501` are two ports, not
@@ -26,13 +36,13 @@ export const SERVING_LABEL = `${GROUP}/serving`;
  */
 export const PROXIED_PORTS_LABEL = `${GROUP}/proxied-ports`;
 /**
- * On a pod: the sidecar's configuration file. In a ConfigMap it would change for existing pods,
- * which may lack the volumes, ports and probes that belong to the new settings.
+ * On a pod: the sidecar's configuration file. We don't use a ConfigMap, because a change would
+ * reach existing pods, which may lack the volumes, ports and probes that the new settings need.
  */
 export const CONFIG_ANNOTATION = `${GROUP}/config`;
 /** On a pod: the settings that its sidecar reloads, as JSON. */
 export const SETTINGS_ANNOTATION = `${GROUP}/settings`;
-/** On a pod: the digest of its template without what can change while it runs. */
+/** On a pod: a digest of its template, excluding the parts that can change while the pod runs. */
 export const TEMPLATE_ANNOTATION = `${GROUP}/template`;
 /** On a pod whose template has not served yet: its `CanarySettings`. */
 export const CANARY_ANNOTATION = `${GROUP}/canary`;
@@ -45,40 +55,62 @@ export const SCHEME_ANNOTATION = `${GROUP}/scheme`;
  * PodMonitor needs it for the pod's DNS name, because Prometheus doesn't see `spec.subdomain`.
  */
 export const SUBDOMAIN_ANNOTATION = `${GROUP}/subdomain`;
-/** On a pod: `true` replaces it together with its volume. Its member is no successor any more. */
+/**
+ * On a pod: `true` asks the operator to replace the pod together with its volume. The member can
+ * then no longer be the successor.
+ */
 export const NEW_VOLUME_ANNOTATION = `${GROUP}/new-volume`;
-/** On a pod: the operator is about to replace its volume. Its member is no successor any more. */
+/**
+ * On a pod: set when the operator is about to replace its volume. The member can then no longer be
+ * the successor.
+ */
 export const VOLUME_OUTDATED_ANNOTATION = `${GROUP}/volume-outdated`;
 /** On the primary's pod: the name of the pod that should become primary. */
 export const SWITCHOVER_ANNOTATION = `${GROUP}/switchover-to`;
-/** On the primary's pod: why its sidecar has refused the switchover. It replaces the request. */
+/**
+ * On the primary's pod: why its sidecar has refused a switchover. This annotation replaces
+ * `SWITCHOVER_ANNOTATION`.
+ */
 export const REFUSED_ANNOTATION = `${GROUP}/switchover-refused`;
-/** On a standby's pod: with each new value, its sidecar tries one put to the bucket. */
+/** On a standby's pod: each new value makes its sidecar test the bucket with one PUT request. */
 export const TRY_PUT_ANNOTATION = `${GROUP}/try-put`;
-/** On the pods of the other members: the member and the epoch of the last claim. */
+/** On the pods of all members except the new primary: the member and epoch of the last claim. */
 export const FENCED_ANNOTATION = `${GROUP}/fenced-by`;
 /** On the resource: a new value replaces all pods. */
 export const RESTARTED_ANNOTATION = `${GROUP}/restarted-at`;
-/** On the Lease: the last holders as `NONCE@MS,...`. The Lease itself only has the current one. */
+/**
+ * On the Lease: its recent holders as `NONCE@MS,...`. The Lease's spec has only the current one.
+ */
 export const HELD_BY_ANNOTATION = `${GROUP}/held-by`;
 /** On the Lease: a person sets it to move the cluster into the Lease's namespace. */
 export const MOVE_TO_ANNOTATION = `${GROUP}/move-to`;
 /**
- * On the Lease: whether a member may found a cluster in an empty prefix. It is `No`, `Yes` for a
- * member without `bootstrap.from`, or the URL that the member must have there. The operator sets
- * it, and each write of a member removes it.
+ * On the Lease: whether a member may initialize a cluster in an empty prefix. `No` forbids it,
+ * `Yes` allows it for a member without `bootstrap.from`, and a URL allows it for a member with that
+ * URL in `bootstrap.from`. The operator sets the annotation, and a member removes it whenever it
+ * writes the Lease.
  */
 export const MAY_FOUND_ANNOTATION = `${GROUP}/may-found`;
+/** The value of `MAY_FOUND_ANNOTATION` that forbids initializing a cluster. */
 export const MAY_NOT_FOUND = "No";
 
-/** The value of `MAY_FOUND_ANNOTATION` that allows a member with this source to found a cluster. */
+/**
+ * Returns the value of `MAY_FOUND_ANNOTATION` that allows a member to initialize a cluster: the URL
+ * of `source`, which is the member's `bootstrap.from`, or `Yes` if there is no source.
+ */
 export function foundingPermit(source: { readonly url: string } | undefined): string {
   return source?.url ?? "Yes";
 }
 
-/** On a claim: the newest quarantine that its member has reported. The operator keeps the claim. */
+/**
+ * On a PersistentVolumeClaim: the path of the newest quarantine that its member has reported. The
+ * operator doesn't delete such a volume.
+ */
 export const QUARANTINE_ANNOTATION = `${GROUP}/quarantine`;
-/** On the first claim: its member was last seen as the only one, so the other volumes are older. */
+/**
+ * On the first member's PersistentVolumeClaim: `true` if it was the only member when it was last
+ * seen, so that the other volumes hold older data.
+ */
 export const ONLY_MEMBER_ANNOTATION = `${GROUP}/only-member`;
-/** On a node. Its pods get it from Kubernetes 1.35, or else from the operator. */
+/** On a node: its zone. Since 1.35 Kubernetes copies it to pods. Otherwise the operator does. */
 export const ZONE_LABEL = "topology.kubernetes.io/zone";

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { bucketFailure, firstError, ownWarnings } from "./problems.ts";
+import { bucketFailure, firstError, independentWarnings } from "./problems.ts";
 import { statusSchema } from "./status.ts";
 
 const status = { role: "Standby", reason: "follows", epoch: 1, since: "2026-01-01T00:00:00Z" };
@@ -19,7 +19,7 @@ test("a problem of a source that only a later version knows counts by its severi
   });
   expect(problems).toEqual([warning, error]);
   expect(firstError(problems)).toEqual(error);
-  expect(ownWarnings(problems)).toEqual([warning]);
+  expect(independentWarnings(problems)).toEqual([warning]);
   expect(bucketFailure(problems)).toBeUndefined();
 });
 

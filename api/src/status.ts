@@ -1,3 +1,7 @@
+/**
+ * The schemas of what a sidecar reports about itself over HTTP. The sidecar builds its responses
+ * with these types, and its clients parse the responses with these schemas.
+ */
 import * as z from "zod";
 import type { Problem } from "./problems.ts";
 
@@ -24,13 +28,13 @@ const failover = z.object({
 /** The newest restore in place. */
 const lastUndo = z.object({
   time: z.string(),
-  /** The state that it has replaced, and so the slot that takes it back. */
+  /** The slot of the state that the undo replaced. Restoring this slot reverts the undo. */
   fromSlot: z.number(),
-  /** For people, like "slot 717" or "the backup before-upgrade". */
+  /** The target of the undo for people, such as "slot 717" or "the backup before-upgrade". */
   to: z.string(),
 });
 
-/** A later version may know more sources, so they are not checked. */
+/** A `Problem`. Any source is accepted, because a later version may add sources. */
 const problem = z
   .object({
     source: z.string(),
@@ -53,13 +57,14 @@ const awaitedFile = z.object({
   seconds: z.number(),
 });
 
+/** The primary's progress in uploading ("shipping") its master's writes to the bucket. */
 export const shipSchema = z.object({
   durable: position.optional(),
   durableLagSeconds: z.number(),
   durableLagBytes: z.number().optional(),
   tableLagBytes: z.number().optional(),
   tableSecondsLeft: z.number().optional(),
-  /** Only while the bucket has no database yet, so that no barrier returns. */
+  /** The progress of the first upload. Set while the bucket has no database, so barriers wait. */
   firstUpload: z.object({ doneBytes: z.number(), totalBytes: z.number() }).optional(),
   awaitedFile: awaitedFile.optional(),
   unprotectedFiles: z.array(z.unknown()).readonly().optional(),
@@ -73,23 +78,24 @@ export const shipSchema = z.object({
 /** Data on this disk that the log lacks. It stays until a person removes it. */
 const quarantines = z.object({
   count: z.number(),
-  /** The path of its directory. */
+  /** The path of the newest quarantine's directory. */
   newest: z.string().optional(),
-  /** False unless the member is a standby: its disk may have more that the log lacks. */
+  /** True only on a standby. In other roles, the disk may hold more data that the log lacks. */
   isComplete: z.boolean(),
 });
 
 /**
- * From the master's start as primary to its first successful health check. `elapsedMs` also counts
- * until a pod is ready, and while a role-aware master loads.
+ * The time from the master's start as primary to its first successful health check. `elapsedMs`
+ * also counts until the pod is ready, and while a hot standby's master loads its state.
  */
 const masterStart = z.object({
   /**
-   * Only while a start runs. The member ends one that makes no progress, so a program that waits
-   * for the master needs no time limit of its own while this is set.
+   * How long the current start has taken so far, if one is in progress. The member aborts a start
+   * that makes no progress, so a program that waits for the master needs no timeout of its own
+   * while this is set.
    */
   elapsedMs: z.number().optional(),
-  /** The last complete start in this run of the member. Missing without a health check. */
+  /** How long the last complete start under this sidecar took. Missing without a health check. */
   lastMs: z.number().optional(),
 });
 
@@ -99,13 +105,18 @@ const serving = z.object({
   ports: z.array(z.number()).readonly().optional(),
   /** Ports on which a connection has waited for 3 s without being accepted. */
   hungPorts: z.array(z.number()).readonly().optional(),
-  /** Ports on which this run has accepted a connection. It is checked only while others wait. */
+  /**
+   * Ports on which the master has accepted a connection since it started. This is checked only
+   * while other connections wait.
+   */
   usedPorts: z.array(z.number()).readonly().optional(),
-  /** The open databases, relative to the data directory. Missing: too many to report. */
+  /**
+   * The open databases, relative to the data directory. Missing if there are too many to report.
+   */
   databases: names.optional(),
-  /** From the master's start until it served. Missing: it has not served yet. */
+  /** The time from the master's start until it served. Missing if it has not served yet. */
   startMs: z.number().optional(),
-  /** Why it doesn't serve. After the start, this is checked only on a canary. */
+  /** Why the master doesn't serve. After the start, this is checked only on a canary. */
   problem: z.string().optional(),
 });
 
@@ -130,18 +141,18 @@ const verification = z.object({
     .optional(),
 });
 
-/** Requests to the bucket in a month, at the rate of the last minute. */
+/** The number of bucket requests per month, extrapolated from the last minute. */
 const requests = z.object({
-  /** Includes listings, which have the same price. */
+  /** PUT and LIST requests, which have the same price. */
   puts: z.number(),
   gets: z.number(),
-  /** On the primary, why it puts: `Barriers`, `NoTails`, `Wal` or `Idle`. */
+  /** On the primary: what causes its PUT requests. `Barriers`, `NoTails`, `Wal` or `Idle`. */
   cause: z.string().optional(),
 });
 
 /**
- * The answer of `GET /v1/status` (docs/reference/http.md). Later versions only add fields, and a
- * reader requires as few as it can. Times in strings are ISO 8601.
+ * The response of `GET /v1/status` (docs/reference/http.md). Later versions only add fields, and
+ * this schema requires as few as it can. Times in strings are ISO 8601.
  */
 export const statusSchema = z.object({
   cluster: z.string().optional(),
@@ -172,13 +183,16 @@ export const statusSchema = z.object({
       advice: z.string().optional(),
     })
     .optional(),
-  /** Everything that is wrong now. The first one explains most. */
+  /** Everything that is wrong now. Likely causes come before their effects. */
   problems: z.array(problem).readonly().optional(),
-  /** A standby: up to 20 files that the log has, and that it would remove from there as primary. */
+  /**
+   * On a standby: up to 20 files in the log that this member excludes, and would therefore remove
+   * from the log as primary.
+   */
   excludedFiles: names.optional(),
-  /** The primary, a minute after its start: the time of the oldest snapshot that it keeps. */
+  /** On the primary, from a minute after its start: the time of the oldest retained snapshot. */
   oldestSnapshotWallMs: z.number().optional(),
-  /** In a pod: the values in use of the settings that change without a restart. */
+  /** In a pod: the current values of the settings that can change without a restart. */
   settings: z.record(z.string(), z.unknown()).optional(),
   /** Whether the writes that this primary's master acknowledges are durable. */
   acknowledgedWrites: z
@@ -197,16 +211,16 @@ export const statusSchema = z.object({
   failovers: z.array(failover).readonly().optional(),
   /** Missing while the member syncs. */
   lastUndo: lastUndo.optional(),
-  /** Only while this member downloads the target of a restore in place. */
+  /** The progress while this member downloads the target of a restore in place. */
   undoDownload: z.object({ doneBytes: z.number(), totalBytes: z.number() }).optional(),
   verification: verification.optional(),
   masterRunning: z.boolean().optional(),
-  /** This primary stops its master, so clients are not served. */
+  /** True while this primary is stopping its master, so that clients are not served. */
   isStopping: z.boolean().optional(),
   masterStart: masterStart.optional(),
-  /** Without one, a master that hangs may go unnoticed. */
+  /** Whether the master has a health check. Without one, a hang may go unnoticed. */
   hasHealthCheck: z.boolean().optional(),
-  /** This primary's Kubernetes Lease has run out, and only the log keeps it alive. */
+  /** True if this primary's Kubernetes Lease has expired, and it renews only through the log. */
   isWithoutLease: z.boolean().optional(),
   /** The standby that takes over within `failover.detection`, or why there is none. */
   successor: z
@@ -221,28 +235,33 @@ export const statusSchema = z.object({
       tailOf: z.string().optional(),
     })
     .optional(),
-  /** This standby would become primary if the current one ended now. */
+  /** Whether this standby could become primary if the current primary failed now. */
   canTakeOver: z.boolean().optional(),
-  /** The code of the error that says why it would not. */
+  /** The error code that explains why this standby can't take over. */
   ineligibleReason: z.string().optional(),
-  /** A standby: the size of the tables that it downloads in advance, and doesn't have yet. */
+  /** On a standby: the size of the tables that it downloads in advance and doesn't have yet. */
   downloadLagBytes: z.number().optional(),
   logReadSecondsAgo: z.number().optional(),
-  /** In a pod: the last put that the operator has asked for, and when it was sent. Empty: none. */
+  /**
+   * In a pod: the result and age of the last test PUT that the operator has requested with
+   * `TRY_PUT_ANNOTATION`. The object is empty until there is a result.
+   */
   trialPut: z.object({ isOk: z.boolean(), secondsAgo: z.number() }).partial().optional(),
-  /** A switchover to this member may still go back, because its master is only starting. */
+  /**
+   * True while a switchover to this member may still be reverted, because its master is starting.
+   */
   isCompletingSwitchover: z.boolean().optional(),
-  /** The last epoch that this member has begun to end for a switchover or an undo. */
+  /** The last epoch in which this member began to step down for a switchover or an undo. */
   handedOverEpoch: z.number().optional(),
-  /** The newest one that this member has read in the log. `cause` is a `FailureCause`. */
+  /** The last canary failure that this member has read in the log. `cause` is a `FailureCause`. */
   failedCanary: z
     .object({ member: z.string(), epoch: z.number(), cause: z.string(), reason: z.string() })
     .optional(),
   /** Only for a primary in a pod. */
   serving: serving.optional(),
-  /** Missing until they were listed. */
+  /** Missing until the member has listed its quarantines. */
   quarantines: quarantines.optional(),
-  /** This member's own. Missing with a folder as the bucket, and until 20 s after the start. */
+  /** This member's requests. Missing if the bucket is a folder, and until 20 s after the start. */
   requests: requests.optional(),
   masterRestarts: z.number().optional(),
   fencedTotal: z.number().optional(),
@@ -262,23 +281,24 @@ const clusterMember = z.object({
   /** As in the status, or `Stopped`. */
   role: z.string(),
   canTakeOver: z.boolean(),
-  /** A primary that reports an error, or whose master is starting. */
+  /** True for a primary that reports an error, or whose master is starting. */
   isFailing: z.boolean().optional(),
   slot: z.number().optional(),
   requests: requests.optional(),
   ageSeconds: z.number(),
-  /** Its next record is overdue, so the other fields may be wrong. */
+  /** True if the member's next record is overdue, so that the other fields may be out of date. */
   isSilent: z.boolean(),
 });
 
-/** The answer of `GET /v1/members`. Empty on Kubernetes, where the resource lists them. */
+/** The response of `GET /v1/members`. Empty on Kubernetes, where the resource lists the members. */
 export const memberListSchema = z.object({
   members: z.array(clusterMember).readonly().optional(),
-  /** Why they can't be listed. */
+  /** Why the members can't be listed. */
   error: z.string().optional(),
 });
 
 type Status = z.output<typeof statusSchema>;
+/** The fields that this version always sends, although readers accept a status without them. */
 type AlwaysSent =
   | "cluster"
   | "member"
@@ -298,12 +318,19 @@ type AlwaysSent =
   | "pid"
   | "started";
 
-/** What a member of this version answers. */
+/** The response of `GET /v1/status` as a member of this version sends it. */
 export type StatusDocument = Status & { [Name in AlwaysSent]: NonNullable<Status[Name]> };
+/** The extra file whose upload keeps new writes from becoming durable. */
 export type AwaitedFile = z.output<typeof awaitedFile>;
+/** What a member last reported about itself, as an element of `MemberList`. */
 export type ClusterMember = z.output<typeof clusterMember>;
+/** The response of `GET /v1/members`. */
 export type MemberList = z.output<typeof memberListSchema>;
+/** A summary of the quarantines on a member's disk. */
 export type Quarantines = z.output<typeof quarantines>;
+/** The durations of the master's current and last start. */
 export type MasterStart = z.output<typeof masterStart>;
+/** A member's estimated number of bucket requests per month. */
 export type Requests = z.output<typeof requests>;
+/** The ports and databases that a primary's master has open in its pod, and whether it serves. */
 export type Serving = z.output<typeof serving>;

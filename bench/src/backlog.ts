@@ -34,8 +34,9 @@ export async function makeBacklog(database: string, bytes: number): Promise<void
 async function plainLoop(store: Bucket, prefix: string, sizes: readonly number[]): Promise<number> {
   const bytes = randomBytes(Math.max(...sizes));
   const start = performance.now();
-  for (const [i, size] of sizes.entries())
+  for (const [i, size] of sizes.entries()) {
     await store.putIfAbsent(`${prefix}/${i}`, bytes.subarray(0, size), {});
+  }
   return performance.now() - start;
 }
 
@@ -99,8 +100,9 @@ export async function backlog(
   rounds: number,
 ): Promise<Row[]> {
   const rows: Row[] = [];
-  for (const situation of situations)
+  for (const situation of situations) {
     rows.push(await measureBacklog(situation, root, newBucket, bytes, rounds));
+  }
   return rows;
 }
 

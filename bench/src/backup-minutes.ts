@@ -12,7 +12,7 @@ import { encodeSnapshot } from "../../sidecar/src/log/format/snapshot.ts";
 import { backupKey } from "../../sidecar/src/replica/restore/backup-id.ts";
 import { openBackups } from "../../sidecar/src/replica/restore/backup-prefix.ts";
 import type { CreatedBackup } from "../../sidecar/src/tools/backup/create-backup.ts";
-import { usdOf } from "../../sidecar/src/tools/cli/requests-text.ts";
+import { estimatedCostUsd } from "../../sidecar/src/tools/cli/requests-text.ts";
 import { open } from "../../e2e/servers/stores.ts";
 import { BenchMember, METAMASTER } from "./bench-member.ts";
 import { median, type Row } from "./rows.ts";
@@ -50,14 +50,17 @@ export async function backupMinutes(
   createBucket: () => Promise<BucketConfig>,
   { bytes, runs, intervalMs }: MinutesSizes,
 ): Promise<Row[]> {
-  const [source, target] = [await createBucket(), await createBucket()];
+  const source = await createBucket();
+  const target = await createBucket();
   const member = await BenchMember.create("minutes", root, source, ["bootstrap: { type: Adopt }"]);
   const options = `--db=${member.database} --num=${Math.ceil(bytes / 4096)} ${TABLES}`;
   const fill = `${options} --benchmarks=fillseq,flush --value_size=4080 --disable_wal=1`;
   mkdirSync(member.database, { recursive: true });
   await promisify(execFile)("sh", ["-c", `db_bench ${fill} >/dev/null 2>&1`]);
-  const [main, backups] = [await StoreLink.start(source), await StoreLink.start(target)];
-  [main.delayMs, backups.delayMs] = [0, 0];
+  const main = await StoreLink.start(source);
+  const backups = await StoreLink.start(target);
+  main.delayMs = 0;
+  backups.delayMs = 0;
   const bucket = await open(target);
   const create = async (from = main.bucket, to = backups.bucket): Promise<Sample> => {
     const before = [main.traffic(), backups.traffic()] as const;
@@ -113,7 +116,8 @@ function since(before: Traffic, link: StoreLink): Counts {
  * table, and their tables have one byte. Returns the number of copies.
  */
 async function addEarlierBackups(bucket: Bucket): Promise<number> {
-  const [compression, { signal }] = [new ZstdCompression(), new AbortController()];
+  const compression = new ZstdCompression();
+  const { signal } = new AbortController();
   const store = await openBackups({ bucket, compression, location: undefined }, signal);
   const newest = await store!.load("latest", signal);
   const slots = [...Array(Math.min(KEPT.all, newest.position.slot)).keys()];
@@ -154,14 +158,16 @@ function rowsOf(all: readonly Sample[], hourly: Sample, earlier: number): Row[] 
   const samples = all.slice(1);
   const over = (of: (values: number[]) => number, store: "main" | "backups"): Counts => {
     const field = (name: keyof Counts): number => of(samples.map((each) => each[store][name]));
-    const [puts, gets] = [field("puts"), field("gets")];
+    const puts = field("puts");
+    const gets = field("gets");
     return { puts, gets, upBytes: field("upBytes"), downBytes: field("downBytes") };
   };
   const mean = (values: number[]): number => values.reduce((a, b) => a + b) / samples.length;
-  const [main, backups] = [over(mean, "main"), over(mean, "backups")];
+  const main = over(mean, "main");
+  const backups = over(mean, "backups");
   const monthly = (of: (counts: Counts) => number): number =>
     HOURS_PER_MONTH * (60 * of(backups) + of(hourly.backups));
-  const requests = monthly(usdOf) + HOURS_PER_MONTH * 60 * usdOf(main);
+  const requests = monthly(estimatedCostUsd) + HOURS_PER_MONTH * 60 * estimatedCostUsd(main);
   const transfer = monthly(({ upBytes, downBytes }) => ((upBytes + downBytes) / 1e9) * USD_PER_GB);
   const losses = samples.map(
     ({ endMs }, at) => (endMs - Date.parse(all[at]!.created.time!)) / 1000,

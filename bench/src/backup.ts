@@ -64,13 +64,15 @@ export async function backup(
     const bucket = JSON.stringify({ url: target.url, endpoint: target.endpoint });
     return run(member, ["backup", "create", `--set=backup.bucket=${bucket}`], residents);
   };
-  const [restoreMs, backupMs]: [number[], number[]] = [[], []];
+  const restoreMs: number[] = [];
+  const backupMs: number[] = [];
   for (let round = 0; round < rounds; round++) {
     if (round > 0) target = await createBucket();
     restoreMs.push(await restore());
     backupMs.push(await create());
   }
-  const [before, firstBytes] = [sizesIn(join(restored, "meta")), await storedBytes(target)];
+  const before = sizesIn(join(restored, "meta"));
+  const firstBytes = await storedBytes(target);
   const writes = Math.ceil(rows / 100);
   await write(
     member,

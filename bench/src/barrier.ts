@@ -42,14 +42,17 @@ async function measure(
 ): Promise<Times> {
   const member = await BenchMember.create(name, root, bucket, config);
   const store = await open(bucket);
-  const [puts, one, many]: [number[], number[], number[]] = [[], [], []];
+  const puts: number[] = [];
+  const one: number[] = [];
+  const many: number[] = [];
   try {
     const load = await LoadGenerator.create(member.directory);
     member.start(...load.command(member.database, ...flags));
     await load.write(THREADS, 10 * THREADS);
     for (let round = 0; round < ROUNDS; round++) {
-      for (let i = 0; i < total / ROUNDS; i++)
+      for (let i = 0; i < total / ROUNDS; i++) {
         puts.push(await timed(() => put(store, `peer/${round}-${i}`, localWrite)));
+      }
       one.push(...(await load.write(1, total / ROUNDS)));
       many.push(...(await load.write(THREADS, (total / ROUNDS) * 10)));
     }
@@ -72,12 +75,10 @@ export async function barrier(root: string, bucket: BucketConfig, total: number)
 }
 
 function row(who: string, times: readonly number[], puts: readonly number[], bound: number): Row {
-  const [p50, p99, put50, put99] = [
-    quantile(times, 0.5),
-    quantile(times, 0.99),
-    quantile(puts, 0.5),
-    quantile(puts, 0.99),
-  ];
+  const p50 = quantile(times, 0.5);
+  const p99 = quantile(times, 0.99);
+  const put50 = quantile(puts, 0.5);
+  const put99 = quantile(puts, 0.99);
   return {
     what: `barrier p50 / p99, ${who}`,
     against: `one upload of the same size (p50 ${put50.toFixed(1)} ms, p99 ${put99.toFixed(1)} ms)`,
@@ -102,8 +103,10 @@ export async function synced(root: string, bucket: BucketConfig, total: number):
   };
   const { puts, one, many } = await measure(subject, root, bucket, total);
   closeSync(file);
-  const [p50, put50] = [quantile(one, 0.5), quantile(puts, 0.5)];
-  const [oneRate, manyRate] = [1000 / mean(one), (1000 * THREADS) / mean(many)];
+  const p50 = quantile(one, 0.5);
+  const put50 = quantile(puts, 0.5);
+  const oneRate = 1000 / mean(one);
+  const manyRate = (1000 * THREADS) / mean(many);
   return [
     {
       what: "synced write with OnSync, p50, 1 thread",
@@ -142,8 +145,10 @@ export async function shards(
           total,
         ),
     );
-  const [single, many] = [await timesOf(1), await timesOf(count)];
-  const [base, p50] = [quantile(single.one, 0.5), quantile(many.one, 0.5)];
+  const single = await timesOf(1);
+  const many = await timesOf(count);
+  const base = quantile(single.one, 0.5);
+  const p50 = quantile(many.one, 0.5);
   return [
     {
       what: `barrier p50 with ${count} databases, puts take ${DISTANT_MS} ms longer`,
@@ -164,7 +169,8 @@ export async function slowPuts(root: string, bucket: BucketConfig, total: number
     measure({ name: "slow-puts" }, root, distant, total),
   );
   // The 99th percentile itself may lie on either side of the step.
-  const [barriers, plain] = [slowest(times.one), slowest(times.puts)];
+  const barriers = slowest(times.one);
+  const plain = slowest(times.puts);
   return [
     {
       what: "slowest 1 % of barriers, if 1 % of puts take ten times as long",

@@ -173,8 +173,9 @@ export class BenchMember {
       headers,
       signal,
     });
-    if (!answer.ok)
+    if (!answer.ok) {
       throw new Error(`The ${operation} failed: ${answer.status} ${await answer.text()}`);
+    }
   }
 
   async kill(): Promise<void> {
@@ -208,8 +209,9 @@ export function metamaster(args: readonly string[], cwd: string): Promise<void> 
       cwd,
     });
     let output = "";
-    for (const stream of [child.stdout, child.stderr])
+    for (const stream of [child.stdout, child.stderr]) {
       stream.on("data", (chunk: Buffer) => (output = (output + chunk.toString()).slice(-4000)));
+    }
     child.once("close", (code) =>
       code === 0
         ? resolve()

@@ -75,7 +75,9 @@ export async function changedRows(root: string, count: number, rounds: number): 
   }
   const wal = readdirSync(member.database).findLast((name) => name.endsWith(".log"));
   const dump = ["ldb", "dump_wal", `--walfile=${member.database}/${wal}`, "--print_value"];
-  const [ldb, json, key]: [Pass[], Pass[], Pass[]] = [[], [], []];
+  const ldb: Pass[] = [];
+  const json: Pass[] = [];
+  const key: Pass[] = [];
   for (let round = 0; round < rounds; round++) {
     ldb.push(await countLines(...dump));
     json.push(await changes(member, "-o", "json"));

@@ -49,7 +49,8 @@ export async function checkpoint(
     member.start("sh", "-c", `(${script.join("\n")}) > out 2>&1`);
     await until("the database is filled", () => existsSync(mark("filled")), { timeoutMs: 600_000 });
     await member.checkpoint();
-    const [tablesBefore, storedBefore] = [tables(member.database), await stored()];
+    const tablesBefore = tables(member.database);
+    const storedBefore = await stored();
     writeFileSync(mark("go"), "");
     await until("one percent is changed", () => existsSync(mark("changed")), {
       timeoutMs: 600_000,

@@ -67,7 +67,8 @@ function putAll(bucket: Bucket, keys: readonly string[], parallel: number): Prom
 async function collect(bucket: Bucket, direct: Bucket, entries: number): Promise<void> {
   const { clock } = openSystem();
   const logger = { debug: quiet, info: quiet, warn: loud, error: loud };
-  const [slot, throughSlot] = [entries, entries - 1];
+  const slot = entries;
+  const throughSlot = entries - 1;
   const image = {
     ...EMPTY_IMAGE,
     position: { slot, chain: "" },

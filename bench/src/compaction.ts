@@ -93,7 +93,8 @@ export async function compaction(
   const folder = mkdtempSync(join(root, "compaction-"));
   const [first, second] = await createMembers(folder, bucket, sizes);
   const writer = new Writer(() => [first.masterUrl, second.masterUrl], WRITE_INTERVAL_MS);
-  const [rows, failures]: [Row[], string[]] = [[], []];
+  const rows: Row[] = [];
+  const failures: string[] = [];
   try {
     await first.fill(sizes);
     first.start();
@@ -111,8 +112,9 @@ export async function compaction(
         new Set(writer.acknowledged),
       );
       const lost = [...missing, ...wrong];
-      if (lost.length > 0)
+      if (lost.length > 0) {
         failures.push(`${event.what}: ${lost.length} rows are lost: ${lost.slice(0, 20).join()}`);
+      }
     }
   } finally {
     await Promise.all([writer.stop(), first.end(), second.end()]);

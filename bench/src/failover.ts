@@ -15,8 +15,9 @@ async function primaryOf(
   return until("a primary", async () => {
     for (const member of members) {
       const status = await member.status();
-      if (status?.role === "Primary" && status.epoch > epoch)
+      if (status?.role === "Primary" && status.epoch > epoch) {
         return { member, epoch: status.epoch };
+      }
     }
     return undefined;
   });
@@ -39,10 +40,13 @@ export async function failover(root: string, rounds: number): Promise<Row[]> {
   mkdirSync(bucket, { recursive: true });
   const members: BenchMember[] = [];
   const more = ["failover:", `  leaseDuration: ${LEASE_MS}ms`];
-  for (const name of ["alpha", "beta", "gamma"])
+  for (const name of ["alpha", "beta", "gamma"]) {
     members.push(await BenchMember.create(name, root, { url: `file://${bucket}` }, more));
+  }
   const writer = new Writer(() => members.map(({ masterUrl }) => masterUrl));
-  const [kills, switches, memory]: [number[], number[], number[]] = [[], [], []];
+  const kills: number[] = [];
+  const switches: number[] = [];
+  const memory: number[] = [];
   const undos: number[] = [];
   try {
     for (const member of members) member.startKeyValueMaster();
@@ -99,7 +103,9 @@ export async function failover(root: string, rounds: number): Promise<Row[]> {
 }
 
 function pauseRows(kills: number[], switches: number[], undos: number[]): Row[] {
-  const [killed, switched, undone] = [median(kills), median(switches), median(undos)];
+  const killed = median(kills);
+  const switched = median(switches);
+  const undone = median(undos);
   return [
     {
       what: "writes interrupted by a killed primary, lease 3 s",

@@ -63,7 +63,8 @@ async function measure(cluster: Cluster, { sample, old, recent }: HistorySizes):
   primary.startKeyValueMaster();
   await primary.role("Primary");
   await until("the master answers", async () => (await tryPut(primary.masterUrl, "a", "")) === 200);
-  const [, startMs] = [await catchUp(away, primary), await search()];
+  await catchUp(away, primary);
+  const startMs = await search();
   await writeUpTo(sample);
   mkdirSync(join(folder, "segments"), { recursive: true });
   renameSync(join(folder, "segments"), join(folder, "..", "segments"));

@@ -105,8 +105,9 @@ class HotCluster {
   async rollOut(): Promise<void> {
     const primary = await this.settledPrimary();
     for (const member of [...this.members.filter((each) => each !== primary), primary]) {
-      if (member === primary)
+      if (member === primary) {
         await metamaster(["switchover", "--config", member.config], member.directory);
+      }
       await member.stop();
       this.start(member);
       await this.settledPrimary();

@@ -28,7 +28,9 @@ export async function loadWhile(
 ): Promise<LoadResult> {
   const agent = new Agent({ keepAlive: true, maxSockets: clients });
   const over = new AbortController();
-  let [server, writes, pauseMs] = [0, 0, 0];
+  let server = 0;
+  let writes = 0;
+  let pauseMs = 0;
   const startMs = performance.now();
   let lastMs = startMs;
   const client = async (): Promise<void> => {

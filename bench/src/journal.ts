@@ -25,13 +25,16 @@ export async function journal(
 ): Promise<Row[]> {
   const link = await StoreLink.start(bucket);
   const member = await BenchMember.create("journal", root, link.bucket, ["durability: OnSync"]);
-  const [file, port] = [join(member.directory, "data/journal"), await freePort()];
+  const file = join(member.directory, "data/journal");
+  const port = await freePort();
   const write = (offset: number): Promise<Response> => fetch(`http://127.0.0.1:${port}/${offset}`);
   const measure = async (what: string, offsetOf: (index: number) => number): Promise<Row> => {
-    const [read, { upBytes }] = [readBytesOf(member), link.traffic()];
+    const read = readBytesOf(member);
+    const { upBytes } = link.traffic();
     const times = [];
-    for (let index = 0; index < writes; index++)
+    for (let index = 0; index < writes; index++) {
       times.push(await timed(() => write(offsetOf(index))));
+    }
     const each = (readBytesOf(member) - read) / writes;
     const uploaded = (link.traffic().upBytes - upBytes) / writes;
     const state = await stateOf(member, () => write(offsetOf(writes - 1)));

@@ -129,7 +129,8 @@ export function manyTables(root: string, bucket: BucketConfig, count: number): P
   const measure = async ({ primary, standby, load }: Pair): Promise<Row[]> => {
     const tables = readdirSync(primary.database).filter((name) => name.endsWith(".sst")).length;
     if (tables < count * 0.9) throw new Error(`The database has only ${tables} tables.`);
-    const [adopted, before] = [primary.usage(), standby.usage()];
+    const adopted = primary.usage();
+    const before = standby.usage();
     await primary.stop();
     await load.write(1, 1);
     const cpuSeconds = standby.usage().cpuSeconds - before.cpuSeconds;

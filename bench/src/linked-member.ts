@@ -45,7 +45,8 @@ export class LinkedMember {
     settings: readonly string[],
   ): Promise<LinkedMember> {
     const program = await benchProgram("compacting", "compacting-master");
-    const [link, port] = [await StoreLink.start(bucket), await freePort()];
+    const link = await StoreLink.start(bucket);
+    const port = await freePort();
     const more = [`health: { tcp: "127.0.0.1:${port}" }`, ...settings];
     const member = await BenchMember.create(name, root, link.bucket, more);
     return new LinkedMember(member, link, { program, port, tableBytes });

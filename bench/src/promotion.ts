@@ -40,9 +40,11 @@ export async function promotion(
     const handoverMs = load.startedAtMs - stoppedAtMs;
     const aloneMs = await firstRowAlone(first);
     const puts: number[] = [];
-    for (let i = 0; i < 20; i++)
+    for (let i = 0; i < 20; i++) {
       puts.push(await timed(() => store.putIfAbsent(`peer/${i}`, randomBytes(600), {})));
-    const [ourMs, putMs] = [load.firstMs, median(puts)];
+    }
+    const ourMs = load.firstMs;
+    const putMs = median(puts);
     return [
       {
         what: `first durable row after a promotion, with ${walBytes >> 20} MiB of WAL to replay`,

@@ -26,7 +26,8 @@ export async function raft(
   );
   const etcd = await withEtcd(root, use);
   const rates = CLIENTS.map((clients, index): Row => {
-    const [our, their] = [ours.rates[index] ?? Number.NaN, etcd.rates[index] ?? Number.NaN];
+    const our = ours.rates[index] ?? Number.NaN;
+    const their = etcd.rates[index] ?? Number.NaN;
     return {
       what: `durable rows a second, ${clients} ${clients === 1 ? "client" : "clients"}`,
       against: `etcd with three nodes (${their.toFixed(0)})`,
@@ -36,7 +37,8 @@ export async function raft(
       figures: { our, their },
     };
   });
-  const [ourPause, theirPause] = [median(ours.pauses), median(etcd.pauses)];
+  const ourPause = median(ours.pauses);
+  const theirPause = median(etcd.pauses);
   const interrupted: Row = {
     what: `writes interrupted by SIGKILL, lease ${LEASE_MS / 1000} s`,
     against: `etcd with three nodes (${(theirPause / 1000).toFixed(2)} s)`,
@@ -61,8 +63,9 @@ async function measure(
 ): Promise<Measured> {
   const rates: number[] = [];
   await loadWhile(servers, 8, next, () => sleep(2000));
-  for (const clients of CLIENTS)
+  for (const clients of CLIENTS) {
     rates.push((await loadWhile(servers, clients, next, () => sleep(seconds * 1000))).perSecond);
+  }
   const pauses: number[] = [];
   for (let round = 0; round < rounds; round++) {
     const { pauseMs } = await loadWhile(servers, 1, next, async () => {

@@ -14,7 +14,9 @@ const REJOIN_MS_MAX = 5000;
 export async function rejoin(root: string, bucket: BenchBucket, seconds: number): Promise<Row[]> {
   const create = (name: string): Promise<BenchMember> =>
     BenchMember.create(`rejoin-${name}`, root, bucket, ["failover:", "  leaseDuration: 3s"]);
-  const [old, next, empty] = [await create("old"), await create("next"), await create("empty")];
+  const old = await create("old");
+  const next = await create("next");
+  const empty = await create("empty");
   try {
     old.startKeyValueMaster();
     await old.role("Primary");

@@ -38,8 +38,9 @@ export async function withMembers<T>(
 ): Promise<T> {
   const folder = mkdtempSync(join(root, "members-"));
   const members: BenchMember[] = [];
-  for (const name of ["one", "two", "three"])
+  for (const name of ["one", "two", "three"]) {
     members.push(await BenchMember.create(name, folder, bucket, settings(name)));
+  }
   const leader = async (): Promise<Leader> => {
     const primary = await until("a primary and two standbys", () => settledPrimary(members), {
       timeoutMs: 120_000,
@@ -80,9 +81,11 @@ const threeUrls = (): Promise<string[]> =>
 /** Three nodes with etcd's default settings. */
 export async function withEtcd<T>(root: string, use: (subject: Subject) => Promise<T>): Promise<T> {
   const { kube } = await buildPrograms(["kube"], (line) => console.log(line));
-  const [servers, peers] = [await threeUrls(), await threeUrls()];
+  const servers = await threeUrls();
+  const peers = await threeUrls();
   const start = (index: number): Promise<GuardedProcess> => {
-    const [client = "", peer = ""] = [servers[index], peers[index]];
+    const client = servers[index] ?? "";
+    const peer = peers[index] ?? "";
     const folder = join(root, `etcd-${index}`);
     const options = flags({
       name: `node${index}`,
@@ -102,9 +105,11 @@ export async function withEtcd<T>(root: string, use: (subject: Subject) => Promi
       const statuses = await Promise.all(servers.map(etcdStatus));
       const [id, ...others] = new Set(statuses.map((status) => status?.leader));
       const index = statuses.findIndex((status) => status?.header.member_id === id);
-      const [node, url] = [nodes[index], servers[index]];
-      if (id === undefined || others.length > 0 || node === undefined || url === undefined)
+      const node = nodes[index];
+      const url = servers[index];
+      if (id === undefined || others.length > 0 || node === undefined || url === undefined) {
         return undefined;
+      }
       const restart = async (): Promise<void> => void (nodes[index] = await start(index));
       return {
         url,

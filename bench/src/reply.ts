@@ -15,18 +15,21 @@ const VALUE = randomBytes(300).toString("hex");
 
 /** `durability: OnReply`: what a client of the proxy waits for. */
 export async function reply(root: string, bucket: BucketConfig, total: number): Promise<Row[]> {
-  const [listen, port] = [`127.0.0.1:${await freePort()}`, await freePort()];
+  const listen = `127.0.0.1:${await freePort()}`;
+  const port = await freePort();
   const proxy = ["proxy:", `  - listen: ${listen}`, `    master: 127.0.0.1:${port}`];
   const member = await BenchMember.create("reply", root, bucket, ["durability: OnReply", ...proxy]);
   const store = await open(bucket);
   const agent = new Agent({ keepAlive: true });
   const call = async (server: string, request: WriteRequest): Promise<void> => {
-    if (!(await isAcknowledged(agent, server, request)))
+    if (!(await isAcknowledged(agent, server, request))) {
       throw new Error(`${server} refused a request`);
+    }
   };
   const write = { method: "PUT", path: "/kv/row", body: VALUE } as const;
   const read = { method: "GET", path: "/kv/row", body: "" } as const;
-  const [direct, proxied] = [`http://127.0.0.1:${port}`, `http://${listen}`];
+  const direct = `http://127.0.0.1:${port}`;
+  const proxied = `http://${listen}`;
   const times: Record<"puts" | "writes" | "directWrites" | "direct" | "reads" | "bare", number[]> =
     {
       puts: [],
@@ -90,7 +93,8 @@ function row(
   baseline: readonly number[],
   bound?: number,
 ): Row {
-  const [ours, base] = [median(times), median(baseline)];
+  const ours = median(times);
+  const base = median(baseline);
   return {
     what: `${what}, p50`,
     against: `${against} (${base.toFixed(2)} ms)`,

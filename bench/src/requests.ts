@@ -1,7 +1,7 @@
 import { Agent } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
-import { usdOf } from "../../sidecar/src/tools/cli/requests-text.ts";
+import { estimatedCostUsd } from "../../sidecar/src/tools/cli/requests-text.ts";
 import { isAcknowledged } from "./http-load.ts";
 import { withMembers, type Subject } from "./replicated-subjects.ts";
 import type { Row } from "./rows.ts";
@@ -62,15 +62,18 @@ async function sample(
   const { url } = await leader();
   const agent = new Agent({ keepAlive: true });
   const startMs = performance.now();
-  let [due, waiting, writes] = [0, 0, 0];
+  let due = 0;
+  let waiting = 0;
+  let writes = 0;
   const write = async (): Promise<void> => {
     waiting++;
     if (await isAcknowledged(agent, url, next())) writes++;
     waiting--;
   };
   const timer = setInterval(() => {
-    for (; due < (rate * (performance.now() - startMs)) / 1000; due++)
+    for (; due < (rate * (performance.now() - startMs)) / 1000; due++) {
       if (waiting < CLIENTS) void write();
+    }
   }, 1);
   const counts = (): Record<"ms" | "writes" | "puts" | "gets", number> => {
     const { PUT = 0, POST = 0, LIST = 0, GET = 0, HEAD = 0 } = link.traffic().requests;
@@ -84,8 +87,9 @@ async function sample(
     if (rate > 0 && writes === 0) throw new Error("No write was acknowledged.");
     const perSecond = (name: keyof typeof after): number =>
       (1000 * (after[name] - before[name])) / (after.ms - before.ms);
-    const [puts, gets] = [perSecond("puts"), perSecond("gets")];
-    const usd = usdOf({ puts: puts * MONTH_SECONDS, gets: gets * MONTH_SECONDS });
+    const puts = perSecond("puts");
+    const gets = perSecond("gets");
+    const usd = estimatedCostUsd({ puts: puts * MONTH_SECONDS, gets: gets * MONTH_SECONDS });
     return { rate, writes: perSecond("writes"), puts, gets, usd };
   } finally {
     clearInterval(timer);

@@ -34,8 +34,9 @@ async function plainGet(
     for (let range = ranges[next++]; range !== undefined; range = ranges[next++]) {
       const { i, key, offset, length } = range;
       const bytes = await bucket.get(key, { maxBytes: length, range: { offset, length } });
-      if (bytes?.length !== length)
+      if (bytes?.length !== length) {
         throw new Error(`${key}: ${bytes?.length} bytes instead of ${length}`);
+      }
       await files[i]?.write(bytes, 0, length, offset);
     }
   };
@@ -64,7 +65,8 @@ export async function restore(
   await member.checkpoint();
   await member.stop();
   const store = await open(bucket);
-  const [plain, ours]: [number[], number[]] = [[], []];
+  const plain: number[] = [];
+  const ours: number[] = [];
   let total = 0;
   try {
     const list = await listAll(store, "tables/");

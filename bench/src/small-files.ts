@@ -62,13 +62,15 @@ async function measure(
   try {
     member.start(...load.command(member.database));
     await load.write(1, 1);
-    for (let index = 0; index < files; index++)
+    for (let index = 0; index < files; index++) {
       writeFileSync(join(member.directory, `data/page.${index}`), randomBytes(FILE_BYTES));
+    }
     // Until the files are in the log, and V8 has compiled the path of a write.
     await load.write(1, writes);
     const before = member.usage();
-    for (let index = 0; index < writes; index++)
+    for (let index = 0; index < writes; index++) {
       await Promise.all([load.write(1, 1), sleep(WRITE_EVERY_MS)]);
+    }
     const { cpuSeconds, peakBytes } = member.usage();
     return { cpuMs: (1000 * (cpuSeconds - before.cpuSeconds)) / writes, peakBytes };
   } finally {

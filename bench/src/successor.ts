@@ -86,7 +86,8 @@ async function rateRows(
   await load(etcd, 4, () => sleep(roundMs));
   const rows: Row[] = [];
   for (const [clients, goal] of RATE_GOALS) {
-    const [our, their]: [number[], number[]] = [[], []];
+    const our: number[] = [];
+    const their: number[] = [];
     let putsUnderLoad = 0;
     const counting = async (): Promise<void> => {
       const before = puts();

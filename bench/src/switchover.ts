@@ -22,7 +22,8 @@ export async function switchover(
   const folder = mkdtempSync(join(root, "switchover-"));
   const [first, second] = await createMembers(folder, bucket, { ...sizes, detectionMs: 5000 });
   const writer = new Writer(() => [first.masterUrl, second.masterUrl], WRITE_INTERVAL_MS);
-  const [withoutMs, withMs]: [number[], number[]] = [[], []];
+  const withoutMs: number[] = [];
+  const withMs: number[] = [];
   let scene = { primary: first, standby: second, writer };
   const measure = async (): Promise<number> => {
     await prepare(scene, {});

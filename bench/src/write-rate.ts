@@ -67,8 +67,9 @@ async function shipped(root: string, sync: boolean, seconds: number): Promise<Sh
     };
     const end = performance.now() + (seconds + 120) * 1000;
     while (opsPerSecond(read()) === undefined) {
-      if (performance.now() > end)
+      if (performance.now() > end) {
         throw new Error(`db_bench did not finish: ${read().slice(-500)}`);
+      }
       const status = await member.status();
       if (status?.ship !== undefined) lags.push(status.ship.durableLagSeconds);
       if (status !== undefined) residents.push(residentBytes(status.pid));
@@ -116,7 +117,8 @@ export async function writeRate(root: string, rounds: number, seconds: number): 
   const rows: Row[] = [];
   for (const sync of [false, true]) {
     const ratios: number[] = [];
-    const [without, withSidecar]: [number[], number[]] = [[], []];
+    const without: number[] = [];
+    const withSidecar: number[] = [];
     for (let round = 0; round < rounds; round++) {
       const base = await alone(root, sync, seconds);
       const { ops } = await shipped(root, sync, seconds);
@@ -139,7 +141,8 @@ export async function writeRate(root: string, rounds: number, seconds: number): 
 export async function lagAndMemory(root: string, seconds: number): Promise<Row[]> {
   const { lags, residents } = await shipped(root, false, seconds);
   const half = Math.floor(lags.length / 2);
-  const [early, late] = [Math.max(...lags.slice(0, half)), Math.max(...lags.slice(half))];
+  const early = Math.max(...lags.slice(0, half));
+  const late = Math.max(...lags.slice(half));
   const worst = Math.max(early, late);
   return [
     {

@@ -1,4 +1,4 @@
-# helm checks every value against values.schema.json.
+# The settings of the operator's chart. Helm checks every value against values.schema.json.
 
 image:
   # The image of the operator and of the sidecars. To build it yourself: docker build -t metamaster:0.2.0 .
@@ -8,29 +8,31 @@ image:
   # A digest such as sha256:... If set, tag is ignored.
   digest: ""
   pullPolicy: IfNotPresent
-# Members, backups and drills get them too. Create Secrets with these names in their namespaces.
+# The Secrets for pulling the image. The pods of members, backups and drills use the same names,
+# so also create these Secrets in each namespace that has a MetaMasterCluster.
 imagePullSecrets: []
 
 # The image of the sidecars, unless a MetaMasterCluster sets spec.sidecar.image. Defaults to the operator's image.
-# A new value doesn't restart members: they get it when their pods are next replaced.
+# A new value doesn't restart members. They get the new image when their pods are next replaced.
 sidecarImage: ""
 
 # Manage a single namespace. By default the operator manages all namespaces.
-# With a single namespace the operator can't read nodes. A failover after the loss of a node then waits for the whole
-# lease, and draining a node doesn't move the primary beforehand.
+# With a single namespace, neither the operator nor the members can read nodes. The operator then notices a failed
+# node later, and doesn't switch over before a node drain. Without a successor, some failovers also take longer.
 watchNamespace: ""
 
 crds:
   # Install the CustomResourceDefinition and upgrade it with the chart.
-  # Uninstalling the chart keeps it, together with all MetaMasterClusters and their data.
+  # Uninstalling the chart keeps the definition, all MetaMasterClusters and their data.
   install: true
 
-# One replica is active, the others are on standby. Failover of your clusters doesn't depend on the operator.
+# The number of operator pods. One is active, and the others wait to replace it.
+# Failover of your clusters doesn't depend on the operator.
 replicas: 2
 # debug, info, warn or error.
 logLevel: info
-# Enough for about 1,000 MetaMasterClusters and 5,000 nodes. Raise the memory limit before the metric
-# metamaster_operator_cache_used_ratio reaches 1.
+# The operator's resources. The defaults are enough for about 1,000 MetaMasterClusters and 5,000 nodes.
+# Raise the memory limit before the metric metamaster_operator_cache_used_ratio reaches 1.
 resources:
   requests:
     cpu: 50m
@@ -54,8 +56,8 @@ extraEnv: []
 podDisruptionBudget:
   enabled: true
 
-# Limits who can connect to the operator and to the sidecars: port 8400 serves status and metrics, and
-# port 8399 is for other members.
+# NetworkPolicies that limit who can connect to the operator and to the sidecars. A sidecar serves its
+# status and metrics on port 8400, and accepts connections from other members on port 8399.
 networkPolicy:
   enabled: false
   # The namespaces with MetaMasterClusters. Defaults to watchNamespace.
@@ -66,7 +68,7 @@ networkPolicy:
 
 tls:
   # A Secret in the release's namespace with tls.crt, tls.key and ca.crt. The operator and
-  # Prometheus use this client certificate to read members that set spec.sidecar.tls.
+  # Prometheus use this client certificate to connect to the members of clusters that set spec.sidecar.tls.
   secretName: ""
 
 serviceAccount:
@@ -80,11 +82,14 @@ rbac:
   # Let users with the ClusterRoles view, edit and admin read or manage MetaMasterClusters.
   aggregate: true
 
-# A ValidatingAdmissionPolicy that limits what the operator's ServiceAccount can write. SECURITY.md says what it prevents.
-# Two more refuse changes to a cluster's StatefulSet and old manifests of its Services, in all namespaces.
+# Installs three ValidatingAdmissionPolicies. The last two apply in all namespaces.
+# - One limits what the operator's ServiceAccount can write. SECURITY.md says what it prevents.
+# - One rejects your changes to a cluster's StatefulSet, because the operator would undo them.
+# - One rejects Service manifests from before an adoption, because they could route clients around the sidecar.
 admissionPolicy:
   enabled: true
-  # The operator may write only to namespaces with all of these labels. By default it may write to all but kube-*.
+  # The operator may write only to namespaces with all of these labels.
+  # By default it may write to every namespace whose name doesn't start with kube-.
   namespaceLabels: {}
 
 # podMonitor and prometheusRule need the Prometheus operator.

@@ -1,5 +1,6 @@
-// All words of the status that a person on call must know. Alerts and scripts depend on them. Two
-// failures that call for the same action share a reason, and the message has the detail.
+// The vocabulary of the resource's status, which a person on call must know: conditions, phases and
+// reasons. Alerts and scripts depend on these names. Two failures that call for the same action
+// share a reason, and the condition's message gives the details.
 
 /** What each condition says when it is `True`. */
 export const conditionMeanings = {
@@ -9,21 +10,24 @@ export const conditionMeanings = {
   BucketReachable: "The primary can use the bucket. Without a primary, a standby can read it.",
   AcknowledgedWritesDurable:
     "`OnSync` or `OnReply` protects the master's writes, or it calls the barrier.",
-  Progressing: "A change is in progress, or waits.",
+  Progressing: "A change is in progress, or is waiting to continue.",
   Degraded: "The spec is not applied, or a member or its node has a problem.",
   Spread: "No two members share a node, and one is in the preferred zone.",
   SuccessorReady: "The primary has a successor on another node, and `barrier.waitFor` is in force.",
-  BackupsHealthy: "The last backup has succeeded in time, and no drill fails. Only with `backup`.",
+  BackupsHealthy:
+    "The last backup has succeeded in time, and no drill is failing. Present only if `spec.backup` is set.",
 } as const;
+/** The name of a condition, such as `Ready`. */
 export type ConditionType = keyof typeof conditionMeanings;
+/** The names of all conditions in `conditionMeanings`. */
 export const conditionTypes = keysOf(conditionMeanings);
 
-/** The values of the column STATUS. */
+/** The meaning of each value of `status.phase`, which `kubectl get` shows in the column STATUS. */
 export const phaseMeanings = {
-  Healthy: "Clients can write, and a failover is prepared.",
+  Healthy: "Clients can write, and the cluster is ready for a failover.",
   Starting: "The cluster is new, and not all members have been ready yet.",
   Updating: "A change is in progress.",
-  SwitchingOver: "The primary changes as planned.",
+  SwitchingOver: "A planned change of the primary is in progress.",
   RecentFailover: "Clients can write again after a failover.",
   WaitingForUser: "Clients can write, but a change waits for you.",
   SpecNotApplied: "The cluster doesn't follow its spec.",
@@ -36,28 +40,31 @@ export const phaseMeanings = {
   BucketFailing: "The bucket can't be used, so new writes are not durable.",
   NotServing: "There is a primary, but clients don't reach its master.",
   NoPrimary: "Clients can't write, because there is no primary.",
-  WaitingForTails: "Clients can't write until one of two members is back.",
+  WaitingForTails:
+    "Clients can't write until the lost primary or its successor returns with its volume.",
   HistoryLost: "Clients can't write, because the bucket no longer holds the cluster.",
   LedElsewhere: "The members follow a primary in another namespace or Kubernetes cluster.",
   Unknown: "The operator can't tell whether clients can write.",
-  ScaledToZero: "The members stop or have stopped, as the spec asks.",
+  ScaledToZero: "The members are stopping or have stopped, because `replicas` is 0.",
   Deleting: "The resource is being deleted.",
 } as const;
+/** A value of `status.phase`. */
 export type Phase = keyof typeof phaseMeanings;
 
 interface ReasonRow {
-  /** The conditions that can have the reason. A failure belongs to one. */
+  /** The conditions that can have this reason. A reason that reports a failure has only one. */
   readonly of: readonly ConditionType[];
-  /** Without one, the reason doesn't change STATUS. */
+  /** The value of STATUS for this reason. If unset, the reason doesn't affect STATUS. */
   readonly phase?: Phase;
   readonly meaning: string;
-  /** Links start at docs/reference/. */
+  /** What the user should do, in Markdown. Links are relative to docs/reference/. */
   readonly action: string;
 }
 
+/** Returns a Markdown sentence that links to the runbook of an alert. */
 const runbook = (alert: string): string => `Follow [${alert}](../runbooks/${alert}.md).`;
 
-/** The worst first: STATUS is the phase of the first reason that a condition has. */
+/** All reasons, the worst first. STATUS is the phase of the first reason that any condition has. */
 const reasons = {
   Deleting: {
     of: ["Progressing"],
@@ -75,7 +82,7 @@ const reasons = {
     of: ["Degraded"],
     phase: "Unknown",
     meaning: "The operator doesn't manage the cluster, because its objects are too large.",
-    action: "Shrink or delete the objects that the message names.",
+    action: "Shrink or delete the objects mentioned in the message.",
   },
   BucketFailing: {
     of: ["BucketReachable"],
@@ -87,7 +94,7 @@ const reasons = {
     of: ["Ready"],
     phase: "HistoryLost",
     meaning:
-      "The prefix holds no cluster, but the backups, the Lease or a volume show an earlier one.",
+      "The prefix holds no cluster, but the backups, the Lease or a volume show that one existed.",
     action:
       "Check `bucket`. If it is right, [recover](../operations/recovery.md) as the message says.",
   },
@@ -100,7 +107,8 @@ const reasons = {
   WaitingForTails: {
     of: ["Ready"],
     phase: "WaitingForTails",
-    meaning: "Only the volumes of two lost members may have the last acknowledged writes.",
+    meaning:
+      "The primary and its successor are both lost, and the last acknowledged writes may exist only on their volumes.",
     action: runbook("MetaMasterWaitingForTails"),
   },
   NoPrimary: {
@@ -120,14 +128,14 @@ const reasons = {
     ],
     phase: "Unknown",
     meaning:
-      "The condition is `Unknown` for lack of evidence. Only that of `Ready` changes STATUS.",
-    action: "If it lasts, check what the message names.",
+      "The condition is `Unknown`, because the operator lacks the information. This changes STATUS only if the condition is `Ready`.",
+    action: "If it persists, check what the message points to.",
   },
   MasterNotReady: {
     of: ["Ready"],
     phase: "NotServing",
     meaning:
-      "The primary's master doesn't run, listen, accept or pass its checks, or its disk fails.",
+      "The primary's master is not running, not listening, not accepting connections or not passing its checks, or its disk is failing.",
     action: "Correct the template, or switch over to another member.",
   },
   ServiceMisrouted: {
@@ -140,13 +148,13 @@ const reasons = {
     of: ["Ready"],
     phase: "WritesNotDurable",
     meaning:
-      "Writes don't reach the bucket. `Ready` is `False` if they wait for it, else `Unknown`.",
+      "Writes don't reach the bucket. `Ready` is `False` if writes wait for the bucket, and `Unknown` otherwise.",
     action: runbook("MetaMasterWritesNotDurable"),
   },
   WritesUnprotected: {
     of: ["AcknowledgedWritesDurable"],
     phase: "WritesUnprotected",
-    meaning: "`durability` is `OnSync` or `OnReply`, but it is not in force.",
+    meaning: "`durability` is `OnSync` or `OnReply`, but it doesn't protect the master's writes.",
     action: runbook("MetaMasterWritesUnprotected"),
   },
   MemberHalted: {
@@ -165,7 +173,7 @@ const reasons = {
     of: ["Degraded"],
     phase: "SpecNotApplied",
     meaning: "The spec is invalid, an object is rejected, or a Service leads to a closed port.",
-    action: "Correct the field or the object that the message names.",
+    action: "Correct the field or the object mentioned in the message.",
   },
   RolloutFailed: {
     of: ["Degraded"],
@@ -177,25 +185,25 @@ const reasons = {
     of: ["Degraded"],
     phase: "SpecNotApplied",
     meaning: "Kubernetes can't create a member's pod, or can't grow or change its volume.",
-    action: "Change the quota, policy or class that the message names.",
+    action: "Change the quota, policy or class mentioned in the message.",
   },
   MemberFailing: {
     of: ["Degraded"],
     phase: "MemberFailing",
     meaning: "A member reports an error, or its containers don't start or keep crashing.",
-    action: "Remove the cause that the message names.",
+    action: "Remove the cause mentioned in the message.",
   },
   MemberUnreachable: {
     of: ["Degraded"],
     phase: "MemberFailing",
     meaning: "A member runs as far as Kubernetes knows, but doesn't answer the operator.",
-    action: "Check the NetworkPolicy or the certificate that the message names.",
+    action: "Check the NetworkPolicy or the certificate mentioned in the message.",
   },
   OutOfMemory: {
     of: ["Degraded"],
     phase: "MemberFailing",
     meaning: "A container ran out of memory in the last hour.",
-    action: "Raise the limit that the message names.",
+    action: "Raise the limit mentioned in the message.",
   },
   StandbyLagging: {
     of: ["Replicating"],
@@ -206,14 +214,16 @@ const reasons = {
   DrainBlocked: {
     of: ["Progressing"],
     phase: "WaitingForUser",
-    meaning: "A drain waits, because no standby can take over, or an evicted one isn't back.",
-    action: "Give a standby a node that stays.",
+    meaning:
+      "A node drain is blocked, because no standby can take over, or an evicted standby has not returned yet.",
+    action: "Make sure that a standby can run on a node that is not being drained.",
   },
   ChangeBlocked: {
     of: ["Progressing"],
     phase: "WaitingForUser",
     meaning: "A pod or volume can't be replaced safely, or a switchover is refused or has failed.",
-    action: "Remove the obstacle that the message names. Only a failed switchover is not retried.",
+    action:
+      "Remove the obstacle mentioned in the message. The operator retries everything except a failed switchover.",
   },
   UpdatePaused: {
     of: ["Progressing"],
@@ -224,13 +234,14 @@ const reasons = {
   SwitchingOver: {
     of: ["Ready", "Progressing"],
     phase: "SwitchingOver",
-    meaning: "The primary changes as planned. After 30 s plus the start, that counts as an outage.",
+    meaning:
+      "A planned change of the primary is in progress. It counts as an outage if it takes longer than 30 s plus the master's startup time.",
     action: "Wait.",
   },
   Updating: {
     of: ["Progressing"],
     phase: "Updating",
-    meaning: "Pods are being added, removed or replaced, or volumes grow.",
+    meaning: "Pods are being added, removed or replaced, or volumes are being expanded.",
     action: "Wait, unless the message asks you to delete pods.",
   },
   StandbyMissing: {
@@ -243,7 +254,7 @@ const reasons = {
     of: ["SuccessorReady"],
     phase: "StandbyNotReady",
     meaning:
-      "Port 8399 is blocked, `waitFor: Standby` is not in force, or both tails share a zone.",
+      "Port 8399 is blocked, `waitFor: Standby` is not in force, or the primary and its successor keep their tails in the same zone.",
     action: runbook("MetaMasterSuccessorNotReady"),
   },
   Reloading: {
@@ -267,8 +278,9 @@ const reasons = {
   },
   NoSuccessor: {
     of: ["SuccessorReady"],
-    meaning: "The primary has no successor now, so a lost node costs a whole lease.",
-    action: "If it lasts, check the member that the message names.",
+    meaning:
+      "The primary has no successor now, so after the loss of its node a failover waits for the lease to expire.",
+    action: "If it persists, check the member mentioned in the message.",
   },
   PoorPlacement: {
     of: ["Spread"],
@@ -277,13 +289,13 @@ const reasons = {
   },
   Consequence: {
     of: conditionTypes,
-    meaning: "The status follows from a failure that another condition reports.",
-    action: "Read the condition that the message names.",
+    meaning: "This condition is affected by a failure that another condition reports.",
+    action: "Read the condition mentioned in the message.",
   },
   Disabled: {
     of: ["AcknowledgedWritesDurable", "SuccessorReady"],
     meaning:
-      "The spec has `durability: Async` and the master doesn't call the barrier. Or it has no `failover.detection`, or only one member.",
+      "For `AcknowledgedWritesDurable`: the spec has `durability: Async`, and the master doesn't call the barrier. For `SuccessorReady`: `failover.detection` is 0s, or there is only one member.",
     action: "None, if that is intended.",
   },
   AsExpected: {
@@ -292,6 +304,7 @@ const reasons = {
     action: "None.",
   },
 } as const satisfies Readonly<Record<string, ReasonRow>>;
+/** The reason of any condition. */
 export type Reason = keyof typeof reasons;
 
 /** The reasons that a condition can have. */
@@ -299,11 +312,13 @@ export type ReasonOf<T extends ConditionType> = {
   [R in Reason]: T extends (typeof reasons)[R]["of"][number] ? R : never;
 }[Reason];
 
+/** All reasons with their descriptions, the worst first. */
 export const reasonRows = keysOf(reasons).map((reason): readonly [Reason, ReasonRow] => [
   reason,
   reasons[reason],
 ]);
 
+/** Returns `Object.keys(table)` with the precise type of the keys. */
 function keysOf<K extends string>(table: Readonly<Record<K, unknown>>): readonly K[] {
   return Object.keys(table).filter((key): key is K => key in table);
 }

@@ -1,17 +1,26 @@
+/** The kind of the custom resource. */
 export const KIND = "MetaMasterCluster";
+/** The name of the resource in API paths. */
 export const PLURAL = "metamasterclusters";
+/** The abbreviation that kubectl accepts for the resource. */
 export const SHORT_NAME = "mmc";
-/** Leaves room for the suffixes of pods and Services, whose names are DNS labels of 63 characters. */
+/**
+ * The maximum length of a cluster's name. Pods and Services add suffixes to it, and their names are
+ * DNS labels of at most 63 characters.
+ */
 export const NAME_MAX = 40;
 
 /** Name of the sidecar's container, which the operator adds to every pod. */
 export const SIDECAR_CONTAINER = "metamaster";
 /** Name of the watchdog's container: it stops the master when the sidecar can't. */
 export const WATCHDOG_CONTAINER = "metamaster-watchdog";
-/** Name of each member's data volume. */
+/** Default name of each member's data volume. */
 export const DATA_VOLUME = "data";
+/** The maximum of `spec.replicas`. */
 export const MEMBERS_MAX = 99;
-/** Standbys connect to the primary's sidecar here, so that one can be its successor. */
+/**
+ * The port on which standbys connect to the primary's sidecar, so that one can be its successor.
+ */
 export const PEER_PORT = 8399;
 /** The sidecar's read-only HTTP API on the pod's address. */
 export const HTTP_PORT = 8400;
@@ -19,7 +28,7 @@ export const HTTP_PORT = 8400;
 export const LOCAL_HTTP_PORT = 8401;
 /** With `durability: OnReply`, clients reach the master's first TCP port through this one. */
 export const PROXY_PORT_FIRST = 8402;
-/** A label of the pod lists these ports, and a label has at most 63 characters. */
+/** How many ports the sidecar can proxy. A pod label lists them, and has at most 63 characters. */
 export const PROXIED_PORTS_MAX = 10;
-/** The sidecar's ports are those from `PEER_PORT` to this one. */
+/** The last port of the range that is reserved for the sidecar. The first is `PEER_PORT`. */
 export const SIDECAR_PORT_LAST = PROXY_PORT_FIRST + PROXIED_PORTS_MAX - 1;

@@ -5,6 +5,7 @@ import { spec } from "./spec.ts";
 import { status } from "./status.ts";
 import { structural, type Structural } from "./structural-schema.ts";
 
+/** The columns of `kubectl get mmc`. Those with `priority: 1` appear only with `-o wide`. */
 const columns = [
   {
     name: "Primary",
@@ -28,7 +29,7 @@ const columns = [
     name: "Durability",
     type: "string",
     jsonPath: ".spec.durability",
-    description: "When clients get the master's replies.",
+    description: "What waits until the master's writes are durable.",
   },
   {
     name: "Lag",
@@ -76,7 +77,7 @@ const columns = [
   ]),
 ];
 
-/** The schema of the whole resource. */
+/** Builds the OpenAPI schema of the whole resource, including the rules for its name. */
 export function openApiSchema(): Structural {
   return {
     type: "object",
@@ -104,7 +105,10 @@ export function openApiSchema(): Structural {
   };
 }
 
-/** Adds "Defaults to ..." to descriptions, because `kubectl explain` doesn't show defaults. */
+/**
+ * Returns a copy of a schema in which the description of each field with a scalar default ends with
+ * "Defaults to ...", because `kubectl explain` doesn't show defaults.
+ */
 function withDefaultsDescribed(node: Structural): Structural {
   const { description = "", default: value, properties, items } = node;
   const hasScalar = value !== undefined && typeof value !== "object";
@@ -122,7 +126,7 @@ function withDefaultsDescribed(node: Structural): Structural {
   };
 }
 
-/** The CustomResourceDefinition as `kubectl apply` takes it. */
+/** Builds the CustomResourceDefinition as an object that is ready for `kubectl apply`. */
 export function customResourceDefinition(): Record<string, unknown> {
   return {
     apiVersion: "apiextensions.k8s.io/v1",

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { parseDuration } from "../../api/src/duration.ts";
-import { duration } from "./field-types.ts";
+import { duration, secretRef } from "./field-types.ts";
 
 const field = duration("", "0s", "99999999h");
 
@@ -21,3 +21,14 @@ test.each(["", "15", "-1s", "1 s", "1M", "1w", "1h30m", "1s\n"])(
     expect(parseDuration(text)).toBeUndefined();
   },
 );
+
+test.each(["s", "s3-creds", "s3.creds", "meta.example.com-tls"])(
+  "a Secret can be named %j",
+  (name) => {
+    expect(secretRef.safeParse({ name }).success).toBe(true);
+  },
+);
+
+test.each(["", ".a", "a.", "a..b", "a.-b", "a/b", "A"])("a Secret can't be named %j", (name) => {
+  expect(secretRef.safeParse({ name }).success).toBe(false);
+});

@@ -1,3 +1,7 @@
+/**
+ * Builders for the zod schemas of the resource's fields. What they pass to `meta` is copied into
+ * the CustomResourceDefinition, so the API server enforces it.
+ */
 import * as z from "zod";
 import { parseDuration } from "../../api/src/duration.ts";
 
@@ -7,13 +11,18 @@ export interface Rule {
   readonly message: string;
 }
 
+/** Returns the schema metadata that attaches CEL validation rules to a field. */
 export function rules(...list: readonly Rule[]): Record<string, unknown> {
   return { "x-kubernetes-validations": list };
 }
 
+/** Converts a duration to milliseconds. Returns 0 if the text is invalid. */
 const milliseconds = (text: string): number => parseDuration(text) ?? 0;
 
-/** A whole number and one unit, as in the sidecar's configuration. */
+/**
+ * Returns the schema of a duration from `least` to `most`, inclusive. A duration is a whole number
+ * and one unit, such as `15s`, as in the sidecar's configuration.
+ */
 export function duration(description: string, least: string, most: string): z.ZodString {
   const message = `must be a duration such as 500ms, 15s, 5m or 1h, between ${least} and ${most}`;
   return z
@@ -34,7 +43,10 @@ export function duration(description: string, least: string, most: string): z.Zo
     });
 }
 
-/** A whole number and a binary unit, as in the sidecar's configuration. */
+/**
+ * Returns the schema of a size: a whole number and a binary unit, such as `256MiB`, as in the
+ * sidecar's configuration. The API server checks that it is between `least` and 1024TiB.
+ */
 export function size(description: string, least: string): z.ZodString {
   const bytes = "quantity(self.replace('B', ''))";
   return z
@@ -50,11 +62,12 @@ export function size(description: string, least: string): z.ZodString {
     });
 }
 
+/** Returns the schema of a timestamp, which is a string in the format `date-time`. */
 export function time(description: string): z.ZodString {
   return z.string().max(64).meta({ description, format: "date-time" });
 }
 
-/** A Kubernetes quantity: text or a plain number. */
+/** Returns the schema of a Kubernetes quantity. It accepts text or an integer, and yields text. */
 export function quantity(description: string): z.ZodType<string, string | number> {
   return z
     .union([z.string().max(32), z.int()])
@@ -66,21 +79,25 @@ export function quantity(description: string): z.ZodType<string, string | number
     });
 }
 
-/** An object that only Kubernetes validates, when the operator applies it. */
+/**
+ * Returns the schema of an object with arbitrary fields. Kubernetes validates them only later, when
+ * the operator applies an object that contains them.
+ */
 export function opaque(description: string): z.ZodType<Record<string, unknown>> {
   return z.looseObject({}).meta({ description, "x-kubernetes-preserve-unknown-fields": true });
 }
 
-/** A DNS label (RFC 1123). */
-export function label(description: string, most = 63): z.ZodString {
+/** Returns the schema of a DNS label (RFC 1123). */
+export function label(description: string): z.ZodString {
   return z
     .string()
     .min(1)
-    .max(most)
+    .max(63)
     .regex(/^[a-z0-9]([-a-z0-9]*[a-z0-9])?$/)
     .meta({ description });
 }
 
+/** Returns the schema of a map with up to 64 strings, such as labels. `more` adds metadata. */
 export function strings(
   description: string,
   more: Record<string, unknown> = {},
@@ -90,7 +107,7 @@ export function strings(
     .meta({ description, maxProperties: 64, ...more });
 }
 
-/** A path below the data directory. */
+/** Returns the schema of a path below the data directory: relative, and without `..`. */
 export function relativePath(description: string): z.ZodString {
   const message =
     "must be a path below dataDirectory: relative, without '..' and without a leading '/'";
@@ -105,7 +122,10 @@ export function relativePath(description: string): z.ZodString {
     });
 }
 
-/** An object that the API server adds with the defaults of its fields if the user leaves it out. */
+/**
+ * Returns the schema of an object that the user may leave out. The API server then adds it with the
+ * defaults of its fields. `more` adds metadata. Throws if a required field has no default.
+ */
 export function section<T extends z.ZodRawShape>(
   description: string,
   shape: T,
@@ -117,6 +137,7 @@ export function section<T extends z.ZodRawShape>(
   return object.prefault(empty).meta({ description, default: {}, ...more });
 }
 
+/** Returns whether the schema accepts the value. */
 function isInput<T extends z.ZodType>(
   schema: T,
   value: unknown,
@@ -124,8 +145,14 @@ function isInput<T extends z.ZodType>(
   return schema.safeParse(value).success;
 }
 
+/** The schema of a reference to a Secret, whose name is a DNS subdomain (RFC 1123). */
 export const secretRef = z
   .object({
-    name: label("name is the name of a Secret in the same namespace.", 253),
+    name: z
+      .string()
+      .min(1)
+      .max(253)
+      .regex(/^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$/)
+      .meta({ description: "name is the name of a Secret in the same namespace." }),
   })
   .meta({ description: "secretRef refers to a Secret in the same namespace." });

@@ -22,8 +22,9 @@ function walk(
   visit: (node: Structural, path: string) => void,
 ): void {
   visit(node, path);
-  for (const [name, child] of Object.entries(node.properties ?? {}))
+  for (const [name, child] of Object.entries(node.properties ?? {})) {
     walk(child, `${path}.${name}`, visit);
+  }
   if (node.items !== undefined) walk(node.items, `${path}[]`, visit);
   if (node.additionalProperties !== undefined) walk(node.additionalProperties, `${path}{}`, visit);
 }

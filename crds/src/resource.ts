@@ -4,7 +4,7 @@ import { KIND, NAME_MAX } from "./constants.ts";
 import { spec, type Spec } from "./spec.ts";
 import { status, type Status } from "./status.ts";
 
-/** A MetaMasterCluster as the API server returns it, with all defaults filled in. */
+/** The schema of a MetaMasterCluster. Parsing fills in all defaults, as the API server does. */
 export const resource = z.object({
   apiVersion: z.literal(`${GROUP}/${VERSION}`),
   kind: z.literal(KIND),
@@ -13,6 +13,7 @@ export const resource = z.object({
   status: status.optional(),
 });
 
+/** The fields of a Kubernetes object's `metadata` that we use. */
 export interface ObjectMeta {
   readonly name: string;
   readonly namespace?: string;
@@ -26,6 +27,7 @@ export interface ObjectMeta {
   readonly annotations?: Readonly<Record<string, string>>;
 }
 
+/** A MetaMasterCluster as the API server returns it, with all defaults filled in. */
 export interface MetaMasterCluster {
   readonly apiVersion: `${typeof GROUP}/${typeof VERSION}`;
   readonly kind: typeof KIND;

@@ -1,21 +1,25 @@
 import type { Spec } from "./spec.ts";
 
-/** How a change of a field takes effect. */
+/** The ways in which a change of the spec takes effect, with their texts for the API reference. */
 export const effectTexts = {
-  AtOnce: "The operator applies it to the existing objects.",
-  Reload: "The sidecars apply it within seconds, and no master restarts.",
-  NewPods: "The pods are replaced, as update.policy says.",
-  NewVolumes: "The members get new volumes one at a time, unless theirs only have to grow.",
+  AtOnce: "The operator applies the change to the existing objects.",
+  Reload: "The sidecars apply the change within seconds, and no master restarts.",
+  NewPods: "The pods are replaced according to update.policy.",
+  NewVolumes:
+    "The members get new volumes one at a time, unless the existing volumes only need to be expanded.",
   Never: "The API server rejects a change.",
 } as const;
 
+/** How a change of a field takes effect. */
 export type Effect = keyof typeof effectTexts;
 
+/** Requires an effect for each field of `T`, or else for each of that field's subfields. */
 type Effects<T> = { readonly [K in keyof T]-?: Effect | Effects<NonNullable<T[K]>> };
 
 /**
- * `Reload` reaches all members at once, so it is only for fields of which no valid value stops a
- * member. A wrong bucket, lease or health check does, and must prove itself in one pod first.
+ * The effect of changing each field of the spec. `Reload` reaches all members at once, so use it
+ * only if no valid value can stop a member. A wrong bucket, lease or health check can, so such a
+ * change must be tried in one pod first.
  */
 const effects: Effects<Spec> = {
   replicas: "AtOnce",
@@ -69,10 +73,16 @@ const effects: Effects<Spec> = {
   inheritedMetadata: "AtOnce",
 };
 
-/** `path` starts below the spec. Undefined: it is unknown, or its fields have different effects. */
+/**
+ * Returns how a change of a field takes effect. `path` is relative to the spec, such as `["bucket",
+ * "url"]`. Any path below a field with one effect has that effect. Returns undefined for other
+ * unknown fields, and for a field whose subfields each have their own effect.
+ */
 export function effectOf(path: readonly string[]): Effect | undefined {
   let node: unknown = effects;
-  for (const name of path) if (!isEffect(node)) node = Reflect.get(Object(node), name);
+  for (const name of path) {
+    if (!isEffect(node)) node = Reflect.get(Object(node), name);
+  }
   return isEffect(node) ? node : undefined;
 }
 

@@ -21,6 +21,7 @@ import { databases, exclude, volumeClaimTemplate } from "./spec/storage.ts";
 import { update } from "./spec/update.ts";
 import { label, rules } from "./field-types.ts";
 
+/** The schema of the resource's `spec`. */
 export const spec = z
   .object({
     replicas: z.int().min(0).max(MEMBERS_MAX).default(3).meta({
@@ -47,7 +48,7 @@ export const spec = z
     volumeClaimTemplate,
     durability: z.enum(["Async", "OnSync", "OnReply"]).default("Async").meta({
       description:
-        "durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds each reply back. Clients must then connect through the Service `<name>-primary`.",
+        "durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must then connect through the Service `<name>-primary`.",
     }),
     barrier,
     wal,
@@ -55,7 +56,7 @@ export const spec = z
     retention,
     restoreInPlace: z.enum(["Allow", "Forbid"]).default("Allow").meta({
       description:
-        "restoreInPlace determines whether the running cluster may go back to an earlier state. With `Forbid` the members refuse that, while copies and recoveries stay possible. Set it if the master has data nodes.",
+        "restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Forbid` if the master manages data that lives elsewhere, such as blocks on data nodes.",
     }),
     failover,
     health,
@@ -66,17 +67,17 @@ export const spec = z
     primaryPlacement,
     primaryEviction: z.enum(["AfterSwitchover", "Immediate"]).default("AfterSwitchover").meta({
       description:
-        "primaryEviction determines when a drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over.",
+        "primaryEviction determines when a node drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over.",
     }),
     bootstrap,
     backup,
     deletionPolicy: z.enum(["Retain", "Delete"]).default("Retain").meta({
       description:
-        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. A volume with a quarantine stays. The data in the bucket always stays.",
+        "deletionPolicy determines what happens to the members' volumes when the resource is deleted. With `Retain` they stay. With `Delete` the operator deletes them after all members have stopped. Writes that are not in the bucket by then are lost. With `barrier.waitFor: Standby` the volumes stay unless the last primary has stopped gracefully. A volume that holds quarantined writes also stays. The data in the bucket always stays.",
     }),
     gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default("HoldProcess").meta({
       description:
-        "gate determines where the master runs. With `HoldProcess` its container runs on every member, and its process starts when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member and must follow its member's role itself.",
+        "gate determines how much of the master runs on a standby. With `HoldProcess` the master's container runs on every member, but its process starts only when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member, as a hot standby, and must itself react to changes of its member's role.",
     }),
     sidecar,
     logging,
@@ -116,9 +117,13 @@ export const spec = z
     ),
   });
 
+/** The desired state of a cluster, with all defaults filled in. */
 export type Spec = z.output<typeof spec>;
 
-/** The name of the data volume in a pod. A member's claim is `<this name>-<pod>`. */
+/**
+ * Returns the name of the data volume in a pod, `data` by default. A member's PersistentVolumeClaim
+ * is named `<this name>-<pod>`.
+ */
 export function dataVolume(of: Spec): string {
   return of.volumeClaimTemplate.metadata?.name ?? DATA_VOLUME;
 }

@@ -53,6 +53,7 @@ const member = z
   })
   .meta({ description: "One member of the cluster." });
 
+/** Returns the schema of an optional list of up to two member names. */
 const names = (description: string) =>
   z.array(z.string().max(63)).max(2).optional().meta({ description });
 
@@ -60,7 +61,7 @@ const successor = z
   .object({
     summary: z.string().max(63).meta({
       description:
-        "summary is the successor, or else None or Unknown. The condition SuccessorReady says why.",
+        "summary is the name of the successor, or else None or Unknown. The condition SuccessorReady says why.",
     }),
     member: z.string().max(63).optional().meta({
       description: "member is the standby that takes over after failover.detection.",
@@ -69,7 +70,7 @@ const successor = z
       "tails lists the members whose volumes may have the only copies of the newest acknowledged writes. While no member answers, it keeps its last value.",
     ),
     waitsFor: names(
-      "waitsFor is set while no member can take over. One of these members must come back with its volume. It is empty if no intact volume is known.",
+      "waitsFor lists the lost members that may have the newest acknowledged writes. While it is set, no member can take over until one of them returns with its volume. The list is empty if no intact volume is known.",
     ),
   })
   .meta({ description: "successor describes the standby that is connected to the primary." });
@@ -94,19 +95,26 @@ const lastFailover = z
 
 const lastUndo = z
   .object({
-    time: time("time is when it took effect."),
+    time: time("time is when the undo took effect."),
     fromSlot: z.int().min(0).meta({
-      description: "fromSlot is the state that it has replaced, and the slot that takes it back.",
+      description:
+        "fromSlot is the slot of the state that the undo replaced. Restore this slot to revert the undo.",
       format: "int64",
     }),
-    to: z.string().max(256).meta({ description: "to names the slot or the backup." }),
+    to: z
+      .string()
+      .max(256)
+      .meta({ description: "to describes the slot or the backup that was restored." }),
   })
   .meta({ description: "lastUndo describes the latest restore in place." });
 
 const lastRebalance = z
   .object({
-    target: z.string().max(63).meta({ description: "target is the member that was chosen." }),
-    time: time("time is when the operator chose it."),
+    target: z
+      .string()
+      .max(63)
+      .meta({ description: "target is the member that was chosen as the new primary." }),
+    time: time("time is when the operator chose the target."),
     epoch: z.int().min(0).meta({
       description: "epoch is the epoch of the primary at that time.",
       format: "int64",
@@ -118,27 +126,37 @@ const lastRebalance = z
   })
   .meta({
     description:
-      "lastRebalance is the latest move for primaryPlacement.rebalance. If its target isn't primary, the next one waits for a day or for a change of the spec.",
+      "lastRebalance describes the latest switchover for primaryPlacement.rebalance. If its target isn't the primary, the operator rebalances again only after a day or after a change of the spec.",
   });
 
+/** Returns the schema of a non-negative 64-bit integer. */
 const count = (description: string) => z.int().min(0).meta({ description, format: "int64" });
 
 const replacement = z
   .object({
-    member: z.string().max(63).meta({ description: "member is the primary that took no writes." }),
-    epoch: count("epoch is its epoch."),
+    member: z
+      .string()
+      .max(63)
+      .meta({ description: "member is the primary that stopped accepting writes." }),
+    epoch: count("epoch is the epoch of that primary."),
     symptom: z.string().max(64).meta({
       description: "symptom is NoBucket, NotAccepting or Unreachable.",
     }),
   })
   .meta({
     description:
-      "replacement is set from when the operator replaces a primary that takes no writes until Ready has been True for ten minutes. In that time it replaces no other one.",
+      "replacement records that the operator has replaced a primary that stopped accepting writes. It is cleared once Ready has been True for ten minutes. Until then, the operator replaces no other primary for this reason.",
   });
 
 const attempt = z.object({
-  target: z.string().max(63).meta({ description: "target is the member that was chosen." }),
-  revision: z.string().max(64).meta({ description: "revision identifies its pod template." }),
+  target: z
+    .string()
+    .max(63)
+    .meta({ description: "target is the member that was chosen as the new primary." }),
+  revision: z
+    .string()
+    .max(64)
+    .meta({ description: "revision identifies the target's pod template." }),
   epoch: count("epoch is the epoch of the primary at that time."),
   generation: count("generation is the generation of the spec at that time."),
 });
@@ -149,13 +167,13 @@ const masterStart = z
       description: "member is the member whose master is starting now.",
     }),
     elapsedSeconds: count(
-      "elapsedSeconds is how long that start has run, in steps of 10 seconds.",
+      "elapsedSeconds is how long the master has been starting, rounded down to a multiple of 10 seconds.",
     ).optional(),
     lastSeconds: count("lastSeconds is how long the last complete start took.").optional(),
   })
   .meta({
     description:
-      "masterStart describes the starts of the master, and the load of a standby's master.",
+      "masterStart describes the master's current and last startup. A hot standby's master that is loading its state also counts as starting.",
   });
 
 const rollout = z
@@ -163,19 +181,25 @@ const rollout = z
     change: z
       .string()
       .max(64)
-      .meta({ description: "change is a digest of the spec that is tried." }),
+      .meta({ description: "change is a digest of the spec that is being rolled out." }),
     state: z.enum(["Preparing", "Proving", "Failed"]).meta({
       description:
-        "state is Preparing until the canary is primary, and then Proving. Failed lasts until the spec changes.",
+        "state is Preparing until the canary is primary, and then Proving while the operator checks that it serves. Failed lasts until the spec changes.",
     }),
-    member: z.string().max(63).optional().meta({ description: "member is the canary." }),
+    member: z
+      .string()
+      .max(63)
+      .optional()
+      .meta({ description: "member is the canary, which tries the new template first." }),
     epoch: count("epoch is the latest epoch of a primary with another template."),
-    interruptions: count("interruptions counts the canary's terms that ended without a verdict."),
+    interruptions: count(
+      "interruptions counts how often the canary lost the primary role before it had either passed or failed.",
+    ),
     unreachedSince: time(
-      "unreachedSince is since when the canary's master serves, but its pod is no ready endpoint.",
+      "unreachedSince is the time since which the canary's master has been serving while its pod is not a ready endpoint of the Service.",
     ).optional(),
-    servingSince: time("servingSince is since when the canary serves clients.").optional(),
-    servingEpoch: count("servingEpoch is the epoch in which it does.").optional(),
+    servingSince: time("servingSince is when the canary began to serve clients.").optional(),
+    servingEpoch: count("servingEpoch is the epoch in which the canary serves clients.").optional(),
     failedAt: time("failedAt is when the operator saw the failure.").optional(),
     cause: z.string().max(64).optional().meta({
       description:
@@ -191,13 +215,16 @@ const rollout = z
         "lastLines is the end of the failed master's log. To keep it out of the status, set terminationMessagePolicy: File in the master's container.",
     }),
   })
-  .meta({ description: "rollout is set while the pod template of the spec is not proven." });
+  .meta({
+    description:
+      "rollout describes the trial of a changed pod template on a canary. It is set until the template has passed that trial.",
+  });
 
 const founding = z
   .object({
     state: z.enum(["Pending", "CheckFailed", "HistoryLost", "Allowed"]).meta({
       description:
-        "state is Allowed once the members may found a cluster. With CheckFailed it is unknown whether there are backups. With HistoryLost the cluster waits for you.",
+        "state is Allowed once the members may initialize a cluster, and Pending until that is decided. CheckFailed means that it is unknown whether backups exist. HistoryLost means that a cluster existed before, so the members wait for your decision.",
     }),
     message: z.string().max(1024).optional().meta({
       description: "message says what the members wait for, and what to do.",
@@ -205,9 +232,10 @@ const founding = z
   })
   .meta({
     description:
-      "founding is set while the bucket has no data of the cluster: at its first start, and after the loss of its history.",
+      "founding reports whether the members may initialize a cluster. It is set while the bucket holds no data for the cluster: at the first start, and after that data was lost.",
   });
 
+/** The schema of the resource's `status`. */
 export const status = z
   .object({
     conditions: z
@@ -221,7 +249,7 @@ export const status = z
       }),
     observedGeneration: z.int().min(0).optional().meta({
       description: "observedGeneration is the generation of the spec that the status is about.",
-      // kstatus takes a resource without it for healthy.
+      // Tools that use kstatus would consider a resource without this field healthy.
       default: 0,
       format: "int64",
     }),
@@ -274,7 +302,7 @@ export const status = z
     replacement: replacement.optional(),
     switchoverAttempts: z.array(attempt).max(128).optional().meta({
       description:
-        "switchoverAttempts lists recent switchovers. The operator doesn't repeat one whose target has not stayed primary.",
+        "switchoverAttempts lists recent switchovers. The operator doesn't repeat a switchover whose target has not stayed primary.",
       "x-kubernetes-list-type": "atomic",
     }),
     masterStart: masterStart.optional(),
@@ -289,9 +317,9 @@ export const status = z
         target: z
           .string()
           .max(63)
-          .meta({ description: "target is the target that was requested." }),
+          .meta({ description: "target is the value of spec.switchover.target in that request." }),
         requestedAt: z.string().max(64).optional().meta({
-          description: "requestedAt is the value that was requested.",
+          description: "requestedAt is the value of spec.switchover.requestedAt in that request.",
         }),
         time: time("time is when the operator saw the result."),
         error: z.string().max(1024).optional().meta({
@@ -300,19 +328,27 @@ export const status = z
         }),
       })
       .optional()
-      .meta({ description: "switchover is the result of the latest switchover of the spec." }),
+      .meta({ description: "switchover is the result of the latest request in spec.switchover." }),
   })
   .meta({ description: "status is the observed state of the cluster.", default: {} });
 
+/** The observed state of a cluster. */
 export type Status = z.output<typeof status>;
+/** An element of `status.conditions`. */
 export type Condition = z.output<typeof condition>;
+/** An element of `status.members`. */
 export type MemberStatus = z.output<typeof member>;
+/** Whether the members may initialize a cluster in the empty prefix. */
 export type FoundingStatus = z.output<typeof founding>;
+/** The progress of trying a new pod template on a canary. */
 export type RolloutStatus = z.output<typeof rollout>;
 
 /**
- * The schema accepts any reason, so that an operator can read the status of another version. With
- * this type, a comparison with a reason that the condition doesn't have fails to compile.
+ * Returns the condition of the given type, or undefined if the status has none.
+ *
+ * The return type narrows `reason`, so that a comparison with a reason that this condition never
+ * has fails to compile. At run time any reason is accepted, so that an operator can read the status
+ * that another version has written.
  */
 export function findCondition<T extends ConditionType>(
   from: Pick<Status, "conditions"> | undefined,

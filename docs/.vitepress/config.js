@@ -11,17 +11,17 @@ const EXCLUDED = ["plan.md"];
 
 /** The reading order. `*` stands for the folder's other pages, by name. */
 const SECTIONS = {
-  Start: [
+  "Get started": [
     "README",
     "concepts",
     "guides/install",
     "guides/quick-start",
-    "guides/from-a-statefulset",
     "guides/without-kubernetes",
     "guides/first-errors",
   ],
   Guides: [
     "guides/bring-your-own-master",
+    "guides/from-a-statefulset",
     "guides/barrier",
     "guides/unmodified-master",
     "guides/existing-data",
@@ -30,17 +30,19 @@ const SECTIONS = {
     "guides/hot-standby",
     "guides/*",
   ],
-  Operations: [
-    "operations/production",
-    "guarantees",
-    "operations/failover",
-    "operations/*",
-    "limits",
-  ],
+  Operate: ["operations/production", "operations/failover", "operations/*"],
   Runbooks: ["runbooks/README", "runbooks/*"],
-  Reference: ["reference/README", "reference/*"],
-  Decisions: ["protocol", "history", "decisions/README", "decisions/*"],
-  About: ["performance", "compatibility", "comparison"],
+  Understand: [
+    "guarantees",
+    "limits",
+    "performance",
+    "comparison",
+    "protocol",
+    "history",
+    "private-apis",
+  ],
+  Decisions: ["decisions/README", "decisions/*"],
+  Reference: ["reference/README", "reference/*", "compatibility"],
 };
 const COLLAPSED = new Set(["Runbooks", "Reference", "Decisions"]);
 
@@ -90,10 +92,13 @@ function followLinks(markdown) {
       if (token.type !== "link_open" || link === null || /^([a-z]+:|#)/.test(link)) continue;
       const [path = "", anchor] = link.split("#");
       const file = posix.join("docs", posix.dirname(page), path);
-      if (!existsSync(join(docs, "..", file)))
+      if (!existsSync(join(docs, "..", file))) {
         throw new Error(`docs/${page} links to ${link}, which doesn't exist: correct the link`);
-      if (!file.startsWith("docs/") || EXCLUDED.includes(posix.relative("docs", file)))
-        token.attrSet("href", `${github}/blob/main/${file}${anchor ? `#${anchor}` : ""}`);
+      }
+      if (!file.startsWith("docs/") || EXCLUDED.includes(posix.relative("docs", file))) {
+        const fragment = anchor ? `#${anchor}` : "";
+        token.attrSet("href", `${github}/blob/main/${file}${fragment}`);
+      }
     }
   });
 }

@@ -64,8 +64,9 @@ describeStore("azurite", "Azure Blob Storage", () => {
     server = await StoreServer.start("azurite");
     config = await newBucket(server);
     container = azureContainer(server.endpoint, config.url.split("/")[3] ?? "");
-    for (let slot = 0; slot < 10; slot++)
+    for (let slot = 0; slot < 10; slot++) {
       await container.uploadBlockBlob(`some/prefix/log/${slot}`, body, body.length);
+    }
   });
   beforeEach(() => {
     secret = new SecretFolder();
@@ -148,8 +149,9 @@ describeStore("azurite", "Azure Blob Storage", () => {
     const bucket = await openAt(server.endpoint);
     const versions = [1, 2].map((fill) => Buffer.alloc(9 << 20, fill));
     const puts = versions.map((bytes) => bucket.put("table", bytesSource(bytes), {}));
-    for (const result of await Promise.allSettled(puts))
+    for (const result of await Promise.allSettled(puts)) {
       expect(result.status === "fulfilled" || isKind(result.reason, "transient")).toBe(true);
+    }
     const stored = (await bucket.get("table", { maxBytes: 9 << 20 })) ?? body;
     expect(versions.some((bytes) => bytes.equals(stored))).toBe(true);
   });

@@ -71,8 +71,9 @@ describeStore("fake-gcs-server", "fake-gcs-server", () => {
 });
 
 // Azurite saves its list of objects only every few seconds.
-for (const storeName of goServerNames)
+for (const storeName of goServerNames) {
   describeStore(storeName, `${storeName} that is killed`, () => testCrash(storeName));
+}
 
 function testCrash(name: ServerName): void {
   let server: StoreServer;
@@ -89,9 +90,11 @@ function testCrash(name: ServerName): void {
     const put = async (key: string, bytes: Buffer): Promise<void> => {
       tried.set(key, digest(bytes));
       try {
-        if (bytes.length > 1 << 20)
+        if (bytes.length > 1 << 20) {
           await bucket.put(key, bytesSource(bytes), { deadlineMs: 1_500 });
-        else expect(await bucket.putIfAbsent(key, bytes, { deadlineMs: 1_500 })).toBe("created");
+        } else {
+          expect(await bucket.putIfAbsent(key, bytes, { deadlineMs: 1_500 })).toBe("created");
+        }
         acknowledged.add(key);
       } catch (error) {
         if (!isKind(error, "transient")) failures.push(error);

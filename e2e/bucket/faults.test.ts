@@ -24,8 +24,9 @@ async function failure(promise: Promise<unknown>): Promise<MetaMasterError> {
     (value) => `no error but ${String(value)}`,
     (error: unknown) => error,
   );
-  if (!(thrown instanceof MetaMasterError))
+  if (!(thrown instanceof MetaMasterError)) {
     throw new Error(`Expected a MetaMasterError, got ${String(thrown)}`);
+  }
   return thrown;
 }
 

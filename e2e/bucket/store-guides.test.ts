@@ -111,7 +111,7 @@ describeStore("minio", "the guide to S3, with versioning and Object Lock,", () =
 for (const [name, guide] of [
   ["fake-gcs-server", "google-cloud-storage"],
   ["azurite", "azure"],
-] as const)
+] as const) {
   describeStore(name, `the guide ${guide}`, () => {
     test("passes the probe, with the emulator's URL and credentials", async () => {
       const server = await StoreServer.start(name);
@@ -126,3 +126,4 @@ for (const [name, guide] of [
       }
     });
   });
+}

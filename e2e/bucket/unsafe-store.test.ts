@@ -52,8 +52,11 @@ class FlawedStore {
     if (request.method === "DELETE") {
       this.#objects.delete(key);
       response.writeHead(204).end();
-    } else if (url.searchParams.has("list-type")) this.#list(url.searchParams, response);
-    else this.#get(request, response, key);
+    } else if (url.searchParams.has("list-type")) {
+      this.#list(url.searchParams, response);
+    } else {
+      this.#get(request, response, key);
+    }
   }
 
   async #put(
@@ -128,8 +131,9 @@ describe("the conformance check", () => {
       new AbortController().signal,
     ).catch((thrown: unknown) => thrown);
     await bucket.close();
-    if (error instanceof BucketUnsafe)
+    if (error instanceof BucketUnsafe) {
       return error.report.steps.filter(({ ok }) => !ok).map(({ name }) => name);
+    }
     if (error instanceof Error) throw error;
     return [];
   }

@@ -32,7 +32,8 @@ export interface Broker {
 /** Starts a broker that is its own controller. `libraries` is the folder of `installBinding`. */
 export async function startBroker(libraries: string): Promise<Broker> {
   const folder = mkdtempSync(join(tmpdir(), "metamaster-kafka-"));
-  const [address, controller] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+  const address = `127.0.0.1:${await freePort()}`;
+  const controller = `127.0.0.1:${await freePort()}`;
   const settings = join(folder, "server.properties");
   const lines = [
     "node.id=1",

@@ -76,17 +76,31 @@ async function lose(member: MemberProcess): Promise<void> {
   await member.ended;
 }
 
+/**
+ * Counts the starts after which a member found that sequence numbers were skipped. A master can
+ * flush and delete its first WAL within milliseconds, before the sidecar has seen that file.
+ */
+function countMissedFirstWals(output: string): number {
+  const reports = output.matchAll(
+    /begins with sequence number (\d+), and the log ends with (\d+)/g,
+  );
+  return [...reports].filter(([, first, last]) => Number(first) > Number(last) + 1).length;
+}
+
 /** If the master writes everything to its WAL, only a reported loss of WAL may cause a gap. */
 function expectNoFalseGap(lines: readonly Line[]): void {
-  if (cluster.members.some(({ output }) => output.includes("WAL is missing"))) return;
-  expect(lines.filter(({ op }) => op === "gap")).toEqual([]);
+  const output = cluster.members.map((member) => member.output).join("\n");
+  if (output.includes("WAL is missing")) return;
+  const gaps = lines.filter(({ op }) => op === "gap");
+  expect(gaps.slice(countMissedFirstWals(output))).toEqual([]);
 }
 
 test.each(ALL_TESTS ? [...sampled, ...others] : sampled)(
   "through a failover, the stream gives the rows of the restored copy with %s",
   async (_name, flags, ops) => {
     if (program === undefined) return;
-    const [alpha, beta] = [cluster.member("alpha", { more }), cluster.member("beta", { more })];
+    const alpha = cluster.member("alpha", { more });
+    const beta = cluster.member("beta", { more });
     const config = { member: alpha, master: program, flags: flags.split(" "), database: "meta" };
     const oracle = new StreamOracle(config);
     startMaster(program, alpha, flags);
@@ -142,12 +156,13 @@ slowTest("after an undo, a consumer copies again and continues", async () => {
 const prepare = (id: string): string =>
   `XA START '${id}'; INSERT INTO meta.t VALUES ('${id}', 'xa-${id}'); XA END '${id}'; XA PREPARE '${id}'`;
 
-if (ALL_TESTS)
+if (ALL_TESTS) {
   test("the stream of MariaDB has an XA transaction only when another member commits it", async () => {
     if (program === undefined) return;
     const usr = await installMariadb();
     const options = { lease: "4s", more };
-    const [alpha, beta] = [cluster.member("alpha", options), cluster.member("beta", options)];
+    const alpha = cluster.member("alpha", options);
+    const beta = cluster.member("beta", options);
     const flags = ["--2pc", "--comparator=RocksDB_SE_v3.10"];
     const oracle = new StreamOracle({ member: alpha, master: program, flags, database: "rocksdb" });
     const query = (member: MemberProcess, sql: string): Promise<readonly string[] | undefined> =>
@@ -184,3 +199,4 @@ if (ALL_TESTS)
     expect(slotsOf("xa-kept")).toHaveLength(1);
     expect(slotsOf("xa-kept")[0]).toBeGreaterThan(before.slot);
   });
+}

@@ -55,8 +55,9 @@ export class StreamOracle {
     const path = join(directory, database);
     if (existsSync(join(path, "CURRENT"))) {
       const { stdout } = await run(master, ["scan", path, ...flags], { maxBuffer: 1 << 28 });
-      for (const [, key = "", value = ""] of stdout.matchAll(/^(\S+ \w*) (\w*)$/gm))
+      for (const [, key = "", value = ""] of stdout.matchAll(/^(\S+ \w*) (\w*)$/gm)) {
         rows.set(key, value);
+      }
     }
     rmSync(directory, { recursive: true });
     return { slot: position.slot, cursor, rows };
@@ -121,7 +122,8 @@ function apply(rows: Rows, line: Line): void {
     case "delete":
       return void rows.delete(key());
     case "deleteRange": {
-      const [start, end] = [key(), family + hex(line.end)];
+      const start = key();
+      const end = family + hex(line.end);
       return removeIf((name) => name >= start && name < end);
     }
     case "dropColumnFamily":

@@ -14,8 +14,9 @@ let server: ApiServer;
 beforeAll(async () => {
   helm = await Helm.open();
   server = await startApiServer();
-  for (const name of ["metamaster-system", "meta"])
+  for (const name of ["metamaster-system", "meta"]) {
     await server.kubectl(["create", "namespace", name]);
+  }
   await server.kubectl(["create", "-f", "-"], permissiveCrds(["PodMonitor", "PrometheusRule"]));
   await untilEstablished(server);
 }, 30 * 60_000);

@@ -31,8 +31,9 @@ const logged: string[] = [];
 beforeAll(async () => {
   helm = await Helm.open();
   server = await startApiServer();
-  for (const name of ["metamaster-system", "meta", "hosts"])
+  for (const name of ["metamaster-system", "meta", "hosts"]) {
     await server.kubectl(["create", "namespace", name]);
+  }
 }, 30 * 60_000);
 
 afterEach(async () => {
@@ -147,8 +148,9 @@ async function expectHabitsRefused(): Promise<void> {
     ["scale sts/meta --replicas=0", "kubectl scale mmc meta -n meta --replicas=0"],
     ["set image sts/meta master=other", "kubectl edit mmc meta -n meta"],
     ['patch sts/meta -p {"spec":{"minReadySeconds":1}}', "kubectl edit mmc meta -n meta"],
-  ] as const)
+  ] as const) {
     await expect(server.kubectl([...habit.split(" "), "-n", "meta"])).rejects.toThrow(advice);
+  }
   await server.kubectl(["annotate", "sts/meta", "team=storage", "-n", "meta"]);
 }
 
@@ -182,12 +184,13 @@ describe("an operator for all namespaces", () => {
       ["create", "jobs"],
       ["get", "persistentvolumes"],
       ["get", "storageclasses.storage.k8s.io"],
-    ] as const)
+    ] as const) {
       expect([verb, resource, await can(verb, resource, "-n", "meta")]).toEqual([
         verb,
         resource,
         true,
       ]);
+    }
     const lease = [
       "leases.coordination.k8s.io/metamaster-operator",
       "-n",
@@ -208,12 +211,13 @@ describe("an operator for all namespaces", () => {
       ["escalate", "roles.rbac.authorization.k8s.io"],
       ["bind", "clusterroles.rbac.authorization.k8s.io/cluster-admin"],
       ["impersonate", "users"],
-    ] as const)
+    ] as const) {
       expect([verb, resource, await can(verb, resource, "-n", "meta")]).toEqual([
         verb,
         resource,
         false,
       ]);
+    }
     expect(await can("create", "pods", "--subresource=exec", "-n", "meta")).toBe(false);
     const secrets = [
       "create",
@@ -288,8 +292,9 @@ describe("a user's Service that leads to the primary", () => {
 
   beforeAll(async () => {
     // Each has its own Service, because it removes only the fields that it has set itself.
-    for (const command of [APPLY, SERVER_SIDE])
+    for (const command of [APPLY, SERVER_SIDE]) {
       for (const changes of [old, {}]) expect(await send(command, changes)).toBe("admitted");
+    }
   });
 
   test.each<[string, string, object]>([
@@ -306,8 +311,9 @@ describe("a user's Service that leads to the primary", () => {
     ["one port fewer", "admitted", { ports: [first] }],
     ["another type", "admitted", { type: "NodePort" }],
   ])("with %s: %s", async (_what, answer, changes) => {
-    for (const command of [APPLY, SERVER_SIDE, "replace -f -"])
+    for (const command of [APPLY, SERVER_SIDE, "replace -f -"]) {
       expect(await send(`${command} --dry-run=server`, changes)).toContain(answer);
+    }
   });
 
   test("takes its old manifest only after a change by hand", async () => {

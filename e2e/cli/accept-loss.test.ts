@@ -41,7 +41,8 @@ function entries(): number {
  */
 async function freezeWithRow(owners: readonly MemberProcess[], url: string): Promise<string> {
   for (let attempt = 0; ; attempt++) {
-    const [row, before] = [`only-in-tails-${attempt}`, entries()];
+    const row = `only-in-tails-${attempt}`;
+    const before = entries();
     await put(url, row, "1");
     for (const owner of owners) owner.signal("SIGSTOP");
     await until("both are frozen", () =>
@@ -81,13 +82,19 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   for (const { out, err } of [
     plan,
     ...(await Promise.all(others.map((each) => acceptLoss(...each)))),
-  ])
+  ]) {
     expect(out + err).toContain(GOING_BACK_WARNING);
+  }
   expect(entries()).toBe(slot + 1);
   await gamma.untilLogs("The primary is gone");
   const restored = await gamma.cli("restore", "--to", join(cluster.root, "restored"));
-  for (const { err } of [restored, await gamma.cli("verify"), await gamma.cli("backup", "create")])
+  for (const { err } of [
+    restored,
+    await gamma.cli("verify"),
+    await gamma.cli("backup", "create"),
+  ]) {
     expect(err).toContain("only in the tails of alpha and beta");
+  }
 
   expect(await acceptLoss("--slot", `${slot}`, "--yes")).toMatchObject({
     code: 0,

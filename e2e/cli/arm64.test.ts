@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
-import { syncListener } from "../../sidecar/src/runtime/durability/sync-listener.ts";
+import { createSyncListener } from "../../sidecar/src/runtime/durability/sync-listener.ts";
 import {
   ARM64_COMPILER,
   ARM64_EMULATOR,
@@ -47,7 +47,7 @@ suite("on arm64", () => {
     await run(ARM64_COMPILER, ["-pthread", "-o", program, resolve("e2e/cli/syncing-program.c")]);
     const questions: string[] = [];
     const confirmed = Promise.withResolvers<void>();
-    const server = syncListener(socket, {
+    const server = createSyncListener(socket, {
       logger: silent,
       fs: new NodeFileSystem(),
       dataDirectory: database,

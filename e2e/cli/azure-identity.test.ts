@@ -68,7 +68,8 @@ describeStore("azurite", "a workload identity of AKS", () => {
     const authority = new CertificateAuthority(folder);
     await authority.create();
     await authority.issue("store", "/CN=store", ["IP:127.0.0.1", "DNS:*.proxied.test"]);
-    const [key, cert] = [authority.path("store.key"), authority.path("store.crt")];
+    const key = authority.path("store.key");
+    const cert = authority.path("store.crt");
     const caFile = authority.path("ca.crt");
     const { args, env = {} } = azuriteLaunch("127.0.0.1", "0", folder);
     const oauth = ["--disableProductStyleUrl", "--oauth", "basic", "--key", key, "--cert", cert];

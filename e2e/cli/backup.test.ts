@@ -79,7 +79,8 @@ async function backUpAndRecover(name: ServerName): Promise<void> {
   await put(await alpha.masterUrl(), "late", "2");
   await alpha.stop();
   const [newest] = await Promise.all([1, 2].map(() => json(alpha, "backup", "create")));
-  const [fromLog, fromBackup] = [join(cluster.root, "log"), join(cluster.root, "backup")];
+  const fromLog = join(cluster.root, "log");
+  const fromBackup = join(cluster.root, "backup");
   await json(alpha, "restore", "--to", fromLog);
 
   // The bucket and the disk are lost.
@@ -133,12 +134,14 @@ async function backUpAndRecover(name: ServerName): Promise<void> {
   await json(beta, "backup", "verify");
 
   const raw = await open(bucket);
-  for (const { key, size } of (await raw.list("tables/", {})).objects)
+  for (const { key, size } of (await raw.list("tables/", {})).objects) {
     await raw.put(key, bytesSource(randomBytes(size)), {});
+  }
   await raw.close();
   const failed = await Promise.all([beta.cli("backup", "verify"), drill(alpha, port, "late")]);
-  for (const result of failed)
+  for (const result of failed) {
     expect(result).toMatchObject({ code: 5, err: expect.stringContaining("BackupDamaged") });
+  }
 }
 
 for (const name of ALL_TESTS ? sampledStores : (["minio"] as const)) {
@@ -155,8 +158,9 @@ if (ALL_TESTS) {
     const alpha = await cluster.start("alpha", "Primary", { more, lease: "30s" });
     const slots: string[] = [];
     for (const key of ["kept", "mistake", "after"]) {
-      if (key === "after")
+      if (key === "after") {
         await json(alpha, "restore", "--in-place", `--slot=${slots[0]}`, "--yes");
+      }
       await put(await alpha.masterUrl(), key, "1");
       await json(alpha, "checkpoint");
       slots.push(String((await json(alpha, "backup", "create"))["slot"]));

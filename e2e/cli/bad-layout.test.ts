@@ -62,7 +62,8 @@ test("a member halts when a database is a bind mount of the same file system", a
 });
 
 test("a cluster whose members have data directories behind symbolic links survives a failover", async () => {
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   for (const { name, data } of [alpha, beta]) {
     mkdirSync(join(cluster.root, `${name}-volume`));
     symlinkSync(join(cluster.root, `${name}-volume`), data);
@@ -89,7 +90,8 @@ test("the status names the exit code and the last lines of a master that can sta
 });
 
 slowTest("a master that removes its own database is replaced at once", async () => {
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   const broken = join(alpha.directory, "broken");
   const master = `"${process.execPath}" "${KV_MASTER}" --db "${alpha.database}" --port 0`;
   const script = `[ -e "${broken}" ] && { rm -rf "${alpha.database}"/*; exit 0; }; echo $$ > "${alpha.directory}/pid"; exec ${master}`;
@@ -109,7 +111,8 @@ slowTest("a master that removes its own database is replaced at once", async () 
 });
 
 test("a new member halts on a directory with other files, and leaves them alone", async () => {
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   alpha.startKeyValueMaster();
   await put(await alpha.masterUrl(), "key", "value");
   const note = join(beta.data, "notes.txt");
@@ -138,13 +141,15 @@ slowTest("a database behind a symbolic link is not replicated, so its master fai
 });
 
 test("a switchover to a master with a mistyped directory goes back, and no reply passes", async () => {
-  const [port, listen] = [await freePort(), await freePort()];
+  const port = await freePort();
+  const listen = await freePort();
   const more = [
     "durability: OnReply",
     `proxy: [{ listen: "127.0.0.1:${listen}", master: "127.0.0.1:${port}" }]`,
     `health: { http: "http://127.0.0.1:${port}/healthz" }`,
   ].join("\n");
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta", { more })];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta", { more });
   alpha.startKeyValueMaster();
   await put(await alpha.masterUrl(), "key", "value");
   const typo = join(beta.directory, "typo");

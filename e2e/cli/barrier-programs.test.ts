@@ -61,8 +61,9 @@ const languages: readonly Language[] = [
 const here = languages.filter(
   ({ tool: [program = "", ...args] }) => spawnSync(program, args).status === 0,
 );
-for (const { name } of languages.filter((language) => !here.includes(language)))
+for (const { name } of languages.filter((language) => !here.includes(language))) {
   test.skip(`the barrier example in ${name} needs its toolchain`, () => undefined);
+}
 
 let root: string;
 let primary: MemberProcess;

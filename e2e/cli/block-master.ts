@@ -15,8 +15,9 @@ await db.ready();
 
 async function files(): Promise<Record<string, number>> {
   const found: Record<string, number> = {};
-  for await (const { key, value } of db.iterator({ gt: NEXT_BLOCK }, { limit: 1000 }))
+  for await (const { key, value } of db.iterator({ gt: NEXT_BLOCK }, { limit: 1000 })) {
     found[key.toString()] = Number(value.toString());
+  }
   return found;
 }
 

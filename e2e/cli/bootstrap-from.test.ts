@@ -49,7 +49,8 @@ async function bootstrapAndRun(member: MemberProcess): Promise<void> {
 
 test("a cluster starts with the state of another, and the two are independent from then on", async () => {
   const { alpha, rows } = await startClusterA();
-  const [gamma, beta] = [memberOfB("gamma"), memberOfB("beta")];
+  const gamma = memberOfB("gamma");
+  const beta = memberOfB("beta");
   gamma.startKeyValueMaster();
   await gamma.untilProblem("Sync", "ClusterNotFounded", /metamaster bootstrap/);
   await bootstrapAndRun(beta);
@@ -105,7 +106,9 @@ slowTest("no member begins without the copy, and a failed bootstrap can be corre
   const beta = memberOfB("beta");
   const failed = await beta.cli("bootstrap", "--set", "bootstrap.from.slot=99999");
   expect(failed).toMatchObject({ code: 1, err: expect.stringContaining("99999") });
-  expect((await memberOfB("delta").cli("bootstrap")).err).toContain("founded by the member beta");
+  expect((await memberOfB("delta").cli("bootstrap")).err).toContain(
+    "initialized by the member beta",
+  );
   const gamma = cluster.member("gamma", { bucket: join(cluster.root, "b") });
   for (const member of [beta, gamma]) member.startKeyValueMaster();
   for (const member of [beta, gamma]) await member.untilStatusShows(/for the first upload/);

@@ -37,9 +37,11 @@ export class BucketFolder {
     const file = this.file(key);
     const aside = `${this.path}.aside`;
     copyFileSync(file, aside);
-    if (kind === "missing") renameSync(file, `${aside}.gone`);
-    else if (kind === "truncated") truncateSync(file, Math.floor(statSync(file).size / 2));
-    else {
+    if (kind === "missing") {
+      renameSync(file, `${aside}.gone`);
+    } else if (kind === "truncated") {
+      truncateSync(file, Math.floor(statSync(file).size / 2));
+    } else {
       const bytes = readFileSync(file);
       const middle = Math.floor(bytes.length / 2);
       bytes[middle] = (bytes[middle] ?? 0) ^ 1;

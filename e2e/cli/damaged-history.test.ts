@@ -28,7 +28,8 @@ async function primaryAndOldStandby(): Promise<{
   readonly beta: MemberProcess;
   readonly url: string;
 }> {
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   alpha.startKeyValueMaster();
   const first = await alpha.masterUrl();
   for (let row = 0; row < 5; row += 1) await put(first, `first${row}`, "1");
@@ -180,8 +181,9 @@ test("a damaged snapshot is reported, and the next older one is used", async () 
 test("a restore names a damaged MANIFEST and takes its bytes from the log", async () => {
   const { alpha, url } = await primaryAndOldStandby();
   // A MANIFEST is stored by itself only once 16 MiB of log have followed its start.
-  for (let row = 0; row < 40; row += 1)
+  for (let row = 0; row < 40; row += 1) {
     await put(url, `large${row}`, randomBytes(512 * 1024).toString("base64"));
+  }
   expect(await alpha.cli("checkpoint")).toMatchObject({ code: 0 });
   const [key = ""] = bucket.keys("tables", /MANIFEST-\d+-/);
   const slots = bucket.keys("snapshots").map((name) => slotOf(name.replace(".json", "")));

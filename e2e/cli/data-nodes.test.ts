@@ -55,8 +55,9 @@ async function startWith(restoreInPlace: "Allow" | "Forbid"): Promise<void> {
 
 /** Returns the slot that has these files. */
 async function write(names: readonly string[]): Promise<string> {
-  for (const name of names)
+  for (const name of names) {
     writeFileSync(join(blocks, String(await call<number>("/create", name))), name);
+  }
   const answer = await fetch(`${member.url}/v1/barrier`, { method: "POST" });
   return String(((await answer.json()) as { slot: number }).slot);
 }
@@ -94,7 +95,8 @@ async function undo(slot: string): Promise<string> {
 
 /** Starts a second master on a copy, which no data node reports to. */
 async function readCopy(slot: string): Promise<Record<string, string>> {
-  const [copy, at] = [join(cluster.root, "copy"), await freePort()];
+  const copy = join(cluster.root, "copy");
+  const at = await freePort();
   expect(await member.cli("restore", "--to", copy, "--slot", slot)).toMatchObject({ code: 0 });
   const master = spawn(process.execPath, [BLOCK_MASTER, join(copy, "meta"), String(at)]);
   const closed = once(master, "close");

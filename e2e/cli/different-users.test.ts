@@ -67,7 +67,9 @@ describeStore("versitygw", "members that run as different users", () => {
     await primary.stop();
     expect(await listKeys(await standby.masterUrl())).toEqual(["row"]);
 
-    const warnings = new Set(standby.output.match(/can't (give files|set the permissions)[^"]*/gi));
+    const warnings = new Set(
+      standby.output.match(/can't (change the owner|set the permissions)[^"]*/gi),
+    );
     expect([...warnings]).toEqual(advice.map((text) => expect.stringContaining(text)));
   });
 });

@@ -20,7 +20,8 @@ const serve = (database: string, on: number): string =>
     const port = await freePort();
     const more = `health: { http: "http://127.0.0.1:${port}/healthz" }`;
     const member = cluster.member("a", { more });
-    const [scratch, pidFile] = [join(cluster.root, "scratch"), join(cluster.root, "master.pid")];
+    const scratch = join(cluster.root, "scratch");
+    const pidFile = join(cluster.root, "master.pid");
     mkdirSync(scratch);
     const script = `echo $$ >${pidFile}; exec ${serve(member.database, port)}`;
     member.start("sh", "-c", script);

@@ -37,7 +37,8 @@ test("a standby that sleeps while its prefix is emptied halts, and stores nothin
 slowTest(
   "a reader of changes ends when its cluster is recovered from a backup in the same prefix",
   async () => {
-    const [folder, backups] = [join(cluster.root, "bucket"), join(cluster.root, "backups")];
+    const folder = join(cluster.root, "bucket");
+    const backups = join(cluster.root, "backups");
     mkdirSync(backups);
     const more = `backup: { bucket: { url: "file://${backups}" } }`;
     // With a long lease the new log stays shorter than the old one.

@@ -69,7 +69,8 @@ slowTest(
       bucket,
       environment: { METAMASTER_BUCKET_ENCRYPTION_KEYS_DIRECTORY: directory },
     });
-    const [first, second] = [join(keys, "1"), join(cluster.root, "2")];
+    const first = join(keys, "1");
+    const second = join(cluster.root, "2");
     const late = join(cluster.root, "late");
     mkdirSync(late);
     const alpha = cluster.member("alpha", withKeys(late));
@@ -118,10 +119,8 @@ slowTest(
   "objects reveal no digest, and are refused under another URL unless the first one is named",
   async () => {
     const [ours, theirs] = await Promise.all([stoppedCluster("ours"), stoppedCluster("theirs")]);
-    const [bucket, source] = [
-      join(cluster.root, "ours-bucket"),
-      join(cluster.root, "theirs-bucket"),
-    ];
+    const bucket = join(cluster.root, "ours-bucket");
+    const source = join(cluster.root, "theirs-bucket");
     const folder = new BucketFolder(bucket);
     const digest = createHash("sha256").update(PIN).digest();
     expect(folder.keys("tables", /_extra/)).toHaveLength(1);

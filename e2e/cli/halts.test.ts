@@ -95,7 +95,8 @@ slowTest(
   async () => {
     const alpha = cluster.member("alpha");
     await writeRowAndStop(alpha);
-    const [bucket, aside] = [join(cluster.root, "bucket"), join(cluster.root, "aside")];
+    const bucket = join(cluster.root, "bucket");
+    const aside = join(cluster.root, "aside");
     renameSync(bucket, aside);
     mkdirSync(bucket);
     alpha.startKeyValueMaster();

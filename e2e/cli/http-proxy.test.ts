@@ -13,7 +13,8 @@ import { TestCluster } from "./test-cluster.ts";
 
 jest.setTimeout(120_000);
 
-const [STORE, TOKENS] = ["store.proxied.test", "tokens.proxied.test"];
+const STORE = "store.proxied.test";
+const TOKENS = "tokens.proxied.test";
 const SAFE = { code: 0, out: expect.stringContaining("is safe to use") };
 const cluster = new TestCluster();
 let proxy: ForwardProxy;
@@ -24,14 +25,15 @@ const tokens = createServer((request, response) => {
   request.resume();
   const credentials = `<AccessKeyId>${accessKey}</AccessKeyId><SecretAccessKey>${secretKey}</SecretAccessKey><Expiration>2099-01-01T00:00:00Z</Expiration>`;
   const name = "AssumeRoleWithWebIdentity";
-  if (request.url === "/")
+  if (request.url === "/") {
     response.end(
       `<${name}Response><${name}Result><Credentials>${credentials}</Credentials></${name}Result></${name}Response>`,
     );
-  else
+  } else {
     response
       .writeHead(200, { "content-type": "application/json", "metadata-flavor": "Google" })
       .end(JSON.stringify({ access_token: "token", token_type: "Bearer", expires_in: 3600 }));
+  }
 });
 
 beforeAll(async () => void (tokensAddress = await listenLocally(tokens)));

@@ -53,7 +53,8 @@ let port: number;
 
 beforeAll(async () => {
   root = mkdtempSync(join(tmpdir(), "metamaster-https-"));
-  [first, second] = [await authority("first"), await authority("second")];
+  first = await authority("first");
+  second = await authority("second");
   member = await issue(first, "member");
   operator = await issue(first, "operator");
 });
@@ -149,8 +150,9 @@ test("the operator reads the status; callers without a certificate learn only wh
     expect([refused.status, refused.body]).toEqual([403, expect.stringContaining("HttpForbidden")]);
     expect((await get(path, operator)).status).not.toBe(403);
   }
-  for (const path of ["/livez", "/healthz", "/v1/pre-stop"])
+  for (const path of ["/livez", "/healthz", "/v1/pre-stop"]) {
     expect(await get(path)).toMatchObject({ status: 200, body: '{"ok":true}\n' });
+  }
   expect(await get("/readyz")).toMatchObject({ status: 503, body: '{"ok":false}\n' });
   expect(JSON.parse((await get("/readyz", operator)).body)).toHaveProperty("role");
   await expect(fetch(`http://127.0.0.1:${port}/v1/status`)).rejects.toThrow("fetch failed");

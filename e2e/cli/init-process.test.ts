@@ -32,8 +32,9 @@ afterEach(async () => {
 function endOf(
   child: ChildProcess,
 ): Promise<{ readonly code: number | null; readonly signal: string | null }> {
-  if (child.exitCode !== null || child.signalCode !== null)
+  if (child.exitCode !== null || child.signalCode !== null) {
     return Promise.resolve({ code: child.exitCode, signal: child.signalCode });
+  }
   return new Promise((resolve) => child.once("close", (code, signal) => resolve({ code, signal })));
 }
 
@@ -70,8 +71,9 @@ async function unshareArguments(): Promise<readonly string[] | undefined> {
 
 const unshareArgs = await unshareArguments();
 const testAsProcess1 = unshareArgs === undefined ? test.skip : test;
-if (unshareArgs === undefined)
+if (unshareArgs === undefined) {
   process.stderr.write("SKIPPED: unshare(1) may not create a process namespace\n");
+}
 
 /** Creates orphan processes and prints a line when none is left, not even as a zombie. */
 const ORPHANING = `

@@ -58,8 +58,9 @@ class Shell {
 /** A directory with the script `./my-master`. */
 function machine(name: string, master: string): string {
   const directory = join(cluster.root, name);
-  for (const each of [directory, join(cluster.root, "bucket")])
+  for (const each of [directory, join(cluster.root, "bucket")]) {
     mkdirSync(each, { recursive: true });
+  }
   writeFileSync(join(directory, "my-master"), `#!/bin/sh\n${master}\n`, { mode: 0o755 });
   return directory;
 }
@@ -85,7 +86,8 @@ slowTest(
   "the two commands of the README keep every acknowledged row when a machine is lost",
   async () => {
     const port = await freePort();
-    const [a, b] = [machine("a", keyValueMaster(port)), machine("b", keyValueMaster(port))];
+    const a = machine("a", keyValueMaster(port));
+    const b = machine("b", keyValueMaster(port));
     const [initLine, runLine] = documented();
     const acknowledged: string[] = [];
     let rows = 0;
@@ -112,7 +114,8 @@ slowTest(
     const proxy = Number(/CLIENTS MUST CONNECT TO 127.0.0.1:(\d+)/.exec(init.out)?.[1]);
 
     copyFileSync(file, join(b, "metamaster.yaml"));
-    const [second, first] = [new Shell(b, runLine), new Shell(a, runLine)];
+    const second = new Shell(b, runLine);
+    const first = new Shell(a, runLine);
     await first.until("writes are protected", async () => {
       await write(proxy);
       const status = new Shell(a, "metamaster status");
@@ -166,14 +169,17 @@ test("on a terminal, a master's log hides neither the prompt nor the verdict", a
   expect([await init.code, init.out]).toEqual([11, expect.not.stringContaining("chatter")]);
   expect(screen().length).toBeLessThanOrEqual(24);
   expect(screen().slice(-6).join("\n")).toMatch(
-    /founded the cluster orders in .*\nNOT PROTECTED [^]*\n {2}metamaster run -- \.\/my-master$/,
+    /initialized the cluster orders in .*\nNOT PROTECTED [^]*\n {2}metamaster run -- \.\/my-master$/,
   );
   expect(existsSync(dirname(log))).toBe(false);
 
   // The file and the cluster exist despite that exit code, and init replaces neither.
-  const [file, b, [initLine]] = [join(a, "metamaster.yaml"), machine("b", ""), documented()];
+  const file = join(a, "metamaster.yaml");
+  const b = machine("b", "");
+  const [initLine] = documented();
   const text = readFileSync(file, "utf8");
-  const [again, elsewhere] = [new Shell(a, initLine), new Shell(b, initLine)];
+  const again = new Shell(a, initLine);
+  const elsewhere = new Shell(b, initLine);
   expect([await again.code, await elsewhere.code]).toEqual([2, 1]);
   expect([again.err, elsewhere.err]).toEqual([
     expect.stringContaining("exists already"),

@@ -49,10 +49,12 @@ export async function untilSameFiles(
 
 /** Names the files that are missing in one of the two databases or differ, except for LOG files. */
 export function differingFiles(a: string, b: string): string[] {
-  const [left, right] = [databaseFiles(a), databaseFiles(b)];
+  const left = databaseFiles(a);
+  const right = databaseFiles(b);
   const names = new Set([...left.keys(), ...right.keys()]);
   return [...names].filter((name) => {
-    const [one, other] = [left.get(name), right.get(name)];
+    const one = left.get(name);
+    const other = right.get(name);
     return one === undefined || other === undefined || Buffer.compare(one, other) !== 0;
   });
 }

@@ -8,7 +8,7 @@ import { type MemberProcess } from "./member-process.ts";
 import { PodObjects } from "./pod-objects.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
-import { problemOf } from "../../api/src/problems.ts";
+import { findProblemFrom } from "../../api/src/problems.ts";
 
 // Members as users run them, elected through a Lease at a real API server. They have only the
 // permissions of docs/reference/permissions.md.
@@ -159,7 +159,7 @@ test("a copy in another namespace takes over only when a person moves the cluste
   await sleep(6000);
   expect(await copy.status()).toMatchObject({ role: "Standby", epoch: 1, canTakeOver: false });
 
-  const { message = "" } = problemOf(await copy.problems(), "Takeover") ?? {};
+  const { message = "" } = findProblemFrom(await copy.problems(), "Takeover") ?? {};
   const command = /run: kubectl (.*)$/.exec(message)?.[1] ?? "";
   await server.kubectl(command.split(" "));
   await copy.untilRole("Primary");

@@ -6,7 +6,7 @@ import { newBucket } from "../servers/stores.ts";
 import { listKeys, put } from "./key-value.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
-import { problemOf } from "../../api/src/problems.ts";
+import { findProblemFrom } from "../../api/src/problems.ts";
 
 jest.setTimeout(180_000);
 
@@ -53,7 +53,7 @@ describeStore("minio", "credentials in files", () => {
     const untilWarning = (pattern: RegExp): Promise<boolean> =>
       until(`a warning like ${String(pattern)}`, async () => {
         await put(master, "b", "1");
-        const found = problemOf(await alpha.problems(), "Files");
+        const found = findProblemFrom(await alpha.problems(), "Files");
         return pattern.test(found === undefined ? "none" : `${found.code}: ${found.message}`);
       });
     secret.set({});

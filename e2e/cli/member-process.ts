@@ -207,8 +207,9 @@ export class MemberProcess {
     { readonly code: number | null; readonly signal: string | null } | undefined
   > {
     const child = this.#child;
-    if (child !== undefined && child.exitCode === null && child.signalCode === null)
+    if (child !== undefined && child.exitCode === null && child.signalCode === null) {
       child.kill("SIGTERM");
+    }
     return await this.ended;
   }
 
@@ -356,7 +357,8 @@ function runCommand(
       stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, ...environment },
     });
-    let [out, err] = ["", ""];
+    let out = "";
+    let err = "";
     child.stdout.on("data", (chunk: Buffer) => (out += chunk.toString()));
     child.stderr.on("data", (chunk: Buffer) => (err += chunk.toString()));
     child.once("close", (code) => resolve({ code, out, err }));

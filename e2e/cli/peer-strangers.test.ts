@@ -36,7 +36,8 @@ beforeAll(async () => {
     const failover = { detection: ALL_TESTS ? "1.5s" : "15s" };
     return new MemberProcess({ name, root, lease: "30s", failover, more: more.join("\n") });
   };
-  [primary, standby] = [member("a"), member("b")];
+  primary = member("a");
+  standby = member("b");
   primary.startKeyValueMaster();
   master = await primary.masterUrl();
   const { out } = await primary.cli("log", "show", "0", "-o", "json");

@@ -106,8 +106,9 @@ export class ProcessPod {
 /** `starter` has one child, in the pod. */
 async function untilPrints(starter: ChildProcess, text: string): Promise<PodProcess> {
   let output = "";
-  for (const stream of [starter.stdout, starter.stderr])
+  for (const stream of [starter.stdout, starter.stderr]) {
     stream?.on("data", (chunk: Buffer) => (output += chunk.toString()));
+  }
   await until(`a process prints ${text}`, () => output.includes(text), { details: () => output });
   return { pid: processTree(starter.pid ?? NaN)[1] ?? NaN, output: () => output };
 }

@@ -222,7 +222,8 @@ export function proxyTests(program: () => string): void {
   });
 
   test("before a planned stop requests stay with the sidecar, and earlier replies still arrive", async () => {
-    const [first, second] = [await client(), await client()];
+    const first = await client();
+    const second = await client();
     first.socket.write("one");
     await until(() => barriers.length === 1);
     const quiet = proxy.quiesce();
@@ -349,7 +350,8 @@ export function proxyTests(program: () => string): void {
       if (request === "scan") flooded = socket;
       socket.write(request === "scan" ? Buffer.alloc(64 << 20) : "x");
     };
-    const [slow, other] = [await client(), await client()];
+    const slow = await client();
+    const other = await client();
     slow.socket.pause().write("scan");
     for (let replies = 1; replies <= 100; replies++) {
       other.socket.write("get");

@@ -21,14 +21,15 @@ async function writeTo(member: MemberProcess, row: string): Promise<void> {
 }
 
 slowTest("a switchover or a kill without unshipped writes quarantines no files", async () => {
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   alpha.startKeyValueMaster();
   await writeTo(alpha, "first");
   beta.startKeyValueMaster();
   await beta.untilRole("Standby");
   expect(await alpha.cli("switchover", "--to", "bete")).toMatchObject({
     code: 1,
-    err: expect.stringContaining("these standbys do: beta"),
+    err: expect.stringContaining("These standbys could take over: beta"),
   });
   expect(await alpha.untilRole("Primary")).toMatchObject({ epoch: 1 });
   expect(await alpha.cli("switchover", "--to", "beta")).toMatchObject({ code: 0 });
@@ -55,7 +56,8 @@ const place = (path: string): string => {
 };
 
 test("a person's files survive on a former primary, on a standby and in a restore", async () => {
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   alpha.startKeyValueMaster();
   await writeTo(alpha, "first");
   beta.startKeyValueMaster();
@@ -98,7 +100,8 @@ test("a person's files survive on a former primary, on a standby and in a restor
 });
 
 test("a command in a copy of the data directory can't change the original", async () => {
-  const [alpha, copy] = [cluster.member("alpha"), cluster.member("copy")];
+  const alpha = cluster.member("alpha");
+  const copy = cluster.member("copy");
   alpha.startKeyValueMaster();
   await writeTo(alpha, "first");
   const file = ".metamaster/http.json";

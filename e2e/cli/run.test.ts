@@ -130,7 +130,8 @@ test("the command line covers the life of a cluster, from the first write to a r
 });
 
 test("no acknowledged row is lost by a switchover, a kill and a restart", async () => {
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   alpha.startKeyValueMaster();
   await alpha.untilRole("Primary");
   await put(await alpha.masterUrl(), "one", "1");
@@ -197,7 +198,8 @@ describe("`metamaster run` ends", () => {
   });
 
   test("with 0 on a standby", async () => {
-    const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+    const alpha = cluster.member("alpha");
+    const beta = cluster.member("beta");
     alpha.start(...sleeper("exit 0"));
     await alpha.untilRole("Primary");
     beta.start(...sleeper("exit 0"));
@@ -258,8 +260,9 @@ describe("`metamaster run` does not start a master", () => {
     await alpha.untilRole("Halted");
     const { code, out } = await alpha.cli("status");
     expect(code).toBe(3);
-    for (const text of ["ForeignCluster", uidOf("bucket"), uidOf("bucket2")])
+    for (const text of ["ForeignCluster", uidOf("bucket"), uidOf("bucket2")]) {
       expect(out).toContain(text);
+    }
   });
 
   test("on databases without a log until an operator resumes it", async () => {

@@ -115,7 +115,7 @@ describeStore("versitygw", "an outage that all members share", () => {
     },
   );
 
-  if (ALL_TESTS)
+  if (ALL_TESTS) {
     test("ends with a takeover if the primary doesn't return", async () => {
       const [alpha, beta] = await twoMachines(true);
       await Promise.all([alpha, beta].map(({ proxy }) => proxy.set({ kind: "reset" })));
@@ -125,4 +125,5 @@ describeStore("versitygw", "an outage that all members share", () => {
       await beta.member.untilLogs("alpha may have writes that the log lacks. Taking over in");
       expect((await cluster.laterPrimary()).name).toBe("beta");
     });
+  }
 });

@@ -24,7 +24,8 @@ let server: ApiServer;
 let pods: PodObjects;
 
 const names = Array.from({ length: 10 }, (_, ordinal) => `test-${ordinal}`);
-const [ALPHA, BETA] = ["test-0", "test-1"];
+const ALPHA = "test-0";
+const BETA = "test-1";
 const withoutDelete: readonly Rule[] = [
   {
     apiGroups: ["coordination.k8s.io"],

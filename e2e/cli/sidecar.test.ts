@@ -297,7 +297,7 @@ asRoot(
     closeSync(log);
     const ended = new Promise((resolve) => successor.once("exit", resolve));
     try {
-      const waits = async (): Promise<boolean> => output().includes("waiting for it to end");
+      const waits = async (): Promise<boolean> => output().includes("waiting for it to exit");
       await until("it waits", waits, { details: output });
       await write(a.member, "b");
       expect((await a.member.status())?.["role"]).toBe("Primary");

@@ -51,7 +51,8 @@ async function asInImage(): Promise<readonly string[]> {
 
 describeStore("versitygw", "while DNS is silent", () => {
   test("a standby takes over with new connections to the store, and never stands still", async () => {
-    const [dns, wrapper] = [await startDns(), await asInImage()];
+    const dns = await startDns();
+    const wrapper = await asInImage();
     const server = await StoreServer.start("versitygw");
     cluster.endsWithTest({ end: () => server.stop() });
     const proxy = await FaultProxy.start(server.port);

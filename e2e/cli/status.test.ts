@@ -146,7 +146,8 @@ async function request(port: number): Promise<void> {
 
 /** With a master that doesn't call the barrier. */
 async function start(name: string, durability: string, options: Partial<MemberOptions> = {}) {
-  const [listen, master] = [await freePort(), await freePort()];
+  const listen = await freePort();
+  const master = await freePort();
   const proxy = `proxy: [{ listen: "127.0.0.1:${listen}", master: "127.0.0.1:${master}" }]`;
   const more = [
     `durability: ${durability}`,

@@ -66,8 +66,9 @@ async function expectFailure(
   }
 }
 
-for (const name of sampledStores)
+for (const name of sampledStores) {
   describeStore(name, `the command line with ${name}`, () => testStore(name));
+}
 
 function testStore(name: ServerName): void {
   let server: StoreServer;
@@ -83,7 +84,8 @@ function testStore(name: ServerName): void {
 
   test("covers a failover, a restart of the old primary, a restore and a verification", async () => {
     const options = { store: await store(), more: "logging:\n  level: Debug\n" };
-    const [alpha, beta] = [cluster.member("alpha", options), cluster.member("beta", options)];
+    const alpha = cluster.member("alpha", options);
+    const beta = cluster.member("beta", options);
     expect(await cli(alpha, "probe")).toMatchObject({
       code: 0,
       all: expect.stringContaining("is safe to use"),

@@ -16,7 +16,7 @@ import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
-import { syncListener } from "../../sidecar/src/runtime/durability/sync-listener.ts";
+import { createSyncListener } from "../../sidecar/src/runtime/durability/sync-listener.ts";
 import { onPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 
@@ -44,12 +44,13 @@ beforeEach(async () => {
   directory = mkdtempSync(join(tmpdir(), "mm-syncs-"));
   mkdirSync(join(directory, "data/db"), { recursive: true });
   for (const path of ["", "data", "data/db"]) chmodSync(join(directory, path), 0o777);
-  for (const name of ["hold", "sync-barrier.so"])
+  for (const name of ["hold", "sync-barrier.so"]) {
     copyFileSync(resolve("dist/sidecar/app", name), join(directory, name));
+  }
   questions = [];
   group = 0;
   stop = new AbortController();
-  const server = syncListener(join(directory, "sync.sock"), {
+  const server = createSyncListener(join(directory, "sync.sock"), {
     logger: silent,
     fs: new NodeFileSystem(),
     dataDirectory: join(directory, "data"),

@@ -41,7 +41,8 @@ test("an encrypted cluster goes back once, and the printed command takes it back
   };
   const alpha = await cluster.start("alpha", "Primary", options);
   const beta = await cluster.start("beta", "Standby", options);
-  const [good, bad] = [randomBytes(400_000), randomBytes(500_000)];
+  const good = randomBytes(400_000);
+  const bad = randomBytes(500_000);
   const url = await alpha.masterUrl();
   writeFileSync(join(alpha.data, "extra"), good);
   await put(url, "kept", "1");
@@ -71,10 +72,12 @@ test("an encrypted cluster goes back once, and the printed command takes it back
   expect(done).toMatchObject({ code: 0, out: expect.stringContaining("beta is primary") });
   expect(await listKeys(await beta.masterUrl())).toEqual(["kept"]);
   await alpha.untilRole("Standby");
-  for (const { data } of [alpha, beta])
+  for (const { data } of [alpha, beta]) {
     expect(readFileSync(join(data, "extra")).equals(good)).toBe(true);
+  }
   const at = /Restored in slot (\d+)/.exec(done.err)?.[1] ?? "";
-  const [before, after] = [join(cluster.root, "before"), join(cluster.root, "after")];
+  const before = join(cluster.root, "before");
+  const after = join(cluster.root, "after");
   const [again] = await Promise.all([
     beta.cli(...undo, "--yes"),
     beta.cli("restore", "--slot", slot, "--to", before),
@@ -97,7 +100,8 @@ test("an encrypted cluster goes back once, and the printed command takes it back
 });
 
 test("a cluster goes back to the backup of a lost cluster that had other keys", async () => {
-  const [keys, backups] = [join(cluster.root, "keys"), join(cluster.root, "backups")];
+  const keys = join(cluster.root, "keys");
+  const backups = join(cluster.root, "backups");
   for (const folder of [keys, backups]) mkdirSync(folder);
   writeFileSync(join(keys, "1"), randomBytes(32).toString("base64"));
   const store = { url: `file://${backups}`, encryptionKeysDirectory: keys };
@@ -165,7 +169,7 @@ test("a cluster goes back to the backup of a lost cluster that had other keys", 
   expect([alpha, beta].filter(hasQuarantine)).toEqual([]);
 });
 
-if (ALL_TESTS)
+if (ALL_TESTS) {
   test("a backup whose slot is trimmed comes back, in a download that outlasts --timeout", async () => {
     const server = await StoreServer.start("versitygw");
     cluster.endsWithTest({ end: () => server.stop() });
@@ -209,8 +213,9 @@ if (ALL_TESTS)
     expect(await alpha.cli("backup", "create")).toMatchObject({ code: 0 });
     expect(await alpha.cli("backup", "verify")).toMatchObject({ code: 0 });
   });
+}
 
-if (ALL_TESTS)
+if (ALL_TESTS) {
   test("a single member goes back although its master fails at every start", async () => {
     const alpha = cluster.member("alpha", { failover: { restartGrace: "1s" } });
     const script = 'test -e data/poison && exit 3; exec "$@"';
@@ -232,14 +237,16 @@ if (ALL_TESTS)
     expect(await listKeys(await alpha.masterUrl())).toEqual(["kept"]);
     expect(hasQuarantine(alpha)).toBe(false);
   });
+}
 
-if (ALL_TESTS)
+if (ALL_TESTS) {
   test.each([
     ["OnSync", "Restoring the cluster in place"],
     ["OnReply", "Restored the cluster in place"],
   ])("with %s the command is right about a primary killed at %j", async (durability, line) => {
     const start = async (name: string, role: string): Promise<MemberProcess> => {
-      const [port, listen] = [await freePort(), await freePort()];
+      const port = await freePort();
+      const listen = await freePort();
       const proxy = `proxy: [{ listen: "127.0.0.1:${listen}", master: "127.0.0.1:${port}" }]`;
       const more = `durability: ${durability}\n${durability === "OnReply" ? proxy : ""}`;
       const member = cluster.member(name, { more, lease: "6s" });
@@ -264,3 +271,4 @@ if (ALL_TESTS)
       [1, "UndoFailed", ["kept", "mistake"]],
     ]).toContainEqual([code, said, keys]);
   });
+}

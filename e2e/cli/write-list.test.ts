@@ -65,8 +65,9 @@ class CountingFileSystem extends HookedFileSystem {
 
 beforeAll(() => {
   root = mkdtempSync(join(tmpdir(), "mm-lists-"));
-  for (const compiler of ["cc", "musl-gcc"].filter((each) => onPath(each)))
+  for (const compiler of ["cc", "musl-gcc"].filter((each) => onPath(each))) {
     execFileSync(compiler, ["-pthread", "-o", join(root, compiler), "e2e/cli/journal-program.c"]);
+  }
 }, 60_000);
 
 afterAll(() => rmSync(root, { recursive: true }));
@@ -100,7 +101,7 @@ async function change(how: string, offset: number, size = 0): Promise<void> {
 /** Like a sync of the journal. Expects that the log has it, and returns the bytes read of it. */
 async function synced(): Promise<number> {
   readBytes = 0;
-  bench.shipper.fileSynced(statSync(journal, { bigint: true }).ino, false);
+  bench.shipper.recordFileSync(statSync(journal, { bigint: true }).ino, false);
   await bench.barrier();
   const bytes = readBytes;
   await expectShipped();
@@ -160,7 +161,8 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     ["mmap", "after"],
   ])("a write with %s %s a listed one is shipped, and the journal is named", async (how, when) => {
     await start();
-    const [listed, unlisted] = [`pwrite ${50 * CHUNK} 10`, `${how} ${100 * CHUNK} 10`];
+    const listed = `pwrite ${50 * CHUNK} 10`;
+    const unlisted = `${how} ${100 * CHUNK} 10`;
     // At once, so that both writes are within one step of the kernel's clock.
     program.stdin.end(when === "before" ? `${unlisted} ${listed}` : `${listed} ${unlisted}`);
     await once(program, "exit");
@@ -235,8 +237,9 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
 
   test.each(["truncated", "created again"])("a journal that is %s is listed again", async (how) => {
     await start();
-    if (how === "truncated") await change("O_TRUNC", 150 * CHUNK, 10);
-    else {
+    if (how === "truncated") {
+      await change("O_TRUNC", 150 * CHUNK, 10);
+    } else {
       bornLaterNs++;
       writeFileSync(journal, randomBytes(SIZE));
     }
@@ -287,10 +290,12 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
   test("the list doesn't overflow while the whole journal is compared", async () => {
     await start();
     await change("threads", 100 * CHUNK, LIST_FORMAT.records + 1);
-    let [reads, writing] = [0, Promise.resolve()];
+    let reads = 0;
+    let writing = Promise.resolve();
     onRead = () => {
-      if (++reads % 50 === 0 && reads < 200)
+      if (++reads % 50 === 0 && reads < 200) {
         writing = writing.then(() => change("threads", 0, 3000));
+      }
       return writing;
     };
     fileSyncs = 0;
@@ -329,7 +334,7 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     utimesSync(journal, 1000, 1000);
     await bench.die();
     bench.restart();
-    await bench.shipper.diskEqualsImage();
+    await bench.shipper.startFromImage();
     readBytes = 0;
     bench.start();
     await change("pwrite", 100 * CHUNK, 10);
@@ -347,11 +352,11 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     await change("ftruncate", 129 * 1024 ** 2);
     const deps = { fs: new NodeFileSystem(), clock: new SystemClock() };
     const files = new LargeFiles(deps, bench.directory, join(root, "writes"));
-    expect(await files.unlisted(["journal"])).toEqual(["journal"]);
+    expect(await files.checkWriteLists(["journal"])).toEqual(["journal"]);
     await change("pwrite", 0, 10);
-    expect(await files.unlisted(["journal"])).toEqual([]);
+    expect(await files.checkWriteLists(["journal"])).toEqual([]);
     await change("stdio", 0, 10);
-    expect(await files.unlisted(["journal"])).toEqual(["journal"]);
+    expect(await files.checkWriteLists(["journal"])).toEqual(["journal"]);
   });
 
   test("a renamed journal gets a new list, and a removed one loses its list", async () => {

@@ -142,9 +142,11 @@ async function credentialsOf(kubeconfig: string): Promise<Credentials> {
       user: { token?: string; "client-certificate-data"?: string; "client-key-data"?: string };
     }[];
   };
-  const [cluster, user] = [clusters[0]?.cluster, users[0]?.user];
-  if (cluster === undefined || user === undefined)
+  const cluster = clusters[0]?.cluster;
+  const user = users[0]?.user;
+  if (cluster === undefined || user === undefined) {
     throw new Error(`${kubeconfig} contains no cluster or no user`);
+  }
   return {
     server: cluster.server,
     ca: Buffer.from(cluster["certificate-authority-data"], "base64"),

@@ -41,8 +41,9 @@ export async function collectObjects(
   };
   const save = async (file: string, args: readonly string[]) =>
     writeFile(join(folder, file), await kubectl(args));
-  for (const [file, args] of Object.entries(texts))
+  for (const [file, args] of Object.entries(texts)) {
     await problems.note(save(file, [...args, limit]));
+  }
   const kinds = await problems.note(
     kubectl(["api-resources", "--verbs=list", "-o", "name", limit]),
   );

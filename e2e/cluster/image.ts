@@ -84,8 +84,9 @@ export async function busyboxRoot(root: string): Promise<void> {
   }
   await chmod(join(root, "tmp"), 0o1777);
   const busybox = onPath("busybox");
-  if (busybox === undefined)
+  if (busybox === undefined) {
     throw new Error("busybox is missing: install Debian's package busybox-static");
+  }
   await copyFile(busybox, join(root, "bin/busybox"));
   const { stdout } = await run(busybox, ["--list"]);
   for (const applet of stdout.split("\n")) {

@@ -56,7 +56,8 @@ export class KubectlPlugin {
 
   async run(...args: string[]): Promise<PluginResult> {
     const child = this.start(...args);
-    let [out, err] = ["", ""];
+    let out = "";
+    let err = "";
     child.stdout.on("data", (text) => (out += String(text)));
     child.stderr.on("data", (text) => (err += String(text)));
     const code = await new Promise<number | null>((done) => child.once("close", done));

@@ -69,10 +69,8 @@ scenario.concurrent("a frozen pod or node continues once it is thawed", async ()
   await eventually(
     "the pod is frozen long enough",
     async () => {
-      const [now = 0, last = 0] = [
-        (await ticksOf("clock")).at(-1),
-        (await ticksOf("frozen-pod")).at(-1),
-      ];
+      const now = (await ticksOf("clock")).at(-1) ?? 0;
+      const last = (await ticksOf("frozen-pod")).at(-1) ?? 0;
       return now - last > GAP_S;
     },
     WAIT,

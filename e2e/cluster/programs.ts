@@ -160,11 +160,12 @@ async function digestOf(): Promise<string> {
   const files = entries
     .filter((entry) => entry.isFile())
     .map((entry) => join(entry.parentPath, entry.name));
-  for (const file of files.toSorted())
+  for (const file of files.toSorted()) {
     hash
       .update(file.slice(SOURCES.length))
       .update("\0")
       .update(await readFile(file));
+  }
   return hash.digest("hex").slice(0, 16);
 }
 
@@ -185,7 +186,8 @@ export function sourceFolder(): string {
   for (let folder = import.meta.dirname; ; folder = dirname(folder)) {
     const found = join(folder, "e2e/cluster");
     if (existsSync(join(found, "programs/go.mod"))) return found;
-    if (dirname(folder) === folder)
+    if (dirname(folder) === folder) {
       throw new Error(`Found no e2e/cluster above ${import.meta.dirname}`);
+    }
   }
 }

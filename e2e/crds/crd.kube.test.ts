@@ -283,13 +283,14 @@ describe("the API server refuses an update to", () => {
 
   test.each(["New", "Adopt"])("but accepts any change of bootstrap.from with %s", async (type) => {
     const backup = { bucket: { url: "s3://backups/a" }, schedule: "@daily" };
-    for (const from of [undefined, { backup: "lastest" }, { url: "s3://a/b" }, {}, undefined])
+    for (const from of [undefined, { backup: "lastest" }, { url: "s3://a/b" }, {}, undefined]) {
       await apply(
         variant(`from-${type.toLowerCase()}`, {
           "spec.backup": backup,
           "spec.bootstrap": { type, from },
         }),
       );
+    }
   });
 
   test("but accepts another size and class of volume", async () => {

@@ -110,7 +110,7 @@ test("the documentation mentions only make targets that exist", () => {
 });
 
 test("the README shows how to run a cluster, the demo and the tests", () => {
-  const [cluster, kubernetes, commands] = fencesOf("README.md");
+  const [commands, _picture, cluster, kubernetes] = fencesOf("README.md");
   expect(cluster?.text).toContain("kind: MetaMasterCluster");
   expect(kubernetes?.text).toMatch(/^helm install .*\nkubectl apply .*\nkubectl scale .*$/);
   expect(commands?.text).toMatch(/^make demo .*\nmake test /);

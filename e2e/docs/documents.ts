@@ -33,7 +33,9 @@ export function fencesOf(path: string): readonly Fence[] {
     } else if (isMark) {
       fences.push({ path, language: open.language, line: open.line, text: open.lines.join("\n") });
       open = undefined;
-    } else open.lines.push(line.slice(open.indent));
+    } else {
+      open.lines.push(line.slice(open.indent));
+    }
   }
   if (open !== undefined) throw new Error(`${path}:${open.line}: the code block does not end`);
   return fences;

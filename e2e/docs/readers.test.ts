@@ -27,7 +27,7 @@ test("the reference explains each label, role and reason of both `status` comman
 
 test.each(filesOf("docs/runbooks/MetaMaster*.md"))("%s works on plain machines", (path) => {
   const text = textOf(path);
-  if (/^Only on Kubernetes: /m.test(text)) {
+  if (/^This alert exists only on Kubernetes\. /m.test(text)) {
     expect(textOf(PLAIN_ALERTS)).not.toContain(basename(path, ".md"));
     return;
   }

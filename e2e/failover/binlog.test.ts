@@ -92,7 +92,8 @@ test("MariaDB with a binlog loses no row when two machines are lost in a row, an
     const noise = randomBytes(BINLOG_BYTES).toString("base64");
     await connection.query(`INSERT INTO meta.t VALUES ('noise ${round}', '${noise}')`);
     expect(await barrierError(leader)).toBeUndefined();
-    const [bytes, rows] = [logBytes(), acknowledged.length];
+    const bytes = logBytes();
+    const rows = acknowledged.length;
     const writers = Array.from({ length: WRITERS }, (_, n) => write(leader, `${round}-${n}`));
     const details = (): string => leader.output.slice(-4000);
     await until("rows are written", () => acknowledged.length >= rows + ROWS, { details });

@@ -43,8 +43,9 @@ const moreWals: readonly Cell[] = [
 ];
 
 test("the sample has each value of the table", () => {
-  for (const [name, values] of Object.entries(dimensions))
+  for (const [name, values] of Object.entries(dimensions)) {
     expect(new Set(sample.map((cell) => cell[name as keyof Cell]))).toEqual(new Set(values));
+  }
   expect(cells).toEqual(expect.arrayContaining([...sample]));
 });
 
@@ -141,8 +142,9 @@ function untilIdle(rowsBefore: number): Promise<MemberProcess> {
           isDone &&
           progressOf(member).acknowledged > rowsBefore &&
           (await member.status())?.["role"] === "Primary"
-        )
+        ) {
           return member;
+        }
       }
       return undefined;
     },
@@ -172,10 +174,13 @@ async function run(
   standby: MemberProcess,
 ): Promise<boolean> {
   const victim = place === "Standby" ? standby : primary;
-  if (event === "Failover") await primary.end();
-  else if (event === "Switchover") await switchOver(primary);
-  else if (event === "MasterRestart") killMaster(primary);
-  else if (event === "MemberRestart") {
+  if (event === "Failover") {
+    await primary.end();
+  } else if (event === "Switchover") {
+    await switchOver(primary);
+  } else if (event === "MasterRestart") {
+    killMaster(primary);
+  } else if (event === "MemberRestart") {
     await victim.end();
     start(victim);
     return victim === primary;
@@ -233,10 +238,12 @@ test.each(chosen.map((cell) => [nameOf(cell), cell] as const))(
       expect(withLess.length).toBeLessThanOrEqual(
         cell.place === "Opening" && member === victim ? 1 : 0,
       );
-      if (withLess.length > 0)
+      if (withLess.length > 0) {
         expect(member.output).not.toMatch(new RegExp(`^open ${withLess[0]}\\nack`, "m"));
-      if (existsSync(join(member.data, "NOTE")) && opens.length > 0)
+      }
+      if (existsSync(join(member.data, "NOTE")) && opens.length > 0) {
         expect(readFileSync(join(member.data, "NOTE"), "utf8")).toBe(NOTE);
+      }
     }
   },
 );

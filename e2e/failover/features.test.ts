@@ -51,7 +51,8 @@ test.each(variants(Object.entries(features), Object.entries(otherFeatures)))(
   async (name, flags) => {
     if (program === undefined) return;
     const master = program;
-    const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+    const alpha = cluster.member("alpha");
+    const beta = cluster.member("beta");
     const of = (directory: string): string => flags.replaceAll("DIR", directory);
     const start = (member: MemberProcess): void =>
       member.start(
@@ -126,8 +127,9 @@ async function loseEachAfterPromotion(
     await primary.ended;
     expect(progressOf(primary).opens.at(-1)).toBeGreaterThanOrEqual(acknowledged);
     // Its first writes did not wait for a checkpoint.
-    if (left.size < members.length)
+    if (left.size < members.length) {
       expect(primary.output).not.toMatch(/went from MANIFEST|begins with sequence/);
+    }
     ({ acknowledged } = progressOf(primary));
     left.delete(primary);
   }
@@ -183,16 +185,18 @@ test("with RocksDB 11.1 in Java and two-phase commit, OnSync protects rows right
 });
 
 // The next two tests have a master in Python too, which opens with kAbsoluteConsistency.
-if (ALL_TESTS)
+if (ALL_TESTS) {
   test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion", async () => {
     if (pythonPath === undefined) return;
     const master = new URL("binding_master.py", import.meta.url).pathname;
     const more = "durability: OnSync";
     const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
-    for (const member of members)
+    for (const member of members) {
       member.start("env", `PYTHONPATH=${pythonPath}`, "python3", master, member.database);
+    }
     await loseEachAfterPromotion(members);
   });
+}
 
 test("OnSync protects the rows that a master appends to a large mapped file", async () => {
   if (pythonPath === undefined) return;

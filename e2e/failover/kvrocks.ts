@@ -9,7 +9,8 @@ const VERSION = "2.14.0";
 export async function installKvrocks(): Promise<string> {
   const folder = join(cacheFolder(), `kvrocks-${VERSION}`);
   const program = join(folder, "bin/kvrocks");
-  if (!existsSync(program) && !(await micromambaInstall(folder, [`kvrocks=${VERSION}`])))
+  if (!existsSync(program) && !(await micromambaInstall(folder, [`kvrocks=${VERSION}`]))) {
     throw new Error("Kvrocks can't be installed. It comes from conda-forge, with micromamba.");
+  }
   return program;
 }

@@ -48,7 +48,8 @@ test.each(
   const flags = "--barrier=$METAMASTER_URL/v1/barrier --group=20 --rate=600 --flush=70";
   const start = (member: MemberProcess): void =>
     member.start("sh", "-c", `exec ${master} write ${placeIn(member.data).join(" ")} ${flags}`);
-  const [alpha, beta] = [cluster.member("alpha"), cluster.member("beta")];
+  const alpha = cluster.member("alpha");
+  const beta = cluster.member("beta");
   start(alpha);
   await alpha.untilRole("Primary");
   start(beta);

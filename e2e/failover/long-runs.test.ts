@@ -32,8 +32,9 @@ withTools(
     });
     const ended = once(soak, "close");
     let output = "";
-    for (const stream of [soak.stdout, soak.stderr])
+    for (const stream of [soak.stdout, soak.stderr]) {
       stream.on("data", (bytes: Buffer) => (output += bytes.toString()));
+    }
     try {
       const isDone = (): boolean => output.includes("Killed the first") || soak.exitCode !== null;
       await until("a successor is killed", isDone, { timeoutMs: 280_000, details: () => output });

@@ -24,8 +24,9 @@ export async function installMariadb(): Promise<string> {
   mkdirSync(ROOT, { recursive: true });
   const options = ["-o", "APT::Sandbox::User=root"];
   await run("apt-get", ["download", ...options, ...PROGRAMS], { cwd: ROOT });
-  for (const name of readdirSync(ROOT))
+  for (const name of readdirSync(ROOT)) {
     if (name.endsWith(".deb")) await run("dpkg-deb", ["-x", name, "."], { cwd: ROOT });
+  }
   mkdirSync(join(usr, "complete"));
   return usr;
 }

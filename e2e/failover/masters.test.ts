@@ -120,7 +120,7 @@ function container(onSigterm: string): Master {
 }
 
 async function runLikeKubelet(gate: Gate, onSigterm: string, over: AbortSignal): Promise<void> {
-  await gate.opened(over).catch(() => undefined);
+  await gate.untilOpen(over).catch(() => undefined);
   while (!over.aborted) {
     const started: ChildProcess = spawn(process.execPath, holderArgs(onSigterm), {
       stdio: "ignore",

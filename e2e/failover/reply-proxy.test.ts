@@ -20,7 +20,8 @@ interface Served {
 }
 
 async function start(name: string): Promise<Served> {
-  const [listen, master] = [await freePort(), await freePort()];
+  const listen = await freePort();
+  const master = await freePort();
   // With this delay, a second of acknowledged rows would be lost.
   const member = cluster.member(name, { more: "wal:\n  maxDelay: 1s" });
   const run = [process.execPath, KV_MASTER, "--db", member.database, "--port", `${master}`];

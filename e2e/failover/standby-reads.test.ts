@@ -36,7 +36,8 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
     RoleAwareMember.create(cluster, program, name, store);
 
   async function primaryAndPod(): Promise<[RoleAwareMember, RoleAwareMember]> {
-    const [primary, pod] = [await create("alpha"), await create("beta")];
+    const primary = await create("alpha");
+    const pod = await create("beta");
     primary.run();
     await primary.untilPrimary();
     await primary.write("row", "first");
@@ -127,8 +128,10 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
   );
 
   test("with rows in memory takes over only once it has loaded them", async () => {
-    const [old, pod] = [await create("alpha"), await create("beta")];
-    [old.loadSeconds, pod.loadSeconds] = [0, 0.5];
+    const old = await create("alpha");
+    const pod = await create("beta");
+    old.loadSeconds = 0;
+    pod.loadSeconds = 0.5;
     old.run();
     await old.untilPrimary();
     await old.write("loaded", "first");

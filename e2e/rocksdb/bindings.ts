@@ -52,7 +52,8 @@ export async function writeWithNativeBinding(directory: string, rows: number): P
 /** Writes rows with RocksDB 9.7. */
 export async function writeWithNxteditionBinding(directory: string, rows: number): Promise<void> {
   const database = await openWithNxteditionBinding(directory);
-  for (let row = 0; row < rows; row++)
+  for (let row = 0; row < rows; row++) {
     await database.put(`key${row}`, `value ${row} `.repeat(row % 50));
+  }
   await database.close();
 }

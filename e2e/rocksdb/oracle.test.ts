@@ -224,8 +224,9 @@ suite("a live WAL", () => {
         (name, { records, wentBackAt }) => {
           expect(wentBackAt).toBeUndefined();
           const found = lines.get(name) ?? [];
-          for (let index = 0; index < records.length; index++)
+          for (let index = 0; index < records.length; index++) {
             found.push(`${records.sequence(index)},${records.count(index)}`);
+          }
           lines.set(name, found);
         },
       );
@@ -248,8 +249,9 @@ suite("a live WAL", () => {
       );
       while (!writing.ended) {
         await tail.read();
-        for (const cursor of tail.cursors.values())
+        for (const cursor of tail.cursors.values()) {
           expect(["clean", "torn"]).toContain(cursor.state.kind);
+        }
         await sleep(5);
       }
       expect(await exit).toBe(0);

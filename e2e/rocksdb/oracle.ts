@@ -167,8 +167,9 @@ export async function classifyAll(
     const fileNumber = walNumber(file);
     const cursor = new WalCursor({ fileNumber, file, sequenceCounter });
     const { records } = cursor.feed(await readFile(file));
-    for (let index = 0; index < records.length; index++)
+    for (let index = 0; index < records.length; index++) {
       coverage.add(fileNumber, records.sequence(index), records.lastSequence(index));
+    }
   }
   const state = new ManifestState(manifest);
   const reasons: string[] = [];
@@ -241,11 +242,12 @@ export class LiveTail {
       .map((name) => basename(name));
     for (const name of wals.toSorted()) {
       let cursor = this.cursors.get(name);
-      if (cursor === undefined)
+      if (cursor === undefined) {
         this.cursors.set(
           name,
           (cursor = new WalCursor({ fileNumber: walNumber(name), file: name })),
         );
+      }
     }
     for (const [name, cursor] of this.cursors) await this.#follow(name, cursor);
   }

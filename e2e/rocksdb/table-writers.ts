@@ -56,7 +56,8 @@ export async function dbBenchFlags(
 
 /** Ingests a table over an older row, so that RocksDB writes a global sequence number into it. */
 export async function ingestWithLdb(ldb: string, directory: string): Promise<void> {
-  const [database, table] = [`--db=${directory}`, `${directory}.external`];
+  const database = `--db=${directory}`;
+  const table = `${directory}.external`;
   await run(ldb, [database, "--create_if_missing", "put", "key", "old"]);
   await run(ldb, [database, "write_extern_sst", table], "key ==> new\n");
   await run(ldb, [database, "ingest_extern_sst", table, "--write_global_seqno"]);

@@ -108,11 +108,13 @@ async function missedDamage(
     const end = Math.min(file.length, at + 1 + random.below(2 ** random.below(13)));
     const bit = random.below(8);
     const matters = (offset: number): boolean => !isUncovered(file, type, offset, isAligned);
-    if (matters(at) && !(await isNoticed(flipped(file, at, bit), type)))
+    if (matters(at) && !(await isNoticed(flipped(file, at, bit), type))) {
       missed.push(`bit ${bit} of ${at}`);
+    }
     const changes = file.subarray(at, end).some((byte, index) => byte !== 0 && matters(at + index));
-    if (changes && !(await isNoticed(Buffer.from(file).fill(0, at, end), type)))
+    if (changes && !(await isNoticed(Buffer.from(file).fill(0, at, end), type))) {
       missed.push(`zeros from ${at} to ${end}`);
+    }
     if (!(await isNoticed(file.subarray(0, at), type))) missed.push(`cut at ${at}`);
   }
   return missed;
@@ -192,8 +194,9 @@ withTool(tools)("RocksDB 7.8", () => {
     const directory = newDirectory();
     const values = ["--num=3", "--value_size=2500000", "--compression_type=none"];
     await writeWithDbBench(dbBench, directory, [...values, flag]);
-    for (const name of await filesOf(directory))
+    for (const name of await filesOf(directory)) {
       expect(await damageOf(directory, name)).toEqual({});
+    }
   });
 
   test.each([
@@ -238,7 +241,7 @@ const otherWriters: readonly (readonly [string, unknown, (directory: string) => 
     ["10.5 in Node.js", true, (directory) => writeWithNativeBinding(directory, 1000)],
   ];
 
-for (const [name, tool, write] of otherWriters)
+for (const [name, tool, write] of otherWriters) {
   withTool(tool)(`RocksDB ${name}`, () => {
     test("with the default options", async () => {
       const directory = newDirectory();
@@ -246,3 +249,4 @@ for (const [name, tool, write] of otherWriters)
       await expectVerified(directory);
     });
   });
+}

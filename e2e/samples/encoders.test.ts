@@ -98,8 +98,9 @@ describe.each(releases())("in the samples of %s", (release) => {
     for (const set of SETS) {
       mkdirSync(join(root, set));
       unpack(release, set, join(root, set));
-      for (const store of set === "crashed" ? ["bucket"] : ["bucket", "backups"])
+      for (const store of set === "crashed" ? ["bucket"] : ["bucket", "backups"]) {
         objects.push(...(await objectsIn(join(root, set), store)));
+      }
     }
   });
   afterAll(() => rmSync(root, { recursive: true, force: true }));
@@ -160,8 +161,9 @@ describe.each(releases())("in the samples of %s", (release) => {
 
   test("the fields of the formats, and the bytes of fixed examples, are as today", async () => {
     const shapes = await formatShapes();
-    for (const format of (Object.keys(shapes) as Format[]).filter(isCurrent))
+    for (const format of (Object.keys(shapes) as Format[]).filter(isCurrent)) {
       expect([format, shapes[format]]).toEqual([format, sample.shapes[format]]);
+    }
   });
 
   test.each(["settings", "spec"] as const)("each name in the %s still exists", (kind) => {

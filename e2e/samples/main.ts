@@ -30,12 +30,13 @@ const encrypted = new SampleCluster(join(root, "encrypted"), true);
 const filter = (path: string): boolean => !/^(LOG.*|alive|http\.json)$/.test(basename(path));
 
 function keep(cluster: SampleCluster, name: string, paths: readonly string[]): void {
-  for (const path of paths)
+  for (const path of paths) {
     cpSync(join(cluster.root, path), join(archive, name, path), {
       recursive: true,
       preserveTimestamps: true,
       filter,
     });
+  }
 }
 
 async function write(cluster: SampleCluster): Promise<History> {

@@ -60,8 +60,9 @@ export class SampleCluster {
 
   primary(): Promise<MemberProcess> {
     return this.#until("a member is primary", async () => {
-      for (const member of [this.alpha, this.beta])
+      for (const member of [this.alpha, this.beta]) {
         if ((await member.status())?.["role"] === "Primary") return member;
+      }
       return undefined;
     });
   }

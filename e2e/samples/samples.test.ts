@@ -16,8 +16,9 @@ const cluster = new TestCluster();
 async function expectServed(member: MemberProcess, { rows, files }: Content): Promise<void> {
   const answer = await (await fetch(`${await member.masterUrl()}/list`)).text();
   expect(Object.fromEntries((JSON.parse(answer) as { rows: string[][] }).rows)).toEqual(rows);
-  for (const [name, sha256] of Object.entries(files))
+  for (const [name, sha256] of Object.entries(files)) {
     expect([name, sha256Hex(readFileSync(join(member.data, name)))]).toEqual([name, sha256]);
+  }
 }
 
 describe.each(releases())("what %s wrote", (release) => {

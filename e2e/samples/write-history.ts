@@ -78,9 +78,11 @@ async function writeUpload(cluster: SampleCluster): Promise<void> {
   await cluster.delete("large");
   await cluster.send("compact");
   await cluster.untilLogHas("operation discard");
-  for (const { operations } of await entriesIn(cluster.root))
-    for (const each of operations)
+  for (const { operations } of await entriesIn(cluster.root)) {
+    for (const each of operations) {
       if (each.type === "discard") rmSync(join(cluster.root, "bucket", each.key));
+    }
+  }
 }
 
 async function writeUndo(cluster: SampleCluster): Promise<void> {
@@ -108,7 +110,8 @@ export async function crashWithTails(cluster: SampleCluster): Promise<Content> {
   const members = [cluster.alpha, cluster.beta];
   for (let attempt = 0; ; attempt++) {
     await cluster.untilTails();
-    const [before, content] = [cluster.entries, await cluster.content()];
+    const before = cluster.entries;
+    const content = await cluster.content();
     await cluster.put(`only-in-tails-${attempt}`);
     for (const member of members) member.signal("SIGSTOP");
     await until("both members are frozen", () => members.every(({ pid }) => isFrozen(pid)));

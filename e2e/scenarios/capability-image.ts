@@ -17,7 +17,8 @@ export async function loadCapabilityImage(cluster: Cluster): Promise<void> {
   if ("missing" in found) throw new Error(found.missing);
   const folder = await mkdtemp(join(tmpdir(), "metamaster-images-"));
   try {
-    const [root, archive] = [join(folder, "root"), join(folder, "image.tar")];
+    const root = join(folder, "root");
+    const archive = join(folder, "image.tar");
     const master = join(root, "bin/master");
     await busyboxRoot(root);
     await copyFile(await buildTestMaster(found.tools), master);

@@ -40,8 +40,9 @@ scenario("invalid changes are refused with a remedy and change nothing", async (
     [{ databases: ["/meta"] }, /spec.databases/],
     [{ switchover: { target: "meta-1", maxLag: "soon" } }, /must be a duration such as/],
   ];
-  for (const [change, message] of changes)
+  for (const [change, message] of changes) {
     await expect(meta.apply(change)).rejects.toThrow(message);
+  }
   await meta.untilStable(2);
   expect(await meta.pods()).toEqual(before);
 });
@@ -65,8 +66,9 @@ scenario("settings and labels change without a restart", async () => {
   const inheritedMetadata = { labels: { team: "storage" } };
   await meta.apply({ retention: { window: "48h" }, inheritedMetadata });
   await meta.untilStable(2);
-  for (const name of before.keys())
+  for (const name of before.keys()) {
     expect(await meta.memberStatus(name)).toHaveProperty(["settings", "retention.window"], "48h");
+  }
   expect(await cluster.api.list("pod", "team=storage")).toHaveLength(2);
   await cluster.kubectl(["wait", "sts/meta", "--for=jsonpath={.status.updatedReplicas}=2"]);
   expect(await meta.pods()).toEqual(before);

@@ -45,7 +45,8 @@ export function interruptionsOf(writes: readonly Write[]): readonly Interruption
       const fromMs = continues ? before.atMs : lastMs;
       found.push({ atMs: fromMs, ms: atMs - fromMs });
     }
-    [lastMs, hasFailed] = [atMs, false];
+    lastMs = atMs;
+    hasFailed = false;
   }
   return found;
 }

@@ -35,7 +35,8 @@ export class GeneralAlerts {
 
   static async start(cluster: Cluster): Promise<GeneralAlerts> {
     const { "kube-state-metrics": program } = await buildPrograms(["kube-state-metrics"], () => {});
-    const [port, telemetryPort] = [await freePort(), await freePort()];
+    const port = await freePort();
+    const telemetryPort = await freePort();
     const options = [
       `--kubeconfig=${cluster.kubeconfig}`,
       "--host=127.0.0.1",

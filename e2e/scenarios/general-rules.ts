@@ -88,8 +88,9 @@ export function activeAlerts(all: readonly Series[]): string[] {
     return [...Map.groupBy(ofKind, ({ labels }) => labels[label])].flatMap(([object, series]) => {
       const read: Read = (metric, wanted = {}) => {
         const found = series.filter(({ name }) => name === prefix + metric);
-        if (found.length === 0 && !SPARSE.test(metric))
+        if (found.length === 0 && !SPARSE.test(metric)) {
           throw new Error(`${object} has no metric ${prefix}${metric}`);
+        }
         const matches = ({ labels }: Series): boolean =>
           Object.entries(wanted).every(([key, pattern]) => pattern.test(labels[key] ?? ""));
         return found.filter(matches).reduce((sum, { value }) => sum + value, 0);

@@ -49,8 +49,9 @@ export function heldProcessScenarios(scenario: ScenarioFunction, testBed: () => 
       await switchOver(second, client);
       await meta.untilStable(3);
       const after = await meta.pods();
-      for (const [name, { uid }] of before)
+      for (const [name, { uid }] of before) {
         expect([name, after.get(name)?.uid]).toEqual([name, uid]);
+      }
       for (const target of [first, second]) await switchOver(target, client);
     });
     await meta.apply();

@@ -23,9 +23,11 @@ export async function measureNewMember(meta: MetaCluster, name: string): Promise
     "jsonpath={.metadata.creationTimestamp}",
   ]);
   const at = history.findIndex(({ role }) => role === "Standby");
-  const [before, standby] = [history[at - 1], history[at]];
-  if (standby === undefined || before?.role !== "Syncing")
+  const before = history[at - 1];
+  const standby = history[at];
+  if (standby === undefined || before?.role !== "Syncing") {
     throw new Error(`${name} was never a standby: ${JSON.stringify(history)}`);
+  }
   const [, disk = ""] =
     /^the disk is (.+) (?:at slot|before the first entry)/.exec(standby.reason) ?? [];
   const startedMs = Date.parse(started);

@@ -284,8 +284,9 @@ export class MetaCluster {
   async untilCondition(type: string, expected: string, detail = /^/): Promise<string> {
     const found = await eventually(`${type} of ${this.name} is ${expected}`, async () => {
       const { status, reason, message = "" } = (await this.#condition(type)) ?? {};
-      if (`${status} ${reason}` !== expected || !detail.test(message))
+      if (`${status} ${reason}` !== expected || !detail.test(message)) {
         throw new Error(`${status} ${reason}: ${message}`);
+      }
       return { message };
     });
     return found.message;
@@ -435,7 +436,7 @@ export class MetaCluster {
       `the pods of ${this.name} are deleted`,
       async () => (await this.pods()).size === 0,
     );
-    if (volumes)
+    if (volumes) {
       await this.cluster.kubectl([
         "delete",
         "pvc",
@@ -443,6 +444,7 @@ export class MetaCluster {
         `metamaster.io/cluster=${this.name}`,
         "--timeout=120s",
       ]);
+    }
   }
 }
 

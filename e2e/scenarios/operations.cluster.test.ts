@@ -93,8 +93,9 @@ describe("with default settings,", () => {
       });
       await meta.untilCondition("Replicating", "False StandbyMissing", /can't be scheduled/);
       expect(await meta.condition("Degraded")).not.toContain("MemberFailing");
-      for (const [other] of others)
+      for (const [other] of others) {
         expect([other, await isEvicted(cluster, other)]).toEqual([other, false]);
+      }
     });
     await cluster.kubectl(["uncordon", node.name]);
     await meta.untilStable(3);

@@ -16,7 +16,8 @@ const SCRIPT_MS_MAX = 10 * 60_000;
 export async function loadStoreImage(cluster: Cluster): Promise<void> {
   const work = await mkdtemp(join(tmpdir(), "metamaster-images-"));
   try {
-    const [root, archive] = [join(work, "root"), join(work, "image.tar")];
+    const root = join(work, "root");
+    const archive = join(work, "image.tar");
     await busyboxRoot(root);
     await copyFile(binaryPath("versitygw"), join(root, "bin/versitygw"));
     const names = [`docker.io/versity/versitygw:${catalog.versitygw.version}`];

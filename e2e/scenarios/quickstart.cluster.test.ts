@@ -150,7 +150,10 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
       new Date().toISOString(),
     );
     expect(plan.out).toMatch(/^This returns the cluster meta to slot \d+.*Nothing was changed/s);
-    expect((await plugin.run("accept-loss", "meta")).err).toContain("AcceptLossRefused");
+    const refused = await plugin.run("accept-loss", "meta");
+    expect(refused.err).toContain("AcceptLossRefused");
+    // After a failed command, `kubectl exec` prints a line of its own, which the plugin hides.
+    expect(refused.err).not.toMatch(/exit code/i);
     expect((await plugin.run("logs")).out).toMatch(/^[\d:.]+ meta-4\/metamaster Syncing/m);
     await plugin.run("report", "--file=report.txt");
     const report = await plugin.file("report.txt");

@@ -139,10 +139,11 @@ async function freezeAndWakeMaster(workload: Workload): Promise<readonly string[
       void connection.write(key);
       return key;
     });
-    for (const key of sent)
+    for (const key of sent) {
       await eventually(`${primary.name} has received ${key}`, () =>
         server.hasReceived(primary.address, key),
       );
+    }
     await sleep(REPLY_WAIT_MS);
     expect(await processes.running()).toEqual(woken.toSorted());
     const acknowledged = sent.filter((key) => primaryClients.acknowledged.includes(key));

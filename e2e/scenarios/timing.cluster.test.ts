@@ -41,8 +41,9 @@ scenario("a new cluster shows three members and healthy conditions", async () =>
     Degraded: "False AsExpected",
     SuccessorReady: "True AsExpected",
   };
-  for (const [type, expected] of Object.entries(conditions))
+  for (const [type, expected] of Object.entries(conditions)) {
     await meta.untilCondition(type, expected);
+  }
 });
 
 scenario("a killed master restarts in place in the same epoch", async () => {
@@ -154,9 +155,11 @@ scenario.slow(
     );
     const reconciledMs = Math.round(performance.now() - startMs);
     await sleep(SETTLE_MS);
-    const [versions, before] = [await resourceVersions(), await operatorMetrics(cluster)];
+    const versions = await resourceVersions();
+    const before = await operatorMetrics(cluster);
     await sleep(IDLE_MS);
-    const [after, versionsAfter] = [await operatorMetrics(cluster), await resourceVersions()];
+    const after = await operatorMetrics(cluster);
+    const versionsAfter = await resourceVersions();
     const rssMb = Math.round((after.get("process_resident_memory_bytes") ?? 0) / 1e6);
     const requests = requestsBetween(before, after);
     await recordMeasurement(`${RESOURCES} resources`, {

@@ -59,7 +59,8 @@ export function azuriteFolder(): string {
 export function whyMissing(name: ServerName): string | undefined {
   if (existsSync(binaryPath(name))) return undefined;
   const why = `${name} is not at ${binaryPath(name)}: run "make test-tools" (it needs Go)`;
-  if (process.env["CI"] === "true")
+  if (process.env["CI"] === "true") {
     throw new Error(`Under CI=true every store is required, but ${why}.`);
+  }
   return why;
 }

@@ -139,24 +139,33 @@ export class FaultProxy {
         }, fault.delayMs());
         return;
       }
-      if (fault.kind === "reset") client.resetAndDestroy();
-      else if (fault.kind === "answer") answer(client, fault.status, fault.body);
-      else if (fault.kind === "objectLock" && isPut(chunk) && !hasChecksum(chunk))
+      if (fault.kind === "reset") {
+        client.resetAndDestroy();
+      } else if (fault.kind === "answer") {
+        answer(client, fault.status, fault.body);
+      } else if (fault.kind === "objectLock" && isPut(chunk) && !hasChecksum(chunk)) {
         answer(client, 400, "<Error><Code>InvalidRequest</Code></Error>");
-      else upstream.write(chunk);
+      } else {
+        upstream.write(chunk);
+      }
     });
     let passed = 0;
     upstream.on("data", (chunk: Buffer) => {
       if (connection <= this.#silentUpTo || isFrozen(chunk)) return;
       const kind = fault?.kind ?? "none";
-      if (kind === "dropAnswer") client.resetAndDestroy();
-      else if (kind === "stall") return;
-      else if (fault?.kind === "slow") trickle(upstream, client, chunk, fault.bytesPerSecond);
-      else if (fault?.kind === "cut") {
+      if (kind === "dropAnswer") {
+        client.resetAndDestroy();
+      } else if (kind === "stall") {
+        return;
+      } else if (fault?.kind === "slow") {
+        trickle(upstream, client, chunk, fault.bytesPerSecond);
+      } else if (fault?.kind === "cut") {
         client.write(chunk.subarray(0, Math.max(0, fault.afterBytes - passed)));
         passed += chunk.length;
         if (passed >= fault.afterBytes) client.end();
-      } else client.write(chunk);
+      } else {
+        client.write(chunk);
+      }
     });
   }
 }

@@ -184,8 +184,9 @@ async function ready(
     }).catch(() => undefined);
     await answer?.body?.cancel();
     // Otherwise the response may be from another server that uses the port.
-    if (answer !== undefined && (answer.ok || name === "azurite") && (await staysUp(running)))
+    if (answer !== undefined && (answer.ok || name === "azurite") && (await staysUp(running))) {
       return;
+    }
     await sleep(30);
   }
   throw new Error(

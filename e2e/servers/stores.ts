@@ -36,10 +36,11 @@ export async function newBucket(server: StoreServer): Promise<BucketConfig> {
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ name }),
     });
-    if (!answer.ok)
+    if (!answer.ok) {
       throw new Error(
         `Could not create the bucket ${name}: ${answer.status} ${await answer.text()}`,
       );
+    }
     return { url: `gs://${name}/some/prefix`, endpoint };
   }
   useTestCredentials();

@@ -51,7 +51,8 @@ test.each(["lib/metamaster/data/CURRENT", "bin/metamaster"])(
 
 /** Runs the installed `init` in a new directory, with writes. `variables` are the master's. */
 async function init(name: string, ...variables: string[]): Promise<string> {
-  const [cwd, port] = [join(cluster.root, name), await freePort()];
+  const cwd = join(cluster.root, name);
+  const port = await freePort();
   mkdirSync(join(cwd, "bucket"), { recursive: true });
   const master = [
     "env",
@@ -83,7 +84,7 @@ test("without a compiler, `init` founds a cluster only if the master calls the b
   rmSync(join(cluster.root, "lib/metamaster/lib/app/dist/sidecar/app/sync-barrier.so"), {
     force: true,
   });
-  expect(await init("calls")).toMatch(/founded the cluster/);
+  expect(await init("calls")).toMatch(/initialized the cluster/);
   expect(await init("silent", "METAMASTER_URL=")).toMatch(/Install gcc.*\n.*NativeCodeMissing/);
   expect(existsSync(join(cluster.root, "silent/metamaster.yaml"))).toBe(false);
 }, 300_000);

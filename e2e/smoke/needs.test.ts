@@ -13,6 +13,8 @@ afterAll(() => rmSync(root, { recursive: true }));
 type Programs = Readonly<Record<string, string | undefined>>;
 const uname = (system: string, processor: string): string =>
   `[ $1 = -s ] && echo ${system} || echo ${processor}`;
+/** A Node.js that can't load RocksDB, and prints this error of the dynamic linker. */
+const failsToLoad = (error: string): Programs => ({ node: `echo ${error}; exit 1` });
 const GOOD: Programs = {
   uname: uname("Linux", "x86_64"),
   node: "echo v20.0.0",
@@ -36,6 +38,8 @@ const FAULTS: readonly (readonly [string, Programs, string])[] = [
   ["test-system release", { "apt-get": undefined }, "Debian"],
   ["test-system", { uname: uname("Linux", "aarch64") }, "amd64"],
   ["models", {}, "g++"],
+  ["needs-rocksdb", failsToLoad("libatomic.so.1: cannot open shared object file"), "libatomic1"],
+  ["needs-rocksdb", failsToLoad("libc.so.6: version GLIBC_2.34 not found"), "Debian 12"],
   ["test-system", { micromamba: undefined }, "micromamba"],
 ];
 const cells = FAULTS.flatMap(([targets, programs, text]) =>
@@ -44,12 +48,15 @@ const cells = FAULTS.flatMap(([targets, programs, text]) =>
 
 test.each(cells)("`make %s` in a new clone says only: %s", (target, text, programs) => {
   const clone = mkdtempSync(join(root, "clone-"));
-  for (const name of ["Makefile", "package-lock.json", "scripts"])
+  for (const name of ["Makefile", "package-lock.json", "scripts"]) {
     symlinkSync(join(project, name), join(clone, name));
+  }
   symlinkSync("/bin/sh", join(clone, "sh"));
-  for (const [name, script] of Object.entries({ ...GOOD, ...programs }))
-    if (script !== undefined)
+  for (const [name, script] of Object.entries({ ...GOOD, ...programs })) {
+    if (script !== undefined) {
       writeFileSync(join(clone, name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+    }
+  }
   const options = { cwd: clone, env: { PATH: clone }, encoding: "utf8" } as const;
   const { status, stdout, stderr } = spawnSync(onPath("make") ?? "make", [target], options);
   expect([status, stdout]).toEqual([2, ""]);

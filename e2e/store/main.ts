@@ -10,13 +10,15 @@ const USAGE =
   "make test-store BUCKET=s3://bucket/prefix [ENDPOINT=https://host:port] [REGION=name]";
 
 // They would override the members' settings, and could lead them to a cluster that is in use.
-for (const name of Object.keys(process.env))
+for (const name of Object.keys(process.env)) {
   if (name.startsWith("METAMASTER_")) delete process.env[name];
+}
 
 const interrupted = new AbortController();
 const { signal } = interrupted;
-for (const name of ["SIGINT", "SIGTERM", "SIGHUP"])
+for (const name of ["SIGINT", "SIGTERM", "SIGHUP"]) {
   process.on(name, () => interrupted.abort(new Error(`Interrupted by ${name}.`)));
+}
 
 const failed: string[] = [];
 
@@ -61,8 +63,9 @@ if (prefix !== undefined) {
     "Contract tests": () => runContract(prefix.part("contract")),
     Failover: async () => console.log(await failOver(prefix.part("failover"), signal)),
   };
-  for (const [name, work] of Object.entries(tests))
+  for (const [name, work] of Object.entries(tests)) {
     if (failed.length === 0) await step(name, () => (signal.throwIfAborted(), work()));
+  }
   await step(`Removal of ${prefix.url}`, () => prefix.remove());
 }
 console.log(

@@ -13,7 +13,8 @@ const address = JSON.parse(process.env["STORE_ADDRESS"] ?? "") as StoreAddress;
 bucketContract(
   address.url,
   async () => {
-    const [bucket, other] = [await openRetrying(address), await openRetrying(address)];
+    const bucket = await openRetrying(address);
+    const other = await openRetrying(address);
     const dispose = async (): Promise<void> => {
       await Promise.all([bucket.close(), other.close()]);
     };

@@ -29,8 +29,9 @@ export async function failOver(store: StoreAddress, signal: AbortSignal): Promis
   const write = async (primary: MemberProcess): Promise<void> => {
     const wanted = acknowledged.size + ROWS;
     const details = (): string => primary.output;
-    for (let seen = 0; (seen = acknowledged.size) < wanted;)
+    for (let seen = 0; (seen = acknowledged.size) < wanted;) {
       await step(until("a write is acknowledged", () => acknowledged.size > seen, { details }));
+    }
   };
   try {
     first.startKeyValueMaster();
@@ -51,8 +52,9 @@ export async function failOver(store: StoreAddress, signal: AbortSignal): Promis
     const seconds = (writer.takeGapMs() / 1000).toFixed(1);
     await writer.stop();
     const { missing, wrong } = await step(compare(master, acknowledged));
-    if (missing.length + wrong.length > 0)
+    if (missing.length + wrong.length > 0) {
       throw new Error(`${missing.length} acknowledged rows are missing, ${wrong.length} wrong.`);
+    }
     await step(succeed(second, "verify", "--deep"));
     return `All ${acknowledged.size} acknowledged rows are there. The client waited ${seconds} s.`;
   } finally {
@@ -74,6 +76,7 @@ async function hasSuccessor(primary: MemberProcess): Promise<boolean> {
 
 async function succeed(member: MemberProcess, ...args: string[]): Promise<void> {
   const { code, out, err } = await member.cli(...args);
-  if (code !== 0)
+  if (code !== 0) {
     throw new Error(`metamaster ${args.join(" ")} exited with ${code}:\n${out}${err}`);
+  }
 }

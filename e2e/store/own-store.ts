@@ -3,7 +3,7 @@ import { mkdirSync, rmSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { parseBucketUrl } from "../../sidecar/src/bucket/bucket-url.ts";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
-import { pagesOf } from "../../sidecar/src/bucket/list-pages.ts";
+import { listPages } from "../../sidecar/src/bucket/list-pages.ts";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { probeBucket } from "../../sidecar/src/bucket/probe.ts";
 import { retrying } from "../../sidecar/src/bucket/retrying-bucket.ts";
@@ -63,7 +63,7 @@ export class TestPrefix {
     if (isFolder(this.url)) return rmSync(fileURLToPath(this.url), { recursive: true });
     const bucket = await openRetrying(this.#address);
     try {
-      for await (const page of pagesOf(bucket, "", new AbortController().signal)) {
+      for await (const page of listPages(bucket, "", new AbortController().signal)) {
         const objects = page.values();
         const deleteEach = async (): Promise<void> => {
           for (const { key } of objects) await bucket.delete(key, {});

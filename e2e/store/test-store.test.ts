@@ -45,8 +45,13 @@ describeStore("versitygw", "make test-store", () => {
   test("passes, and leaves the bucket as it was", async () => {
     const { url, endpoint } = await newBucket(server);
     const whole = await open({ url: url.replace("/some/prefix", ""), endpoint });
-    for (const key of ["some/prefix/cluster.json", "some/prefix/metamaster-test-0/a", "some/other"])
+    for (const key of [
+      "some/prefix/cluster.json",
+      "some/prefix/metamaster-test-0/a",
+      "some/other",
+    ]) {
       await whole.putIfAbsent(key, Buffer.from("a user's object"), {});
+    }
     const before = await whole.list("", {});
     const make = ["make", "--no-print-directory", "--assume-old=build", "test-store"];
     const variables = [`BUCKET=${url}/`, `ENDPOINT=${endpoint}`, "REGION=us-east-1"];

@@ -41,10 +41,11 @@ async function installPrograms(packages: readonly string[]): Promise<string[]> {
   await withProgress("MariaDB", installMariadb()).catch((error: unknown) =>
     problems.push(`MariaDB: ${String(error)}`),
   );
-  for (const binding of [nxtedition, rocksdbjni, rocksdict, kafka])
+  for (const binding of [nxtedition, rocksdbjni, rocksdict, kafka]) {
     await withProgress(binding.name, installBinding(binding)).catch((error: unknown) =>
       problems.push(`${binding.name}: ${String(error)}`),
     );
+  }
   return problems;
 }
 

@@ -21,8 +21,9 @@ export async function until<T>(
   for (;;) {
     const found = await probe();
     if (found !== undefined && found !== false) return found;
-    if (performance.now() > endMs)
+    if (performance.now() > endMs) {
       throw new Error(`Timed out after ${timeoutMs / 1000} s: ${what}\n${details()}`);
+    }
     await sleep(intervalMs);
   }
 }

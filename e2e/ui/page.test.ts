@@ -51,7 +51,8 @@ async function inParallel(keys: readonly string[], work: (key: string) => Promis
 
 /** A master's normal work, which fills the picture. Its writes fail during the failover. */
 function startWork(url: () => string): void {
-  let [session, isRunning] = [0, true];
+  let session = 0;
+  let isRunning = true;
   const round = async (): Promise<void> => {
     const length = 8 + 4 * Math.sin(Date.now() / 9000) + 6 * Math.random();
     const puts = Array.from({ length }, () => tryPut(url(), `sessions/${++session}`, "{}"));
@@ -215,8 +216,9 @@ function startUi(member: MemberProcess, ...more: string[]): UiProcess {
     await workFor(30);
     const keysBefore = await listKeys(url);
     // The hostile keys come first, because the page lists only the first keys.
-    for (const keys of [all.slice(0, 100), all.slice(100)])
+    for (const keys of [all.slice(0, 100), all.slice(100)]) {
       await inParallel(keys, (key) => remove(url, key));
+    }
     for (const key of ["later-1", "later-2", "later-3"]) await put(url, key, "{}");
     await workFor(15);
     const { slot } = (await second.untilRole("Primary"))["position"] as { slot: number };

@@ -12,8 +12,9 @@ export class UiProcess {
   constructor(child: ChildProcessByStdio<null, Readable, Readable>) {
     this.#child = child;
     this.#closed = once(child, "close");
-    for (const stream of [child.stdout, child.stderr])
+    for (const stream of [child.stdout, child.stderr]) {
       stream.on("data", (text) => (this.#output += String(text)));
+    }
   }
 
   /** The address that the command prints, with the token. */

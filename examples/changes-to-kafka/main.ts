@@ -9,15 +9,20 @@ import { inspect, parseArgs } from "node:util";
 import { Producer, stringSerializers } from "@platformatic/kafka";
 import { lastCursor } from "./last-cursor.ts";
 
-/** Also the longest time that a transaction may take. */
+/** The timeout of Kafka requests, which is also the longest time that a transaction may take. */
 const TIMEOUT_MS = 60_000;
 
-/** Yields the lines that have arrived, each a JSON object. Throws when the stream ends. */
+/**
+ * Subscribes to the change stream after `cursor`, and yields its JSON lines in batches as they
+ * arrive. Throws when the stream ends or reports a failure.
+ */
 async function* subscribe(url: string, cursor: string | undefined): AsyncGenerator<string[]> {
   const headers = cursor === undefined ? {} : { "last-event-id": cursor };
   const response = await fetch(url, { headers });
-  if (!response.ok || response.body === null)
+  if (!response.ok || response.body === null) {
     throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
+  }
+
   let rest = "";
   for await (const text of response.body.pipeThrough(new TextDecoderStream())) {
     const events = (rest + text).split("\n\n");
@@ -32,6 +37,9 @@ async function* subscribe(url: string, cursor: string | undefined): AsyncGenerat
 const isResolved = (line: string): boolean =>
   (JSON.parse(line) as { op: string }).op === "resolved";
 
+/**
+ * Copies the change stream into the topic, from the last committed cursor, until an error occurs.
+ */
 async function feed(url: string, broker: string, topic: string): Promise<void> {
   const client = {
     clientId: "metamaster-changes",
@@ -46,11 +54,14 @@ async function feed(url: string, broker: string, topic: string): Promise<void> {
     transactionalId: `metamaster-changes-${topic}`,
     serializers: stringSerializers,
   });
-  // This comes first: it fences an earlier feeder, and aborts its open transaction. Without
-  // the two options the client claims to be producer 0, and is fenced itself.
+
+  // Begin before reading the cursor, because this fences an earlier feeder and aborts its open
+  // transaction. Without the two options the client claims to be producer 0, and is fenced itself.
   let transaction = await producer.beginTransaction({ producerId: -1n, producerEpoch: -1 });
   const cursor = await lastCursor(client, topic);
-  console.log(`feeding ${topic} ${cursor === undefined ? "from the start" : `after ${cursor}`}`);
+  const position = cursor === undefined ? "from the start" : `after ${cursor}`;
+  console.log(`feeding ${topic} ${position}`);
+
   const send = async (lines: readonly string[]): Promise<void> => {
     const messages = lines.map((value) => ({ topic, partition: 0, value }));
     if (messages.length > 0) await transaction.send({ messages });
@@ -74,8 +85,9 @@ try {
       topic: { type: "string" },
     },
   });
-  if (values.broker === undefined || values.topic === undefined)
+  if (values.broker === undefined || values.topic === undefined) {
     throw new Error("pass --broker HOST:PORT and --topic TOPIC");
+  }
   await feed(values.url, values.broker, values.topic);
 } catch (error) {
   // The next start repairs whatever this one leaves behind.

@@ -17,6 +17,7 @@ import { compare, deleteRows, Writer, type Comparison } from "./writer.ts";
 
 const KV_MASTER = join(import.meta.dirname, "../kv-master/src/main.js");
 const POLL_MS = 50;
+/** The number of rows that the demo deletes by mistake. */
 const MISTAKES = 50;
 
 class Demo {
@@ -33,6 +34,7 @@ class Demo {
   #perSecond = 0;
   #polling = true;
 
+  /** Plays all steps of the demo, and stops the members. Returns whether all rows are intact. */
   async run(): Promise<boolean> {
     const polling = this.#poll();
     this.#panel.start();
@@ -55,49 +57,57 @@ class Demo {
     }
   }
 
+  /** Deletes the demo's temporary directory. With `keep`, prints its path instead. */
   cleanUp(keep: boolean): void {
-    if (keep)
+    if (keep) {
       process.stdout.write(
         `All files are kept in ${this.#root}. Each member's folder has its member.log.\n`,
       );
-    else rmSync(this.#root, { recursive: true, force: true });
+    } else {
+      rmSync(this.#root, { recursive: true, force: true });
+    }
   }
 
-  /** After an interrupt: leaves no process behind. */
+  /** Kills all members, so that an interrupt leaves no process behind. */
   async abort(): Promise<void> {
     await Promise.all(this.#members.map((member) => member.kill()));
   }
 
+  /** Starts three members and the writing client, and returns the primary. */
   async #startMembers(): Promise<DemoMember> {
     this.#panel.say(bold("Three members share an empty bucket. One of them becomes primary."));
     mkdirSync(join(this.#root, "bucket"));
     for (const name of ["alpha", "beta", "gamma"]) await this.#add(name);
-    const primary = await this.#primaryAfter(0);
+    const primary = await this.#waitForPrimaryAfter(0);
     await until("two standbys follow", () => this.#count("Standby") === 2);
+
     this.#panel.say(`${primary.name} is primary. A client writes, with a barrier for each row.`);
     this.#writer.start();
     await sleep(4000);
     return primary;
   }
 
-  /** Kills it as the loss of its machine would, and returns the next primary. */
+  /** Kills the primary as the loss of its machine would, and returns the next primary. */
   async #killPrimary(primary: DemoMember): Promise<DemoMember> {
     const successor = await until(
       `${primary.name} names a successor`,
       () => this.#statuses.get(primary)?.successor,
     );
     this.#panel.say(`${successor} is the successor: it takes over after 5 s without a ping.`);
+
     this.#panel.say(bold(`${primary.name} is killed: its master and its sidecar.`));
     const epoch = this.#statuses.get(primary)?.epoch ?? 0;
     this.#writer.takeGapMs();
     this.#killed.add(primary);
     await primary.kill();
-    const next = await this.#primaryAfter(epoch);
+
+    const next = await this.#waitForPrimaryAfter(epoch);
     await this.#reportPause(`${next.name} took over`);
     await sleep(2000);
     return next;
   }
 
+  /** Starts a killed member again, and waits until it follows as a standby. */
   async #restart(member: DemoMember): Promise<void> {
     this.#panel.say(bold(`${member.name} starts again.`));
     member.start();
@@ -106,15 +116,17 @@ class Demo {
     this.#panel.say(`${member.name} follows as a standby.`);
   }
 
+  /** Runs `metamaster switchover`, and prints how long the client had to wait. */
   async #switchOver(from: DemoMember, to: DemoMember): Promise<void> {
     this.#panel.say(bold(`Switching over to ${to.name}.`));
     const epoch = this.#statuses.get(from)?.epoch ?? 0;
     this.#writer.takeGapMs();
     await metamaster(["switchover", "--config", from.configFile, "--to", to.name]);
-    await this.#primaryAfter(epoch);
+    await this.#waitForPrimaryAfter(epoch);
     await this.#reportPause(`${to.name} is primary`);
   }
 
+  /** Starts a fourth member, and waits until it follows as a standby. */
   async #addMember(): Promise<void> {
     this.#panel.say(bold("A fourth member joins while the client writes."));
     const member = await this.#add("delta");
@@ -123,14 +135,18 @@ class Demo {
     await sleep(1500);
   }
 
-  /** Returns the slot of the first deletion, found as a person would find it. */
+  /**
+   * Deletes some acknowledged rows. Returns the slot of the first deletion, which it finds with
+   * `metamaster changes`, as a person would.
+   */
   async #deleteByMistake(primary: DemoMember): Promise<number> {
     this.#panel.say(bold(`The client stops. A script deletes ${MISTAKES} rows by mistake.`));
     const { acknowledged } = this.#writer;
     await deleteRows(primary.masterUrl, [...acknowledged].slice(0, MISTAKES));
     const { missing } = await compare(primary.masterUrl, acknowledged);
     this.#panel.say(red(`${missing.length} acknowledged rows are missing.`));
-    const found = await this.#show(primary, ["changes", "--since", "1m", "--op", "delete"]);
+
+    const found = await this.#runAndShow(primary, ["changes", "--since", "1m", "--op", "delete"]);
     const deletions = found.match(/^\d+ .* delete .*$/gm) ?? [];
     const [first] = deletions;
     if (first === undefined) throw new Error(`changes has found no deletion:\n${found}`);
@@ -140,28 +156,40 @@ class Demo {
     return Number.parseInt(first, 10);
   }
 
-  /** Returns the next primary. */
+  /** Restores the cluster in place to just before the slot `mistake`. Returns the next primary. */
   async #undo(primary: DemoMember, mistake: number): Promise<DemoMember> {
     const epoch = this.#statuses.get(primary)?.epoch ?? 0;
-    await this.#show(primary, ["restore", "--in-place", "--slot", String(mistake - 1), "--yes"]);
-    const next = await this.#primaryAfter(epoch);
+    await this.#runAndShow(primary, [
+      "restore",
+      "--in-place",
+      "--slot",
+      String(mistake - 1),
+      "--yes",
+    ]);
+    const next = await this.#waitForPrimaryAfter(epoch);
     this.#panel.say(`The cluster is back before the mistake. ${next.name} is primary.`);
     return next;
   }
 
-  /** Shows a command, and returns its output. */
-  #show(member: DemoMember, args: readonly string[]): Promise<string> {
+  /** Prints a `metamaster` command, runs it with the member's settings, and returns its output. */
+  #runAndShow(member: DemoMember, args: readonly string[]): Promise<string> {
     this.#panel.say(bold(`$ metamaster ${args.join(" ")}`));
     return metamaster([...args, "--config", member.configFile]);
   }
 
+  /**
+   * Checks the acknowledged rows on the primary and in a copy that it restores from the bucket.
+   * Stops the panel, prints the results, and returns whether both have all rows intact.
+   */
   async #readBack(primary: DemoMember, failover: MemberStatus["lastFailover"]): Promise<boolean> {
     const { acknowledged } = this.#writer;
     this.#panel.say(bold(`Reading back ${acknowledged.size} acknowledged rows.`));
     const read = await compare(primary.masterUrl, acknowledged);
+
     const target = join(this.#root, "restored");
     await metamaster(["restore", "--config", primary.configFile, "--to", target]);
-    const restored = await this.#openRestored(join(target, "meta"));
+    const restored = await this.#compareRestored(join(target, "meta"));
+
     this.#panel.stop();
     if (failover !== undefined) printTimes(failover);
     const whole = [
@@ -171,7 +199,7 @@ class Demo {
     return whole.every(Boolean);
   }
 
-  /** Once writes flow again. */
+  /** Waits until the client writes again, and then prints `event` and the write downtime. */
   async #reportPause(event: string): Promise<void> {
     const wanted = this.#writer.acknowledged.size + 100;
     await until("the client writes again", () => this.#writer.acknowledged.size > wanted);
@@ -179,8 +207,11 @@ class Demo {
     this.#panel.say(`${event}. The client waited ${seconds} s.`);
   }
 
-  /** Opens the copy with the example master alone, without MetaMaster. */
-  async #openRestored(db: string): Promise<Comparison> {
+  /**
+   * Runs the example master on a restored database, without MetaMaster, and compares its rows with
+   * the acknowledged ones.
+   */
+  async #compareRestored(db: string): Promise<Comparison> {
     const port = await freePort();
     const environment = { ...process.env };
     delete environment["METAMASTER_URL"];
@@ -189,6 +220,7 @@ class Demo {
       env: environment,
     });
     const closed = new Promise((resolve) => child.once("close", resolve));
+
     const url = `http://127.0.0.1:${port}`;
     try {
       await until("the restored database opens", () =>
@@ -204,6 +236,7 @@ class Demo {
     }
   }
 
+  /** Creates a member and starts it. */
   async #add(name: string): Promise<DemoMember> {
     const member = await DemoMember.create(name, this.#root);
     this.#members.push(member);
@@ -211,8 +244,8 @@ class Demo {
     return member;
   }
 
-  /** The first primary of an epoch later than `epoch`. */
-  async #primaryAfter(epoch: number): Promise<DemoMember> {
+  /** Waits until a member is primary in an epoch later than `epoch`, and returns that member. */
+  async #waitForPrimaryAfter(epoch: number): Promise<DemoMember> {
     const find = (): DemoMember | undefined =>
       this.#members.find((member) => {
         const status = this.#statuses.get(member);
@@ -225,10 +258,12 @@ class Demo {
     await until(`${member.name} follows`, () => this.#statuses.get(member)?.canTakeOver);
   }
 
+  /** Returns how many members had this role at the last poll. */
   #count(role: string): number {
     return [...this.#statuses.values()].filter((status) => status.role === role).length;
   }
 
+  /** Returns the panel's row for each member. */
   #rows(): PanelRow[] {
     return this.#members.map((member) => ({
       name: member.name,
@@ -237,6 +272,7 @@ class Demo {
     }));
   }
 
+  /** Keeps the members' statuses and the write rate up to date, until the demo ends. */
   async #poll(): Promise<void> {
     let last = { ms: performance.now(), rows: 0 };
     while (this.#polling) {
@@ -245,6 +281,7 @@ class Demo {
         if (status === undefined) this.#statuses.delete(member);
         else this.#statuses.set(member, status);
       }
+
       const now = { ms: performance.now(), rows: this.#writer.acknowledged.size };
       if (now.ms - last.ms >= 1000) {
         this.#perSecond = ((now.rows - last.rows) / (now.ms - last.ms)) * 1000;
@@ -255,6 +292,7 @@ class Demo {
   }
 }
 
+/** Prints how many milliseconds each phase of the failover took. */
 function printTimes(failover: NonNullable<MemberStatus["lastFailover"]>): void {
   const parts = Object.entries(failover).flatMap(([name, value]) =>
     typeof value === "number" && name.endsWith("Ms") && name !== "atWallMs"
@@ -264,7 +302,7 @@ function printTimes(failover: NonNullable<MemberStatus["lastFailover"]>): void {
   process.stdout.write(`\nFailover in ms: ${parts.join(", ")}\n`);
 }
 
-/** Returns whether every acknowledged row is there. */
+/** Prints the result of a comparison. Returns true if no row is missing or wrong. */
 function printResult(place: string, { rows, missing, wrong }: Comparison): boolean {
   const whole = missing.length === 0 && wrong.length === 0;
   const examples = [...missing.slice(0, 5), ...wrong.slice(0, 5)].join(", ");
@@ -292,9 +330,8 @@ try {
   demo.cleanUp(!passed);
   process.exitCode = passed ? 0 : 1;
 } catch (error) {
-  process.stdout.write(
-    `${red("The demo failed:")} ${error instanceof Error ? error.message : String(error)}\n`,
-  );
+  const message = error instanceof Error ? error.message : String(error);
+  process.stdout.write(`${red("The demo failed:")} ${message}\n`);
   demo.cleanUp(true);
   process.exitCode = 1;
 }

@@ -39,10 +39,12 @@ export class DemoMember {
     this.configFile = join(directory, "metamaster.yaml");
   }
 
+  /** Creates a member's directory and configuration file under `root`, but doesn't start it. */
   static async create(name: string, root: string): Promise<DemoMember> {
     const directory = join(root, name);
     mkdirSync(directory, { recursive: true });
-    const [masterPort, sidecarPort] = [await freePort(), await freePort()];
+    const masterPort = await freePort();
+    const sidecarPort = await freePort();
     const member = new DemoMember(name, directory, masterPort, sidecarPort);
     writeFileSync(
       member.configFile,
@@ -67,10 +69,12 @@ export class DemoMember {
     return member;
   }
 
+  /** Returns the path of the file that receives the output of the sidecar and its master. */
   get logFile(): string {
     return join(this.#directory, "member.log");
   }
 
+  /** Spawns `metamaster run` with the example master. Doesn't wait until the member is ready. */
   start(): void {
     const log = openSync(this.logFile, "a");
     const master = [
@@ -92,20 +96,22 @@ export class DemoMember {
     this.#closed = new Promise((resolve) => child.once("close", () => resolve()));
   }
 
-  /** Undefined once the sidecar has ended, because another process may then have its PID. */
+  /** Returns the sidecar's process, or undefined if it doesn't run, since its PID may be reused. */
   get #running(): ChildProcess | undefined {
     const child = this.#child;
     return child?.exitCode === null && child.signalCode === null ? child : undefined;
   }
 
-  /** SIGKILL to sidecar, watchdog and master at once, as if the machine were lost. */
+  /**
+   * Kills sidecar, watchdog and master at once, as if the machine were lost, and awaits the exit.
+   */
   async kill(): Promise<void> {
     const pid = this.#running?.pid;
     if (pid !== undefined) killTree(pid);
     await this.#closed;
   }
 
-  /** SIGTERM, then SIGKILL after `graceMs`. */
+  /** Sends the sidecar SIGTERM and waits for its exit. Kills the member after `graceMs`. */
   async stop(graceMs: number): Promise<void> {
     const child = this.#running;
     if (child?.pid === undefined) return;
@@ -115,7 +121,7 @@ export class DemoMember {
     clearTimeout(timer);
   }
 
-  /** `undefined` if the member doesn't answer. */
+  /** Fetches the member's status. Returns undefined if it doesn't answer within a second. */
   async status(): Promise<MemberStatus | undefined> {
     try {
       const answer = await fetch(new URL("/v1/status", this.#sidecarUrl), {
@@ -138,6 +144,7 @@ interface RawStatus {
   readonly lastFailover?: Readonly<Record<string, number | string>>;
 }
 
+/** Picks the fields that the demo shows, with defaults for missing ones. */
 function parseStatus(raw: RawStatus): MemberStatus {
   return {
     role: raw.role ?? "?",
@@ -151,7 +158,7 @@ function parseStatus(raw: RawStatus): MemberStatus {
   };
 }
 
-/** Runs a `metamaster` command and returns its output. */
+/** Runs a `metamaster` command, and returns its stdout and stderr. Rejects if the command fails. */
 export function metamaster(args: readonly string[]): Promise<string> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [METAMASTER, ...args], {

@@ -2,13 +2,16 @@ import { createHash } from "node:crypto";
 import { Agent, request } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 
+/** The number of concurrent write loops. */
 const LANES = 16;
 const REQUEST_MS_MAX = 5000;
 
+/** Returns the key of row `n`, such as `row-0000000042`. */
 export function rowKey(n: number): string {
   return `row-${String(n).padStart(10, "0")}`;
 }
 
+/** Returns the value that row `n` must have: its number and a hash of its key. */
 export function rowValue(n: number): string {
   return `${n} ${createHash("sha256").update(rowKey(n)).digest("hex")}`;
 }
@@ -31,37 +34,45 @@ export class Writer {
   /** Longest time between two acknowledgements since `takeGapMs`. */
   #gapMs = 0;
 
-  /** With `intervalMs` it writes one row at a time, and waits that long after each. */
+  /**
+   * `masters` returns the base URLs to try. With `intervalMs`, the client writes one row at a time,
+   * and waits that long after each.
+   */
   constructor(masters: () => readonly string[], intervalMs?: number) {
     this.#masters = masters;
     this.#intervalMs = intervalMs;
   }
 
+  /** Starts writing in the background. */
   start(): void {
     const lanes = this.#intervalMs === undefined ? LANES : 1;
-    for (let lane = 0; lane < lanes; lane += 1) this.#lanes.push(this.#lane());
+    for (let lane = 0; lane < lanes; lane += 1) this.#lanes.push(this.#runLane());
   }
 
+  /** Stops writing, waits for the running requests, and closes the connections. */
   async stop(): Promise<void> {
     this.#stopping = true;
     await Promise.all(this.#lanes);
     this.#agent.destroy();
   }
 
-  /** Returns the longest time without an acknowledgement since the last call. */
+  /** Returns the longest time between two acknowledgements since the last call, and resets it. */
   takeGapMs(): number {
     const gap = this.#gapMs;
     this.#gapMs = 0;
     return gap;
   }
 
-  async #lane(): Promise<void> {
+  /** Writes one row after the other until `stop`, and records each acknowledgement. */
+  async #runLane(): Promise<void> {
     while (!this.#stopping) {
-      const n = (this.#next += 1);
+      this.#next += 1;
+      const n = this.#next;
       while (!(await this.#put(n))) {
         if (this.#stopping) return;
         await sleep(20);
       }
+
       this.acknowledged.add(n);
       const now = performance.now();
       this.#gapMs = Math.max(this.#gapMs, now - this.#lastMs);
@@ -70,6 +81,10 @@ export class Writer {
     }
   }
 
+  /**
+   * Tries once to write row `n`, and returns whether it was acknowledged. After a failure, the
+   * client moves on to the next master.
+   */
   #put(n: number): Promise<boolean> {
     const masters = this.#masters();
     const lane = this.#current;
@@ -95,6 +110,7 @@ export class Writer {
   }
 }
 
+/** Deletes these rows through the master at the URL `master`. Throws at the first failure. */
 export async function deleteRows(master: string, rows: readonly number[]): Promise<void> {
   for (const n of rows) {
     const answer = await fetch(`${master}/kv/${rowKey(n)}`, { method: "DELETE" });
@@ -103,6 +119,9 @@ export async function deleteRows(master: string, rows: readonly number[]): Promi
   }
 }
 
+/**
+ * How many rows a master has, which acknowledged ones it lacks, and which keys have wrong values.
+ */
 export interface Comparison {
   readonly rows: number;
   readonly missing: readonly number[];
@@ -125,6 +144,7 @@ export async function compare(
     if (last === undefined) break;
     after = last[0];
   }
+
   const missing = [...acknowledged].filter((n) => !rows.has(rowKey(n)));
   const wrong = [...rows]
     .filter(([key, value]) => rowValue(Number(key.slice("row-".length))) !== value)

@@ -11,7 +11,7 @@ run_client() {
     < "$(dirname "$0")/client.js"
   rows=$((rows + 20))
 }
-# The status names no primary while that answers too slowly.
+# The status reports no primary while the primary answers too slowly.
 primary() {
   kubectl wait mmc/meta --for=jsonpath='{.status.primary}' -o jsonpath='{.status.primary}'
 }

@@ -6,7 +6,10 @@ const prefix = process.argv[2];
 const [existing, total] = process.argv.slice(3).map(Number);
 const deadline = Date.now() + 120_000;
 
-/** Retries while no primary answers. A missing row is an answer. */
+/**
+ * Sends a request for one row and returns the JSON answer, also that of a 404. Retries other
+ * failures until the deadline, because there may be no primary for a while.
+ */
 async function request(row, options) {
   const url = `http://meta-primary:8080/kv/${prefix}-${row}`;
   for (;;) {

@@ -30,8 +30,9 @@ beforeEach(() => {
   cpSync(import.meta.dirname, join(clone, "examples/quick-start"), { recursive: true });
   mkdirSync(join(clone, "bin"));
   for (const name of TOOLS) writeTool(name);
-  for (const name of ["dirname", "grep", "mkdir"])
+  for (const name of ["dirname", "grep", "mkdir"]) {
     writeProgram(name, `PATH="${process.env["PATH"]}"; exec ${name} "$@"`);
+  }
   writeProgram("sh", 'exec /bin/sh "$@"');
 });
 

@@ -17,7 +17,7 @@ struct Request {
 };
 
 struct Response {
-  // 0: no response arrived.
+  // The HTTP status, or 0 if no response arrived.
   int status;
   std::string body;
 };
@@ -26,13 +26,14 @@ inline sockaddr_in Loopback(int port) {
   return {AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
 }
 
+// Sends a request or a response, and ignores errors.
 inline void Send(int connection, const std::string& first_line, const std::string& body) {
   const std::string text = first_line + "\r\nHost: 127.0.0.1\r\nConnection: close\r\n" +
                            "Content-Length: " + std::to_string(body.size()) + "\r\n\r\n" + body;
   send(connection, text.data(), text.size(), MSG_NOSIGNAL);
 }
 
-// Reads a request or a response. False if it is incomplete.
+// Reads a request or a response into `head` and `body`. Returns false if it is incomplete.
 inline bool Receive(int connection, int seconds, std::string& head, std::string& body) {
   const timeval timeout{seconds, 0};
   setsockopt(connection, SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof timeout);
@@ -49,7 +50,8 @@ inline bool Receive(int connection, int seconds, std::string& head, std::string&
   return false;
 }
 
-// `request` is a method and a path.
+// Sends a request to 127.0.0.1 at the port of `url`, and returns the response. `request` is a
+// method and a path, and `seconds` is the timeout of each read.
 inline Response Call(const std::string& url, const std::string& request, int seconds) {
   const sockaddr_in address = Loopback(atoi(url.substr(url.rfind(':') + 1).c_str()));
   const int connection = socket(AF_INET, SOCK_STREAM, 0);
@@ -57,14 +59,15 @@ inline Response Call(const std::string& url, const std::string& request, int sec
   std::string head;
   if (connect(connection, reinterpret_cast<const sockaddr*>(&address), sizeof address) == 0) {
     Send(connection, request + " HTTP/1.1", "");
-    if (Receive(connection, seconds, head, response.body))
+    if (Receive(connection, seconds, head, response.body)) {
       std::istringstream(head) >> head >> response.status;
+    }
   }
   close(connection);
   return response;
 }
 
-// A value without commas and escapes. Empty if the field is missing.
+// Returns the value of a field, or "" if it is missing. The value must have no commas or escapes.
 inline std::string JsonField(const std::string& json, const std::string& name) {
   const size_t at = json.find("\"" + name + "\":");
   if (at == std::string::npos) return "";
@@ -74,7 +77,7 @@ inline std::string JsonField(const std::string& json, const std::string& name) {
 
 class Server {
  public:
-  // `where` is a port on 127.0.0.1, or an IPv4 address and a port.
+  // Starts listening, or exits. `where` is a port on 127.0.0.1, or an IPv4 address and a port.
   explicit Server(const std::string& where) : listener_(socket(AF_INET, SOCK_STREAM, 0)) {
     const size_t colon = where.find(':');
     sockaddr_in address = Loopback(atoi(where.substr(colon + 1).c_str()));

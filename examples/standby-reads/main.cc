@@ -29,7 +29,7 @@ constexpr int kBarrierSeconds = 30;
 
 struct Role {
   bool writable = false;
-  // Empty: the databases must not be read.
+  // When this changes, the database must be reopened. While it is empty, a standby must not read.
   std::string generation;
 
   bool operator!=(const Role& other) const {
@@ -42,6 +42,8 @@ class Master {
   Master(std::string sidecar, std::string path, std::string scratch, std::optional<Memory> memory)
       : sidecar_(sidecar), path_(path), scratch_(scratch), memory_(memory) {}
 
+  // Catches up with the primary's writes, and reopens the database if the role has changed. Leaves
+  // the database closed if it must not be read or can't be opened.
   void Follow() {
     if (db_ && !role_.writable && !Check(db_->TryCatchUpWithPrimary())) db_.reset();
     // The role is requested afterwards, so it also covers the files that were just read.
@@ -53,26 +55,29 @@ class Master {
     }
   }
 
-  // After `Follow`, which has confirmed the generation or has opened the database for writing.
+  // Brings the rows in memory up to date, and closes the database if that fails. Call it after
+  // `Follow`, which has confirmed the generation or has opened the database for writing.
   void Apply() {
     if (db_ && memory_ && !Check(memory_->CatchUp(*db_))) db_.reset();
   }
 
+  // Handles a client's request. On the primary, it waits for a barrier before it returns.
   http::Response Serve(const http::Request& request) {
     if (!db_) return {503, "The database is closed. Try another member.\n"};
     if (IsLoading()) return {503, "The rows are being loaded. Try another member.\n"};
     if (request.method != "GET" && !role_.writable) return {409, "This is not the primary.\n"};
     const http::Response response = Run(request);
     // A read on the primary can see a row that is not durable yet, so it waits like a write.
-    if (role_.writable && http::Call(sidecar_, "POST /v1/barrier", kBarrierSeconds).status != 200)
+    if (role_.writable && http::Call(sidecar_, "POST /v1/barrier", kBarrierSeconds).status != 200) {
       return {503, "The barrier failed. A write may or may not be durable.\n"};
+    }
     return response;
   }
 
  private:
   bool IsLoading() const { return memory_ && !memory_->IsLoaded(); }
 
-  // A sidecar that doesn't answer allows nothing.
+  // Asks the sidecar for the role. Without an answer, returns a role that allows nothing.
   Role GetRole() const {
     const char* request = IsLoading() ? "GET /v1/role?loading=true" : "GET /v1/role";
     const http::Response response = http::Call(sidecar_, request, kRoleSeconds);
@@ -81,6 +86,7 @@ class Master {
             http::JsonField(response.body, "generation")};
   }
 
+  // Opens the database: for writing on the primary, and as a secondary instance on a standby.
   Status Open() {
     rocksdb::Options options;
     options.create_if_missing = role_.writable;
@@ -94,6 +100,7 @@ class Master {
     return status;
   }
 
+  // Executes a request on the open database.
   http::Response Run(const http::Request& request) {
     const auto& [method, path, body] = request;
     const bool is_row = path.rfind("/kv/", 0) == 0;
@@ -116,16 +123,17 @@ class Master {
     return memory_ ? memory_->Put(*db_, key, value) : db_->Put({}, key, value);
   }
 
-  // Logs an error once, because `Follow` repeats what has failed.
+  // Returns whether `status` is OK. Logs a repeated error only once, because `Follow` retries.
   bool Check(const Status& status) {
-    if (!status.ok() && status.ToString() != last_status_)
+    if (!status.ok() && status.ToString() != last_status_) {
       std::cerr << "Can't read the database, retrying: " + status.ToString() + "\n";
+    }
     last_status_ = status.ToString();
     return status.ok();
   }
 
   const std::string sidecar_, path_, scratch_;
-  // It outlasts `db_`: the rows that a standby has read are durable.
+  // The rows of a hot standby. They outlast `db_`, because what a standby has read is durable.
   std::optional<Memory> memory_;
   std::unique_ptr<rocksdb::DB> db_;
   // The role in which `db_` was opened.

@@ -27,7 +27,7 @@ class Memory {
     return rocksdb::Status::OK();
   }
 
-  // Only on the primary, after `CatchUp`.
+  // Writes a row to the database, the journal and memory. Call it on the primary, after `CatchUp`.
   rocksdb::Status Put(rocksdb::DB& db, const std::string& key, const std::string& value) {
     rocksdb::WriteBatch batch;
     batch.Put(key, value);
@@ -66,18 +66,21 @@ class Memory {
     return kJournalPrefix + digits;
   }
 
+  // Returns whether the iterator is at a key with this prefix.
   static bool Has(const rocksdb::Iterator& at, const std::string& prefix) {
     return at.Valid() && at.key().starts_with(prefix);
   }
 
+  // Replaces the rows in memory with those of the database, and restarts the load time.
   rocksdb::Status Load(rocksdb::DB& db) {
     const Clock::time_point start = Clock::now();
     load_start_.reset();
     rows_.clear();
     // One iterator, so that the rows and the end of the journal are of the same moment.
     const std::unique_ptr<rocksdb::Iterator> at(db.NewIterator({}));
-    for (at->Seek(kRowPrefix); Has(*at, kRowPrefix); at->Next())
+    for (at->Seek(kRowPrefix); Has(*at, kRowPrefix); at->Next()) {
       rows_[at->key().ToString()] = at->value().ToString();
+    }
     if (!at->status().ok()) return at->status();
     at->SeekForPrev(JournalKey(-1));
     const bool has_entry = Has(*at, kJournalPrefix);

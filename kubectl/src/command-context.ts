@@ -3,15 +3,19 @@ import type { Clock } from "../../sidecar/src/base/clock.ts";
 import { KubeApi, type KubectlOptions } from "./kube-api.ts";
 import { coloured, plain, type Paint } from "./paint.ts";
 
+/** The options that every command accepts. */
 export interface CommonOptions extends KubectlOptions {
   readonly output: "text" | "json";
 }
 
+/** Standard output and standard error, and what they can display. */
 export interface Terminal {
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
+  /** False if standard output is redirected to a file or a pipe. */
   readonly isTerminal: boolean;
   readonly hasColour: boolean;
+  /** Returns the width at which text should be wrapped, in characters. */
   columns(): number;
 }
 
@@ -32,27 +36,40 @@ export class CommandContext {
     this.#options = options;
   }
 
+  /** Returns the `--output` flag that makes a `metamaster` command use this command's format. */
+  get outputFlag(): string {
+    return this.isJson ? "--output=json" : "--output=text";
+  }
+
+  /** Returns the client of the API server. The first call starts `kubectl proxy` for it. */
   async api(): Promise<KubeApi> {
     this.#api ??= await KubeApi.open(this.#options);
     return this.#api;
   }
 
+  /** Stops `kubectl proxy`, if `api` has started it. */
   close(): void {
     this.#api?.close();
   }
 
-  /** Prints the text, or the value with `--output json`. */
-  result(value: unknown, text: () => string): void {
-    this.terminal.out(`${this.isJson ? JSON.stringify(value, undefined, 2) : text()}\n`);
+  /**
+   * Prints the command's result to stdout: `value` with `--output json`, and otherwise `text()`.
+   */
+  printResult(value: unknown, text: () => string): void {
+    const output = this.isJson ? JSON.stringify(value, undefined, 2) : text();
+    this.terminal.out(`${output}\n`);
   }
 
   /** Prints progress to stderr, so that the result stays machine-readable. */
-  note(text: string): void {
+  printNote(text: string): void {
     this.terminal.err(`${text}\n`);
   }
 
-  /** Call it before an older state or a copy gets a master, whatever the format of the output. */
+  /**
+   * Prints `GOING_BACK_WARNING` to stderr. Call it before a master starts on an older state or on a
+   * copy, whatever the output format is.
+   */
   warnOfGoingBack(): void {
-    this.note(`warning: ${GOING_BACK_WARNING}`);
+    this.printNote(`warning: ${GOING_BACK_WARNING}`);
   }
 }

@@ -1,9 +1,9 @@
 import type { Health } from "./status-view.ts";
 
-/** Scripts depend on them (docs/operations/kubectl.md). */
+/** The plugin's exit codes. Scripts depend on them (docs/operations/kubectl.md). */
 export const exitCodes = { ok: 0, failure: 1, usage: 2, paused: 3, interrupted: 130 } as const;
 
-/** Exit codes of `status`. */
+/** The exit code of `status` for each state of the cluster. */
 export const healthCodes: Readonly<Record<Health, number>> = {
   Ready: exitCodes.ok,
   Starting: exitCodes.ok,

@@ -34,17 +34,21 @@ interface RunOptions {
 }
 
 /**
- * Access to the API server through `kubectl proxy`, on a socket that only this user can open. So
- * every authentication method of kubectl works here, and the user signs in only once.
+ * A client of the API server. It sends requests through `kubectl proxy`, on a socket that only this
+ * user can open. Every authentication method of kubectl therefore works, and the user signs in only
+ * once.
+ *
+ * A request throws `ApiError` if it is refused, and `TimeoutFailure` after 15 s by default.
  */
 export class KubeApi {
   readonly namespace: string;
   /** The options with which other kubectl commands reach the same namespace. */
   readonly flags: string;
+  /** The same options as `flags`, as separate arguments. */
   readonly flagWords: readonly string[];
   readonly #command: readonly string[];
   readonly #socket: string;
-  /** Ends the proxy. Also runs when this process exits. */
+  /** Stops the proxy and deletes its socket. Also runs when this process exits. */
   readonly close: () => void;
 
   private constructor(
@@ -60,6 +64,10 @@ export class KubeApi {
     this.close = close;
   }
 
+  /**
+   * Starts `kubectl proxy` on a temporary socket, and returns a client once the proxy listens. The
+   * namespace defaults to that of kubectl's context. Throws a `Failure` if kubectl can't start.
+   */
   static async open(options: KubectlOptions, program = "kubectl"): Promise<KubeApi> {
     const { context, kubeconfig } = options;
     const command = [
@@ -67,6 +75,7 @@ export class KubeApi {
       ...(kubeconfig === undefined ? [] : ["--kubeconfig", kubeconfig]),
       ...(context === undefined ? [] : ["--context", context]),
     ];
+
     const folder = await mkdtemp(join(tmpdir(), "metamaster-"));
     const socket = join(folder, "api");
     const proxy = spawn(
@@ -74,17 +83,19 @@ export class KubeApi {
       [...command.slice(1), "proxy", "--append-server-path", `--unix-socket=${socket}`],
       { stdio: ["inherit", "pipe", "pipe"] },
     );
+
     const close = (): void => {
       process.off("exit", close);
-      // After a failed start, Node may send the signal to any process.
+      // If the spawn has failed there is no PID, and Node.js may send the signal to any process.
       if (proxy.pid !== undefined) proxy.kill();
       rmSync(folder, { recursive: true, force: true });
     };
     process.once("exit", close);
+
     try {
       const [namespace] = await Promise.all([
         options.namespace ?? currentNamespace(command),
-        started(program, proxy),
+        waitForProxy(program, proxy),
       ]);
       return new KubeApi(command, namespace, { socket, close });
     } catch (error) {
@@ -93,37 +104,49 @@ export class KubeApi {
     }
   }
 
-  /** Runs kubectl with the same credentials in the same namespace. */
+  /**
+   * Runs kubectl with this client's credentials and namespace, and returns its standard output.
+   * Throws a `Failure` if kubectl fails.
+   */
   async kubectl(args: readonly string[], options: RunOptions = {}): Promise<string> {
     return await run([...this.#command, "--namespace", this.namespace, ...args], options);
   }
 
-  /** Starts kubectl with the same credentials in the same namespace. */
+  /** Starts kubectl with this client's credentials and namespace, and returns without waiting. */
   spawn(args: readonly string[], stdio: StdioOptions): ChildProcess {
     const [program = "", ...options] = this.#command;
     return spawn(program, [...options, "--namespace", this.namespace, ...args], { stdio });
   }
 
+  /** Fetches an API path and returns the parsed JSON, without validating it. */
   async get<T>(path: string, options: RequestOptions = {}): Promise<T> {
     return JSON.parse(await this.text(path, options)) as T;
   }
 
+  /** Fetches the list at an API path and returns its items. */
   async list<T>(path: string): Promise<T[]> {
     return (await this.get<{ items: T[] }>(path)).items;
   }
 
+  /** Fetches an API path and returns the response body as text. */
   async text(path: string, options: RequestOptions = {}): Promise<string> {
     return await this.#request("GET", path, options);
   }
 
+  /** Applies a JSON merge patch to the object at an API path. */
   async patch(path: string, change: object): Promise<void> {
     await this.#request("PATCH", path, {}, JSON.stringify(change));
   }
 
+  /** Creates an object in the collection at `path`, and returns it as the API server stored it. */
   async create<T>(path: string, object: object): Promise<T> {
     return JSON.parse(await this.#request("POST", path, {}, JSON.stringify(object))) as T;
   }
 
+  /**
+   * Sends one HTTP request through the proxy, and returns the response body. Throws `ApiError` for
+   * a status of 300 or more, and another `Failure` if no response arrives.
+   */
   async #request(
     method: string,
     path: string,
@@ -143,15 +166,18 @@ export class KubeApi {
             ...(body === undefined ? {} : { "content-type": `application/${type}` }),
           },
         },
-        (response) => void readAnswer(response).then(resolve, fail),
+        (response) => {
+          readAnswer(response).then(resolve, fail);
+        },
       );
       sent.on("error", fail);
       sent.end(body);
 
       function fail(error: Error): void {
-        reject(noAnswer(error, timeoutMs));
+        reject(noResponseFailure(error, timeoutMs));
       }
     });
+
     if (status < 300) return text;
     throw new ApiError(status, text);
   }
@@ -159,6 +185,7 @@ export class KubeApi {
 
 /** The API server, or the member behind it, refused a request. */
 export class ApiError extends Failure {
+  /** The HTTP status code. */
   readonly status: number;
 
   constructor(status: number, body: string) {
@@ -173,7 +200,8 @@ export class ApiError extends Failure {
   }
 }
 
-function noAnswer(error: Error, timeoutMs: number): Error {
+/** Converts the error of a request that got no response to a `TimeoutFailure` or a `Failure`. */
+function noResponseFailure(error: Error, timeoutMs: number): Error {
   const isTimeout = error.name === "TimeoutError" || error.cause instanceof DOMException;
   const hint = "Check the connection with: kubectl get --raw /readyz";
   return isTimeout
@@ -181,10 +209,14 @@ function noAnswer(error: Error, timeoutMs: number): Error {
     : new Failure(error.message, hint, error);
 }
 
+/**
+ * Returns the message of a Kubernetes error response. For any other body, returns a message that
+ * the API server is unreachable.
+ */
 function statusMessage(body: string): string {
   const status = tryParseJson(body);
   if (isObject(status) && "message" in status) return String(status["message"]);
-  // This answer is from `kubectl proxy`.
+  // A body that is not a Kubernetes Status comes from `kubectl proxy` itself.
   return `kubectl can't reach the API server: ${body.trim().slice(0, 500)}`;
 }
 
@@ -193,6 +225,7 @@ interface Answer {
   readonly text: string;
 }
 
+/** Reads an HTTP response to its end, and returns its status code and text. */
 async function readAnswer(response: IncomingMessage): Promise<Answer> {
   response.setEncoding("utf8");
   let text = "";
@@ -200,30 +233,42 @@ async function readAnswer(response: IncomingMessage): Promise<Answer> {
   return { status: response.statusCode ?? 0, text };
 }
 
+/** Runs kubectl to get the namespace of its context. Returns "default" if none is set. */
 async function currentNamespace(command: readonly string[]): Promise<string> {
   const query = ["config", "view", "--minify", "-o", "jsonpath={..namespace}"];
   return (await run([...command, ...query])).trim() || "default";
 }
 
-/** Resolves once the proxy accepts connections. */
-async function started(
+/**
+ * Waits until the proxy accepts connections, and rejects if it fails first. From then on, forwards
+ * the proxy's stderr to ours, except for its log lines.
+ */
+async function waitForProxy(
   program: string,
   proxy: ChildProcessByStdio<null, Readable, Readable>,
 ): Promise<void> {
   let errors = "";
-  const collect = (text: unknown): void => void (errors += String(text));
+  const collect = (text: unknown): void => {
+    errors += String(text);
+  };
   proxy.stderr.on("data", collect);
+
   await new Promise<void>((resolve, reject) => {
-    proxy.once("error", (error) => reject(notStarted(program, error)));
+    proxy.once("error", (error) => reject(spawnFailure(program, error)));
     proxy.once("exit", () => reject(kubectlFailure(errors)));
     proxy.stdout.once("data", () => resolve());
   });
+
   // An authentication plugin may prompt the user. The proxy's own log lines only repeat errors.
   proxy.stderr.off("data", collect).on("data", (text) => {
     if (!/^[EWI]\d{4} /.test(String(text))) process.stderr.write(String(text));
   });
 }
 
+/**
+ * Runs a kubectl command line and returns its standard output. Throws a `Failure` if kubectl can't
+ * start, is aborted or exits with an error (but see `anyExitCode`).
+ */
 async function run(
   command: readonly string[],
   { signal, anyExitCode = false }: RunOptions = {},
@@ -233,11 +278,18 @@ async function run(
     stdio: ["ignore", "pipe", "pipe"],
     ...(signal === undefined ? {} : { signal }),
   });
-  let [output, errors] = ["", ""];
-  child.stdout.on("data", (text) => (output += String(text)));
-  child.stderr.on("data", (text) => (errors += String(text)));
+
+  let output = "";
+  let errors = "";
+  child.stdout.on("data", (text) => {
+    output += String(text);
+  });
+  child.stderr.on("data", (text) => {
+    errors += String(text);
+  });
+
   await new Promise<void>((resolve, reject) => {
-    child.once("error", (error) => reject(notStarted(program, error)));
+    child.once("error", (error) => reject(spawnFailure(program, error)));
     child.once("close", (code) => {
       if (code === 0 || (anyExitCode && output !== "")) resolve();
       else reject(kubectlFailure(errors));
@@ -246,7 +298,8 @@ async function run(
   return output;
 }
 
-export function notStarted(program: string, error: Error): Failure {
+/** Builds the `Failure` for a child process that could not be spawned, or that was aborted. */
+export function spawnFailure(program: string, error: Error): Failure {
   if (error.name === "AbortError") return new Failure("Interrupted.", undefined, error);
   return new Failure(
     `Can't run ${program}: ${messageOf(error)}`,
@@ -255,14 +308,21 @@ export function notStarted(program: string, error: Error): Failure {
   );
 }
 
-/** The last lines are the error, others are warnings. */
+/**
+ * Builds a `Failure` from kubectl's stderr, with a hint if the context is unset or unknown. It
+ * keeps the whole text, in which warnings may precede the error.
+ */
 function kubectlFailure(errors: string): Failure {
   const text = errors.trim().replace(/^error: /, "");
   const contexts = "List the contexts with: kubectl config get-contexts";
-  if (text.includes("current-context must exist"))
+  if (text.includes("current-context must exist")) {
     return new Failure("kubectl has no current context.", `Choose one with --context. ${contexts}`);
+  }
+
+  // `kubectl proxy` and `kubectl config view` word this differently, and either may fail first.
+  const isContextUnknown = /context .* does not exist|cannot locate context/.test(text);
   return new Failure(
     text === "" ? "kubectl failed without a message." : text,
-    /context .* does not exist/.test(text) ? contexts : undefined,
+    isContextUnknown ? contexts : undefined,
   );
 }

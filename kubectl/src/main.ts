@@ -8,15 +8,19 @@ import { Failure } from "./failure.ts";
 import { supportNode20 } from "./node-20.ts";
 import { buildProgram, withOptionsLast } from "./program.ts";
 
-/** `make build` bundles this program into one file, dist/bin/kubectl-metamaster. */
+// The entry point of the plugin. `make build` bundles it into dist/bin/kubectl-metamaster.
 
 supportNode20();
 
 const COLUMNS = { min: 60, default: 100, max: 120 };
 
 const terminal: Terminal = {
-  out: (text) => void process.stdout.write(text),
-  err: (text) => void process.stderr.write(text),
+  out: (text) => {
+    process.stdout.write(text);
+  },
+  err: (text) => {
+    process.stderr.write(text);
+  },
   isTerminal: process.stdout.isTTY,
   hasColour: process.stdout.isTTY && (process.env["NO_COLOR"] ?? "") === "",
   columns: () => {
@@ -27,8 +31,9 @@ const terminal: Terminal = {
   },
 };
 
-for (const name of ["SIGINT", "SIGTERM", "SIGHUP"] as const)
+for (const name of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
   process.on(name, () => exit(exitCodes.interrupted));
+}
 // The reader may exit first, as in `kubectl metamaster logs | head`.
 process.stdout.on("error", () => exit(exitCodes.ok));
 
@@ -47,15 +52,21 @@ const program = buildProgram(async (options, work) => {
 program
   .parseAsync(withOptionsLast(process.argv.slice(2)), { from: "user" })
   .catch((error: unknown) => {
-    // Commander has printed it. It also throws for --help and --version, with code 0.
-    if (error instanceof CommanderError)
+    // Commander has already printed the error. It also throws for --help and --version, with code
+    // 0.
+    if (error instanceof CommanderError) {
       process.exitCode = error.exitCode === 0 ? exitCodes.ok : exitCodes.usage;
-    else throw error;
+    } else {
+      throw error;
+    }
   });
 
+/** Formats an expected error with its hint, and any other error as a bug with its stack trace. */
 function errorText(error: unknown): string {
-  if (!(error instanceof Failure || error instanceof MetaMasterError))
-    return `error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n  This is a bug in MetaMaster. Please report it.`;
+  if (!(error instanceof Failure || error instanceof MetaMasterError)) {
+    const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
+    return `error: ${details}\n  This is a bug in MetaMaster. Please report it.`;
+  }
   return [
     `error: ${error.message}`,
     ...(error.hint === undefined ? [] : [`  what to do: ${error.hint}`]),

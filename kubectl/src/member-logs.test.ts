@@ -19,7 +19,8 @@ class Logs {
     return lines
       .filter((line) => line >= since)
       .map((line) => `${line}\n`)
-      .join("");
+      .join("")
+      .slice(0, Number(searchParams.get("limitBytes") ?? Infinity));
   }
 }
 
@@ -62,6 +63,34 @@ test("the log of a container's previous run comes first, and a waiting container
   expect(lines.map(({ text }) => text)).toEqual(["crash", "new"]);
 });
 
+test.each([1, 4, 9])("a log of %d MiB is read up to its newest line", async (mebibytes) => {
+  const logs = new Logs();
+  const older = Array.from({ length: mebibytes }, (_, i) => at(`0${i}`, "x".repeat(1 << 20)));
+  logs.lines.set("m-0/master", [...older, at("10", "newest")]);
+  const lines = await new MemberLogs(logs, sinceMs).read([pod("m-0", [{}])]);
+  expect(lines.length).toBe(mebibytes + 1);
+  expect(lines.at(-1)?.text).toBe("newest");
+});
+
+test.each([
+  ["has restarted", { containerID: "m-0-2" }, ["crash", "new"]],
+  ["waits to restart", { state: { waiting: {} } }, ["crash"]],
+])("the final lines of a container that %s are read once", async (_, status, expected) => {
+  const logs = new Logs();
+  const reader = new MemberLogs(logs, sinceMs);
+  logs.lines.set("m-0/master", [at("01", "old")]);
+  await reader.read([pod("m-0", [{}])]);
+
+  logs.lines.set("m-0/master:previous", [at("01", "old"), at("02", "crash")]);
+  logs.lines.set("m-0/master", [at("03", "new")]);
+  const lastState = { terminated: { containerID: "m-0-1", exitCode: 1 } };
+  const pods = [pod("m-0", [{ ...status, lastState }])];
+  expect((await reader.read(pods)).map(({ text }) => text)).toEqual(expected);
+
+  logs.lines.set("m-0/master:previous", [at("04", "of a later run")]);
+  expect(await reader.read(pods)).toEqual([]);
+});
+
 test("a log that can't be read is mentioned once", async () => {
   const reader = new MemberLogs(new Logs(), sinceMs);
   const read = async (): Promise<string[]> =>
@@ -77,4 +106,9 @@ test("people read the message of a JSON line", () => {
     "12:00:01.500 m-0/metamaster WARN The bucket is slow",
   );
   expect(lineText({ ...line, text: "plain" }, plain)).toBe("12:00:01.500 m-0/metamaster plain");
+});
+
+test("a master's JSON line without a level is shown as its message", () => {
+  const line = { time: "2026-05-04T12:00:00Z", pod: "m-0", container: "master" };
+  expect(lineText({ ...line, text: '{"msg":"started"}' }, plain)).toMatch(/m-0\/master started$/);
 });

@@ -9,21 +9,23 @@ import { messageOf } from "../../sidecar/src/base/errors.ts";
 import { TimeoutFailure } from "./failure.ts";
 import { ApiError, type KubeApi } from "./kube-api.ts";
 
-/** A firewall between the API server and the pods drops packets silently. */
+/**
+ * The timeout for a request to a pod. It is short, because a firewall may drop packets silently.
+ */
 const PROXY_MS_MAX = 1500;
 const EXEC_MS_MAX = 4000;
 
 /**
- * Reads members' reports from outside of the Kubernetes cluster. The API server forwards the
- * request to the pod. If a firewall or a NetworkPolicy prevents that, the pod's kubelet runs the
- * command `metamaster status`.
+ * Reads the members' status reports from outside the Kubernetes cluster. Normally the API server
+ * forwards an HTTP request to the pod. If a firewall or a NetworkPolicy prevents that, the reader
+ * runs `metamaster status` in the pod with `kubectl exec`.
  */
 export class MemberReader {
   readonly #api: Pick<KubeApi, "text" | "kubectl" | "namespace">;
   readonly #clock: Clock;
   /** Why members didn't answer, by the names of their pods. They aren't asked again until `reset`. */
   readonly failures = new Map<string, string>();
-  /** How members can be reached; undefined: no member has answered yet. */
+  /** How the members can be reached. Undefined until one has answered. */
   #way: "Proxy" | "Exec" | undefined;
 
   constructor(api: Pick<KubeApi, "text" | "kubectl" | "namespace">, clock: Clock) {
@@ -31,28 +33,41 @@ export class MemberReader {
     this.#clock = clock;
   }
 
-  /** Each answer takes a second, and CPU time of the pod. */
+  /**
+   * Returns whether reports come through `kubectl exec`, which takes about a second each time and
+   * uses the pod's CPU.
+   */
   get isSlow(): boolean {
     return this.#way === "Exec";
   }
 
+  /** Forgets all failures, so that `read` asks those members again. */
   reset(): void {
     this.failures.clear();
   }
 
+  /**
+   * Fetches the status report of a pod's member. If that fails, records the reason in `failures`
+   * and returns undefined. Such a pod is not asked again until `reset`.
+   */
   async read(pod: V1Pod): Promise<MemberReport | undefined> {
     const name = nameOf(pod);
     if (this.failures.has(name)) return undefined;
     try {
-      return parseMemberReport(await this.#text(name, servesHttps(pod)));
+      return parseMemberReport(await this.#fetchStatus(name, servesHttps(pod)));
     } catch (error) {
       this.failures.set(name, reasonOf(error));
       return undefined;
     }
   }
 
-  /** `isPrivate`: only clients with a certificate get an answer, and the API server has none. */
-  async #text(pod: string, isPrivate: boolean): Promise<string> {
+  /**
+   * Fetches a member's status as JSON text through the API server's proxy, and remembers which way
+   * works. It falls back to `kubectl exec` only if the proxy gives no response and has not reached
+   * any member yet. `isPrivate` skips the proxy: it means that the sidecar requires a client
+   * certificate, which the API server doesn't have.
+   */
+  async #fetchStatus(pod: string, isPrivate: boolean): Promise<string> {
     if (this.#way !== "Exec" && !isPrivate) {
       const path = `/api/v1/namespaces/${this.#api.namespace}/pods/${pod}:${HTTP_PORT}/proxy/v1/status`;
       try {
@@ -60,16 +75,19 @@ export class MemberReader {
         this.#way = "Proxy";
         return text;
       } catch (error) {
-        // The API server answers if the pod refuses connections or a permission is missing. If it
-        // can reach other members, the network isn't the problem of this one.
+        // Fall back to exec only if the network may block the proxy. An ApiError means that the pod
+        // refuses connections or a permission is missing. And if the proxy has reached other
+        // members, the network is not the problem either.
         if (error instanceof ApiError || this.#way === "Proxy") throw error;
       }
     }
+
     const text = await this.#exec(pod);
     this.#way ??= "Exec";
     return text;
   }
 
+  /** Runs `metamaster status` in a pod and returns its JSON. Throws `TimeoutFailure` after 4 s. */
   async #exec(pod: string): Promise<string> {
     const command = ["metamaster", "status", "--output", "json"];
     const timeoutError = (): Error =>
@@ -84,10 +102,12 @@ export class MemberReader {
   }
 }
 
+/** Turns the error of a status request into a phrase that explains why the member didn't answer. */
 function reasonOf(error: unknown): string {
   const message = messageOf(error);
-  if (error instanceof ApiError && error.status === 403)
+  if (error instanceof ApiError && error.status === 403) {
     return "you lack the permission to get pods/proxy, which the ClusterRole `edit` includes";
+  }
   if (error instanceof TimeoutFailure) return "it hangs, or its node can't be reached";
   // The API server passes on only the text of this error.
   return message.includes("connection refused")

@@ -12,25 +12,32 @@ import { findCluster } from "./find-cluster.ts";
 import { ApiError, type KubeApi } from "./kube-api.ts";
 import { MemberReader } from "./member-reader.ts";
 
-/** The lag of a standby that is a few entries behind is known only after a second answer. */
+/**
+ * The pause before the members are asked again. If a standby is a few entries behind, its lag is
+ * known only after a second answer.
+ */
 const AGAIN_MS = 400;
 const ATTEMPTS = 3;
 
+/** The state of a cluster at one moment, as the plugin sees it. */
 export interface Observation {
+  /** The resource. Its `status` is what the operator last wrote, and may be out of date. */
   readonly cluster: MetaMasterCluster;
   readonly members: readonly Member[];
-  /** Computed from the members' own answers, as the operator does it. */
+  /** The current status, computed from the members' own answers with the operator's code. */
   readonly status: Status;
   /** Pods that were asked and didn't answer. Any of them may be the primary. */
   readonly silent: ReadonlySet<string>;
   readonly nowMs: number;
 }
 
+/** Returns the API path that lists the pods of a cluster's members. */
 export function podsPath({ metadata }: MetaMasterCluster): string {
   const selector = encodeURIComponent(`${CLUSTER_LABEL}=${metadata.name}`);
   return `/api/v1/namespaces/${metadata.namespace ?? ""}/pods?labelSelector=${selector}`;
 }
 
+/** Returns the API path that lists a cluster's EndpointSlices. */
 function slicesPath({ metadata }: MetaMasterCluster): string {
   const selector = encodeURIComponent(`${CLUSTER_LABEL}=${metadata.name}`);
   return `/apis/discovery.k8s.io/v1/namespaces/${metadata.namespace ?? ""}/endpointslices?labelSelector=${selector}`;
@@ -52,7 +59,7 @@ export class Observer {
     this.#lag = new ReplicationLag(clock);
     this.#reader = new MemberReader(api, clock);
     const leases = `/apis/coordination.k8s.io/v1/namespaces/${NODE_LEASES}/leases`;
-    // Most users may not read these.
+    // Errors are ignored, because most users are not permitted to read nodes and their Leases.
     this.#nodes = new NodeCheck({
       clock,
       node: (node) =>
@@ -63,19 +70,26 @@ export class Observer {
     });
   }
 
+  /**
+   * Fetches the cluster and its Kubernetes objects, asks each member for its report, and computes
+   * the current status. Asks up to three times while a standby's lag is unknown, but only once if
+   * that needs `kubectl exec`. Changes nothing in the cluster.
+   */
   async observe(): Promise<Observation> {
     const cluster = await findCluster(this.#api, this.#name);
     const pods = await this.#api.list<V1Pod>(podsPath(cluster));
     const slices = await this.#api.list<V1EndpointSlice>(slicesPath(cluster));
+
     this.#reader.reset();
-    let members = await this.#members(cluster, pods, slices);
+    let members = await this.#askMembers(cluster, pods, slices);
     for (let attempt = 1; attempt < ATTEMPTS; attempt++) {
       if (this.#reader.isSlow || !members.some(isLagUnknown)) break;
       await this.#clock.sleep(AGAIN_MS);
-      members = await this.#members(cluster, pods, slices);
+      members = await this.#askMembers(cluster, pods, slices);
     }
     members = await this.#nodes.examine(members);
-    const service = await this.#service(cluster);
+
+    const service = await this.#fetchPrimaryService(cluster);
     const nowMs = this.#clock.wallMs();
     const { replicas } = cluster.spec;
     const status = statusOf({
@@ -90,7 +104,8 @@ export class Observer {
     return { cluster, members, status, silent: new Set(this.#reader.failures.keys()), nowMs };
   }
 
-  async #service({ metadata }: MetaMasterCluster): Promise<V1Service | undefined> {
+  /** Fetches the Service `<name>-primary`. Returns undefined if it doesn't exist. */
+  async #fetchPrimaryService({ metadata }: MetaMasterCluster): Promise<V1Service | undefined> {
     const path = `/api/v1/namespaces/${metadata.namespace ?? ""}/services/${metadata.name}-primary`;
     return await this.#api.get<V1Service>(path).catch((error: unknown) => {
       if (isMissing(error)) return undefined;
@@ -98,7 +113,11 @@ export class Observer {
     });
   }
 
-  async #members(
+  /**
+   * Asks each pod for its report, and returns the members. If a member doesn't answer and its pod
+   * shows no failure, `podFailure` holds the reason why the request failed.
+   */
+  async #askMembers(
     cluster: MetaMasterCluster,
     pods: readonly V1Pod[],
     slices: readonly V1EndpointSlice[],
@@ -117,10 +136,12 @@ export class Observer {
   }
 }
 
+/** Returns whether the error is a 404 response of the API server. */
 function isMissing(error: unknown): boolean {
   return error instanceof ApiError && error.status === 404;
 }
 
+/** Returns whether the member is a standby whose lag is not known. */
 function isLagUnknown({ role, lagSeconds }: Member): boolean {
   return role === "Standby" && lagSeconds === undefined;
 }

@@ -1,14 +1,22 @@
+/** The ANSI codes of the colors and text styles. */
 const codes = { red: 31, green: 32, yellow: 33, blue: 34, magenta: 35, cyan: 36, bold: 1, dim: 2 };
 
+/** A color or text style of the terminal. */
 export type Colour = keyof typeof codes;
 
-/** Adds colour on a terminal, and nothing elsewhere. */
+/** Returns the text in a color if the output supports colors, and otherwise unchanged. */
 export type Paint = (colour: Colour, text: string) => string;
 
+/** Returns the text unchanged, for output without colors. */
 export const plain: Paint = (_colour, text) => text;
+/** Returns the text between the ANSI escape codes for a color. */
 export const coloured: Paint = (colour, text) => `\u001B[${codes[colour]}m${text}\u001B[0m`;
 
-/** Breaks lines at spaces. Every line after the first one starts with `indent`. */
+/**
+ * Wraps text at whitespace, so that each line fits into `width` columns after `indent`. A longer
+ * word is not broken, and existing line breaks are not kept. The indent is added to every line
+ * except the first.
+ */
 export function wrap(text: string, width: number, indent: string): string {
   const lines: string[] = [];
   let line = "";
@@ -16,29 +24,37 @@ export function wrap(text: string, width: number, indent: string): string {
     if (line !== "" && line.length + 1 + word.length > width - indent.length) {
       lines.push(line);
       line = word;
-    } else line = line === "" ? word : `${line} ${word}`;
+    } else {
+      line = line === "" ? word : `${line} ${word}`;
+    }
   }
   return [...lines, line].join(`\n${indent}`);
 }
 
-/** A command in a text ends with the text, or with a full stop before the next sentence. */
+/** Matches a kubectl command after a colon, up to the end of its sentence or of the text. */
 const commandPattern = /(?<=:) (kubectl .+?)(?:\.(?= [A-Z]|$)|$)/;
 
 /**
- * Wraps a message, with each command on a line of its own, so that it can be copied. `flags` are
- * added to the commands: they must reach the same cluster and namespace.
+ * Wraps a message, and puts each kubectl command that follows a colon on a line of its own, so that
+ * it can be copied. Adds `flags` to the commands, so that they reach the same cluster and
+ * namespace.
  */
 export function wrapMessage(text: string, width: number, indent: string, flags: string): string {
   return text
     .split(commandPattern)
     .flatMap((part, index) => {
+      // `split` puts the captured commands at the odd indexes.
       if (index % 2 === 1) return `  ${withFlags(part, flags)}`;
       return part.trim() === "" ? [] : wrap(part.trim(), width, indent);
     })
     .join(`\n${indent}`);
 }
 
-/** kubectl accepts no options before the name of a plugin. */
+/**
+ * Returns a kubectl command with `flags` added, unless it covers all namespaces (`-A`). For a
+ * command of this plugin they go at the end, because kubectl accepts no options before a plugin's
+ * name.
+ */
 function withFlags(command: string, flags: string): string {
   if (/ -A /.test(command)) return command;
   return command.startsWith("kubectl metamaster ")

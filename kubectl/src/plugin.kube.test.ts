@@ -120,15 +120,17 @@ test.each(["--slot=1", "--backup=named"])(
     const restore = (...more: string[]) =>
       plugin.run("restore", name, "--in-place", target, ...more);
     await fixture.apply();
-    for (const format of ["text", "json"])
+    for (const format of ["text", "json"]) {
       expect((await restore("--yes", "-o", format)).err).toContain(`${GOING_BACK_WARNING}\nerror:`);
+    }
     await fixture.patch("mmc", { spec: { restoreInPlace: "Forbid" } });
-    for (const more of [[], ["--yes"]])
+    for (const more of [[], ["--yes"]]) {
       expect(await restore(...more)).toEqual({
         code: 1,
         out: "",
         err: expect.stringMatching(/^error: .*restoreInPlace: Forbid.*\n {2}what to do: /),
       });
+    }
   },
 );
 
@@ -165,4 +167,31 @@ test("an error lists the clusters that exist, or names the missing permission", 
   const { code, err } = await plugin.run("restart", name, "--kubeconfig", stranger);
   expect(code).toBe(1);
   expect(err).toMatch(/lack a permission: .* cannot get resource "metamasterclusters"/);
+});
+
+// The next three tests fail if kubectl changes messages that the plugin relies on.
+
+test.each([
+  ["an unknown context", "--context=typo", /typo.*\n.*kubectl config get-contexts\n$/],
+  ["no context", "--kubeconfig=/dev/null", /^error: kubectl has no current context\./],
+])("the error for %s says how to choose one", async (_, option, expected) => {
+  expect(await plugin.run("status", option)).toMatchObject({
+    code: 1,
+    err: expect.stringMatching(expected),
+  });
+});
+
+// With a namespace, the plugin runs only `kubectl proxy`, so the test sees that command's wording.
+test("the error for an unknown context has the same hint if a namespace is given", async () => {
+  const { err } = await plugin.run("status", "--context=typo", "-n", "default");
+  expect(err).toMatch(/typo.*\n.*kubectl config get-contexts\n$/);
+});
+
+test("an unreachable API server is reported once, without kubectl's own log lines", async () => {
+  await fixture.server.crash();
+  try {
+    expect((await plugin.run("status")).err).toMatch(/^error: kubectl can't reach the API server/);
+  } finally {
+    await fixture.server.boot();
+  }
 });

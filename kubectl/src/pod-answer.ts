@@ -5,14 +5,21 @@ import type { CommandContext } from "./command-context.ts";
 import { Failure } from "./failure.ts";
 import { outputFromPod } from "./member-exec.ts";
 
-/** Without `result` and `error` the command was cut off, as when its pod is replaced. */
+/**
+ * The outcome of a `metamaster` command in a pod. If it has neither `result` nor `error`, the
+ * command was cut off, for example because its pod was replaced.
+ */
 export interface Answer<T> {
   readonly result?: T;
   readonly error?: ProblemBody;
+  /** The last line of progress, or else a note on why there was no answer. */
   readonly lastLine?: string;
 }
 
-/** Runs `metamaster` with JSON output in a pod, and shows its progress. */
+/**
+ * Runs a `metamaster` command with JSON output in a pod, and prints its progress to stderr. Returns
+ * the parsed result or error, and doesn't throw if the command fails.
+ */
 export async function answerFromPod<T>(
   context: CommandContext,
   pod: string,
@@ -20,24 +27,37 @@ export async function answerFromPod<T>(
 ): Promise<Answer<T>> {
   const deps = { api: await context.api(), clock: context.clock };
   const args = [...command, "--output=json"];
+
   let errorText = "";
   let lastLine = `${pod} gave no answer.`;
   const out = await outputFromPod(deps, pod, args, (line) => {
-    if (line === "{" || errorText !== "") errorText += line;
-    // The plugin shows the warning itself: once, and also with an older sidecar.
-    else if (!line.endsWith(GOING_BACK_WARNING)) context.note((lastLine = line));
+    // On stderr, the lines of progress may be followed by an error as indented JSON.
+    if (line === "{" || errorText !== "") {
+      errorText += line;
+      return;
+    }
+    // The plugin prints this warning itself, so that it appears once even with an older sidecar.
+    if (line.endsWith(GOING_BACK_WARNING)) return;
+    lastLine = line;
+    context.printNote(line);
   });
+
   const result = parsed<T>(out);
   const error = parsed<{ error: ProblemBody }>(errorText)?.error;
   return { lastLine, ...(result === undefined ? {} : { result }), ...(error && { error }) };
 }
 
+/** Parses JSON as a `T` without validating it. Returns undefined if the text is not JSON. */
 // oxlint-disable-next-line typescript/no-unnecessary-type-parameters
 function parsed<T>(text: string): T | undefined {
   // oxlint-disable-next-line typescript/no-unsafe-type-assertion
   return tryParseJson(text) as T | undefined;
 }
 
+/**
+ * Builds the `Failure` for an answer without a result. If the answer has no error either, the
+ * message is its last line and says that nothing was changed.
+ */
 export function failureOf({ error, lastLine }: Answer<unknown>): Failure {
   if (error === undefined) return new Failure(`${lastLine} Nothing was changed.`);
   return new Failure(`${error.message} (${error.code})`, error.hint);

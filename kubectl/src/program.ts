@@ -40,6 +40,7 @@ export type Invoke = (
 
 const optionalName = ["[name]", "the cluster; not needed if the namespace has only one"] as const;
 
+/** Builds the plugin's command-line parser with all commands. Each runs through `invoke`. */
 export function buildProgram(invoke: Invoke, version: string): Command {
   const program = new Command("kubectl metamaster")
     .description("Shows and controls MetaMaster clusters.")
@@ -47,6 +48,7 @@ export function buildProgram(invoke: Invoke, version: string): Command {
     .exitOverride()
     .showSuggestionAfterError()
     .helpCommand("help [command]", "show help for a command");
+
   program.commandsGroup("Inspect:");
   addStatus(program, invoke);
   addLogs(program, invoke);
@@ -57,27 +59,40 @@ export function buildProgram(invoke: Invoke, version: string): Command {
       invoke(options, (context) => uiCommand(context, name, options)),
     );
   addReport(program, invoke, version);
+
   program.commandsGroup("Change:");
   addAdopt(program, invoke);
-  addChanges(program, invoke);
+  addControlCommands(program, invoke);
   addRollout(program, invoke);
   addRestore(program, invoke);
-  addAcceptLoss(program, "Exit codes: 0 accepted, 4 accepted but no member takes over, 1 failed.")
+  addAcceptLoss(
+    program,
+    "Exit codes: 0 the loss was accepted, 4 it was accepted but no member has taken over, 1 the command failed.",
+  )
     .argument("<name>", "the cluster")
     .action((name: string, options: CommonOptions & AcceptLossOptions) =>
       invoke(options, (context) => acceptLossCommand(context, name, options)),
     );
+
   program.commandsGroup("Back up:");
   addBackups(program, invoke);
-  for (const command of program.commands) complete(command, program.name());
+
+  for (const command of program.commands) finishCommand(command, program.name());
   return program;
 }
 
-/** Moves the options before the command's last word behind it: kubectl takes `-n` anywhere. */
+/**
+ * Returns the arguments with leading `-n`, `--namespace`, `--context` and `--kubeconfig` options
+ * moved behind the command's name, so that `-n a status` becomes `status -n a`. kubectl accepts
+ * these options anywhere, but our parser knows them only after the command.
+ */
 export function withOptionsLast(args: readonly string[]): readonly string[] {
   let end = 0;
-  while (/^(-n|--namespace|--context|--kubeconfig)/.test(args[end] ?? ""))
+  while (/^(-n|--namespace|--context|--kubeconfig)/.test(args[end] ?? "")) {
+    // An option without an attached value also takes the next argument.
     end += /^(-n|--\w+)$/.test(args[end] ?? "") ? 2 : 1;
+  }
+
   const command = args[end];
   if (command === undefined || command.startsWith("-")) return args;
   const rest = [...args.slice(0, end), ...args.slice(end + 1)];
@@ -89,7 +104,7 @@ function addStatus(program: Command, invoke: Invoke): void {
     .command("status")
     .summary("show what works, what is wrong and what to do")
     .description(
-      "Shows the members, their roles and lag, the last failover, and everything that is wrong. Asks the members directly, so it also works without the operator.\n\nExit codes: 0 ready, 3 takes writes but something is wrong, 4 takes no durable writes, 5 unknown.",
+      "Shows the members, their roles and lag, the last failover, and everything that is wrong. Asks the members directly, so it also works without the operator.\n\nExit codes: 0 the cluster is ready, 3 it accepts writes but something is wrong, 4 it accepts no durable writes, 5 its state is unknown.",
     )
     .argument(...optionalName)
     .option("-w, --watch", "refresh every 2 s until Ctrl-C")
@@ -114,17 +129,23 @@ function addLogs(program: Command, invoke: Invoke): void {
     );
 }
 
-/** The options are those of `metamaster changes`. They are checked here, and passed on as typed. */
+/**
+ * Registers the command `changes`, which runs `metamaster changes` in a pod. Its options are
+ * validated here, and passed on as the user typed them.
+ */
 function addPodChanges(program: Command, invoke: Invoke): void {
   const command = addChangeStream(program).argument(...optionalName);
   command.description(
     `Runs \`metamaster changes\` in a standby's pod, or in another member's if there is no standby.\n\n${command.description()}`,
   );
+
   const typed: string[] = [];
-  for (const option of command.options)
+  for (const option of command.options) {
     command.on(`option:${option.name()}`, (value?: string) => {
       typed.push(option.required ? `--${option.name()}=${value}` : `--${option.name()}`);
     });
+  }
+
   command.action((name: string | undefined, options: CommonOptions) =>
     invoke(options, (context) => podChangesCommand(context, name, typed)),
   );
@@ -135,7 +156,7 @@ function addReport(program: Command, invoke: Invoke, version: string): void {
     .command("report")
     .summary("write a file for a bug report")
     .description(
-      "Writes the resource, pods, events, the members' answers and all logs into one text file. Reads no Secrets, and removes values of environment variables, tokens and passwords.",
+      "Writes the resource, pods, events, the members' status reports and all logs into one text file. Reads no Secrets, and removes values of environment variables, tokens and passwords.",
     )
     .argument(...optionalName)
     .option("--file <file>", "the file to write; default: a new one in this directory")
@@ -161,13 +182,14 @@ function addAdopt(program: Command, invoke: Invoke): void {
     );
 }
 
-function addChanges(program: Command, invoke: Invoke): void {
+/** Registers the commands `switchover`, `restart` and `checkpoint`. */
+function addControlCommands(program: Command, invoke: Invoke): void {
   const name = ["<name>", "the cluster"] as const;
   program
     .command("switchover")
     .summary("make another member primary without losing a write")
     .description(
-      "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first. It may hang or be unreachable. If it can't reach the bucket, its pod is deleted, but only if no acknowledged write is lost by that. If the new master doesn't start, the old primary takes over again and the command fails.",
+      "Sets `spec.switchover` and waits until the new master serves. The old primary uploads its last writes first.\n\nThe command also works if the old primary hangs or is unreachable. If that primary can't reach the bucket, its pod is deleted, but only if this loses no acknowledged write. If the new master doesn't start, the old primary takes over again and the command fails.",
     )
     .argument(...name)
     .option("--to <member>", "the standby to hand over to, such as meta-1; default: the best one")
@@ -175,16 +197,18 @@ function addChanges(program: Command, invoke: Invoke): void {
     .action((cluster: string, options: CommonOptions & SwitchoverOptions) =>
       invoke(options, (context) => switchoverCommand(context, cluster, options)),
     );
+
   program
     .command("restart")
     .summary("replace all pods, one by one")
     .description(
-      `Sets the annotation \`${RESTARTED_ANNOTATION}\`. The operator then replaces one standby, switches over to it, and replaces the others once it has served.`,
+      `Sets the annotation \`${RESTARTED_ANNOTATION}\`. The operator then replaces one standby, switches over to it, and replaces the other pods once the new primary has served.`,
     )
     .argument(...name)
     .action((cluster: string, options: CommonOptions) =>
       invoke(options, (context) => restartCommand(context, cluster)),
     );
+
   program
     .command("checkpoint")
     .summary("write a checkpoint now")
@@ -201,7 +225,7 @@ function addRollout(program: Command, invoke: Invoke): void {
     .command("rollout")
     .summary("follow, pause, resume or undo a change of the pods")
     .description(
-      "status: waits for the end of the rollout. Exit codes: 0 complete, 1 failed, 3 it waits for you.\n\npause: sets `spec.update.paused`.\n\nresume: ends a pause, makes the switchover of a supervised rollout, or tries a failed template again.\n\nundo: puts the previous pod template back into the spec.",
+      "status: waits until the rollout has finished. Exit codes: 0 it is complete, 1 it has failed, 3 it is waiting for you.\n\npause: stops the rollout where it is, by setting `spec.update.paused`.\n\nresume: continues a paused rollout, performs the switchover of a supervised rollout, or tries a failed template again.\n\nundo: puts the previous pod template back into the spec.",
     )
     .addArgument(new Argument("<action>", "what to do").choices(rolloutActions))
     .argument("<name>", "the cluster")
@@ -211,40 +235,48 @@ function addRollout(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Registers the command `restore`, which performs an undo. */
 function addRestore(program: Command, invoke: Invoke): void {
   program
     .command("restore")
-    .summary("take the cluster back to an earlier moment")
+    .summary("restore the running cluster to an earlier state")
     .description(
-      "Undoes all writes after a slot, a time or a backup, in the running cluster. It shows its plan, and changes nothing without --yes.\n\nExit codes: 0 restored, 4 restored but no master serves, 1 failed.",
+      "Undoes all writes after a slot, a time or a backup, in the running cluster. It shows its plan, and changes nothing without --yes.\n\nExit codes: 0 the cluster was restored, 4 it was restored but no master is serving, 1 the command failed.",
     )
     .argument("<name>", "the cluster")
     .requiredOption("--in-place", "undo all later writes in the cluster")
     .option("--slot <slot>", "the last slot to keep; `changes` shows the slots", wholeNumber)
     .addOption(
-      new Option("--time <time>", `go back to ${TIME_TEXT}`).argParser(moment).conflicts("slot"),
+      new Option("--time <time>", `restore the state at ${TIME_TEXT}`)
+        .argParser(moment)
+        .conflicts("slot"),
     )
     .addOption(
-      new Option("--backup <backup>", "go back to a backup, as `backup list` shows it, or latest")
+      new Option(
+        "--backup <backup>",
+        "restore a backup: a name or ID from `backup list`, or latest",
+      )
         .argParser(backupSelector)
         .conflicts(["slot", "time"]),
     )
     .option("--yes", "carry out the plan")
     .addOption(waitOption(600))
     .action((name: string, options: CommonOptions & UndoOptions, restore: Command) => {
-      if ((options.slot ?? options.time ?? options.backup) === undefined)
+      if ((options.slot ?? options.time ?? options.backup) === undefined) {
         restore.error("error: give --slot, --time or --backup");
+      }
       if (options.backup === "latest" && options.yes === true) restore.error(LATEST_WITH_YES);
       return invoke(options, (context) => undoCommand(context, name, options));
     });
 }
 
+/** Registers the commands `backup create`, `backup list`, `backup delete` and `drill`. */
 function addBackups(program: Command, invoke: Invoke): void {
   const backup = program
     .command("backup")
     .summary("create, list and delete backups")
     .description(
-      "Each command runs `metamaster backup` in a Job like those of `spec.backup`, waits for it and shows its result. Needs no running member.",
+      "Each command runs `metamaster backup` in a Job with the settings of `spec.backup`, waits for the Job and shows its result. No member needs to be running.",
     );
   const add = (name: string, summary: string): Command =>
     backup
@@ -254,9 +286,10 @@ function addBackups(program: Command, invoke: Invoke): void {
       .addOption(waitOption(3600));
   const run = (name: string, args: string[], options: CommonOptions & BackupOptions) =>
     invoke(options, (context) => backupCommand(context, name, args, options));
+
   add("create", "back up the newest state")
     .option("--name <name>", "keep the backup under this name until it is deleted", backupName)
-    .option("--verify", "read all objects that it reuses, and repair the damaged ones")
+    .option("--verify", "check the objects reused from earlier backups, and repair damaged ones")
     .action((name: string, options: CommonOptions & BackupOptions) =>
       run(name, ["create"], options),
     );
@@ -268,11 +301,12 @@ function addBackups(program: Command, invoke: Invoke): void {
     .action((name: string, selector: string, options: CommonOptions & BackupOptions) =>
       run(name, ["delete", selector], options),
     );
+
   program
     .command("drill")
     .summary("test the newest backup now")
     .description(
-      "Starts a Job like those of `spec.backup.drill`, waits for it and shows its result.",
+      "Restores the newest backup in a Job, starts the master on it, and runs the check of `spec.backup.drill`. Waits for the Job and shows its result.",
     )
     .argument("<name>", "the cluster")
     .addOption(waitOption(3600))
@@ -281,25 +315,31 @@ function addBackups(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Builds the `--timeout` option for a command that waits, with a default of `seconds`. */
 function waitOption(seconds: number): Option {
   return timeoutOption(
     seconds,
-    "how long to wait, apart from the master's start; the operation may still complete later",
+    "how long to wait, not counting the master's startup; the operation may still complete later",
   );
 }
 
-function complete(command: Command, parent: string): void {
+/**
+ * Finishes the setup of a command and its subcommands. Each points to `--help` after a usage error,
+ * and each without subcommands gets the common options.
+ */
+function finishCommand(command: Command, parent: string): void {
   const name = `${parent} ${command.name()}`;
   command.showHelpAfterError(`(see: ${name} --help)`);
   if (command.commands.length === 0) addCommonOptions(command);
-  for (const each of command.commands) complete(each, name);
+  for (const each of command.commands) finishCommand(each, name);
 }
 
+/** Adds `--namespace`, `--context`, `--kubeconfig` and `--output` to a command. */
 function addCommonOptions(command: Command): void {
   command
-    .option("-n, --namespace <name>", "as in kubectl")
-    .option("--context <name>", "as in kubectl")
-    .option("--kubeconfig <file>", "as in kubectl")
+    .option("-n, --namespace <name>", "the Kubernetes namespace")
+    .option("--context <name>", "the kubeconfig context to use")
+    .option("--kubeconfig <file>", "the kubeconfig file to use")
     .addOption(
       new Option("-o, --output <format>", "format of the result")
         .choices(["text", "json"])

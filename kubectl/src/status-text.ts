@@ -42,12 +42,15 @@ const LABELS = [
   "Last failover",
 ] as const;
 
-/** docs/reference/status.md explains each one. */
+/**
+ * The headlines, columns and labels that `status` prints. docs/reference/status.md explains each.
+ */
 export const STATUS_WORDS = [...Object.values(healthTexts), ...COLUMNS, ...LABELS];
 
-/** A row without a label continues the one before. */
+/** One row of the details. A row with an empty label continues the previous row. */
 type Row = [label: (typeof LABELS)[number] | "", value: string];
 
+/** How `statusText` formats its output. */
 export interface TextOptions {
   readonly nowMs: number;
   readonly columns: number;
@@ -56,19 +59,22 @@ export interface TextOptions {
   readonly flags: string;
 }
 
-/** One screen for a person on call: the state first, then what is wrong, then the details. */
+/**
+ * Formats the output of `status` as one screen for a person on call: first the overall state, then
+ * the problems, the members and the details.
+ */
 export function statusText(view: StatusView, options: TextOptions): string {
   const { paint, columns } = options;
   const { name, namespace, health, summary, problems, progress } = view;
   const title = `${name} in ${namespace}: ${healthTexts[health]}`;
   const message = (text: string, indent: string): string =>
     wrapMessage(text, columns, indent, options.flags);
-  const notes = [
-    ...problems.map((each) => `${paint("red", "!")} ${message(each.message, "  ")}`),
-    ...(progress === undefined
-      ? []
-      : [`${paint("yellow", ">")} ${message(`The operator: ${progress}`, "  ")}`]),
-  ];
+  const notes = problems.map((each) => `${paint("red", "!")} ${message(each.message, "  ")}`);
+  if (progress !== undefined) {
+    const text = message(`The operator: ${progress}`, "  ");
+    notes.push(`${paint("yellow", ">")} ${text}`);
+  }
+
   return [
     paint("bold", paint(healthColours[health], title)),
     message(summary, ""),
@@ -76,13 +82,14 @@ export function statusText(view: StatusView, options: TextOptions): string {
     "",
     membersText(view, options),
     "",
-    ...details(view, options).map(
+    ...detailRows(view, options).map(
       ([label, value]) =>
         `${paint("dim", label.padEnd(14))}${wrap(value, columns, " ".repeat(14))}`,
     ),
   ].join("\n");
 }
 
+/** Formats the table of members, with each row colored by the member's role. */
 function membersText({ members }: StatusView, { nowMs, paint }: TextOptions): string {
   const rows = members.map(({ name, role, lagSeconds, since, node, restarts }) => [
     name,
@@ -93,6 +100,7 @@ function membersText({ members }: StatusView, { nowMs, paint }: TextOptions): st
     String(restarts),
   ]);
   if (rows.length === 0) return "There are no pods.";
+
   const [head = "", ...lines] = table([COLUMNS, ...rows]).split("\n");
   const colours = members.map(({ role }) => roleColour(role));
   return [
@@ -104,18 +112,21 @@ function membersText({ members }: StatusView, { nowMs, paint }: TextOptions): st
   ].join("\n");
 }
 
+/** Returns the color of a member's row, or undefined for a standby, which is not highlighted. */
 function roleColour(role: string): Colour | undefined {
   if (role === "Primary") return "green";
   if (role === "Standby") return undefined;
   return role === "Halted" || role === "Unknown" ? "red" : "yellow";
 }
 
+/** Formats a standby's lag as an approximate duration, "<1 s", or "?" if it is unknown. */
 function lagText(seconds: number | undefined): string {
   if (seconds === undefined) return "?";
   return seconds < 1 ? "<1 s" : approximateDuration(seconds);
 }
 
-function details(view: StatusView, { nowMs }: TextOptions): Row[] {
+/** Returns the labeled rows below the table of members, from "Master" to "Last failover". */
+function detailRows(view: StatusView, { nowMs }: TextOptions): Row[] {
   const { bucket, durability, restorable, lastFailover } = view;
   const master = [
     ...startTexts(view.masterStart),
@@ -136,19 +147,30 @@ function details(view: StatusView, { nowMs }: TextOptions): Row[] {
   ];
 }
 
-/** The summary or a problem may have the message already. */
+/**
+ * Returns the message about the successor. If the summary or a problem already shows that message,
+ * returns only the successor's name and "see above".
+ */
 function successorText({ successor, summary, problems }: StatusView): string {
   const { member = "none", message = "" } = successor;
   const isShown = summary === message || problems.some((each) => each.message === message);
   return isShown ? `${member}; see above` : message;
 }
 
+/** Describes the durability mode, and whether it was observed to protect the master's writes. */
 function durabilityText({ mode, isInForce, message = "" }: StatusView["durability"]): string {
-  if (mode === "Async")
-    return `Async: a write is safe once the master has called the barrier${isInForce ? ", which it does" : ""}`;
-  return `${mode}${isInForce ? " is proven." : " is set, but not proven."} ${message}`;
+  if (mode === "Async") {
+    const text = "Async: a write is safe once the master has called the barrier";
+    return isInForce ? `${text}, which it does` : text;
+  }
+  const verdict = isInForce ? "is proven" : "is set, but not proven";
+  return `${mode} ${verdict}. ${message}`;
 }
 
+/**
+ * Returns the phrase that follows the bucket's URL: which members can't reach it, the progress of
+ * the first upload, or how far the bucket is behind the primary.
+ */
 function bucketText({ lagSeconds, unreachableFrom, firstUpload }: StatusView["bucket"]): string {
   if (unreachableFrom.length > 0) return `which ${unreachableFrom.join(", ")} can't reach`;
   if (firstUpload !== undefined) {
@@ -163,16 +185,19 @@ function bucketText({ lagSeconds, unreachableFrom, firstUpload }: StatusView["bu
     : `lacks the writes of the last ${approximateDuration(lagSeconds)}`;
 }
 
+/** Describes how far back the cluster can be restored, and how old the last snapshot is. */
 function restorableText(restorable: StatusView["restorable"], nowMs: number): string {
   if (restorable === undefined) return "unknown: no member reports a snapshot that it can read";
   const { from, lastSnapshot } = restorable;
   const { time } = lastSnapshot;
-  const snapshot = `last snapshot ${time === undefined ? "at an unknown time" : `${age(time, nowMs)} ago`}`;
+  const when = time === undefined ? "at an unknown time" : `${age(time, nowMs)} ago`;
+  const snapshot = `last snapshot ${when}`;
   return from === undefined
-    ? `the primary has not reported yet how far back; ${snapshot}`
+    ? `the primary has not yet reported the earliest time; ${snapshot}`
     : `any time since ${localTime(from)}; ${snapshot}`;
 }
 
+/** Describes the last success, the last failure and the unfinished Job of backups or drills. */
 function runText({ state, active, lastSuccess, lastFailure }: RunView, nowMs: number): string {
   if (state === "Unknown") return "unknown: the operator has not reported it";
   return [
@@ -182,38 +207,50 @@ function runText({ state, active, lastSuccess, lastFailure }: RunView, nowMs: nu
     ...(lastFailure === undefined
       ? []
       : [`last failure ${age(lastFailure.time, nowMs)} ago (${lastFailure.reason})`]),
-    ...(active === undefined ? [] : [`${active.job} has not ended`]),
+    ...(active === undefined ? [] : [`${active.job} has not finished`]),
   ].join("; ");
 }
 
+/** Returns the row "Last undo", or no row if there was no undo. */
 function undoRows(undo: StatusView["lastUndo"], nowMs: number): Row[] {
   if (undo === undefined) return [];
   return [["Last undo", `${age(undo.time, nowMs)} ago, from slot ${undo.fromSlot} to ${undo.to}`]];
 }
 
+/**
+ * Returns the rows that describe the last failover and the duration of each of its phases, or one
+ * row that says that there was none.
+ */
 function failoverRows(failover: StatusView["lastFailover"], nowMs: number): Row[] {
   if (failover === undefined) return [["Last failover", "none known"]];
   const { from, to, because, cause, time, milliseconds } = failover;
   if (cause === "EmptyHistory") return [["Last failover", `none yet; ${to} is the first primary`]];
-  // The first write waits for a client, which is no time without service.
+
+  // The time until the first write is spent waiting for a client, so it is not downtime.
   const phases = TAKEOVER_PHASES.filter(([name]) => name !== "firstWrite");
   const known = phases.flatMap(([name, text]) => {
     const ms = milliseconds[name];
     return ms === undefined ? [] : [{ text, ms }];
   });
   const totalMs = known.reduce((sum, { ms }) => sum + ms, 0);
+
   const who = from === undefined || from === to ? to : `${from} to ${to}`;
-  const split = known.map(({ text, ms }) => `${text} ${short(ms)}`).join(", ");
+  const split = known.map(({ text, ms }) => `${text} ${durationText(ms)}`).join(", ");
   return [
-    ["Last failover", `${age(time, nowMs)} ago, ${who} in ${short(totalMs)}, because ${because}`],
+    [
+      "Last failover",
+      `${age(time, nowMs)} ago, ${who} in ${durationText(totalMs)}, because ${because}`,
+    ],
     ["", split],
   ];
 }
 
-function short(ms: number): string {
+/** Formats a duration: in milliseconds below one second, and approximately above that. */
+function durationText(ms: number): string {
   return ms < 1000 ? `${Math.round(ms)} ms` : approximateDuration(ms / 1000);
 }
 
+/** Formats the time that has passed since an ISO 8601 timestamp, such as "12 s" or "3 days". */
 function age(time: string, nowMs: number): string {
   const seconds = Math.max(0, (nowMs - Date.parse(time)) / 1000);
   if (seconds < 60) return `${Math.round(seconds)} s`;
@@ -221,7 +258,7 @@ function age(time: string, nowMs: number): string {
   return `${Math.floor(seconds / 86_400)} days`;
 }
 
-/** In the time zone of the person who reads it. */
+/** Formats a timestamp as `YYYY-MM-DD HH:MM` in the local time zone. */
 function localTime(time: string): string {
   return new Date(time).toLocaleString("sv-SE", {
     dateStyle: "short",

@@ -184,7 +184,7 @@ test.each([
     [
       expect.objectContaining({
         reason: "WritesUnprotected",
-        message: expect.stringContaining("the pod is older"),
+        message: expect.stringContaining("the pod was created before"),
       }),
     ],
   ],
@@ -310,8 +310,9 @@ test("problems that only the operator sees are shown, and its silence, too", () 
   const reasons = (reported: Status): string[] =>
     statusView(observe(members, {}, reported)).problems.map(({ reason }) => reason);
   expect(reasons({ epoch: 3, conditions: [condition] })).toEqual(["SpecNotApplied"]);
-  for (const reason of ["RolloutFailed", "ResourceRefused"])
+  for (const reason of ["RolloutFailed", "ResourceRefused"]) {
     expect(reasons({ epoch: 3, conditions: [{ ...condition, reason }] })).toEqual([reason]);
+  }
   const refused = { ...condition, type: "Progressing", reason: "ChangeBlocked" };
   expect(reasons({ epoch: 3, conditions: [refused] })).toEqual(["ChangeBlocked"]);
   expect(reasons({ epoch: 2 })).toEqual(["OperatorSilent"]);

@@ -10,6 +10,6 @@ test.each<[string, (second: number) => number | undefined, number]>([
 ])("a limit of 5 s with %s", (_what, elapsedAt, expected) => {
   let second = 0;
   const limit = new TimeLimit({ monotonicMs: () => second * 1000 }, 5);
-  while (limit.remainingMs > 0) limit.observe(elapsedAt(++second));
+  while (limit.remainingMs > 0) limit.extendIfProgressing(elapsedAt(++second));
   expect(second).toBe(expected);
 });

@@ -1,17 +1,19 @@
 import { START_STEP_SECONDS } from "../../operator/src/controller/master-start.ts";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
 
-/** A report of a start that stays the same for longer is from an operator that has stopped. */
+/** If a start's reported duration doesn't change for this long, the operator has stopped. */
 const STALE_MS = 3 * START_STEP_SECONDS * 1000;
 
 /**
- * The `--timeout` of a command. It stands still while a master starts, because the member ends a
- * start that makes no progress.
+ * Counts down the `--timeout` of a command. The countdown pauses while a master is starting,
+ * because the member itself aborts a start that makes no progress.
  */
 export class TimeLimit {
   readonly #clock: Pick<Clock, "monotonicMs">;
   #untilMs: number;
+  /** When `extendIfProgressing` was last called. */
   #seenMs: number;
+  /** The value that `extendIfProgressing` last got, and since when it has been unchanged. */
   #start: { readonly elapsed: number | undefined; readonly sinceMs: number } | undefined;
 
   constructor(clock: Pick<Clock, "monotonicMs">, seconds: number) {
@@ -20,17 +22,25 @@ export class TimeLimit {
     this.#untilMs = this.#seenMs + seconds * 1000;
   }
 
+  /** Returns the milliseconds until the deadline, which are negative once it has passed. */
   get remainingMs(): number {
     return this.#untilMs - this.#clock.monotonicMs();
   }
 
-  /** `elapsed`: for how long a master has been starting, in any unit. Undefined: none starts. */
-  observe(elapsed: number | undefined): void {
+  /**
+   * Extends the deadline by the time since the previous call if a master is starting. `elapsed` is
+   * how long it has been starting, in any unit, or undefined if no master is starting. A value that
+   * has not changed for 30 s no longer extends the deadline. Callers also report other progress
+   * this way.
+   */
+  extendIfProgressing(elapsed: number | undefined): void {
     const nowMs = this.#clock.monotonicMs();
-    if (this.#start === undefined || this.#start.elapsed !== elapsed)
+    if (this.#start === undefined || this.#start.elapsed !== elapsed) {
       this.#start = { elapsed, sinceMs: nowMs };
-    if (elapsed !== undefined && nowMs - this.#start.sinceMs < STALE_MS)
+    }
+    if (elapsed !== undefined && nowMs - this.#start.sinceMs < STALE_MS) {
       this.#untilMs += nowMs - this.#seenMs;
+    }
     this.#seenMs = nowMs;
   }
 }

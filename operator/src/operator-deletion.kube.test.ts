@@ -80,8 +80,9 @@ test("with Delete, the volumes go after the members have stopped", async () => {
   expect(await isVolumeDeleting(`data-${name}-2`)).toBe(false);
   expect(await fixture.isGone("mmc")).toBe(false);
   // As the controller that protects volumes in use does.
-  for (const ordinal of [0, 1])
+  for (const ordinal of [0, 1]) {
     await fixture.patch("pvc", { metadata: { finalizers: [] } }, `data-${name}-${ordinal}`);
+  }
   await untilDeleted();
   expect(await fixture.isGone("pvc", `data-${name}-2`)).toBe(false);
   for (const each of labeled) expect(await isVolumeDeleting(each)).toBe(false);

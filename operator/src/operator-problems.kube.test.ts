@@ -146,10 +146,11 @@ test("the Service gets only fields that can't capture the traffic of others", as
   const { name, server } = fixture;
   await fixture.apply();
   const stolen = { externalIPs: ["192.0.2.1"], loadBalancerIP: "192.0.2.1", externalName: "x.y" };
-  for (const spec of [...Object.entries(stolen), ["type", "ExternalName"]])
+  for (const spec of [...Object.entries(stolen), ["type", "ExternalName"]]) {
     await expect(
       fixture.apply({ primaryService: { spec: Object.fromEntries([spec]) } }),
     ).rejects.toThrow(/spec\.primaryService\.spec\./);
+  }
   // A patch is not validated strictly: the API server drops unknown fields.
   await fixture.patch("mmc", {
     spec: { primaryService: { spec: { ...stolen, type: "NodePort" } } },

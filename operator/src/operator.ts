@@ -14,13 +14,15 @@ import { OperatorReach } from "./members/operator-reach.ts";
 import type { ReadMemberReport } from "./members/status-client.ts";
 import { OperatorMetrics } from "./metrics/operator-metrics.ts";
 
+/** The operator's settings, which `main.ts` reads from environment variables. */
 export interface OperatorConfig extends Omit<ReconcilerConfig, keyof typeof INTERVALS> {
-  /** Undefined: all namespaces. */
+  /** The only namespace to watch, or undefined for all namespaces. */
   readonly namespace: string | undefined;
   /** The memory for the watched objects. Default: a share of the heap. */
   readonly cacheBytes?: number | undefined;
 }
 
+/** What the operator uses to reach the API server and the members. */
 export interface OperatorDeps {
   readonly kubeConfig: KubeConfig;
   readonly clock: Clock;
@@ -30,10 +32,16 @@ export interface OperatorDeps {
   readonly isLeader?: () => boolean;
 }
 
-/** The rest is for the program, and to parse one object of any size. */
+/**
+ * The share of the heap for cached objects. The rest is for the program itself, and for parsing one
+ * object of any size.
+ */
 const CACHE_SHARE = 0.45;
 const QUEUE = { parallel: 8, backoffMsMin: 500, backoffMsMax: 60_000 };
-/** A member needs up to 8 s to notice a hang, and the status must show it within 15 s. */
+/**
+ * How often a steady and a changing cluster are reconciled. A member needs up to 8 s to notice a
+ * hang, and the status must show the hang within 15 s.
+ */
 const INTERVALS = { steadyMs: 5000, busyMs: 1000 };
 
 /** Reconciles all MetaMasterClusters while this process is the leader. */
@@ -60,8 +68,9 @@ export class Operator {
     this.writer = new Writer(kubeConfig, deps.isLeader);
     this.reach = new OperatorReach(config.node, clock);
     this.#store = new ObjectStore({ ...deps, namespace, clusterWide, cacheBytes }, (key) =>
-      this.#add(key),
+      this.#enqueue(key),
     );
+
     const reconciler = new Reconciler(
       { ...config, ...INTERVALS },
       {
@@ -74,6 +83,7 @@ export class Operator {
         recorder: new EventRecorder(this.writer, clock, logger),
       },
     );
+
     const unmanaged = new Unmanaged({ store: this.#store, writer: this.writer, clock });
     this.#queue = new WorkQueue(QUEUE, {
       clock,
@@ -89,6 +99,7 @@ export class Operator {
       },
       onFailure: (...failure) => this.#onFailure(...failure),
     });
+
     this.metrics = new OperatorMetrics({
       depth: () => this.#queue.depth,
       writes: () => this.writer.writes,
@@ -98,25 +109,32 @@ export class Operator {
     });
   }
 
-  /** Resolves once all existing objects are known and all clusters are queued. */
+  /**
+   * Starts the watches. Resolves once all existing objects are cached and all clusters are queued.
+   */
   async start(): Promise<void> {
     await this.#store.start();
     this.#isSynced = true;
-    this.#add(undefined);
+    this.#enqueue(undefined);
   }
 
+  /** Stops the work queue, and then the watches. */
   async stop(): Promise<void> {
     await this.#queue.stop();
     this.#store.stop();
   }
 
-  /** Undefined: all clusters. */
-  #add(key: string | undefined): void {
-    // Before that, objects seem to be missing.
+  /**
+   * Queues the cluster `namespace/name` for reconciliation, or all clusters if `key` is undefined.
+   * Does nothing until the cache has been filled.
+   */
+  #enqueue(key: string | undefined): void {
+    // With an incomplete cache, existing objects would seem to be missing.
     if (!this.#isSynced) return;
     for (const each of key === undefined ? this.#store.keys() : [key]) this.#queue.add(each);
   }
 
+  /** Counts and logs a failed reconciliation: first as a warning, and as an error if it repeats. */
   #onFailure(key: string, error: unknown, failures: number): void {
     this.metrics.reconciles.inc({ result: "error" });
     const message = error instanceof Error ? error.message : String(error);

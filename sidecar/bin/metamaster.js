@@ -4,16 +4,17 @@ import { existsSync, readdirSync, readlinkSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
 
-// V8's young generation can grow to 128 MiB, but the sidecar shares the pod's memory with the master.
-// So it keeps its first size. This must be set before the modules are loaded, because loading them
-// makes it grow.
+// Keep V8's young generation at its initial size. It could grow to 128 MiB, but the sidecar shares
+// the pod's memory with the master. This flag must be set before the modules are loaded, because
+// loading them makes the generation grow.
 setFlagsFromString("--semi-space-growth-factor=1");
 
 /**
- * V8 takes these only when it starts. Under load, a young generation of 1 MiB is too small: the
- * objects of a request are still in use at the next collection, and fill the old generation, which
- * can grow to a multiple of what is in use. With 4,000 barriers per second, the flags save 70 MB
- * and a fourth of the processor time.
+ * The V8 flags of a member. V8 accepts them only at startup, so `restartMember` applies them.
+ *
+ * Under load, a young generation of 1 MiB is too small: the objects of a request are still in use
+ * at the next collection, and fill the old generation, which can grow to a multiple of what is in
+ * use. At 4,000 barriers per second, the flags save 70 MB and a quarter of the CPU time.
  */
 const MEMBER_FLAGS = [
   "--min-semi-space-size=2",
@@ -26,19 +27,21 @@ const isMember = command === "run" || command === "sidecar";
 // By default Node opens its debugger on this signal, and a local process could run code through it.
 process.on("SIGUSR1", () => undefined);
 
-/** The first version with zstd and `process.execve`. */
+/** The oldest supported Node.js, which is the first with zstd and `process.execve`. */
 const NEEDED = [22, 15];
 const main = new URL("../../dist/sidecar/app/main.js", import.meta.url);
-/** Started without the command line, which would double its memory. */
+/** The watchdog's own entry point. Loading the whole command line would double its memory. */
 const watchdog = new URL("../../dist/sidecar/app/watchdog-main.js", import.meta.url);
 
+/** Returns whether MetaMaster can run on this version of Node.js, such as "22.15.0". */
 function newEnough(version) {
   const [major = 0, minor = 0] = version.split(".").map(Number);
-  // Node.js 23 got both later than 22.
+  // The 23 series got zstd and `process.execve` only in 23.11.
   if (major === 23) return minor >= 11;
   return major > NEEDED[0] || (major === NEEDED[0] && minor >= NEEDED[1]);
 }
 
+/** Prints the message to standard error, and exits with code 2. */
 function fail(message) {
   process.stderr.write(`metamaster: ${message}\n`);
   // oxlint-disable-next-line no-restricted-properties -- this is the entry point
@@ -46,9 +49,10 @@ function fail(message) {
 }
 
 /**
- * Starts a member again in this process, with its flags. Process 1 of a container must also reap
- * orphaned processes, and Node does not. So it becomes init.sh, which starts the member as its
- * child.
+ * Replaces this process (execve) with the same command plus `MEMBER_FLAGS`. Never returns.
+ *
+ * With `isInit`, the process becomes init.sh, which starts the member as its child. Process 1 of a
+ * container must reap orphaned processes, and Node does not do that.
  */
 function restartMember(isInit) {
   const { env, execPath, execArgv, argv } = process;
@@ -58,7 +62,10 @@ function restartMember(isInit) {
   process.execve(program[0], program, env);
 }
 
-/** A new start closes all files that this process has inherited, such as a lock of the caller. */
+/**
+ * Returns whether this process has inherited an open file other than the standard streams, such as
+ * a lock of its caller. `restartMember` would close that file.
+ */
 function hasInheritedFiles() {
   return readdirSync("/proc/self/fd").some((descriptor) => {
     try {

@@ -1,14 +1,16 @@
 /*
- * Starts a command of the master. In a pod, the operator puts it before the commands in the
- * container's spec.
+ * A wrapper that delays a command in the master's container until the sidecar allows it. The
+ * operator puts it before the commands in the container's spec.
  *
- *   hold master COMMAND...    starts it when this member is primary (`gate: HoldProcess`)
- *   hold preload COMMAND...   starts it at once; like `master`, it adds the library to LD_PRELOAD
- *   hold liveness COMMAND...  starts the probe's command once the probe may fail, and exits with 0
- *                             before that; also with startup and readiness
+ *   hold master COMMAND...    starts the command once this member is primary (`gate: HoldProcess`)
+ *   hold preload COMMAND...   starts the command at once
+ *   hold liveness COMMAND...  runs a probe's command, or exits with 0 while the probe must not
+ *                             fail; the same goes for `startup` and `readiness`
  *
- * It asks the sidecar at `hold.sock`, next to this program. A question is a PID or a kind of probe.
- * While a probe's command runs, "late" or "passed" follows the kind.
+ * With `durability: OnSync`, `master` and `preload` also add the library to LD_PRELOAD.
+ *
+ * It asks the sidecar at `hold.sock`, next to this program. The question is this process's PID for
+ * `master`, or else the kind of probe. "KIND late" and "KIND passed" report on a probe's command.
  */
 #define _GNU_SOURCE
 #include <signal.h>
@@ -26,21 +28,26 @@ enum { USAGE_ERROR = 64, NOT_FOUND = 127 };
 #define EXIT_WITH_SUCCESS '0'
 #define LIBRARY "/sync-barrier.so"
 
-/* The sidecar's answer, one byte. 0: there was none. */
-static char ask(const struct sockaddr_un *address, const char *question) {
+/* Sends the sidecar one question. Returns its answer, which is one byte, or 0 if none came. */
+static char ask_sidecar(const struct sockaddr_un *address, const char *question) {
   const size_t size = strlen(question) + 1;
   const int connection = socket(AF_UNIX, SOCK_STREAM, 0);
   char answer = 0;
   if (connection < 0) return 0;
+
   if (connect(connection, (const struct sockaddr *)address, sizeof *address) == 0 &&
       send(connection, question, size, MSG_NOSIGNAL) == (ssize_t)size &&
-      recv(connection, &answer, 1, 0) != 1)
+      recv(connection, &answer, 1, 0) != 1) {
     answer = 0;
+  }
   close(connection);
   return answer;
 }
 
-/* Returns the sidecar's answer. `program`: the path of this program. */
+/*
+ * Asks the sidecar until it answers, and returns the answer. `program` is the path of this program.
+ * Exits if no socket path can be derived from it.
+ */
 static char wait_for_answer(const char *program, const char *question) {
   struct sockaddr_un address = {.sun_family = AF_UNIX};
   const char *name = strrchr(program, '/');
@@ -50,8 +57,10 @@ static char wait_for_answer(const char *program, const char *question) {
     fprintf(stderr, "%s: start it with an absolute path of at most 100 bytes\n", program);
     exit(USAGE_ERROR);
   }
-  while (!(answer = ask(&address, question)))
+
+  while (!(answer = ask_sidecar(&address, question))) {
     nanosleep(&(struct timespec){.tv_nsec = 100 * 1000 * 1000}, 0);
+  }
   return answer;
 }
 
@@ -63,6 +72,7 @@ static void preload_library(const char *program) {
   const char *name = strrchr(program, '/'), *others = getenv("LD_PRELOAD");
   char *value;
   if (!name || !getenv("METAMASTER_SYNC") || (others && strstr(others, LIBRARY))) return;
+
   if (asprintf(&value, "%.*s" LIBRARY "%s%s", (int)(name - program), program, others ? ":" : "",
                others ? others : "") < 0 ||
       setenv("LD_PRELOAD", value, 1) < 0) {
@@ -71,7 +81,7 @@ static void preload_library(const char *program) {
   }
 }
 
-/* Replaces this process. It returns an exit code only if the command can't be started. */
+/* Replaces this process with the command. Returns an exit code only if that fails. */
 static int execute(char **command) {
   execvp(command[0], command);
   perror(command[0]);
@@ -79,8 +89,9 @@ static int execute(char **command) {
 }
 
 /*
- * Runs a probe's command, and returns its exit code. If the command is late because the master waits
- * for barriers, it is ended and counts as passed, before the kubelet's time limit would fail it.
+ * Runs a probe's command, and returns its exit code. If the command is late because the master
+ * waits for barriers, it is killed and counts as passed, before the kubelet's timeout would fail
+ * the probe.
  */
 static int run_probe(const char *program, const char *kind, char **command) {
   const struct timespec patience = {.tv_nsec = 400 * 1000 * 1000};
@@ -125,16 +136,20 @@ static int run_probe(const char *program, const char *kind, char **command) {
 int main(int count, char **arguments) {
   char pid[24];
   if (count < 3) {
-    fprintf(stderr, "usage: /DIRECTORY/hold master|preload|startup|liveness|readiness COMMAND...\n");
+    fprintf(stderr,
+            "usage: /DIRECTORY/hold master|preload|startup|liveness|readiness COMMAND...\n");
     return USAGE_ERROR;
   }
+
   const int is_master = strcmp(arguments[1], "master") == 0;
-  const int is_free = strcmp(arguments[1], "preload") == 0;
+  const int is_preload = strcmp(arguments[1], "preload") == 0;
   snprintf(pid, sizeof pid, "%d", getpid());
-  if (!is_free &&
-      wait_for_answer(arguments[0], is_master ? pid : arguments[1]) == EXIT_WITH_SUCCESS)
+  if (!is_preload &&
+      wait_for_answer(arguments[0], is_master ? pid : arguments[1]) == EXIT_WITH_SUCCESS) {
     return 0;
-  if (!is_master && !is_free) return run_probe(arguments[0], arguments[1], arguments + 2);
+  }
+
+  if (!is_master && !is_preload) return run_probe(arguments[0], arguments[1], arguments + 2);
   preload_library(arguments[0]);
   return execute(arguments + 2);
 }

@@ -108,8 +108,9 @@ async function primaryIsCutOff(outage: Outage): Promise<void> {
   }
   const successor = (): Machine | undefined => cluster.primaries.find((each) => each !== primary);
   await context.until("a standby takes over", 6 * leaseMs, () => successor() !== undefined);
-  if (!losesBucket && primary.member?.status.fencedTotal !== 0)
+  if (!losesBucket && primary.member?.status.fencedTotal !== 0) {
     throw new Violation("HealthyPrimaryStays", `no handover in order: ${cluster.describe()}`);
+  }
 }
 
 /** Both proofs fail in turn. The master ends in time, although the last answer is late. */
@@ -123,9 +124,13 @@ async function bothAreAway(outage: Outage): Promise<void> {
   await staysPrimary(outage, 2);
   const lastWrite = (): unknown =>
     isLogLast ? cluster.logChecker.lastSlot : cluster.leases.stored;
-  let [write, landedMs] = [lastWrite(), Infinity];
+  let write = lastWrite();
+  let landedMs = Infinity;
   const sinceWriteMs = (): number => {
-    if (write !== lastWrite()) [write, landedMs] = [lastWrite(), scheduler.nowMs];
+    if (write !== lastWrite()) {
+      write = lastWrite();
+      landedMs = scheduler.nowMs;
+    }
     return scheduler.nowMs - landedMs;
   };
   const route = isLogLast ? primary.route : primary.apiRoute;
@@ -137,8 +142,9 @@ async function bothAreAway(outage: Outage): Promise<void> {
   // The rest of the 0.7 leases is for the kill.
   const isOver = (): boolean => sinceWriteMs() > 0.7 * leaseMs || primary.master === undefined;
   await context.until("the master ends", 2 * leaseMs, isOver);
-  if (primary.master !== undefined)
+  if (primary.master !== undefined) {
     throw new Violation("MasterEndsInTime", `${primary.name} has no proof, and its master runs`);
+  }
 }
 
 /** The primary releases and claims again, while the standby has only read the release. */
@@ -156,15 +162,17 @@ async function oldRelease(outage: Outage): Promise<void> {
   const { transfers } = cluster.leases;
   const isTaken = (): boolean => cluster.leases.transfers > transfers;
   await context.until("the standby is behind", context.profile.leaseMs, isTaken, true);
-  if (isTaken())
+  if (isTaken()) {
     throw new Violation("RenewedLeaseStays", `a standby took the Lease: ${cluster.describe()}`);
+  }
 }
 
 async function staysPrimary({ context, cluster, primary }: Outage, leases: number): Promise<void> {
   const isDeposed = (): boolean => cluster.primaries[0] !== primary;
   await context.until("time passes", leases * context.profile.leaseMs, isDeposed, true);
-  if (isDeposed())
+  if (isDeposed()) {
     throw new Violation("HealthyPrimaryStays", `its term has ended: ${cluster.describe()}`);
+  }
 }
 
 function setApi(outage: Outage, machines: readonly Machine[], to: "away" | "back"): void {
@@ -185,8 +193,9 @@ async function editLease(outage: Outage): Promise<void> {
   const edited = leases.overwrite({ ...leases.stored.record, holder });
   await staysPrimary(outage, 0.9);
   // For all that a member knows, the holder has just won it.
-  if (leases.stored !== edited)
+  if (leases.stored !== edited) {
     throw new Violation("RenewedLeaseStays", `it was taken too soon: ${cluster.describe()}`);
+  }
 }
 
 export function switchOver({ member }: Machine): void {

@@ -188,7 +188,9 @@ class BootstrapRun {
     if (outage === "Away") {
       this.#route.state = this.#random.pick(["cut", "refused", "mute"]);
       this.#repair = () => (this.#route.state = "open");
-    } else this.#damage();
+    } else {
+      this.#damage();
+    }
     if (repairMs !== undefined) scheduler.after(repairMs, () => this.#repair());
   }
 
@@ -210,8 +212,9 @@ class BootstrapRun {
       damaged[at] = (damaged[at] ?? 0) ^ 0x10;
       objects.poke(key, damaged);
       undo.push(() => {
-        if (objects.entries().some(([each, now]) => each === key && now === damaged))
+        if (objects.entries().some(([each, now]) => each === key && now === damaged)) {
           objects.poke(key, bytes);
+        }
       });
     }
     this.#repair = () => {
@@ -235,15 +238,18 @@ class BootstrapRun {
     const { logChecker, rowChecker } = this.#cluster ?? {};
     if (logChecker?.filesAt(logChecker.lastSlot).size === 0) rowChecker?.startOver();
     const files = this.#source.logChecker.filesAt(slot);
-    if (machine.name !== copyingMember) report(bad("it is not the configured member"));
-    else if (
+    if (machine.name !== copyingMember) {
+      report(bad("it is not the configured member"));
+    } else if (
       this.#slot === undefined &&
       files !== this.#source.logChecker.filesAt(Math.max(slot, this.#newest))
-    )
+    ) {
       report(bad(`slot ${slot} is older than ${this.#newest}, which existed`));
-    else if (this.#slot !== undefined && files !== this.#source.logChecker.filesAt(this.#slot))
+    } else if (this.#slot !== undefined && files !== this.#source.logChecker.filesAt(this.#slot)) {
       report(bad(`slot ${slot} is not the state at ${this.#slot}`));
-    else this.#cluster?.rowChecker.addExistingRows(copy, this.#rowsOf(files, machine));
+    } else {
+      this.#cluster?.rowChecker.addExistingRows(copy, this.#rowsOf(files, machine));
+    }
   }
 
   /** The rows that a master reads from these files. */

@@ -1,4 +1,4 @@
-import { problemOf } from "../../api/src/problems.ts";
+import { findProblemFrom } from "../../api/src/problems.ts";
 import { Violation } from "./checks/violation.ts";
 import type { Machine } from "./cluster/machine.ts";
 import { volumeCopies } from "./cluster/machine-parts.ts";
@@ -40,9 +40,11 @@ export async function runCloneScenario(context: ScenarioContext): Promise<void> 
   cluster.quiet = random.chance(0.5);
   await context.until("the moment of the copy", 2 * profile.leaseMs, () => false, true);
 
-  const [primary, standby] = [cluster.primaries[0]!, cluster.machines.find(isStandby)!];
+  const primary = cluster.primaries[0]!;
+  const standby = cluster.machines.find(isStandby)!;
   const original = random.chance(0.6) ? primary : standby;
-  const [how, hasSameName] = [random.pick(volumeCopies), random.chance(0.7)];
+  const how = random.pick(volumeCopies);
+  const hasSameName = random.chance(0.7);
   const cell = { of: original.name, how, hasSameName, isIdle: cluster.quiet };
   environment.trace.line("world", `the clone: ${JSON.stringify(cell)}`);
   const clone = cluster.makeMachine(false, hasSameName ? { member: original.name } : {});
@@ -51,15 +53,18 @@ export async function runCloneScenario(context: ScenarioContext): Promise<void> 
   clone.start();
   const { epoch } = cluster.logChecker;
   await context.until("the clone runs", profile.chaosMs, () => isClaiming(clone), true);
-  if (isClaiming(clone) || cluster.logChecker.epoch !== epoch)
+  if (isClaiming(clone) || cluster.logChecker.epoch !== epoch) {
     throw new Violation("HealthyPrimaryStays", `a clone replaced it: ${cluster.describe()}`);
+  }
 
   const hasHalted = clone.member?.status.halt?.reason === "DuplicateIdentity";
-  const isNamed = problemOf(primary.member?.problems, "Successor")?.code === "DuplicateIdentity";
+  const isNamed =
+    findProblemFrom(primary.member?.problems, "Successor")?.code === "DuplicateIdentity";
   const isConnected = profile.successor !== undefined;
   const expected = hasSameName && original === primary;
-  if (hasHalted !== expected || isNamed !== (hasSameName && original === standby && isConnected))
+  if (hasHalted !== expected || isNamed !== (hasSameName && original === standby && isConnected)) {
     throw new Violation("ClonesAreReported", `${JSON.stringify(cell)}: ${cluster.describe()}`);
+  }
 
   if (hasSameName) {
     cluster.retired.add(clone);

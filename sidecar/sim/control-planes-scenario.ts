@@ -91,8 +91,9 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   setClocks(environment.scheduler.nowMs, cluster);
   const stays = async (what: string, forMs: number): Promise<void> => {
     await context.until(what, forMs, () => green.some(isClaiming), true);
-    if (green.some(isClaiming))
+    if (green.some(isClaiming)) {
       throw new Violation("HealthyPrimaryStays", `green claims (${what}): ${cluster.describe()}`);
+    }
   };
   await startCopy(context, { cluster, blue }, { place, green, leases });
   await stays("no move is requested", profile.chaosMs);
@@ -133,8 +134,9 @@ export async function runControlPlanesScenario(context: ScenarioContext): Promis
   cluster.retired.clear();
   for (const machine of blue) machine.start();
   await context.recover(cluster);
-  if (hasTakenOver && !leads(green))
+  if (hasTakenOver && !leads(green)) {
     throw new Violation("HealthyPrimaryStays", `blue replaced green's: ${cluster.describe()}`);
+  }
   if (!hasTakenOver) return;
   await context.until("the request is removed", recoveryMs, () => !leases.stored?.record.moveTo);
 }
@@ -166,8 +168,9 @@ async function startCopy(
   const record = stored && copyLease(stored.record);
   if (record !== undefined) leases.create(record);
   if (outage !== "None") for (const { apiRoute } of blue) apiRoute.state = "refused";
-  if (isSnapshot)
+  if (isSnapshot) {
     await context.until("the restore", SNAPSHOT_AGE_LEASES * leaseMs, () => false, true);
+  }
   if (outage === "Ended") {
     for (const { apiRoute } of blue) apiRoute.state = "open";
     await context.until("blue renews", leaseMs / 2, () => false, true);
@@ -183,9 +186,10 @@ async function startCopy(
   // Without its API server the primary would switch over to a standby's copy, as the limits say.
   const isCutOff = outage === "EndsLate" || outage === "Continues";
   const later = green.filter(({ memberName }) => isCutOff && memberName !== primary.memberName);
-  for (const machine of green)
+  for (const machine of green) {
     if (later.includes(machine)) cluster.retired.add(machine);
     else start(machine);
+  }
   if (outage === "EndsLate") {
     const isTaken = (): boolean => leases.stored?.record.holder !== record?.holder;
     await context.until("green takes its Lease", 6 * leaseMs, isTaken, true);

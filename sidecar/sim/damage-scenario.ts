@@ -92,8 +92,9 @@ class DamageRun {
     const earlier = new Map(filesOf(victim.disk, dataDirectory));
     await this.#wait(500 + this.#random.float() * 2000);
     const damage = (): boolean => this.#damage(victim, earlier);
-    if (place === "Opening") victim.beforeOpen = damage;
-    else if (file === "ExtraFile" && place === "Primary") {
+    if (place === "Opening") {
+      victim.beforeOpen = damage;
+    } else if (file === "ExtraFile" && place === "Primary") {
       await this.#until("the master has an extra file", () =>
         victim.disk.exists(`${dataDirectory}/NOTE`),
       );
@@ -102,7 +103,9 @@ class DamageRun {
       await this.#wait(SETTLED_MS);
       if (!isSilent(fault)) await this.#stop(victim);
       damage();
-    } else await this.#until("there is such a file", damage);
+    } else {
+      await this.#until("there is such a file", damage);
+    }
     await this.#event(primary, victim, standby);
     cluster.quiet = false;
     await this.#checkOutcome();

@@ -30,8 +30,14 @@ function whyNot({ file, fault, place, event }: Cell): string | undefined {
     const opens = ["Failover", "Switchover", "MasterRestart", "MemberRestart"].includes(event);
     return opens ? undefined : "no master opens a database";
   }
-  if (file === "ExtraFile" && place === "Primary" && event !== "MemberRestart" && !isSilent(fault))
+  if (
+    file === "ExtraFile" &&
+    place === "Primary" &&
+    event !== "MemberRestart" &&
+    !isSilent(fault)
+  ) {
     return "while the master runs, this counts as its own change";
+  }
   return undefined;
 }
 

@@ -24,17 +24,19 @@ export async function runDeletionScenario(context: ScenarioContext): Promise<voi
   let isInTheWay = false;
   cluster.logChecker.onChangeAfterDeletion = ({ who, what, key }) => {
     isInTheWay = true;
-    if (what === "deleted" && next?.logChecker.hasSeen(key) === true)
+    if (what === "deleted" && next?.logChecker.hasSeen(key) === true) {
       environment.report(
         new Violation("NextClusterIsUntouched", `${who} deleted ${key} of the next cluster`),
       );
+    }
   };
   if (next !== undefined) {
     next.start();
     await context.until("the next cluster runs", 3 * profile.leaseMs, () => false, true);
   }
-  if (plan.restartMember)
+  if (plan.restartMember) {
     cluster.retired.delete(environment.random.stream("revived").pick(cluster.machines));
+  }
   environment.trace.line("world", "faults end");
   cluster.endFaults();
   await context.until(
@@ -48,19 +50,22 @@ export async function runDeletionScenario(context: ScenarioContext): Promise<voi
   );
   if (next === undefined) return;
   next.barriersAlways = true;
-  if (isInTheWay)
+  if (isInTheWay) {
     await context.until(
       "the next cluster reports the objects that are in its way",
       context.recoveryMs,
       () => next.allSawDeletion || next.machines.some(hasMetStray) || next.progressed(0),
     );
-  else await context.recover(next);
+  } else {
+    await context.recover(next);
+  }
   const uid = next.logChecker.clusterUid;
-  if (uid !== undefined && uid === cluster.logChecker.clusterUid)
+  if (uid !== undefined && uid === cluster.logChecker.clusterUid) {
     throw new Violation(
       "NextClusterHasNewUid",
       `the next cluster has the uid of the deleted one, ${uid}`,
     );
+  }
 }
 
 /** Follows docs/reference/storage.md, but misses the members that sleep. */
@@ -76,8 +81,11 @@ async function deleteCluster(
     if (!random.chance(sleepingShare)) {
       cluster.retired.add(machine);
       machine.crash();
-    } else if (random.chance(0.5)) machine.freeze();
-    else machine.route.state = random.pick(["cut", "refused"]);
+    } else if (random.chance(0.5)) {
+      machine.freeze();
+    } else {
+      machine.route.state = random.pick(["cut", "refused"]);
+    }
   }
   cluster.crashUnidentified();
   // Without this event the simulation would be idle if no member is left.
@@ -90,8 +98,9 @@ async function deleteCluster(
 
 /** Members that slept must not take the empty prefix for one that has lost its objects. */
 function checkNotRevived({ store }: Cluster, next: Cluster | undefined): void {
-  if (next === undefined && store.entries().some(([key]) => key === CLUSTER_KEY))
+  if (next === undefined && store.entries().some(([key]) => key === CLUSTER_KEY)) {
     throw new Violation("DeletedClusterStaysDeleted", `${CLUSTER_KEY} was stored again`);
+  }
 }
 
 /** A late entry of the deleted cluster is in the next slot. */

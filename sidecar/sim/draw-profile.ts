@@ -29,14 +29,16 @@ export function profileOf(
   if (scenario === "Successor") return aroundSuccessor(plain, random.stream("around successor"));
   if (scenario === "Rejoin") return withRejoin(plain);
   if (scenario === "Undo") return withUndo(plain, longLived(plain), random.stream("undo"));
-  if (scenario === "ApiOutage")
+  if (scenario === "ApiOutage") {
     return withApiOutage(plain, random.stream("API fault").pick(apiFaults));
+  }
   if (scenario === "SlowClaim") return withSlowClaim(plain, random.stream("slow claim"));
   if (scenario === "Suspension") return withSuspensions(plain);
   if (scenario === "ControlPlanes") return withControlPlanes(plain);
   if (scenario === "Clone") return withClone(plain, random.stream("clone"));
-  if (scenario === "Cluster" && random.stream("broken member").chance(0.02))
+  if (scenario === "Cluster" && random.stream("broken member").chance(0.02)) {
     return withBrokenMember(plain);
+  }
   return random.stream("damage").chance(0.08) ? withDamage(plain) : plain;
 }
 

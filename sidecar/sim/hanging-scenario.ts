@@ -27,8 +27,9 @@ export async function runHangingScenario(context: ScenarioContext): Promise<void
     const { epoch } = cluster.logChecker;
     const isReplaced = (): boolean => cluster.logChecker.epoch !== epoch;
     await context.until("a quiet time", QUIET_LEASES * profile.leaseMs, isReplaced, true);
-    if (isReplaced())
+    if (isReplaced()) {
       throw new Violation("HealthyPrimaryLeads", `${before.name} lost epoch ${epoch}`);
+    }
     before.crash();
     await context.until("another member leads", failoverMs(profile.leaseMs), () =>
       cluster.primaries.some((machine) => machine !== before),

@@ -104,8 +104,9 @@ async function loseLongRun(context: ScenarioContext, cluster: Cluster): Promise<
   const before = rowChecker.acknowledgements;
   await context.until("the cluster writes", recoveryMs, () => cluster.progressed(before));
   await untilComplete(context, cluster);
-  if (logChecker.epoch !== epoch)
+  if (logChecker.epoch !== epoch) {
     throw new Violation("HealthyPrimaryStays", `a hole ended its term: ${cluster.describe()}`);
+  }
 }
 
 function untilComplete(context: ScenarioContext, { store, logChecker }: Cluster): Promise<void> {
@@ -149,8 +150,9 @@ function lose(
 /** Without `cluster.json` and the first claim a standby takes the prefix for an emptied one. */
 function resumeAfterLostFirstClaim({ store, machines }: Cluster): void {
   if (store.entries().some(([key]) => key === logKey(0))) return;
-  for (const { member } of machines)
+  for (const { member } of machines) {
     if (member?.status.halt?.reason === "ClusterDeleted") member.resume("ClusterDeleted");
+  }
 }
 
 function standbys({ machines, primaries }: Cluster): readonly Machine[] {

@@ -66,14 +66,17 @@ const usage = `Runs whole clusters in a simulation with faults, one per seed, an
 `;
 
 const scenario = scenarios.find((each) => each === values.scenario);
-if (values.scenario !== undefined && scenario === undefined)
+if (values.scenario !== undefined && scenario === undefined) {
   throw new Error(`unknown scenario ${values.scenario}; see --help`);
+}
 const layout = layoutNames.find((each) => each === values.layout);
-if (values.layout !== undefined && layout === undefined)
+if (values.layout !== undefined && layout === undefined) {
   throw new Error(`unknown layout ${values.layout}; see --help`);
+}
 
-if (!/^[1-9]\d*$/.test(values.seeds))
+if (!/^[1-9]\d*$/.test(values.seeds)) {
   throw new Error(`${values.seeds} is no number of seeds; see --help`);
+}
 
 const script = relative(process.cwd(), fileURLToPath(import.meta.url));
 
@@ -171,15 +174,21 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
   const endMs = startMs + Number(values.minutes) * 60_000;
   let next = from;
   let isLate = false;
-  let [passed, failed, steps, rows, acknowledged, epochs] = [0, 0, 0, 0, 0, 0];
+  let passed = 0;
+  let failed = 0;
+  let steps = 0;
+  let rows = 0;
+  let acknowledged = 0;
+  let epochs = 0;
   const successors = new Map<string, number>();
   const failures: string[] = [];
   let shownMs = startMs;
   const rate = (): string =>
     (((passed + failed) * 1000) / (performance.now() - startMs)).toFixed(1);
   const take = (report: Report): void => {
-    if (report.failure === undefined) passed++;
-    else {
+    if (report.failure === undefined) {
+      passed++;
+    } else {
       failed++;
       const cause = report.failure.split("\n").findLast((line) => !line.startsWith(" "));
       failures.push(`${replay(report.seed)}\n${cause ?? ""}`);
@@ -192,8 +201,9 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
     rows += report.rows;
     acknowledged += report.acknowledged;
     epochs += report.epochs;
-    for (const [name, more] of Object.entries(report.successors ?? {}))
+    for (const [name, more] of Object.entries(report.successors ?? {})) {
       successors.set(name, (successors.get(name) ?? 0) + more);
+    }
     const nowMs = performance.now();
     if (nowMs - shownMs < 10_000) return;
     shownMs = nowMs;
@@ -207,18 +217,20 @@ async function runMany(from: number, count: number, parallel: number): Promise<b
     return isLate ? undefined : next++;
   };
   await Promise.all(Array.from({ length: Math.min(parallel, count) }, () => serve(nextSeed, take)));
-  if (isLate)
+  if (isLate) {
     process.stdout.write(
       `stopped after ${values.minutes} minutes: seeds from ${next} on were not run\n`,
     );
+  }
   const seconds = ((performance.now() - startMs) / 1000).toFixed(1);
   process.stdout.write(
     `${passed} seeds passed, ${failed} failed in ${seconds} s (${rate()} a second): ${epochs} epochs, ${rows} rows, ${acknowledged} acknowledgements, ${steps} steps\n`,
   );
   const counts = [...successors].map(([name, sum]) => `${sum} ${name}`);
   if (counts.length > 0) process.stdout.write(`with a successor: ${counts.join(", ")}\n`);
-  if (values.summary !== undefined)
+  if (values.summary !== undefined) {
     writeFileSync(values.summary, `${JSON.stringify({ passed, failed, skipped: 0, failures })}\n`);
+  }
   return failed === 0;
 }
 
@@ -308,9 +320,11 @@ function startWorker(): ChildProcess {
   return fork(fileURLToPath(import.meta.url), args);
 }
 
-if (values.help) process.stdout.write(usage);
-else if (values.worker) worker();
-else {
+if (values.help) {
+  process.stdout.write(usage);
+} else if (values.worker) {
+  worker();
+} else {
   const good =
     values.seed === undefined
       ? await runMany(Number(values.from), Number(values.seeds), Number(values.parallel))

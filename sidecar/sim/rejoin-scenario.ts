@@ -53,12 +53,18 @@ export async function runRejoinScenario(context: ScenarioContext): Promise<void>
   else machine.stopGracefully();
   await context.until("it has ended", recoveryMs, () => !machine.running);
   const { lastSlot } = logChecker;
-  if (random.chance(0.7))
+  if (random.chance(0.7)) {
     await context.until("another member leads", recoveryMs, () => cluster.primaries.length > 0);
+  }
   let reads = 0;
   store.onGet = (who, key) => {
-    if (who.startsWith(`${machine.name}.`) && key.startsWith(LOG_PREFIX) && key <= logKey(lastSlot))
+    if (
+      who.startsWith(`${machine.name}.`) &&
+      key.startsWith(LOG_PREFIX) &&
+      key <= logKey(lastSlot)
+    ) {
       reads++;
+    }
   };
   cluster.retired.delete(machine);
   cluster.faults.restart(machine);
@@ -67,7 +73,8 @@ export async function runRejoinScenario(context: ScenarioContext): Promise<void>
     recoveryMs,
     () => machine.member?.roles.state.role === "Standby",
   );
-  if (reads > READS_MAX)
+  if (reads > READS_MAX) {
     throw new Violation("RejoinReadsWhatDiffers", `${machine.name} has read ${reads} old entries`);
+  }
   await context.recover(cluster);
 }

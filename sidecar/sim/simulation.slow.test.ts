@@ -8,8 +8,9 @@ test("clusters survive faults", async () => {
   const total = { epochs: 0, acknowledged: 0, faults: new Set<string>() };
   for (let seed = 1; seed <= 15; seed++) {
     const { violation, epochs, acknowledged, faults, recent } = await simulate({ seed });
-    if (violation !== undefined)
+    if (violation !== undefined) {
       throw new Error(`seed ${seed}\n${recent.join("\n")}`, { cause: violation });
+    }
     total.epochs += epochs;
     total.acknowledged += acknowledged;
     for (const fault of faults.keys()) total.faults.add(fault);
@@ -25,8 +26,9 @@ test.each(["Deletion", "Bootstrap"] as const)(
   async (scenario) => {
     for (let seed = 1; seed <= 10; seed++) {
       const { violation, recent } = await simulate({ seed, scenario });
-      if (violation !== undefined)
+      if (violation !== undefined) {
         throw new Error(`seed ${seed}\n${recent.join("\n")}`, { cause: violation });
+      }
     }
   },
   120_000,
@@ -116,8 +118,9 @@ function unreliableWatchdogs(): PlantedBug {
 test("a cluster has a primary although some members can't lead", async () => {
   for (let seed = 1; seed <= 6; seed++) {
     const { violation, recent } = await simulate({ seed, bug: unreliableWatchdogs() });
-    if (violation !== undefined)
+    if (violation !== undefined) {
       throw new Error(`seed ${seed}\n${recent.join("\n")}`, { cause: violation });
+    }
   }
 }, 120_000);
 

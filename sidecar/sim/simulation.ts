@@ -133,25 +133,28 @@ class SimulationRun implements ScenarioContext {
     const isDrawn = choice.chance(SUCCESSOR_SHARE) && bug === noBug;
     const chosen = scenario ?? bugScenario ?? randomScenario(random.stream("profile"));
     let paired = plain;
-    if (chosen === "Outage")
+    if (chosen === "Outage") {
       paired = withOutage(plain, bug.outage?.(outageCellOf(seed)) ?? outageCellOf(seed), choice);
-    else if (chosen === "SharedOutage")
+    } else if (chosen === "SharedOutage") {
       paired = withSharedOutage(
         plain,
         sharedOutageCellOf(seed, options.cell ?? bug.shared),
         choice,
       );
-    else if (chosen === "Compaction")
+    } else if (chosen === "Compaction") {
       paired = withCompactionCell(
         plain,
         compactionCellOf(seed, options.cell ?? bug.compaction),
         choice,
       );
-    else if (successor ?? isDrawn) paired = withSuccessor(plain, choice);
+    } else if (successor ?? isDrawn) {
+      paired = withSuccessor(plain, choice);
+    }
     const large = random.stream("large compactions");
     const isLarge = large.chance(LARGE_COMPACTIONS_SHARE) && bug === noBug;
-    if ((options.largeCompactions ?? isLarge) && mayHaveLargeCompactions(paired))
+    if ((options.largeCompactions ?? isLarge) && mayHaveLargeCompactions(paired)) {
       paired = withLargeCompactions(paired, large);
+    }
     const keepsElection =
       bug === noBug || ["Successor", "Outage", "SharedOutage", "Compaction"].includes(chosen);
     const places = layout ?? (bug === noBug ? drawLayout(random.stream("places")) : "Apart");
@@ -214,8 +217,9 @@ class SimulationRun implements ScenarioContext {
   outcome(violation: Error | undefined): Outcome {
     const faults = new Map<string, number>();
     for (const each of this.#clusters) {
-      for (const [fault, count] of each.faults.counts)
+      for (const [fault, count] of each.faults.counts) {
         faults.set(fault, (faults.get(fault) ?? 0) + count);
+      }
     }
     const sum = (of: (cluster: Cluster) => number): number =>
       this.#clusters.reduce((total, cluster) => total + of(cluster), 0);
@@ -276,8 +280,9 @@ class SimulationRun implements ScenarioContext {
     this.#trace.line("world", `agreed at slot ${cluster.logChecker.lastSlot}`);
     if (this.profile.damage) {
       // While masters write, compactions may remove a damaged table before anything reads it.
-      if (this.profile.cell === undefined)
+      if (this.profile.cell === undefined) {
         for (const machine of cluster.machines) machine.flipByte();
+      }
       const isDone = every(this.#scheduler, 100, () => cluster.repaired() && cluster.agreed());
       await this.until("all damaged files are repaired", limitMs, isDone);
     }

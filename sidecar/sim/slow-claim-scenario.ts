@@ -46,8 +46,9 @@ export async function runSlowClaimScenario(context: ScenarioContext): Promise<vo
   const cluster = context.addCluster("", "m");
   cluster.start();
   await context.until("the first primary serves", recoveryMs, () => cluster.progressed(0));
-  if (profile.successor !== undefined)
+  if (profile.successor !== undefined) {
     await context.until("it names a successor", recoveryMs, () => isNamed(cluster));
+  }
   const [moment, happen] = environment.random.stream("slow claim").pick(Object.entries(moments));
   environment.trace.line("world", `the moment: ${moment}`);
   happen(cluster.primaries[0] as Machine, cluster);

@@ -101,8 +101,9 @@ class UndoRun {
     }
     environment.trace.line("world", `UNDO to slot ${slot}, fault ${fault}`);
     const refusal = await this.#undo(slot, fault);
-    if (refusal !== undefined && takesBack && profile.retention.windowMs === FOREVER_MS)
+    if (refusal !== undefined && takesBack && profile.retention.windowMs === FOREVER_MS) {
       throw new Violation("UndoCanBeTakenBack", messageOf(refusal));
+    }
     this.#failsAtUndos = -1;
     await this.#pass(random.float() * 2 * profile.leaseMs);
     cluster.retired.clear();
@@ -121,10 +122,13 @@ class UndoRun {
     const missing = findMissingObject(cluster.store, cluster.logChecker);
     if (missing !== undefined) throw new Violation("TrimIsSafe", `a restore lacks ${missing}`);
     const folder = `${dataDirectory}/.metamaster/quarantine`;
-    for (const { disk, name } of cluster.machines)
-      for (const kept of disk.exists(folder) ? disk.list(folder) : [])
-        if (this.#checker.undos.some(({ epoch }) => kept.name.endsWith(`-epoch${epoch}`)))
+    for (const { disk, name } of cluster.machines) {
+      for (const kept of disk.exists(folder) ? disk.list(folder) : []) {
+        if (this.#checker.undos.some(({ epoch }) => kept.name.endsWith(`-epoch${epoch}`))) {
           throw new Violation("UndoQuarantinesNothing", `${name} has ${kept.name}`);
+        }
+      }
+    }
   }
 
   /** Asks until the undo is in the log, as a person would. Returns why the target is refused. */
@@ -201,8 +205,9 @@ class UndoRun {
       },
       Stop: () => machine.stopGracefully(),
       Standby: () => {
-        for (const other of machines)
+        for (const other of machines) {
           if (other !== machine) injector.crashAt(other, random.between(0, 150));
+        }
       },
     }[fault];
     const { logChecker } = this.#cluster;
@@ -238,20 +243,24 @@ class UndoRun {
       const asked = this.#asked.filter((each) => each.epoch === epoch && each.slot === slot);
       const mayHave = ({ answer }: Asked): boolean =>
         answer?.error === undefined || hasCode(answer.error, "UndoUnconfirmed");
-      if (!asked.some(mayHave))
+      if (!asked.some(mayHave)) {
         throw new Violation("UndoAnswerIsTrue", `epoch ${epoch} has an undo that was refused`);
+      }
     }
     const done = this.#asked.filter(({ answer }) => answer && answer.error === undefined);
     for (const { epoch, slot, isLate, answer } of done) {
-      if (!undos.some((undo) => undo.epoch === epoch && undo.slot === slot))
+      if (!undos.some((undo) => undo.epoch === epoch && undo.slot === slot)) {
         throw new Violation("UndoAnswerIsTrue", `the undos of epoch ${epoch} are not in the log`);
+      }
       // Only a copy that joins the running undo may succeed too. It shares that undo's result.
       const first = done.find((each) => each.epoch === epoch);
-      if (isLate || answer?.result !== first?.answer?.result)
+      if (isLate || answer?.result !== first?.answer?.result) {
         throw new Violation("UndoAnswerIsTrue", `two undos of epoch ${epoch} have succeeded`);
+      }
     }
-    if (undos.some((undo, index) => undo.slot === undos[index - 1]?.slot))
+    if (undos.some((undo, index) => undo.slot === undos[index - 1]?.slot)) {
       throw new Violation("UndoIsNotRepeated", "two undos in a row have the same target");
+    }
   }
 
   #until(what: string, reached: () => boolean): Promise<void> {

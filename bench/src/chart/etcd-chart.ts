@@ -31,7 +31,9 @@ const SUBJECTS = [
   { name: "MetaMaster", color: "#6ea8fe" },
   { name: "etcd", color: "#c3c9d1" },
 ];
-const [LEFT, BAR_MAX, PANEL_HEIGHT] = [120, 555, 100];
+const LEFT = 120;
+const BAR_MAX = 555;
+const PANEL_HEIGHT = 100;
 
 function text(x: number, y: number, content: string, attributes = ""): string {
   const escaped = content.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
@@ -43,13 +45,15 @@ export function etcdChart({ date, machine, rows }: SavedRun): string {
   const panels = PANELS.flatMap(({ title, row, figures, format }, panel) => {
     const found = rows.find(({ what }) => what.startsWith(row));
     const samples = figures.map((name) => [found?.figures[name] ?? []].flat());
-    if (samples.some(({ length }) => length < 2))
+    if (samples.some(({ length }) => length < 2)) {
       throw new Error(`Too few samples of "${row}". Run the group successor without --quick.`);
+    }
     const width = (value: number): number =>
       Math.round((BAR_MAX * value) / Math.max(...samples.flat()));
     const top = 30 + panel * PANEL_HEIGHT;
     const bars = SUBJECTS.flatMap(({ name, color }, index) => {
-      const [values, y] = [samples[index] ?? [], top + 12 + index * 28];
+      const values = samples[index] ?? [];
+      const y = top + 12 + index * 28;
       return [
         text(20, y + 16, name),
         `<rect x="${LEFT}" y="${y}" width="${width(median(values))}" height="22" fill="${color}"/>`,

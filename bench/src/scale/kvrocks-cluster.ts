@@ -52,7 +52,8 @@ export class KvrocksCluster {
 
   static async create(config: KvrocksClusterConfig): Promise<KvrocksCluster> {
     const create = async (name: string): Promise<Machine> => {
-      const [port, masterPort] = [await freePort(), await freePort()];
+      const port = await freePort();
+      const masterPort = await freePort();
       const member = await BenchMember.create(name, config.root, config.bucket, [
         "durability: OnReply",
         `proxy: [{ listen: "127.0.0.1:${port}", master: "127.0.0.1:${masterPort}" }]`,
@@ -91,7 +92,8 @@ export class KvrocksCluster {
       if (gone !== undefined) throw new Error(`The sidecar of ${gone.member.name} has exited.`);
       const statuses = await Promise.all(running.map(({ member }) => member.status()));
       const index = statuses.findIndex((status) => status?.role === "Primary");
-      const [primary, status] = [running[index], statuses[index]];
+      const primary = running[index];
+      const status = statuses[index];
       if (primary === undefined || status === undefined) return undefined;
       const ready = statuses.filter((each) => each?.role === "Standby" && each.canTakeOver);
       const hasSuccessor = running.length === 1 || status.successor?.member !== undefined;
@@ -141,8 +143,9 @@ export class KvrocksCluster {
   sampleMemory(): void {
     for (const { member } of this.machines) {
       const before = this.peakBytes.get(member.name) ?? 0;
-      if (member.pid !== undefined)
+      if (member.pid !== undefined) {
         this.peakBytes.set(member.name, Math.max(before, residentBytes(member.pid, "VmHWM")));
+      }
     }
   }
 

@@ -102,8 +102,9 @@ async function watch(): Promise<never> {
 }
 
 const interrupted = new Promise<never>((_, reject) => {
-  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const)
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
     process.on(signal, () => reject(new Error(`The run was interrupted by ${signal}.`)));
+  }
 });
 
 console.log(`The members' logs are in ${root}/*/log`);

@@ -71,8 +71,9 @@ export class RowHistory {
   discard(kept: number, last: number): void {
     for (let batch = kept + 1; batch <= last; batch++) this.#discarded.add(batch);
     this.#batchOfRow.fill(0);
-    for (let batch = 1; batch <= this.acknowledged; batch++)
+    for (let batch = 1; batch <= this.acknowledged; batch++) {
       if (!this.#discarded.has(batch)) this.#apply(batch);
+    }
   }
 
   /** Includes the rows of discarded batches. */
@@ -117,6 +118,7 @@ export class RowHistory {
 }
 
 function* inCalls(rows: readonly number[]): Generator<readonly number[]> {
-  for (let from = 0; from < rows.length; from += ROWS_PER_CALL)
+  for (let from = 0; from < rows.length; from += ROWS_PER_CALL) {
     yield rows.slice(from, from + ROWS_PER_CALL);
+  }
 }

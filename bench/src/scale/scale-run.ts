@@ -58,8 +58,9 @@ export class ScaleRun {
     await sleep(GAP * durationMs);
     for (const [round, events] of rounds.entries()) {
       const endMs = this.#startMs + ((round + 1) * durationMs) / rounds.length;
-      for (const [index, event] of events.entries())
+      for (const [index, event] of events.entries()) {
         await this.#measure(event, index === events.length - 1 ? endMs : 0);
+      }
     }
     await this.#cluster.until("the client stops", () =>
       Promise.race([this.#client.stop().then(() => true), sleep(1000, false)]),
@@ -107,7 +108,8 @@ export class ScaleRun {
   async #measure(event: ScaleEvent, notBeforeMs: number): Promise<void> {
     const { primary, status } = await this.#cluster.settled();
     const minute = ((performance.now() - this.#startMs) / 60_000).toFixed(1);
-    const [what, failuresBefore] = [`${event} at minute ${minute}`, this.failures.length];
+    const what = `${event} at minute ${minute}`;
+    const failuresBefore = this.failures.length;
     const tookMs = await timed(async () => {
       await this.#cause(event, primary).catch((error: unknown) => {
         this.failures.push(`${what}: ${messageOf(error)}`);
@@ -150,7 +152,8 @@ export class ScaleRun {
   /** Restores the backup and reads the overwritten rows from it. Then both make room again. */
   async #backup(primary: Machine): Promise<void> {
     const { backupDirectory, copyDirectory: copy } = this.#cluster;
-    const [wanted, rows] = [this.#history.expectation(), this.#history.rowsAfter(0)];
+    const wanted = this.#history.expectation();
+    const rows = this.#history.rowsAfter(0);
     mkdirSync(backupDirectory, { recursive: true });
     try {
       await step("  The backup", () => command(primary, "backup", "create"));

@@ -35,7 +35,8 @@ function numberOf(option: "minutes" | "kills" | "load" | "millicores" | "rate"):
   return value;
 }
 
-const [minutes, loadPerCore] = [numberOf("minutes"), numberOf("load")];
+const minutes = numberOf("minutes");
+const loadPerCore = numberOf("load");
 const scenarios: Readonly<Record<string, Scenario>> = {
   load: { minutes, kills: 0, loadPerCore, cpu: undefined },
   node: { minutes, kills: 0, loadPerCore, cpu: { request: SIDECAR_REQUEST } },
@@ -44,8 +45,9 @@ const scenarios: Readonly<Record<string, Scenario>> = {
 };
 const selected = values.only.split(",").map((name) => {
   const scenario = scenarios[name];
-  if (scenario === undefined)
+  if (scenario === undefined) {
     throw new Error(`--only takes load, node, limit and kills, not ${name}.`);
+  }
   return { name, scenario };
 });
 const rate = numberOf("rate");
@@ -58,8 +60,9 @@ const found = rocksdbTools();
 if (!("tools" in found)) throw new Error(found.missing);
 const program = await buildTestMaster(found.tools);
 const interrupt = new AbortController();
-for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const)
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
   process.on(signal, () => interrupt.abort());
+}
 
 const store = await StoreServer.start("minio");
 try {

@@ -51,8 +51,9 @@ export class SoakRun {
       for (let count = 0; count < loadPerCore * cores; count++) burn(neighbors, load.signal);
       this.#tally = new Tally();
       for (await this.#check(); this.#tally.kills < kills;) await this.#killSuccessor();
-      for (; this.#tally.minutes < minutes; await this.#check())
+      for (; this.#tally.minutes < minutes; await this.#check()) {
         await sleep(CHECK_MS, undefined, { signal: this.#interrupt });
+      }
     } catch (error) {
       if (!this.#interrupt.aborted) failure = String(error);
     }
@@ -67,8 +68,9 @@ export class SoakRun {
   #report(verdict: string): void {
     const shares = this.#cluster.limits.map((each) => Math.round(each.throttledShare * 100));
     const throttled = shares.length === 0 ? {} : { "throttled periods": `${shares.join(", ")} %` };
-    for (const [what, value] of Object.entries({ ...this.#tally.report, ...throttled, verdict }))
+    for (const [what, value] of Object.entries({ ...this.#tally.report, ...throttled, verdict })) {
       console.log(`  ${what.padEnd(26)}${value}`);
+    }
   }
 
   async #check(members?: BenchMember[]): ReturnType<SoakCluster["observe"]> {
@@ -103,9 +105,11 @@ export class SoakRun {
         ({ status }) => status.role === "Primary" && successorOf(status) !== victim.name,
       );
     const untilDropped = () => until(`${victim.name} is dropped`, isDropped, patient);
-    if (this.#tally.kills % 2 === 0)
+    if (this.#tally.kills % 2 === 0) {
       await victim.frozenDuring(() => untilDropped().then(() => victim.kill()));
-    else await victim.kill().then(untilDropped);
+    } else {
+      await victim.kill().then(untilDropped);
+    }
     this.#tally.kills++;
     await this.#cluster.restart(victim);
     if (this.#tally.kills === 1) console.log(`Killed the first successor, ${victim.name}`);

@@ -55,8 +55,9 @@ export class Tally {
     }
     this.#checks++;
     this.#loadSum += loadavg()[0] ?? 0;
-    if (observations.some(({ status }) => successorOf(status) !== undefined))
+    if (observations.some(({ status }) => successorOf(status) !== undefined)) {
       this.#checksWithSuccessor++;
+    }
   }
 
   /** One line, with the greatest age of a grant since the previous one. */

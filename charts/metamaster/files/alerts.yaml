@@ -328,4 +328,4 @@ groups:
         for: 5m
         severity: warning
         summary: "A drill of {{ $labels.namespace }}/{{ $labels.metamaster_cluster }} is overdue."
-        description: "No drill has succeeded within an hour of its scheduled time."
+        description: "No drill has succeeded by the deadline in status.drill.dueBy."

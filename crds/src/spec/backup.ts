@@ -3,6 +3,7 @@ import { duration, rules, section } from "../field-types.ts";
 import { bucketUrl, notExpress, storeFields } from "./bucket.ts";
 import { backupAccount, drillAccount } from "./service-accounts.ts";
 
+/** Returns the schema of a cron schedule. `what` and `example` go into its description. */
 function schedule(what: string, example: string): z.ZodString {
   return z
     .string()
@@ -13,7 +14,8 @@ function schedule(what: string, example: string): z.ZodString {
     });
 }
 
-function kept(name: string, periods: string, count: number): z.ZodDefault<z.ZodInt> {
+/** Returns the schema of a field of `backup.keep`, such as `daily`, with the default `count`. */
+function keepCount(name: string, periods: string, count: number): z.ZodDefault<z.ZodInt> {
   return z
     .int()
     .min(0)
@@ -30,11 +32,11 @@ const drill = z
     schedule: schedule("a drill", "0 5 * * 0"),
     check: z.array(z.string().max(4096)).min(1).max(16).meta({
       description:
-        "check is a command that tests the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and reaches it on localhost.",
+        "check is a command that tests the restored data, and exits with 0 if it is good. It runs in the master's image once the master is ready, and can reach the master on localhost.",
       "x-kubernetes-list-type": "atomic",
     }),
     timeout: duration(
-      "timeout is the time after which a drill is ended and counts as failed.",
+      "timeout is the time after which a drill is stopped and counts as failed.",
       "10s",
       "48h",
     ).default("1h"),
@@ -45,28 +47,29 @@ const drill = z
       "drill regularly restores the newest backup to a temporary volume, starts the master on it, and runs a check.",
   });
 
+/** The schema of `spec.backup`. */
 export const backup = z
   .object({
     bucket: z
       .object({
         url: bucketUrl.meta({
           description:
-            "url is the bucket and prefix of the backups. Each cluster needs its own prefix, outside that of any log.",
+            "url is the bucket and prefix of the backups. Each cluster needs its own prefix for backups, which must not be inside the prefix of any cluster's log.",
           ...rules(notExpress),
         }),
         ...storeFields,
       })
       .meta({
         description:
-          "bucket is the object store that holds the backups. It inherits nothing from spec.bucket, and members get its Secrets only while bootstrap.from is set without url.",
+          "bucket is the object store that holds the backups. It inherits nothing from spec.bucket. The members' pods get this store's Secrets only while bootstrap.from is set without url.",
       }),
     schedule: schedule("a backup", "0 * * * *"),
     keep: section(
-      "keep determines which backups stay, by periods in UTC. Named backups stay too, and so do those of the last hour and one for each hour of the last day.",
+      "keep determines how many daily, weekly and monthly backups are kept. These periods are in UTC. Also kept are all named backups, all backups of the last hour, and one backup for each hour of the last day.",
       {
-        daily: kept("daily", "days", 7),
-        weekly: kept("weekly", "weeks", 4),
-        monthly: kept("monthly", "months", 12),
+        daily: keepCount("daily", "days", 7),
+        weekly: keepCount("weekly", "weeks", 4),
+        monthly: keepCount("monthly", "months", 12),
       },
     ),
     serviceAccount: backupAccount,
@@ -75,5 +78,5 @@ export const backup = z
   .optional()
   .meta({
     description:
-      "backup regularly copies the cluster's data to a second store. Removing it deletes no backup.",
+      "backup regularly copies the cluster's data to a second store. Removing this field doesn't delete existing backups.",
   });

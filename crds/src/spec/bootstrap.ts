@@ -3,6 +3,12 @@ import { GOING_BACK_WARNING } from "../../../api/src/going-back.ts";
 import { rules, section } from "../field-types.ts";
 import { storeFields } from "./bucket.ts";
 
+/** The CEL expression that is true if any setting of a store is present. */
+const hasStoreField = Object.keys(storeFields)
+  .map((name) => `has(self.${name})`)
+  .join(" || ");
+
+/** The schema of `spec.bootstrap`. */
 export const bootstrap = section(
   "bootstrap determines the data that the cluster starts with if its bucket and its volumes are empty.",
   {
@@ -11,7 +17,7 @@ export const bootstrap = section(
       .default("New")
       .meta({
         description:
-          "type is the kind of start without from. With `New` the databases are empty. With `Adopt` the cluster takes over the databases on the first member's volume. Immutable.",
+          "type determines the initial data if bootstrap.from is not set. With `New` the databases are empty. With `Adopt` the cluster takes over the databases on the first member's volume. Immutable.",
         ...rules({
           rule: "self == oldSelf",
           message:
@@ -27,7 +33,7 @@ export const bootstrap = section(
           .optional()
           .meta({
             description:
-              "url is the bucket and prefix of the other cluster, or of its backups. It is never written to. If unset, the source is backup.bucket with its settings, and the members get its Secrets. If it has the scheme of bucket.url and none of the store's settings is set here, those of bucket apply.",
+              "url is the bucket and prefix of the cluster to copy, or of its backups. This source is only read. If url has the same scheme as spec.bucket.url and no store setting (such as region or credentials) is given here, the settings of spec.bucket apply. If url is unset, the source is spec.backup.bucket with its settings, and the members get that store's Secrets.",
           }),
         slot: z.int().min(0).optional().meta({
           description: "slot is the log position to copy. If unset, the newest state is copied.",
@@ -44,19 +50,18 @@ export const bootstrap = section(
           .optional()
           .meta({
             description:
-              "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`. One from before this cluster's last recovery is refused.",
+              "backup is the backup to restore: its name, its ID such as `1-1034`, or `latest`. A backup from before this cluster's last recovery is refused.",
           }),
         ...storeFields,
       })
       .optional()
       .meta({
-        description: `from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores it, the others replicate from the first. It has no effect on a cluster that has data. ${GOING_BACK_WARNING}`,
+        description: `from starts the cluster with a backup, or with a copy of another cluster's data. The first member restores the data, and the others replicate from it. This field has no effect on a cluster that already has data. ${GOING_BACK_WARNING}`,
         ...rules(
           {
-            rule: `has(self.url) || !(${Object.keys(storeFields)
-              .map((name) => `has(self.${name})`)
-              .join(" || ")})`,
-            message: "the settings of a store need url; without both, those of backup.bucket apply",
+            rule: `has(self.url) || !(${hasStoreField})`,
+            message:
+              "the settings of a store need url; set url, or remove them to use backup.bucket",
           },
           {
             rule: "[has(self.slot), has(self.time), has(self.backup)].filter(given, given).size() <= 1",

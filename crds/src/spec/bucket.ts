@@ -1,6 +1,7 @@
 import * as z from "zod";
 import { rules, secretRef } from "../field-types.ts";
 
+/** The schema of the URL of a bucket and prefix in S3, Google Cloud Storage or Azure. */
 export const bucketUrl = z
   .string()
   .max(512)
@@ -8,13 +9,13 @@ export const bucketUrl = z
     /^((s3|gs):\/\/[a-z0-9][a-z0-9._-]{1,220}|az:\/\/[a-z0-9]{3,24}\.[a-z0-9.-]+\/[a-z0-9-]{3,63})(\/[A-Za-z0-9._/-]*)?$/,
   );
 
-/** The sidecar would refuse such a bucket only in its pod. */
+/** The rule that rejects S3 Express One Zone at once. The sidecar would refuse it only in a pod. */
 export const notExpress = {
   rule: "!self.matches('^s3://[^/]*--xa?-s3(/|$)')",
   message: "S3 Express One Zone is not supported; use a general purpose bucket",
 };
 
-/** How to reach the store behind a URL. */
+/** The fields that describe how to access a store, apart from its URL. */
 export const storeFields = {
   region: z.string().max(64).optional().meta({
     description:
@@ -35,11 +36,11 @@ export const storeFields = {
   }),
   credentials: z.object({ secretRef }).optional().meta({
     description:
-      "credentials refers to a Secret with the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`, `credentials.json` for Google Cloud Storage, or `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN` for Azure. If unset, the pods use workload identity; see serviceAccount.annotations.",
+      "credentials refers to a Secret with the store's credentials. For S3 it has the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. For Google Cloud Storage it has `credentials.json`. For Azure it has `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. If unset, the pods use workload identity; see serviceAccount.annotations.",
   }),
   encryption: z.object({ secretRef }).optional().meta({
     description:
-      "encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. It can't be added to a prefix or removed from it later.",
+      "encryption refers to a Secret with the keys that encrypt all objects in the bucket, each as 32 random bytes in base64. The key whose name sorts last encrypts new objects. Encryption can't be turned on or off for a prefix later.",
   }),
   originalUrl: z
     .string()
@@ -48,7 +49,7 @@ export const storeFields = {
     .optional()
     .meta({
       description:
-        "originalUrl is the URL at which an encrypted cluster was created, if you have copied its objects to url. Members refuse a copy without it.",
+        "originalUrl is the URL at which an encrypted cluster was created. Set it if you have copied the cluster's objects to another url, because members otherwise refuse the copy.",
     }),
   ca: z
     .object({
@@ -64,6 +65,7 @@ export const storeFields = {
     }),
 };
 
+/** The schema of `spec.bucket`. */
 export const bucket = z
   .object({
     url: bucketUrl.meta({

@@ -1,11 +1,12 @@
 import * as z from "zod";
 import { duration, label, rules, section } from "../field-types.ts";
 
+/** The schema of `spec.failover`. */
 export const failover = section(
   "failover configures the election of the primary.",
   {
     detection: duration(
-      "detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a lost node costs leaseDuration.",
+      "detection is how long the successor, a standby that is connected to the primary, waits without a ping before it takes over. A primary whose sidecar stalls for two thirds of this time loses its role. With 0s there is no successor, and a failover after the loss of a node waits for leaseDuration.",
       "0s",
       "1m",
     ).default("5s"),
@@ -15,7 +16,7 @@ export const failover = section(
       "10m",
     ).default("15s"),
     restartGrace: duration(
-      "restartGrace is for how long after a failure the master is restarted in place. If it fails later, another member takes over.",
+      "restartGrace is how long the sidecar keeps restarting a failed master in place. If the master still fails after this time, another member takes over.",
       "0s",
       "24h",
     ).default("10s"),
@@ -32,13 +33,15 @@ export const failover = section(
   ),
 );
 
+/** The schema of `spec.barrier`. */
 export const barrier = section("barrier configures when a write counts as durable.", {
   waitFor: z.enum(["Bucket", "Standby"]).default("Bucket").meta({
     description:
-      "waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` the volumes of the primary and its successor are enough, which is faster. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes.",
+      "waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes.",
   }),
 });
 
+/** The schema of `spec.health`. */
 export const health = z
   .object({
     exec: z.array(z.string().max(1024)).min(1).max(32).optional().meta({
@@ -74,7 +77,7 @@ export const health = z
         "failureThreshold is the number of consecutive failures after which the master is unhealthy.",
     }),
     startupTimeout: duration(
-      "startupTimeout is how long a start may go without a successful check and without progress, which is use of processor or disk. A restart without any progress can fail after failover.restartGrace.",
+      "startupTimeout is how long a starting master may go without passing a check or making progress. Any use of CPU or disk counts as progress. A restart that makes no progress at all can fail earlier, after failover.restartGrace.",
       "1s",
       "24h",
     ).default("2m"),
@@ -89,6 +92,7 @@ export const health = z
     }),
   });
 
+/** The schema of `spec.stop`. */
 export const stop = section("stop configures a graceful stop of a member.", {
   grace: duration(
     "grace is the time that the master has to exit after SIGTERM before it is killed.",
@@ -96,17 +100,18 @@ export const stop = section("stop configures a graceful stop of a member.", {
     "24h",
   ).default("30s"),
   shipTimeout: duration(
-    "shipTimeout is how long the sidecar's last uploads may make no progress after the master has exited.",
+    "shipTimeout is how long the sidecar's final uploads, after the master has exited, may stall before it gives up.",
     "0s",
     "24h",
   ).default("30s"),
 });
 
+/** The schema of `spec.switchover`. */
 export const switchover = z
   .object({
     target: label("target is the name of the pod that becomes the primary."),
     maxLag: duration(
-      "maxLag is how far the target may be behind the primary. The operator waits until it is closer.",
+      "maxLag is how far the target may be behind the primary. The operator delays the switchover until the target is within this limit.",
       "0s",
       "24h",
     ).default("10s"),
@@ -118,5 +123,5 @@ export const switchover = z
   .optional()
   .meta({
     description:
-      "switchover requests a planned change of the primary. The operator makes it once and then records it in status.switchover; it does not repeat it after a later failover.",
+      "switchover requests a planned change of the primary. The operator performs the switchover once, and records the result in status.switchover. It does not repeat the switchover after a later failover.",
   });

@@ -5,8 +5,9 @@ import { rules, section, strings } from "../field-types.ts";
 const NAME = "[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?";
 const DOMAIN = "[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
 
-// These reach every object at once. One that the API server rejects would keep pods from being
-// created, and one that Kubernetes acts on could empty a Service.
+// The keys are checked strictly, because they reach every object at once. A key that the API server
+// rejects would keep pods from being created, and a key that Kubernetes acts on could leave a
+// Service without endpoints.
 const keys = rules(
   {
     rule: `self.all(key, size(key) <= 253 && key.matches('^(${DOMAIN}/)?${NAME}$'))`,
@@ -18,8 +19,9 @@ const keys = rules(
   },
 );
 
+/** The schema of `spec.inheritedMetadata`. */
 export const inheritedMetadata = section(
-  "inheritedMetadata is added to all objects that the operator manages, also to running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.",
+  "inheritedMetadata holds labels and annotations for all objects that the operator manages, including running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.",
   {
     labels: z
       .record(

@@ -17,8 +17,9 @@ const LIST_BY_NAME = {
 };
 const RESERVED_CONTAINERS = `['${SIDECAR_CONTAINER}', '${WATCHDOG_CONTAINER}']`;
 
-// These two rules stand on the field itself, not on the pod's spec. The API server then accepts an
-// update of a resource that had the value before the rule existed, as long as the value stays.
+// The rules with these two messages are attached to their fields, not to the pod's spec. If a
+// resource had a forbidden value before the rule existed, the API server then still accepts updates
+// that leave the value unchanged.
 const HOST_NETWORK_MESSAGE = `must not be true, because the sidecar's port ${HTTP_PORT} and its local API would be open on the node; remove it, and reach the master through its Service or a hostPort`;
 const PORT_MESSAGE = `must not contain a containerPort from ${PEER_PORT} to ${SIDECAR_PORT_LAST}, which the sidecar uses; choose another port`;
 
@@ -98,7 +99,7 @@ const podSpec = z
     hostPID: z.boolean().optional().meta({ description: "hostPID must not be true." }),
     shareProcessNamespace: z.boolean().optional().meta({
       description:
-        "shareProcessNamespace must not be false: the sidecar stops the master's processes through it.",
+        "shareProcessNamespace must not be false, because the sidecar needs the shared namespace to stop the master's processes.",
     }),
     restartPolicy: z.string().max(32).optional().meta({
       description: "restartPolicy must be Always or unset.",
@@ -150,6 +151,7 @@ const podSpec = z
     ),
   });
 
+/** The schema of `spec.template`. Pod fields that it doesn't list pass through unchecked. */
 export const template = z
   .object({
     metadata: z

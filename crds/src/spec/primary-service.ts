@@ -1,8 +1,13 @@
 import * as z from "zod";
 import { opaque, section, strings } from "../field-types.ts";
 
-const asInService = (name: string) => ({ description: `${name} is as in a Service.` });
+/** Returns the metadata that describes a field by referring to the same field of a Service. */
+const asInService = (name: string) => ({
+  description: `${name} has the same meaning as in a Service.`,
+});
+/** Returns the schema of an optional string that is passed on to the Service. */
 const word = (name: string) => z.string().max(317).optional().meta(asInService(name));
+/** Returns the schema of an optional list of strings that is passed on to the Service. */
 const words = (name: string) =>
   z.array(z.string().max(64)).max(256).optional().meta(asInService(name));
 
@@ -14,7 +19,7 @@ const spec: z.ZodType<Record<string, unknown>> = section(
     type: z.enum(["ClusterIP", "NodePort", "LoadBalancer"]).optional().meta(asInService("type")),
     ports: z.array(opaque("A ServicePort.")).max(512).optional().meta({
       description:
-        "ports replace those of the master's container. With `durability: OnReply` they also lead through the sidecar.",
+        "ports lists the Service's ports. If unset, the ports of the master's container are used. With `durability: OnReply` these ports are also routed through the sidecar.",
     }),
     clusterIP: word("clusterIP"),
     ipFamilies: words("ipFamilies"),
@@ -29,6 +34,7 @@ const spec: z.ZodType<Record<string, unknown>> = section(
   },
 );
 
+/** The schema of `spec.primaryService`. */
 export const primaryService = section(
   "primaryService configures the Service `<name>-primary`, for example to expose the primary through a load balancer.",
   {

@@ -1,29 +1,32 @@
 import * as z from "zod";
 import { duration, section, size } from "../field-types.ts";
 
-export const wal = section("wal configures how the write-ahead log is shipped to the bucket.", {
+/** The schema of `spec.wal`. */
+export const wal = section("wal configures how the write-ahead log is uploaded to the bucket.", {
   maxDelay: duration(
     "maxDelay is the longest time that new WAL data waits before it is uploaded.",
     "1ms",
     "1m",
   ).default("500ms"),
   maxRetained: size(
-    "maxRetained is the most disk space for files that RocksDB has deleted but that are not uploaded yet.",
+    "maxRetained limits the disk space for keeping files that RocksDB has deleted but that are not uploaded yet.",
     "16MiB",
   ).default("8GiB"),
 });
 
+/** The schema of `spec.checkpoint`. */
 export const checkpoint = section(
   "checkpoint configures how often the primary uploads a checkpoint. A checkpoint limits how much WAL a new primary must replay.",
   {
     interval: duration("interval is the time between two checkpoints.", "1s", "24h").default("5m"),
     walBytes: size(
-      "walBytes is the amount of shipped WAL after which the next checkpoint starts early.",
+      "walBytes is the amount of uploaded WAL after which the next checkpoint starts early.",
       "1MiB",
     ).default("256MiB"),
   },
 );
 
+/** The schema of `spec.retention`. */
 export const retention = section("retention configures what the bucket keeps.", {
   snapshots: z.int().min(1).max(1000).default(3).meta({
     description: "snapshots is the number of newest snapshots to keep.",

@@ -2,38 +2,41 @@ import * as z from "zod";
 import { DATA_VOLUME } from "../constants.ts";
 import { label, quantity, relativePath, rules, strings } from "../field-types.ts";
 
+/** The schema of `spec.exclude`. */
 export const exclude = z
   .array(relativePath("A path or a glob, relative to dataDirectory."))
   .max(64)
   .default([])
   .meta({
     description:
-      "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in it is replicated, except crash dumps.",
+      "exclude lists the files and directories that are not replicated: paths or globs, relative to dataDirectory. Everything else in dataDirectory is replicated, except crash dumps.",
     "x-kubernetes-list-type": "set",
   });
 
+/** The schema of `spec.databases`. */
 export const databases = z
   .array(relativePath("A RocksDB directory, relative to dataDirectory."))
   .max(16)
   .default([])
   .meta({
     description:
-      "databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed: all databases are found by their files.",
+      "databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed, because the sidecar finds all databases by their files.",
     "x-kubernetes-list-type": "atomic",
   });
 
+/** The schema of `spec.volumeClaimTemplate`. */
 export const volumeClaimTemplate = z
   .object({
     metadata: z
       .object({
         name: label(
-          `name is the name of the volume in the pods, and begins those of the PersistentVolumeClaims. If unset, it is \`${DATA_VOLUME}\`. Immutable.`,
+          `name is the name of the volume in the pods, and the prefix of the names of the PersistentVolumeClaims. If unset, it is \`${DATA_VOLUME}\`. Immutable.`,
         ).optional(),
         labels: strings(
-          "labels are added to the PersistentVolumeClaims, also to existing ones. Removed labels stay on them.",
+          "labels are added to the PersistentVolumeClaims, including existing ones. A label that you remove here stays on them.",
         ).optional(),
         annotations: strings(
-          "annotations are added to the PersistentVolumeClaims, also to existing ones. Removed annotations stay on them.",
+          "annotations are added to the PersistentVolumeClaims, including existing ones. An annotation that you remove here stays on them.",
         ).optional(),
       })
       .optional()
@@ -44,7 +47,7 @@ export const volumeClaimTemplate = z
       .object({
         storageClassName: z.string().max(253).optional().meta({
           description:
-            "storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Another class replaces the volumes.",
+            "storageClassName is the name of the StorageClass. If unset, the Kubernetes cluster's default class is used. Changing the class replaces the volumes.",
         }),
         accessModes: z
           .array(z.enum(["ReadWriteOnce", "ReadWriteOncePod"]))

@@ -19,8 +19,9 @@ const [prepare, variables, init, write, copy, enable, status, balance, read, bac
 
 async function bootMachines(): Promise<void> {
   const kvrocks = join(await installKvrocks(), "../..");
-  for (const name of ["m1", "m2", "m3", "lb"])
+  for (const name of ["m1", "m2", "m3", "lb"]) {
     machines.set(name, cluster.endsWithTest(new TutorialMachine(name, cluster.root, kvrocks)));
+  }
   const lb = machines.get("lb")!;
   await lb.run("ip link add lan up type bridge");
   for (const [index, each] of [...machines.values()].entries()) await each.connect(lb, index + 1);

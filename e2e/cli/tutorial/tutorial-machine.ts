@@ -15,8 +15,9 @@ export class Terminal {
 
   constructor(program: string, args: readonly string[], env: NodeJS.ProcessEnv) {
     this.child = spawn(program, args, { env });
-    for (const stream of [this.child.stdout, this.child.stderr])
+    for (const stream of [this.child.stdout, this.child.stderr]) {
       stream.on("data", (bytes: Buffer) => (this.output += bytes.toString()));
+    }
     this.code = once(this.child, "close").then(([code]: unknown[]) => code);
   }
 
@@ -53,7 +54,8 @@ export class TutorialMachine {
 
   /** Connects this machine to the bridge `lan` of `hub`, where the link is called `port<number>`. */
   async connect(hub: TutorialMachine, number: number): Promise<void> {
-    const [own, other] = [await this.#pid(), await hub.#pid()];
+    const own = await this.#pid();
+    const other = await hub.#pid();
     const link = `link add eth0 netns ${own} type veth peer name port${number} netns ${other}`;
     await new Terminal("ip", link.split(" "), this.#env).result();
     await hub.run(`ip link set port${number} master lan up`);

@@ -55,8 +55,9 @@ export class LocalCluster implements Cluster {
 
   async up(nodes: number): Promise<void> {
     if (this.#running !== undefined) throw new Error("The cluster is running: call down() first");
-    if (!Number.isInteger(nodes) || nodes < 1 || nodes > NODES_MAX)
+    if (!Number.isInteger(nodes) || nodes < 1 || nodes > NODES_MAX) {
       throw new Error(`A cluster has 1 to ${NODES_MAX} nodes, not ${nodes}`);
+    }
     if (this.#programs === undefined) await this.build();
     const machine = await Machine.take(this.#built.kube);
     const authority = new CertificateAuthority(join(machine.folder, "pki"));
@@ -91,8 +92,9 @@ export class LocalCluster implements Cluster {
 
   node(index: number): ClusterNode {
     const { machine, nodes } = this.#up;
-    if (!Number.isInteger(index) || index < 1 || index > nodes)
+    if (!Number.isInteger(index) || index < 1 || index > nodes) {
       throw new Error(`The nodes are 1 to ${nodes}`);
+    }
     return {
       name: `node${index}`,
       crash: async () => {
@@ -162,8 +164,9 @@ export class LocalCluster implements Cluster {
   }
 
   get #built(): Record<(typeof PROGRAMS)[number], string> {
-    if (this.#programs === undefined)
+    if (this.#programs === undefined) {
       throw new Error("The programs of the cluster are not built: call build() first");
+    }
     return this.#programs;
   }
 

@@ -42,7 +42,8 @@ class Client {
 
   async keepWriting(connect: () => RowClient): Promise<void> {
     for (; this.isWriting; await sleep(100)) {
-      const [client, row] = [connect(), this.#nextRow++];
+      const client = connect();
+      const row = this.#nextRow++;
       const isWritten = await Promise.race([client.write(row), sleep(CALL_MS_MAX, false)]);
       client.end();
       if (!isWritten) continue;
@@ -66,7 +67,8 @@ async function startPair(root: string, store: StoreServer, server: RowServer): P
   const { url } = await newBucket(store);
   const machines: Machine[] = [];
   for (const [index, name] of ["alpha", "beta"].entries()) {
-    const [proxy, port] = [await FaultProxy.start(store.port), 8400 + 10 * index];
+    const proxy = await FaultProxy.start(store.port);
+    const port = 8400 + 10 * index;
     const more = `durability: OnReply\nhealth: { tcp: "127.0.0.1:${port + 1}" }`;
     const own = { url, endpoint: proxy.endpoint };
     const member = new MemberProcess({ name, root, store: own, lease: "15s", more });
@@ -98,7 +100,9 @@ async function tryFault(name: string, machines: Machine[], server: RowServer): P
       if (status?.role !== "Primary" || firstError(status.problems) !== undefined) continue;
       if (status.epoch > 1 || status.masterRestarts > 0) {
         if (client.silentMs < 200) return machine;
-      } else if (client.silentMs > STATUS_MS) throw new Error(`It says fine.\n${details()}`);
+      } else if (client.silentMs > STATUS_MS) {
+        throw new Error(`It says fine.\n${details()}`);
+      }
     }
     return undefined;
   };
@@ -126,7 +130,8 @@ const kvrocks = await (rowServers["kvrocks"] as () => Promise<RowServer>)();
 if (values.root === undefined) process.exit(runInNamespaces());
 execFileSync("ip", ["link", "set", "lo", "up"]);
 const minio = await StoreServer.start("minio");
-for (const [index, name] of names.entries())
+for (const [index, name] of names.entries()) {
   await tryFault(name, await startPair(join(values.root, `${index}`), minio, kvrocks), kvrocks);
+}
 console.log(`Writes returned after ${names.length} faults, and no acknowledged row was lost.`);
 process.exit(0);

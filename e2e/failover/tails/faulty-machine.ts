@@ -100,8 +100,9 @@ export class FaultyMachine {
     const { name, port, store } = this.#options;
     const [own, other] = direction === "Out" ? ["sport", "dport"] : ["dport", "sport"];
     const rules = [`tcp ${own} ${port} drop;`];
-    if (from === "StandbysAndBucket")
+    if (from === "StandbysAndBucket") {
       rules.push(`tcp ${other} ${new URL(store.endpoint).port} drop;`);
+    }
     const chain = `chain cut { type filter hook input priority 0; ${rules.join(" ")} }`;
     await run("nft", [`table ip ${name} { ${chain}; }`]);
     return async () => void (await run("nft", [`delete table ip ${name}`]));

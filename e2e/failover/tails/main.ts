@@ -33,8 +33,9 @@ const { values } = parseArgs({
 
 /** All of them in a random order, again and again. */
 function* shuffled(faults: readonly MachineFault[]): Generator<MachineFault, never> {
-  for (;;)
+  for (;;) {
     for (const left = [...faults]; left.length > 0;) yield* left.splice(randomInt(left.length), 1);
+  }
 }
 
 async function runFaults(
@@ -59,14 +60,17 @@ async function runFaults(
   const rests = new Rests(await open(bucket));
   const check = async (from: number): Promise<void> => {
     const missing = await cluster.missingRows(from);
-    if (missing.length > 0)
+    if (missing.length > 0) {
       throw new Error(
         `${missing.length} acknowledged rows are lost: ${missing.slice(0, 50).join()}`,
       );
+    }
   };
   await cluster.start();
   const wanted = Number(values.faults);
-  let [done, checked, saved] = [0, 0, 0];
+  let done = 0;
+  let checked = 0;
+  let saved = 0;
   for (const fault of shuffled(faults)) {
     if (done >= wanted + (saved === 0 ? EXTRA_FAULTS_MAX : 0)) break;
     const puts = saved === 0 || randomInt(2) === 0 ? "Stalled" : "Slow";

@@ -34,8 +34,9 @@ export class Rests {
       this.count++;
       for (const operation of operations) {
         if (operation.type !== "append") continue;
-        for (const row of rowsIn(Buffer.from(operation.bytes).toString("latin1")))
+        for (const row of rowsIn(Buffer.from(operation.bytes).toString("latin1"))) {
           this.rows.add(row);
+        }
       }
     }
   }

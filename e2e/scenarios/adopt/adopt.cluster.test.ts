@@ -29,7 +29,8 @@ let folder: string;
 
 const scenario = setUpTestBed(3, async (testBed) => {
   expect(rest).toEqual([]);
-  [bed, folder] = [testBed, await mkdtemp(join(tmpdir(), "metamaster-adopt-"))];
+  bed = testBed;
+  folder = await mkdtemp(join(tmpdir(), "metamaster-adopt-"));
   await writeKubeTools(folder);
   await mkdir(join(folder, "examples"));
   await bed.cluster.helm(["package", "charts/metamaster", "-d", folder]);
@@ -61,8 +62,9 @@ async function startPlain(server: PlainServer): Promise<string> {
   const image = await server.buildImage(join(folder, name));
   await writeImages([image], join(folder, `${name}.tar`));
   await cluster.load(join(folder, `${name}.tar`));
-  for (const manifest of filesOf("examples/kvrocks-*.yaml"))
+  for (const manifest of filesOf("examples/kvrocks-*.yaml")) {
     await writeFile(join(folder, server.edit(manifest)), server.edit(textOf(manifest)));
+  }
   await shell(server.edit(start));
   const { node } = await podOf(cluster, "default", `${name}-0`);
   const loop = `until ${createSchema} >&2; do sleep 1; done

@@ -47,8 +47,9 @@ export async function untilRun(
 ): Promise<RunStatus> {
   return await eventually(`the ${kind} is ${state}`, async () => {
     const run = ((await meta.get())["status"] as Status)[kind];
-    if (run?.state !== state || !message.test(run.message ?? ""))
+    if (run?.state !== state || !message.test(run.message ?? "")) {
       throw new Error(JSON.stringify(run));
+    }
     return run;
   });
 }

@@ -37,7 +37,8 @@ const scenario = setUpTestBed(NODES.length, async (testBed) => {
 
 scenario("ten minutes without the API server interrupt no write and replace nothing", async () => {
   const { address } = await meta.primaryAndNode();
-  const [before, pods] = [await statusAt(address), await meta.pods()];
+  const before = await statusAt(address);
+  const pods = await meta.pods();
   const outage = async (): Promise<void> => {
     await withoutApiServer(async () => {
       await sleep(OUTAGE_MS);

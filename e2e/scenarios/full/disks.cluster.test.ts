@@ -47,7 +47,7 @@ const faults: Readonly<Record<string, (disk: Disk) => Promise<(() => unknown) | 
   },
 };
 
-for (const [fault, inject] of Object.entries(faults))
+for (const [fault, inject] of Object.entries(faults)) {
   scenario(`a standby takes over from a primary with a ${fault} disk`, async () => {
     const { cluster, store } = bed;
     const nodes = [cluster.node(1).name, cluster.node(2).name];
@@ -88,3 +88,4 @@ for (const [fault, inject] of Object.entries(faults))
       await rm(folder, { recursive: true });
     }
   });
+}

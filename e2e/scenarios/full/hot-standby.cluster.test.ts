@@ -40,7 +40,8 @@ async function loadHotImage(): Promise<void> {
   const program = await buildStandbyReads(found.tools);
   const folder = await mkdtemp(join(tmpdir(), "metamaster-images-"));
   try {
-    const [root, archive] = [join(folder, "root"), join(folder, "image.tar")];
+    const root = join(folder, "root");
+    const archive = join(folder, "image.tar");
     await busyboxRoot(root);
     await copyFile(program, join(root, "bin/master"));
     await addLibraries(root, program);
@@ -94,7 +95,8 @@ scenario("a hot standby takes over from a lost node without a restart of its mas
 
 scenario("a rollout waits for each load, says so, and reports no error", async () => {
   const before = await meta.pods();
-  const [progress, degraded] = [new Set<string>(), new Set<string>()];
+  const progress = new Set<string>();
+  const degraded = new Set<string>();
   const isReplaced = async (): Promise<boolean> => {
     progress.add(await meta.message("Progressing"));
     degraded.add(await meta.condition("Degraded"));
@@ -111,6 +113,6 @@ scenario("a rollout waits for each load, says so, and reports no error", async (
     },
     { goalMs: 3000, missingRows },
   );
-  expect([...progress].join("\n")).toContain("before its master has loaded its state");
+  expect([...progress].join("\n")).toContain("until its master has loaded its state");
   expect([...degraded]).not.toContain("True MemberFailing");
 });

@@ -12,7 +12,7 @@ import {
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// A sample of the mistakes in operator/src/controller/canary/mistakes.test.ts. By default a
+// A sample of the mistakes in operator/src/controller/canary/mistakes.slow.test.ts. By default a
 // master that never serves would get two minutes.
 const update = { minReady: "10s", startTimeout: "8s" };
 const args = ["--db", "/data/meta", "--port", `${MASTER_PORT}`, "--host", "0.0.0.0"];
@@ -86,8 +86,10 @@ scenario(
   "three members go back from a wrong path, and no row goes to the new database",
   async () => {
     const master = { args: ["--db", "/data/mta", ...args.slice(2)] };
+    // Two checks find this mistake, and either may be first: the one for a canary, and the one for
+    // every master. The second reports whole paths.
     expect(await fail("wrong path", 3, { master })).toMatch(
-      /opened the database mta, but not meta/,
+      /opened the database (mta, but not meta|\/data\/mta, but not \/data\/meta),/,
     );
   },
 );

@@ -56,11 +56,12 @@ scenario("settings, labels and annotations come and go without a restart", async
         inheritedMetadata,
       });
       await meta.untilStable(2);
-      for (const name of before.keys())
+      for (const name of before.keys()) {
         expect(await meta.memberStatus(name)).toHaveProperty(
           ["settings", "retention.window"],
           "48h",
         );
+      }
       const kinds =
         "pod,pvc,service,statefulset,pdb,serviceaccount,role,rolebinding,clusterrolebinding";
       const names = async (selector: string): Promise<string> =>

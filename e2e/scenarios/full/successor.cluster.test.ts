@@ -37,7 +37,8 @@ interface Roles {
 
 async function roles(): Promise<Roles> {
   const successor = await meta.untilSuccessor();
-  const [primary, pods] = [await meta.primary(), await meta.pods()];
+  const primary = await meta.primary();
+  const pods = await meta.pods();
   const other = [...pods.keys()].find((name) => name !== primary && name !== successor) ?? "";
   return { primary, successor, other, nodeOf: (pod) => pods.get(pod)?.node ?? "" };
 }
@@ -98,8 +99,9 @@ async function withoutOwners(
     await whileDisconnected(nodeNamed(cluster, nodeOf(successor)), ["host"], () =>
       whileDisconnected(nodeNamed(cluster, nodeOf(primary)), ["host"], async () => {
         await withoutBucket();
-        for (const pod of [successor, primary])
+        for (const pod of [successor, primary]) {
           frozen.push(await cluster.freezePod("default", pod));
+        }
       }),
     );
     expect(await meta.untilCondition("Ready", "False WaitingForTails")).toContain(owners);
@@ -138,8 +140,9 @@ scenario("the third member takes over once the loss is accepted", async () => {
     found,
     () => Promise.resolve(),
     async () => {
-      for (const format of ["text", "json"])
+      for (const format of ["text", "json"]) {
         expect(await plugin("accept-loss", "meta", "-o", format)).toContain(GOING_BACK_WARNING);
+      }
       const program = await KubectlPlugin.open(cluster.kubeconfig);
       const { out, err } = await program.run("accept-loss", "meta", "--yes");
       await program.close();

@@ -50,7 +50,8 @@ async function untilReason(name: string, type: string, reason: string): Promise<
 }
 
 scenario("resources with credentials and the same or a nested prefix disturb nothing", async () => {
-  const [before, epoch] = [await meta.pods(), await epochOfMeta()];
+  const before = await meta.pods();
+  const epoch = await epochOfMeta();
   await whileServing(meta, "overlapping prefixes", async () => {
     // As in a restore of the whole namespace.
     const { metadata, ...lease } = await cluster.api.get("lease", "meta");
@@ -112,8 +113,9 @@ async function expectOperatorToWork(name: string): Promise<void> {
 }
 
 scenario("eight huge resources stop neither a running nor a starting operator", async () => {
-  for (let index = 0; index < 8; index++)
+  for (let index = 0; index < 8; index++) {
     await createCluster(`huge${index}`, undefined, { unknown });
+  }
   await untilReason("huge7", "Degraded", "TooLarge");
   await expectOperatorToWork("before");
   await cluster.kubectl(["delete", ...OPERATORS, "--all"]);

@@ -10,6 +10,7 @@ export class BarrierClient {
     this.#url = new URL("/v1/barrier", sidecar);
   }
 
+  /** Requests a barrier. Resolves when all previous writes are durable, and rejects if it fails. */
   wait(): Promise<void> {
     return new Promise((resolve, reject) => {
       const call = request(this.#url, { method: "POST", agent: this.#agent }, (answer) => {
@@ -18,11 +19,13 @@ export class BarrierClient {
         answer.on("data", (chunk: string) => (text += chunk));
         answer.on("error", reject);
         answer.on("end", () => {
-          if (answer.statusCode === 200) resolve();
-          else
+          if (answer.statusCode === 200) {
+            resolve();
+          } else {
             reject(
               new Error(`The barrier failed (HTTP ${answer.statusCode}): ${text.slice(0, 500)}`),
             );
+          }
         });
       });
       call.on("error", reject);
@@ -30,6 +33,7 @@ export class BarrierClient {
     });
   }
 
+  /** Closes the connections to the sidecar. */
   close(): void {
     this.#agent.destroy();
   }
@@ -48,12 +52,14 @@ export class SharedBarrier {
     this.#client = client;
   }
 
+  /** Resolves when all previous writes are durable. Rejects if the shared barrier fails. */
   wait(): Promise<void> {
     if (this.#running === undefined) return this.#start();
     this.#next ??= this.#running.catch(() => undefined).then(() => this.#start());
     return this.#next;
   }
 
+  /** Requests a barrier, and remembers it as the running one until it settles. */
   #start(): Promise<void> {
     this.#next = undefined;
     const done = this.#client.wait().finally(() => {

@@ -47,17 +47,18 @@ export async function adoptCommand(
   const metadata = { name, namespace: api.namespace };
   const resource = { apiVersion: kinds[KIND].apiVersion, kind: KIND, metadata, spec };
   const cluster = await dryRun(api, resource);
-  if (holdError(cluster.spec) !== undefined)
+  if (holdError(cluster.spec) !== undefined) {
     for (const each of [spec, cluster.spec]) Object.assign(each, { gate: "HoldStart" });
+  }
   const invalid = specError(cluster, false) ?? (await takenName(api, cluster));
   if (invalid !== undefined) throw new Failure(`Can't adopt ${name}. ${invalid}`);
   const services = workload.services.filter((it) => userServices.hasMasterPort(it, cluster.spec));
   const items = [resource, ...services.map((each) => toPrimary(each, cluster))];
-  for await (const text of warnings(api, cluster, services)) context.note(`warning: ${text}`);
+  for await (const text of warnings(api, cluster, services)) context.printNote(`warning: ${text}`);
   const yaml = items.map((each) => stringify(each, { version: "1.1" })).join("---\n");
-  context.result({ apiVersion: "v1", kind: "List", items }, () => yaml.trimEnd());
+  context.printResult({ apiVersion: "v1", kind: "List", items }, () => yaml.trimEnd());
   const settings = Object.entries({ url, region, endpoint }).filter(([, value]) => value);
-  context.note(`Nothing was changed. The master needs a working bucket. Try its keys first:
+  context.printNote(`Nothing was changed. The master needs a working bucket. Try its keys first:
   metamaster probe -c /dev/null --set cluster=${name} --set dataDirectory=data ${settings.map((each) => `--set bucket.${each.join("=")}`).join(" ")}
 Keep Helm or GitOps from restoring the StatefulSet and its Services. With the output in
 ${name}-cluster.yaml, run these steps in order. The second one stops the master.
@@ -106,9 +107,11 @@ async function dryRun(api: KubeApi, resource: object): Promise<MetaMasterCluster
 
 async function takenName(api: KubeApi, cluster: MetaMasterCluster): Promise<string | undefined> {
   const config = { image: "", replicas: 3, served: servedPorts({}), clusterWide: false };
-  for (const { kind, metadata } of clusterObjects(cluster, config))
-    if (kind !== "StatefulSet" && (await find(api, kind as keyof Watched, metadata.name)))
+  for (const { kind, metadata } of clusterObjects(cluster, config)) {
+    if (kind !== "StatefulSet" && (await find(api, kind as keyof Watched, metadata.name))) {
       return `The operator needs the name of the ${kind} ${metadata.name}. Delete or rename that.`;
+    }
+  }
   return undefined;
 }
 
@@ -130,8 +133,9 @@ function toPrimary({ metadata = {}, spec = {} }: k8s.V1Service, cluster: MetaMas
 
 async function* warnings(api: KubeApi, cluster: MetaMasterCluster, services: k8s.V1Service[]) {
   const name = nameOf(cluster);
-  for (const service of services.filter(({ spec }) => spec?.clusterIP === "None"))
+  for (const service of services.filter(({ spec }) => spec?.clusterIP === "None")) {
     yield `The name ${name}-0.${nameOf(service)} ends${cluster.spec.durability === "OnReply" ? ", and OnReply can't protect the clients of a headless Service" : ""}. Such clients need ${name}-primary.`;
+  }
   type Policy = k8s.V1NetworkPolicy & k8s.V1PodDisruptionBudget;
   const found: { items: Policy[] } = JSON.parse(
     await api.kubectl(["get", "netpol,pdb", "-o=json"]),
@@ -146,16 +150,22 @@ async function* warnings(api: KubeApi, cluster: MetaMasterCluster, services: k8s
   const pod = userPodSpec(cluster.spec);
   const { command, livenessProbe } = masterContainerOf(cluster.spec) ?? {};
   const { runAsUser, runAsGroup } = sidecarSecurity(cluster.spec);
-  if (runAsUser === 0 || runAsGroup === undefined)
+  if (runAsUser === 0 || runAsGroup === undefined) {
     yield "Set the master's runAsUser and runAsGroup. Otherwise the sidecar needs root with SYS_PTRACE, which Pod Security refuses, or can't inspect the master.";
-  if (command === undefined)
+  }
+  if (command === undefined) {
     yield "If the image's entry point is statically linked, repeat it as the container's command.";
-  if (!livenessProbe?.tcpSocket && !livenessProbe?.httpGet)
+  }
+  if (!livenessProbe?.tcpSocket && !livenessProbe?.httpGet) {
     yield `spec.health is a guess. Check that the master listens on ${cluster.spec.health?.tcp}.`;
-  if (pod.initContainers !== undefined)
+  }
+  if (pod.initContainers !== undefined) {
     yield "Init containers run on standbys too. If one changes the data, set gate: HoldStart.";
-  if (pod.volumes?.some((each) => each.persistentVolumeClaim))
+  }
+  if (pod.volumes?.some((each) => each.persistentVolumeClaim)) {
     yield "All members will mount the claims in the template's volumes, and none replicates them.";
-  if (/"hostPath":|"(privileged|hostIPC)":true|"add":\[/.test(JSON.stringify(pod)))
+  }
+  if (/"hostPath":|"(privileged|hostIPC)":true|"add":\[/.test(JSON.stringify(pod))) {
     yield "Privileges, most capabilities and hostPath need the label metamaster.io/host-access=true on the namespace.";
+  }
 }

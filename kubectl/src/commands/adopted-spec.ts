@@ -19,27 +19,37 @@ export interface Workload {
 function obstacleOf({ set, pod, claim, leftovers, services }: Workload): string | undefined {
   const { replicas, volumeClaimTemplates: volumes = [] } = set.spec ?? {};
   const [owner] = set.metadata?.ownerReferences ?? [];
-  if (owner !== undefined)
+  if (owner !== undefined) {
     return `The ${owner.kind} ${owner.name} owns it, and would create it again.`;
+  }
   if (set.metadata?.namespace?.startsWith("kube-")) return "The operator may not write to kube-*.";
-  if (replicas !== 1)
+  if (replicas !== 1) {
     return `It has ${replicas} replicas, but only one volume can be adopted. Bring all data to ${nameOf(set)}-0, and scale it to 1.`;
-  if (volumes.length !== 1)
+  }
+  if (volumes.length !== 1) {
     return `It has ${volumes.length} volumeClaimTemplates. Put all data on the volume of a single one.`;
-  if (set.spec?.persistentVolumeClaimRetentionPolicy?.whenDeleted === "Delete")
+  }
+  if (set.spec?.persistentVolumeClaimRetentionPolicy?.whenDeleted === "Delete") {
     return "Its volume would be deleted with it. Set persistentVolumeClaimRetentionPolicy.whenDeleted to Retain.";
+  }
   const revision = pod?.metadata?.labels?.["controller-revision-hash"];
-  if (!claim || pod?.status?.phase !== "Running" || revision !== set.status?.updateRevision)
+  if (!claim || pod?.status?.phase !== "Running" || revision !== set.status?.updateRevision) {
     return `The pod ${nameOf(set)}-0 doesn't run with its current template. Complete the rollout.`;
-  if (claim.metadata?.ownerReferences?.length || claim.metadata?.deletionTimestamp)
+  }
+  if (claim.metadata?.ownerReferences?.length || claim.metadata?.deletionTimestamp) {
     return `The claim ${nameOf(claim)} has an owner or is being deleted, so its volume may go with the pod.`;
-  if (leftovers.length > 0)
+  }
+  if (leftovers.length > 0) {
     return `The volumes of earlier pods still exist, and their old data could become primary. Save what you need, and delete the claims ${leftovers.join(", ")}.`;
+  }
   const labels = set.spec?.template.metadata?.labels ?? {};
-  for (const service of services)
-    for (const key of Object.keys(service.spec?.selector ?? {}))
-      if (!(key in labels))
+  for (const service of services) {
+    for (const key of Object.keys(service.spec?.selector ?? {})) {
+      if (!(key in labels)) {
         return `The Service ${nameOf(service)} selects by ${key}, which would not follow a failover. Select by labels of the template.`;
+      }
+    }
+  }
   return undefined;
 }
 
@@ -54,17 +64,21 @@ export function adoptedSpec(workload: Workload, container: string | undefined): 
   const mountsOf = (of?: k8s.V1Container) => of?.volumeMounts?.filter((it) => it.name === volume);
   const users = spec.containers.filter((each) => mountsOf(each)?.length);
   const [master, other] = users.filter(({ name }) => name === (container ?? name));
-  if (master === undefined || other !== undefined)
+  if (master === undefined || other !== undefined) {
     throw refused(`Name the master with --container. It must mount the volume ${volume}.`);
+  }
   const [mount, second] = mountsOf(master) ?? [];
-  if (second ?? mount?.subPath ?? mount?.subPathExpr)
+  if (second ?? mount?.subPath ?? mount?.subPathExpr) {
     throw refused(`The master must mount the whole volume ${volume}, once and without subPath.`);
+  }
   // A container need not list its ports, but a Service of the operator has only those.
   const listed = spec.containers.flatMap(({ ports = [] }) => ports.map((it) => it.containerPort));
   const targets = services.flatMap((each) => each.spec?.ports?.filter(isTcp).map(targetOf) ?? []);
-  for (const containerPort of new Set(targets))
-    if (typeof containerPort === "number" && !listed.includes(containerPort))
+  for (const containerPort of new Set(targets)) {
+    if (typeof containerPort === "number" && !listed.includes(containerPort)) {
       (master.ports ??= []).push({ containerPort });
+    }
+  }
   const health = healthOf(master);
   if (health === undefined) throw refused(`List the ports of the container ${master.name}.`);
   const { serviceAccount: _old, serviceAccountName: account = "default", ...withGrace } = spec;
@@ -73,8 +87,9 @@ export function adoptedSpec(workload: Workload, container: string | undefined): 
   const { securityContext, imagePullSecrets, containers, volumes } = pod?.spec ?? {};
   const running = containers?.find(({ name }) => name === master.name);
   if (running?.securityContext) master.securityContext = running.securityContext;
-  if (account !== "default" && volumes?.some(({ name }) => name.startsWith("kube-api-access-")))
+  if (account !== "default" && volumes?.some(({ name }) => name.startsWith("kube-api-access-"))) {
     rest.automountServiceAccountToken = true;
+  }
   const { storageClassName, accessModes, resources } = claim?.spec ?? {};
   return {
     masterContainer: master.name,

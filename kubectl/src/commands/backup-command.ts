@@ -19,22 +19,28 @@ import { findCluster } from "../find-cluster.ts";
 import { ApiError, type KubeApi } from "../kube-api.ts";
 import { TimeLimit } from "../time-limit.ts";
 
-// Only the Jobs' pods have the backups' Secret, so each of these commands starts a Job.
+// Each of these commands starts a Job, because only the Jobs' pods have the backup store's Secret.
 
 const POLL_MS = 1000;
 const PROGRESS_EVERY_MS = 10_000;
 /** How long to wait for the operator to apply a new spec. */
 const APPLY_MS_MAX = 20_000;
-/** For a Job that only lists or deletes. */
+/** How long Kubernetes keeps a finished Job that only lists, deletes or restores backups. */
 const KEPT_SECONDS = 600;
 
+/** The options of the `backup` commands. `timeout` is in seconds. */
 export interface BackupOptions {
   readonly name?: string;
   readonly verify?: boolean;
   readonly timeout: number;
 }
 
-/** `words` follow `metamaster backup`. */
+/**
+ * Runs `metamaster backup` with the arguments `words` in a new Job, waits for the Job and prints
+ * its output. Only the Job of `create` counts for the cluster's status, and `create` is refused if
+ * the resource may be a copy (see `refuseCopy`). Returns the exit code 0, or throws if the Job
+ * fails or times out.
+ */
 export async function backupCommand(
   context: CommandContext,
   cluster: string,
@@ -42,20 +48,26 @@ export async function backupCommand(
   options: BackupOptions,
 ): Promise<number> {
   const api = await context.api();
-  const job = jobOf(await cronJobOf(context, cluster, "backup"));
+  const job = jobManifestFrom(await fetchCurrentCronJob(context, cluster, "backup"));
   const args = [...words, ...flagsOf(options)];
   const [container] = job.spec?.template.spec?.containers ?? [];
-  if (container !== undefined)
-    container.args = ["backup", ...args, `--output=${context.isJson ? "json" : "text"}`];
-  if (args[0] !== "create") makeNoRun(job);
+  if (container !== undefined) {
+    container.args = ["backup", ...args, context.outputFlag];
+  }
+  if (args[0] !== "create") excludeFromStatus(job);
   else await refuseCopy(context, cluster);
   if (options.name !== undefined) job.metadata.annotations[BACKUP_NAME_ANNOTATION] = options.name;
+
   const { pod } = await runJob(context, { kind: "backup", job }, options.timeout);
-  show(context, await logOf(api, pod, SIDECAR_CONTAINER));
+  printJobLog(context, await fetchLog(api, pod, SIDECAR_CONTAINER));
   return exitCodes.ok;
 }
 
-/** The operator has suspended the CronJob of a copy, because each run also expires backups. */
+/**
+ * Fetches the resource, and throws if it has neither a primary nor an active backup schedule. It
+ * may then be a copy of another resource that uses the same backup store. The operator suspends the
+ * CronJob of such a copy, because each run also deletes expired backups.
+ */
 async function refuseCopy(context: CommandContext, name: string): Promise<void> {
   const { status } = await findCluster(await context.api(), name);
   if ((status?.backup?.since ?? status?.primary) !== undefined) return;
@@ -65,31 +77,44 @@ async function refuseCopy(context: CommandContext, name: string): Promise<void> 
   );
 }
 
-/** Neither the status nor the CronJob's history has this Job. */
-function makeNoRun(job: ReturnType<typeof jobOf>): void {
+/**
+ * Changes the manifest `job` so that it counts neither for the cluster's status nor for the
+ * CronJob's history. Kubernetes deletes such a Job ten minutes after it has finished.
+ */
+function excludeFromStatus(job: ReturnType<typeof jobManifestFrom>): void {
   delete job.metadata.labels[RUN_LABEL];
   for (const owner of job.metadata.ownerReferences) owner.controller = false;
   Object.assign(job.spec ?? {}, { ttlSecondsAfterFinished: KEPT_SECONDS });
 }
 
-/** The log also has the progress, which was on stderr. */
-function show({ terminal, isJson }: CommandContext, log: string): void {
+/**
+ * Prints a Job's log to stdout. With `--output json` it prints only the JSON result, because the
+ * log also contains the progress lines from stderr. A log without such a result is printed whole.
+ */
+function printJobLog({ terminal, isJson }: CommandContext, log: string): void {
   terminal.out(isJson ? (/^\{$[^]*^\}\n/m.exec(log)?.[0] ?? log) : log);
 }
 
-/** Shows the plan of a restore in place to a backup. */
+/**
+ * Runs a Job that plans a restore in place to a backup, prints the plan, and returns the exit code 0.
+ * It restores nothing.
+ */
 export async function planInJob(
   context: CommandContext,
   cluster: string,
   backup: string,
   timeout: number,
 ): Promise<number> {
-  const words = [`--backup=${backup}`, `--output=${context.isJson ? "json" : "text"}`];
-  show(context, await restoreInJob(context, cluster, words, timeout));
+  const words = [`--backup=${backup}`, context.outputFlag];
+  printJobLog(context, await restoreInJob(context, cluster, words, timeout));
   return exitCodes.ok;
 }
 
-/** Copies a backup into the cluster's bucket (docs/decisions/0067). Returns the key of the copy. */
+/**
+ * Runs a Job that copies a backup into the cluster's bucket, so that the members can restore it
+ * (docs/decisions/0067). Returns the key of the copy, or throws if the Job fails or its log lacks
+ * the key.
+ */
 export async function stageInJob(
   context: CommandContext,
   cluster: string,
@@ -106,6 +131,10 @@ export async function stageInJob(
   );
 }
 
+/**
+ * Runs `metamaster restore --in-place --stage` with the arguments `words` in a new Job, waits for
+ * the Job and returns its log. Throws if the Job fails or times out.
+ */
 async function restoreInJob(
   context: CommandContext,
   cluster: string,
@@ -113,16 +142,17 @@ async function restoreInJob(
   timeout: number,
 ): Promise<string> {
   const api = await context.api();
-  const job = jobOf(await cronJobOf(context, cluster, "backup"));
+  const job = jobManifestFrom(await fetchCurrentCronJob(context, cluster, "backup"));
   const [container] = job.spec?.template.spec?.containers ?? [];
   if (container !== undefined) container.args = ["restore", "--in-place", "--stage", ...words];
-  makeNoRun(job);
-  // A copy may take longer than a backup, which continues an earlier one.
+  excludeFromStatus(job);
+  // Copying a whole backup may take longer than making one, which builds on an earlier backup.
   delete job.spec?.activeDeadlineSeconds;
   const { pod } = await runJob(context, { kind: "backup", job, waitsForProgress: true }, timeout);
-  return await logOf(api, pod, SIDECAR_CONTAINER);
+  return await fetchLog(api, pod, SIDECAR_CONTAINER);
 }
 
+/** Returns the flags `--name` and `--verify` for `metamaster backup`, as far as they are set. */
 function flagsOf({ name, verify }: BackupOptions): string[] {
   return [
     ...(name === undefined ? [] : [`--name=${name}`]),
@@ -130,54 +160,72 @@ function flagsOf({ name, verify }: BackupOptions): string[] {
   ];
 }
 
+/**
+ * Runs a drill in a new Job, waits for it, and prints the last lines of the restore and of the
+ * check. Returns the exit code 0, or throws if the drill fails or times out.
+ */
 export async function drillCommand(
   context: CommandContext,
   cluster: string,
   { timeout }: { readonly timeout: number },
 ): Promise<number> {
   const api = await context.api();
-  const job = jobOf(await cronJobOf(context, cluster, "drill"));
-  // Unlike that of `metamaster drill`, this master has a network.
+  const job = jobManifestFrom(await fetchCurrentCronJob(context, cluster, "drill"));
+  // Warn because this master has network access, unlike the master of `metamaster drill`.
   context.warnOfGoingBack();
   const startSeconds = (await findCluster(api, cluster)).status?.masterStart?.lastSeconds;
   const { name, pod } = await runJob(context, { kind: "drill", job, startSeconds }, timeout);
-  const restore = await logOf(api, pod, SIDECAR_CONTAINER, 20);
-  const check = await logOf(api, pod, CHECK_CONTAINER, 20);
-  context.result(
+
+  const restore = await fetchLog(api, pod, SIDECAR_CONTAINER, 20);
+  const check = await fetchLog(api, pod, CHECK_CONTAINER, 20);
+  context.printResult(
     { job: name, restore, check },
     () => `${restore}${check}The drill succeeded: the check passed on the newest backup.`,
   );
   return exitCodes.ok;
 }
 
-/** Waits for the operator, because a Job with the previous settings would mislead. */
-async function cronJobOf(context: CommandContext, name: string, kind: RunKind): Promise<V1CronJob> {
+/**
+ * Fetches the cluster's CronJob for backups or drills. It first waits up to 20 s for the operator
+ * to apply the current spec, because a Job with the previous settings would mislead. Throws after
+ * that time, or if the settings are missing or invalid.
+ */
+async function fetchCurrentCronJob(
+  context: CommandContext,
+  name: string,
+  kind: RunKind,
+): Promise<V1CronJob> {
   const { clock } = context;
   const api = await context.api();
   const endMs = clock.monotonicMs() + APPLY_MS_MAX;
   for (;;) {
     const cluster = await findCluster(api, name);
     const { metadata, status } = cluster;
-    if (runOf(cluster, kind) === undefined)
+    if (runOf(cluster, kind) === undefined) {
+      const field = kind === "drill" ? "spec.backup.drill" : "spec.backup";
       throw new Failure(
         `The cluster ${name} has no ${kind}s.`,
-        `Set spec.backup${kind === "drill" ? ".drill" : ""}, as docs/operations/backups.md shows.`,
+        `Set ${field}, as docs/operations/backups.md shows.`,
       );
+    }
     if (status?.observedGeneration === metadata.generation) {
       if (status?.[kind]?.state === "Invalid") throw new Failure(status[kind].message ?? "");
       return await api.get(`${batchPath(api)}/cronjobs/${runName(cluster, kind)}`);
     }
-    if (clock.monotonicMs() > endMs)
+    if (clock.monotonicMs() > endMs) {
       throw new Failure(
         `The operator has not applied the spec of ${name}.`,
-        `Check that it runs. For a ${kind} with the previous settings: kubectl ${api.flags} create job ${kind}-now --from=cronjob/${runName(cluster, kind)}`,
+        `Check that the operator is running. For a ${kind} with the previous settings: kubectl ${api.flags} create job ${kind}-now --from=cronjob/${runName(cluster, kind)}`,
       );
+    }
     await clock.sleep(POLL_MS);
   }
 }
 
-/** Like `kubectl create job --from`. */
-function jobOf({ metadata, spec }: V1CronJob) {
+/**
+ * Builds a Job's manifest from a CronJob, like `kubectl create job --from`, but creates nothing.
+ */
+function jobManifestFrom({ metadata, spec }: V1CronJob) {
   const { name = "", uid = "" } = metadata ?? {};
   const template = spec?.jobTemplate;
   return {
@@ -199,12 +247,18 @@ function jobOf({ metadata, spec }: V1CronJob) {
 interface JobRequest {
   readonly kind: RunKind;
   readonly job: object;
+  /** For a drill: how long the master's last start in the cluster took. */
   readonly startSeconds?: number | undefined;
-  /** The time limit stands still while the output changes. */
+  /** If true, the timeout pauses as long as the Job's output keeps changing. */
   readonly waitsForProgress?: boolean;
 }
 
-/** Resolves only if the Job has succeeded. */
+/**
+ * Creates a Job and waits until it has succeeded, printing its progress to stderr. Returns its name
+ * and its pod, if that still exists. Throws if the Job fails, if a drill's master has crashed, or
+ * after `timeout` seconds, in which case the Job keeps running. The timeout pauses while a drill's
+ * master is starting (see also `waitsForProgress`).
+ */
 async function runJob(
   context: CommandContext,
   request: JobRequest,
@@ -213,17 +267,18 @@ async function runJob(
   const { clock } = context;
   const api = await context.api();
   const name = nameOf(await api.create<V1Job>(`${batchPath(api)}/jobs`, request.job));
-  context.note(`Started the Job ${name}.`);
+  context.printNote(`Started the Job ${name}.`);
+
   const limit = new TimeLimit(clock, timeout);
-  let [shown, shownMs] = ["", clock.monotonicMs()];
+  let shown = "";
+  let shownMs = clock.monotonicMs();
   let problem: string | undefined;
   while (limit.remainingMs > 0) {
     const job = await api.get<V1Job>(`${batchPath(api)}/jobs/${name}`);
     const end = endOf(job);
     if (end !== undefined) {
-      const pod = await podOf(api, job);
-      const master = job.spec?.template.spec?.initContainers?.at(-1)?.name;
-      const crash = request.kind === "drill" ? crashOf(master, pod) : undefined;
+      const pod = await fetchNewestPod(api, job);
+      const crash = request.kind === "drill" ? crashOf(drillMasterName(job), pod) : undefined;
       const cause = end.hasSucceeded ? crash : failureOf(request.kind, end, pod, problem);
       if (cause === undefined) return { name, pod };
       throw new Failure(
@@ -231,68 +286,87 @@ async function runJob(
         pod && `See: kubectl ${api.flags} logs ${nameOf(pod)} --all-containers --ignore-errors`,
       );
     }
+
     if (clock.monotonicMs() - shownMs >= PROGRESS_EVERY_MS) {
-      const pod = await podOf(api, job);
+      const pod = await fetchNewestPod(api, job);
       problem =
         pod === undefined
           ? (problem ?? `The Job has no pod. See: kubectl ${api.flags} describe job ${name}`)
           : podProblem(pod, clock.wallMs(), request.startSeconds);
-      // The deadline of the Job ends a start that never does.
-      const isStarting = problem === undefined && isProbed(pod);
-      const progress = problem ?? (await progressOf(api, pod));
+      // The timeout can pause during a start, because the Job's own deadline stops one that hangs.
+      const isStarting = problem === undefined && isAwaitingStartupProbe(pod);
+      const progress = problem ?? (await fetchProgressLine(api, pod));
       const advances =
         request.waitsForProgress === true && problem === undefined && progress !== shown;
-      limit.observe(isStarting || advances ? clock.monotonicMs() : undefined);
-      if (progress !== shown) context.note(progress);
-      [shown, shownMs] = [progress, clock.monotonicMs()];
+      limit.extendIfProgressing(isStarting || advances ? clock.monotonicMs() : undefined);
+      if (progress !== shown) context.printNote(progress);
+      shown = progress;
+      shownMs = clock.monotonicMs();
     }
     await clock.sleep(POLL_MS);
   }
+
   throw new Failure(
-    `The Job ${name} has not ended after ${timeout} s. ${problem ?? ""}`.trim(),
-    `It continues. To end it: kubectl ${api.flags} delete job ${name}`,
+    `The Job ${name} has not finished after ${timeout} s. ${problem ?? ""}`.trim(),
+    `The Job keeps running. To stop it: kubectl ${api.flags} delete job ${name}`,
   );
 }
 
-/** The master of a drill runs, and has not passed its startup probe yet. */
-function isProbed(pod: V1Pod | undefined): boolean {
+/** Returns the name of the master's container in a drill's Job: its last init container. */
+function drillMasterName(job: V1Job): string | undefined {
+  return job.spec?.template.spec?.initContainers?.at(-1)?.name;
+}
+
+/** Returns whether a drill's master is running, but has not passed its startup probe yet. */
+function isAwaitingStartupProbe(pod: V1Pod | undefined): boolean {
   const { initContainerStatuses = [] } = pod?.status ?? {};
   return initContainerStatuses.some(({ state, started }) => state?.running && started === false);
 }
 
-/** The last line of the container that started last. */
-async function progressOf(api: KubeApi, pod: V1Pod | undefined): Promise<string> {
+/**
+ * Fetches the last log line of a running container, and returns it with the container's name. It
+ * takes the last one that the pod's status lists, with init containers coming first. If no
+ * container runs, returns a message that says so.
+ */
+async function fetchProgressLine(api: KubeApi, pod: V1Pod | undefined): Promise<string> {
   const { initContainerStatuses = [], containerStatuses = [] } = pod?.status ?? {};
   const { name } =
     [...initContainerStatuses, ...containerStatuses].findLast(({ state }) => state?.running) ?? {};
   if (name === undefined) return "Waiting for a container to start.";
-  return `${name}: ${(await logOf(api, pod, name, 1)).trim() || "running"}`;
+  return `${name}: ${(await fetchLog(api, pod, name, 1)).trim() || "running"}`;
 }
 
-async function podOf(api: KubeApi, job: V1Job): Promise<V1Pod | undefined> {
+async function fetchNewestPod(api: KubeApi, job: V1Job): Promise<V1Pod | undefined> {
   const query = `labelSelector=${encodeURIComponent(podSelectorOf(job))}`;
   return newestPod(await api.list<V1Pod>(`${podsPath(api)}?${query}`));
 }
 
-/** A log that can't be read doesn't change the Job's result. */
-async function logOf(
+/**
+ * Fetches a container's log, or only its last `lines` lines. If the pod is gone or the API server
+ * refuses, returns an explanation instead of throwing, because that doesn't change the Job's
+ * result.
+ */
+async function fetchLog(
   api: KubeApi,
   pod: V1Pod | undefined,
   container: string,
   lines?: number,
 ): Promise<string> {
   if (pod === undefined) return "The Job's pod is gone, and its output with it.\n";
-  const query = `container=${container}${lines === undefined ? "" : `&tailLines=${lines}`}`;
+  const tail = lines === undefined ? "" : `&tailLines=${lines}`;
+  const query = `container=${container}${tail}`;
   return await api.text(`${podsPath(api)}/${nameOf(pod)}/log?${query}`).catch((error: unknown) => {
     if (!(error instanceof ApiError)) throw error;
     return `Can't read the output of ${nameOf(pod)}: ${error.message}\n`;
   });
 }
 
+/** Returns the API path below which the namespace's Jobs and CronJobs are. */
 function batchPath({ namespace }: KubeApi): string {
   return `/apis/batch/v1/namespaces/${namespace}`;
 }
 
+/** Returns the API path of the namespace's pods. */
 function podsPath({ namespace }: KubeApi): string {
   return `/api/v1/namespaces/${namespace}/pods`;
 }

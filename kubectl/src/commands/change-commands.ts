@@ -17,16 +17,22 @@ import type { KubeApi } from "../kube-api.ts";
 import { Observer } from "../observe.ts";
 import { TimeLimit } from "../time-limit.ts";
 
-/** Changes use the fields and annotations that you can also set with kubectl. */
+// `switchover` and `restart` only set fields and annotations that a user can also set with kubectl.
 
 const POLL_MS = 500;
 
+/** The options of `switchover`. `timeout` is in seconds. */
 export interface SwitchoverOptions {
   readonly to?: string;
   readonly timeout: number;
 }
 
-/** Requests a switchover in the spec, and waits for the operator to make it. */
+/**
+ * Sets `spec.switchover` to the member `to` or the best standby, waits for the operator to carry it
+ * out, and prints the result. Changes nothing if that member is already primary. Returns the exit
+ * code 0, or throws if the target is not a standby, or if the switchover fails or times out. After
+ * a timeout the request stays in the spec.
+ */
 export async function switchoverCommand(
   context: CommandContext,
   name: string,
@@ -38,67 +44,102 @@ export async function switchoverCommand(
   const before = cluster.status?.primary;
   const target = to ?? (await bestStandby(context, name));
   if (before === target) {
-    context.result({ primary: target, changed: false }, () => `${target} is already primary.`);
+    context.printResult({ primary: target, changed: false }, () => `${target} is already primary.`);
     return exitCodes.ok;
   }
   checkTarget(cluster, target);
+
   const sinceMs = clock.monotonicMs();
   const requestedAt = new Date(clock.wallMs()).toISOString();
   await api.patch(clusterPath(api.namespace, name), {
     spec: { switchover: { target, requestedAt } },
   });
-  context.note(
-    `Requested ${target} as primary${before === undefined ? "" : ` instead of ${before}`}.`,
+  const instead = before === undefined ? "" : ` instead of ${before}`;
+  context.printNote(`Requested ${target} as primary${instead}.`);
+
+  await waitForSwitchover(context, name, { target, requestedAt }, timeout);
+  const seconds = Math.round((clock.monotonicMs() - sinceMs) / 1000);
+  context.printResult(
+    { primary: target, changed: true },
+    () => `${target} is primary after ${seconds} s. ${evidenceText(cluster)}`,
   );
+  return exitCodes.ok;
+}
+
+/**
+ * Polls the resource until the operator reports that this switchover has succeeded, and prints the
+ * progress to stderr. Throws if it has failed, or after `timeout` seconds, not counting the time in
+ * which the master of the target or of the primary is starting.
+ */
+async function waitForSwitchover(
+  context: CommandContext,
+  name: string,
+  { target, requestedAt }: { readonly target: string; readonly requestedAt: string },
+  timeout: number,
+): Promise<void> {
+  const { clock } = context;
+  const api = await context.api();
   let shown = "";
   const limit = new TimeLimit(clock, timeout);
   while (limit.remainingMs > 0) {
     const { status } = await findCluster(api, name);
-    // The load of another standby delays nothing.
+    // A master that is loading on another standby doesn't delay the switchover.
     const isAwaited = [target, status?.primary].includes(status?.masterStart?.member);
     const masterStart = isAwaited ? status?.masterStart : undefined;
-    limit.observe(masterStart?.elapsedSeconds);
+    limit.extendIfProgressing(masterStart?.elapsedSeconds);
+
     if (status?.switchover?.requestedAt === requestedAt) {
       const { error } = status.switchover;
-      if (error !== undefined)
-        throw new Failure(error, `See: kubectl metamaster logs ${name} ${api.flags}`);
-      const seconds = Math.round((clock.monotonicMs() - sinceMs) / 1000);
-      context.result(
-        { primary: target, changed: true },
-        () => `${target} is primary after ${seconds} s. ${evidenceText(cluster)}`,
-      );
-      return exitCodes.ok;
+      if (error === undefined) return;
+      throw new Failure(error, `See: kubectl metamaster logs ${name} ${api.flags}`);
     }
+
     const progress =
       (masterStart?.elapsedSeconds ?? 0) > 0
         ? `${startTexts(masterStart).join(". ")}.`
         : progressMessage(status);
-    if (progress !== undefined && progress !== shown) context.note((shown = progress));
+    if (progress !== undefined && progress !== shown) {
+      shown = progress;
+      context.printNote(progress);
+    }
     await clock.sleep(POLL_MS);
   }
+
+  const lastProgress = shown === "" ? "The operator has not reacted." : shown;
   throw new Failure(
-    `${target} is not primary after ${timeout} s.${shown === "" ? " The operator has not reacted." : ` ${shown}`}`,
+    `${target} is not primary after ${timeout} s. ${lastProgress}`,
     `The request stays in spec.switchover. To withdraw it: kubectl ${api.flags} patch mmc ${name} --type=merge -p '{"spec":{"switchover":null}}'`,
   );
 }
 
+/**
+ * Asks the members, and returns the name of the best switchover target. Throws if there is none.
+ */
 async function bestStandby(context: CommandContext, name: string): Promise<string> {
   const api = await context.api();
   const { members } = await new Observer(api, context.clock, name).observe();
   const best = bestTarget(members, Infinity);
   if (best !== undefined) return best.name;
   throw new Failure(
-    "No standby answers that it can take over.",
+    "No standby reports that it can take over.",
     `Name one with --to, or see: kubectl metamaster status ${name} ${api.flags}`,
   );
 }
 
+/**
+ * Returns a sentence on what is known about the new master after a switchover: that it passed its
+ * health check or, if it has none, only that its process runs.
+ */
 function evidenceText({ spec }: MetaMasterCluster): string {
   return hasHealthCheck(spec)
     ? "Its master has passed the health check."
     : "The process of its master runs; set spec.health to check that it serves.";
 }
 
+/**
+ * Returns the message of the condition Progressing. Returns undefined if nothing is in progress, or
+ * while there is no primary.
+ */
 function progressMessage(status: Status | undefined): string | undefined {
   const progressing = findCondition(status, "Progressing");
   // In the middle of a switchover there is no primary.
@@ -106,11 +147,15 @@ function progressMessage(status: Status | undefined): string | undefined {
   return progressing?.status === "True" && !isChanging ? progressing.message : undefined;
 }
 
-/** The operator makes the switchover, so its view of the members counts. */
+/**
+ * Throws unless the resource's status lists `target` as a standby. The operator's view of the
+ * members is what counts, because the operator performs the switchover.
+ */
 function checkTarget({ status }: MetaMasterCluster, target: string): void {
   const members = status?.members ?? [];
   const member = members.find(({ name }) => name === target);
   if (member?.role === "Standby") return;
+
   const standbys = members.filter(({ role }) => role === "Standby").map(({ name }) => name);
   throw new Failure(
     member === undefined
@@ -120,7 +165,11 @@ function checkTarget({ status }: MetaMasterCluster, target: string): void {
   );
 }
 
-/** Replaces all pods one by one, as after a change of their template. */
+/**
+ * Sets the annotation that makes the operator replace all pods one by one, as after a change of
+ * their template. With `update.policy: OnDelete` the user must still delete them. Prints what
+ * happens next, and returns the exit code 0 without waiting.
+ */
 export async function restartCommand(context: CommandContext, name: string): Promise<number> {
   const api = await context.api();
   const cluster = await findCluster(api, name);
@@ -128,10 +177,11 @@ export async function restartCommand(context: CommandContext, name: string): Pro
   await api.patch(clusterPath(api.namespace, name), {
     metadata: { annotations: { [RESTARTED_ANNOTATION]: restartedAt } },
   });
-  context.result({ restartedAt }, () => restartText(cluster, api));
+  context.printResult({ restartedAt }, () => restartText(cluster, api));
   return exitCodes.ok;
 }
 
+/** Returns the output of `restart`: how the pods will be replaced, and how to watch that. */
 function restartText({ metadata, spec }: MetaMasterCluster, { flags }: KubeApi): string {
   const how =
     spec.update.policy === "OnDelete"
@@ -140,7 +190,10 @@ function restartText({ metadata, spec }: MetaMasterCluster, { flags }: KubeApi):
   return `${how}\nFollow it with: kubectl metamaster status ${metadata.name} --watch ${flags}`;
 }
 
-/** Runs `metamaster checkpoint` on the primary. */
+/**
+ * Runs `metamaster checkpoint` in the primary's pod and prints its output. Returns the exit code 0,
+ * or throws if there is no primary or the command fails.
+ */
 export async function checkpointCommand(
   context: CommandContext,
   name: string,
@@ -149,14 +202,15 @@ export async function checkpointCommand(
   const api = await context.api();
   const { members } = await new Observer(api, context.clock, name).observe();
   const primary = presumedPrimary(members)?.name;
-  if (primary === undefined)
+  if (primary === undefined) {
     throw new Failure(
       "No member answers as primary, and only the primary can write a checkpoint.",
       `See: kubectl metamaster status ${name} ${api.flags}`,
     );
-  context.note(`Writing a checkpoint on ${primary}.`);
-  const format = context.isJson ? "json" : "text";
-  const command = ["metamaster", "checkpoint", `--timeout=${timeout}s`, `--output=${format}`];
+  }
+
+  context.printNote(`Writing a checkpoint on ${primary}.`);
+  const command = ["metamaster", "checkpoint", `--timeout=${timeout}s`, context.outputFlag];
   const output = await api.kubectl(["exec", primary, "-c", SIDECAR_CONTAINER, "--", ...command]);
   context.terminal.out(output);
   return exitCodes.ok;

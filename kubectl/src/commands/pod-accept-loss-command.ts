@@ -1,7 +1,10 @@
 import { withWarning } from "../../../api/src/going-back.ts";
 import type { Member } from "../../../operator/src/members/member.ts";
 import { dryRunText, lossText, acceptedText } from "../../../sidecar/src/tools/cli/loss-plan.ts";
-import type { Accepted, AcceptLossOptions } from "../../../sidecar/src/tools/cli/loss-plan.ts";
+import type {
+  AcceptLossResult,
+  AcceptLossOptions,
+} from "../../../sidecar/src/tools/cli/loss-plan.ts";
 import type { LossPlan } from "../../../sidecar/src/member/standby/accept-loss.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes, healthCodes } from "../exit-codes.ts";
@@ -12,7 +15,14 @@ import { answerFromPod, failureOf } from "../pod-answer.ts";
 
 const COMMAND = ["accept-loss"];
 
-/** Runs `metamaster accept-loss` in the pod of a standby that waits. */
+/**
+ * Runs `metamaster accept-loss` in the pod of a standby that waits for the tails of lost members.
+ * Without `yes` it only prints the plan. With `yes` it gives up the writes in those tails, so that
+ * a standby can take over.
+ *
+ * Returns the exit code 0, or 4 if the loss was accepted but no member took over. Throws if a lost
+ * member is back, or if the command fails or its outcome is unknown.
+ */
 export async function acceptLossCommand(
   context: CommandContext,
   name: string,
@@ -20,21 +30,23 @@ export async function acceptLossCommand(
 ): Promise<number> {
   const api = await context.api();
   const seen = await new Observer(api, context.clock, name).observe();
-  // Any other member explains why it doesn't wait.
+  // If no standby waits, ask any other member, whose error explains why.
   const pod = waitingPod(seen.members) ?? readerPod(seen);
   const planned = await answerFromPod<LossPlan>(context, pod, COMMAND);
   const plan = planned.result;
   if (plan === undefined) throw failureOf(planned);
   checkStillGone(seen.members, plan);
+
   if (yes !== true) {
     const command = `kubectl metamaster accept-loss ${name} ${api.flags}`;
-    context.result(withWarning(plan), () => dryRunText(command, plan));
+    context.printResult(withWarning(plan), () => dryRunText(command, plan));
     return exitCodes.ok;
   }
-  if (!context.isJson) context.note(lossText(plan));
+
+  if (!context.isJson) context.printNote(lossText(plan));
   context.warnOfGoingBack();
   const options = [`--slot=${slot ?? plan.slot}`, "--yes", `--timeout=${timeout}s`];
-  const answer = await answerFromPod<Accepted>(context, pod, [...COMMAND, ...options]);
+  const answer = await answerFromPod<AcceptLossResult>(context, pod, [...COMMAND, ...options]);
   const { result, error, lastLine } = answer;
   if (result === undefined && error !== undefined) throw failureOf(answer);
   if (result === undefined) {
@@ -43,26 +55,33 @@ export async function acceptLossCommand(
       "Check the status. If the cluster still waits, run the command again.",
     );
   }
-  context.result(result, () => acceptedText(result));
+
+  context.printResult(result, () => acceptedText(result));
   return result.primary === undefined ? healthCodes.Down : exitCodes.ok;
 }
 
-function waits({ report }: Member): boolean {
+/** Returns whether the member reports that it can't take over without a lost member's tail. */
+function isWaitingForTails({ report }: Member): boolean {
   return report?.successor?.waitsFor !== undefined;
 }
 
+/** Returns the name of the most up-to-date member that waits for a lost member's tail, if any. */
 export function waitingPod(members: readonly Member[]): string | undefined {
-  return members.filter(waits).toSorted((a, b) => b.slot - a.slot)[0]?.name;
+  return members.filter(isWaitingForTails).toSorted((a, b) => b.slot - a.slot)[0]?.name;
 }
 
-/** A standby can't see that an owner of a tail has restarted, and waits for its lease. */
+/**
+ * Throws if a member whose tail the plan would give up answers again, unless it has halted or is
+ * itself waiting for a tail. The plugin checks this because a standby can't see that such a member
+ * has restarted and is waiting for its lease.
+ */
 export function checkStillGone(members: readonly Member[], plan: Pick<LossPlan, "waitsFor">): void {
   const back = members.find(
     (each) =>
       plan.waitsFor.includes(each.name) &&
       each.report !== undefined &&
       each.role !== "Halted" &&
-      !waits(each),
+      !isWaitingForTails(each),
   );
   if (back === undefined) return;
   throw new Failure(

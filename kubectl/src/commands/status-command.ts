@@ -9,6 +9,11 @@ const REFRESH_MS = 2000;
 /** Moves to the top left corner and clears the screen. */
 const CLEAR = "\u001B[H\u001B[J";
 
+/**
+ * Prints the cluster's status, and returns the exit code for its health. With `watch` it prints the
+ * status every 2 s, and never returns. It then shows errors and tries again, except with JSON
+ * output, where it throws them.
+ */
 export async function statusCommand(
   context: CommandContext,
   name: string | undefined,
@@ -19,9 +24,10 @@ export async function statusCommand(
   const observer = new Observer(api, clock, name);
   if (!watch) {
     const view = statusView(await observer.observe());
-    context.result(view, () => textOf(view));
+    context.printResult(view, () => textOf(view));
     return healthCodes[view.health];
   }
+
   for (;;) {
     try {
       const view = statusView(await observer.observe());
@@ -34,12 +40,16 @@ export async function statusCommand(
     await clock.sleep(REFRESH_MS);
   }
 
+  /** Formats the status for the terminal's current width. */
   function textOf(view: ReturnType<typeof statusView>): string {
     const { paint } = context;
     const { flags } = api;
     return statusText(view, { nowMs: clock.wallMs(), columns: terminal.columns(), paint, flags });
   }
 
+  /**
+   * Prints one update of `--watch`. On a terminal it clears the screen first, and adds a footer.
+   */
   function show(text: string): void {
     const time = new Date(clock.wallMs()).toLocaleTimeString("sv-SE");
     const footer = context.paint("dim", `${time}, every ${REFRESH_MS / 1000} s. Ctrl-C ends it.`);

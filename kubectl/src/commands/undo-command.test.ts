@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { untilDecided } from "./undo-command.ts";
+import { retryUntilDecided } from "./undo-command.ts";
 
 const done = { at: 12, replaced: 11, epoch: 3 };
 
@@ -11,7 +11,7 @@ function decide(text: string): Promise<unknown> {
     if (code === "done") return { result: done };
     return code === "cut" ? {} : { error: { code, message: "m", hint: "h", details: done } };
   };
-  return untilDecided(attempt, async () => words.length > 0);
+  return retryUntilDecided(attempt, async () => words.length > 0);
 }
 
 test.each(["done", "NotPrimary done", "cut UndoRepeated", "cut UndoRefused NotPrimary done"])(

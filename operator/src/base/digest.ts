@@ -1,12 +1,15 @@
 import { createHash } from "node:crypto";
 import { isObject } from "../../../sidecar/src/base/text/json.ts";
 
-/** A short digest of a value that JSON can express. */
+/** Returns the first 16 hex digits of the SHA-256 of a value's JSON. The order of keys matters. */
 export function digestOf(value: unknown): string {
   return createHash("sha256").update(JSON.stringify(value)).digest("hex").slice(0, 16);
 }
 
-/** The same value with sorted keys and without undefined ones, for comparisons. */
+/**
+ * Returns a deep copy with sorted keys and without undefined fields, so that equal values have the
+ * same JSON.
+ */
 export function canonical(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(canonical);
   if (!isObject(value)) return value;

@@ -22,15 +22,17 @@ export type Manifest<T extends KubernetesObject = KubernetesObject> = T & {
   readonly metadata: V1ObjectMeta & { readonly name: string };
 };
 
+/** Returns the object's name, or "" if it has none. */
 export function nameOf({ metadata }: KubeObject): string {
   return metadata?.name ?? "";
 }
 
-/** `namespace/name` */
+/** Returns the key `namespace/name` of an object. A cluster-scoped object has the key `/name`. */
 export function keyOf(object: KubeObject): string {
   return `${object.metadata?.namespace ?? ""}/${nameOf(object)}`;
 }
 
+/** Whether the pod's condition of the type `by` is True. */
 export function isPodReady({ status }: V1Pod, by: "Ready" | "ContainersReady" = "Ready"): boolean {
   return status?.conditions?.find(({ type }) => type === by)?.status === "True";
 }

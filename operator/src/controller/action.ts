@@ -14,23 +14,24 @@ export type Action =
       readonly type: "Wait";
       readonly reason: ProgressReason;
       readonly message: string;
-      /** The ordinal of a member whose failure the message reports. */
+      /** The ordinal of the member whose failure this message already reports. */
       readonly explains?: number;
-      /** A pod is about to be deleted for the canary. */
+      /** True if a pod is about to be deleted so that it comes back as the canary. */
       readonly forCanary?: boolean;
     }
   | { readonly type: "Switchover"; readonly target: string; readonly message: string }
   | {
       readonly type: "DeletePod";
       readonly pod: string;
+      /** True if the pod's PersistentVolumeClaim is deleted too. */
       readonly withVolume?: boolean;
-      /** In place of the pod's own grace period. 0: without waiting for its kubelet. */
+      /** Overrides the pod's grace period. With 0, the deletion doesn't wait for the kubelet. */
       readonly graceSeconds?: number | undefined;
-      /** The pod comes back with the unproven template. */
+      /** True if the pod must come back as the canary, with the unproven template. */
       readonly forCanary?: boolean;
       readonly message: string;
     }
-  /** Sets the annotation of an outdated volume, with which a member is no successor. */
+  /** Annotates a pod whose volume is outdated, so that its member stops being the successor. */
   | { readonly type: "MarkVolume"; readonly pod: string; readonly message: string }
   /** Sets or removes the annotation that makes a pod a canary. */
   | {
@@ -41,6 +42,7 @@ export type Action =
     }
   | { readonly type: "SetReplicas"; readonly replicas: number; readonly message: string };
 
+/** The action of a step that has nothing to do. */
 export const nothing: Action = { type: "Nothing" };
 
 /** Builds the action that changes nothing, and says in the status what the operator waits for. */

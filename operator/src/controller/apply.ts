@@ -11,7 +11,10 @@ export interface ApplyDeps {
   readonly logger: Logger;
 }
 
-/** Creates or updates all objects of a cluster. Returns whether any of them changed. */
+/**
+ * Creates or updates the Kubernetes objects of a cluster, in the given order. Returns whether any
+ * of them changed. Throws a `RejectedError` if the API server rejects one.
+ */
 export async function applyObjects(
   manifests: readonly Manifest[],
   { store, writer, logger }: ApplyDeps,
@@ -22,6 +25,7 @@ export async function applyObjects(
     const current = manifest.kind === "StatefulSet" ? store.current(manifest) : undefined;
     if (current !== undefined) await writer.dryRun(manifest, current);
   }
+
   let changed = false;
   for (const manifest of manifests) {
     if (!(await writer.apply(manifest, store.current(manifest)))) continue;

@@ -9,14 +9,15 @@ import type { ResizeState } from "./volumes.ts";
 export interface ClusterState {
   readonly cluster: MetaMasterCluster;
   readonly members: readonly Member[];
-  /** `<name>-primary`; undefined: it doesn't exist. */
+  /** The Service `<name>-primary`, or undefined if it doesn't exist. */
   readonly service: V1Service | undefined;
-  /** All with the cluster's label. */
+  /** All EndpointSlices with the cluster's label. */
   readonly slices: readonly V1EndpointSlice[];
   /** The zones of all nodes, if they can be read. */
   readonly nodeZones?: () => readonly (string | undefined)[];
-  /** The node from which the members were asked, if it is known. */
+  /** The node of the operator's pod, from which the members were queried, if it is known. */
   readonly operatorNode?: string | undefined;
+  /** The step that the operator takes or waits for. */
   readonly action: Action;
   /** The number of members that should run. While the spec can't be applied, the previous one. */
   readonly replicas: number;
@@ -31,18 +32,19 @@ export interface ClusterState {
   readonly outdatedSidecar?: string | undefined;
   /** Why the switchover of the spec has failed. */
   readonly switchoverError?: string | undefined;
+  /** The switchovers that the operator has tried, so that it doesn't repeat a failed one. */
   readonly attempts?: Status["switchoverAttempts"];
-  /** A move of the primary that starts once the status has it. */
+  /** A proposed move of the primary to a better place. It starts once the status records it. */
   readonly rebalance?: Rebalance | undefined;
-  /** A replacement of a stalled primary that starts once the status has it. */
+  /** A proposed replacement of a stalled primary. It starts once the status records it. */
   readonly replacement?: Status["replacement"];
-  /** Undefined: the spec is not applied, so the status keeps what it has. */
+  /** The rollout's new status. Undefined if the spec wasn't applied, which keeps the old status. */
   readonly rollout?: { readonly status: RolloutStatus | undefined };
   /** Why the Service doesn't have the ports of the spec. */
   readonly portProblem?: string | undefined;
-  /** Why a Service of the user fails its clients. */
+  /** Why a Service that the user has created doesn't work for its clients. */
   readonly serviceProblem?: string | undefined;
-  /** Undefined: the status keeps what it has. */
+  /** The new status of backups, drills and initialization. Undefined keeps the old status. */
   readonly runs?: Pick<Status, RunKind | "founding">;
   /** What the deletion of the cluster waits for. */
   readonly deletion?: string;

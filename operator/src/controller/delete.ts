@@ -21,11 +21,14 @@ export interface DeletionDeps {
 
 /**
  * Takes the next step in the deletion of a cluster. Returns what it waits for, or undefined when it
- * is done.
+ * is done. If the cluster is deleted with `--cascade=orphan`, it deletes nothing and is done at
+ * once.
  *
- * The members stop first, so that their last writes reach the bucket. The operator then deletes
- * what has no owner, and Kubernetes deletes the rest with the cluster. The bucket is never
- * touched.
+ * It deletes the StatefulSet first, so that the members stop and their last writes reach the
+ * bucket. With `deletionPolicy: Delete` it then deletes the volumes, but keeps those that may have
+ * the only copy of some writes, with a warning event. Last come the Lease and the
+ * ClusterRoleBinding, which have no owner. Kubernetes deletes the rest with the cluster. The bucket
+ * is never touched.
  */
 export async function continueDeletion(
   cluster: MetaMasterCluster,
@@ -34,15 +37,20 @@ export async function continueDeletion(
   const { name } = cluster.metadata;
   const namespace = namespaceOf(cluster);
   const set = store.get("StatefulSet", name, namespace);
-  // `--cascade=orphan`. Kubernetes removes the owner references, and then its finalizer.
+  // With `--cascade=orphan`, everything must stay. Kubernetes first removes the owner references,
+  // and then its finalizer `orphan`, so either sign counts.
   const isReleased = set !== undefined && (set.metadata?.ownerReferences ?? []).length === 0;
   if (isReleased || cluster.metadata.finalizers?.includes("orphan") === true) return undefined;
+
   if (set !== undefined && !isDeleting(set)) await writer.delete(set);
-  // For a moment they have no StatefulSet, while it is created again for new volumes.
+  // While the StatefulSet is recreated for new volumes, the pods have no owner for a moment.
   for (const pod of store.listOf("Pod", cluster)) if (isOrphan(pod)) await writer.delete(pod);
-  if (set !== undefined || store.listOf("Pod", cluster).length > 0)
+  if (set !== undefined || store.listOf("Pod", cluster).length > 0) {
     return "Waiting for the members to stop.";
-  // Not the StatefulSet's retention policy: it is out of date while a spec can't be applied.
+  }
+
+  // The operator deletes the volumes itself, because a retention policy on the StatefulSet would be
+  // out of date while the spec can't be applied.
   if (cluster.spec.deletionPolicy === "Delete") {
     const all = store.listOf("PersistentVolumeClaim", cluster);
     const claims = all.filter(
@@ -50,11 +58,12 @@ export async function continueDeletion(
     );
     const kept = all.filter((each) => !claims.includes(each)).map(nameOf);
     if (kept.length > 0) {
-      const message = `Volumes stay that have the only copy of quarantined data. If you don't need that, run: kubectl delete pvc ${kept.join(" ")}`;
+      const message = `Some volumes are kept, because they have the only copy of quarantined data. If you don't need that data, run: kubectl delete pvc ${kept.join(" ")}`;
       await recorder.record(cluster, { type: "Warning", reason: "VolumesKept", message });
     }
+
     const staying = claims.filter((claim) => !isDeleting(claim));
-    if (staying.length > 0 && (await mayNameTails(cluster, lookup))) {
+    if (staying.length > 0 && (await mayHaveWritesOnlyInTails(cluster, lookup))) {
       const message = `The volumes stay, because the last primary has not stopped gracefully, and they may have the only copies of its last writes. If you don't need those, run: kubectl delete pvc -l ${CLUSTER_LABEL}=${name}`;
       await recorder.record(cluster, { type: "Warning", reason: "VolumesKept", message });
     } else if (claims.length > 0) {
@@ -62,7 +71,9 @@ export async function continueDeletion(
       return "Waiting for the volumes to be deleted.";
     }
   }
-  // The Lease has no owner, and no member knows whether it is the last one.
+
+  // The operator must delete the Lease, because it has no owner, and no member knows whether it is
+  // the last one to stop.
   await writer.deleteLabeled({
     apiVersion: "coordination.k8s.io/v1",
     kind: "Lease",
@@ -74,10 +85,11 @@ export async function continueDeletion(
 }
 
 /**
- * Whether the log of a cluster without pods may still name tails. A primary frees the Lease only
- * after its release is in the log.
+ * Returns whether a cluster without pods may have durable writes that are only in the tail files on
+ * its volumes. It may read the Lease: a primary frees the Lease only after its release is in the
+ * log, so a remaining holder has not stopped gracefully.
  */
-async function mayNameTails(
+async function mayHaveWritesOnlyInTails(
   cluster: MetaMasterCluster,
   lookup: DeletionDeps["lookup"],
 ): Promise<boolean> {
@@ -93,6 +105,7 @@ function isDeleting({ metadata }: V1StatefulSet | V1PersistentVolumeClaim): bool
   return metadata?.deletionTimestamp !== undefined;
 }
 
+/** Returns whether this is a member's pod that has no owner and is not being deleted yet. */
 function isOrphan({ metadata = {} }: V1Pod): boolean {
   const { annotations, ownerReferences = [], deletionTimestamp } = metadata;
   const isMember = annotations?.[TEMPLATE_ANNOTATION] !== undefined;

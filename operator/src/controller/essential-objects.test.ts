@@ -17,8 +17,10 @@ function withPort(port: object, service: object = {}): MetaMasterCluster {
 
 const podOf = (cluster: MetaMasterCluster) =>
   podTemplate(cluster, { image: "i", restartedAt: undefined });
-const [before, port] = [withPort({ containerPort: 9500 }), { containerPort: 9600 }];
-const [oldPod, newPod] = [podOf(before), podOf(withPort(port))];
+const before = withPort({ containerPort: 9500 });
+const port = { containerPort: 9600 };
+const oldPod = podOf(before);
+const newPod = podOf(withPort(port));
 const current = primaryService(before, servedPorts(oldPod));
 const store = { listOf: () => [current] } as Pick<ObjectStore, "listOf">;
 

@@ -9,7 +9,7 @@ import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { primaryOf, unreachablePrimary, type Member } from "../members/member.ts";
 import { disruptionBudgets } from "../objects/disruption-budgets.ts";
-import { inheriting } from "../objects/live-metadata.ts";
+import { withInheritedMetadata } from "../objects/live-metadata.ts";
 import { offeredRevision, renderedAnnotation, storedRendering } from "../objects/rendering.ts";
 import { bypassError, proxyLabels, withoutBypass } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
@@ -28,14 +28,18 @@ export interface EssentialObjectsDeps {
 /** Applies the objects that a failover needs while the rest of the spec can't be applied. */
 export class EssentialObjects {
   readonly #deps: EssentialObjectsDeps;
-  /** By the kind and the name of the object. */
+  /** The backoff after a rejection, by the kind and name of the object. */
   readonly #backoffs = new Map<string, RetryBackoff>();
 
   constructor(deps: EssentialObjectsDeps) {
     this.#deps = deps;
   }
 
-  /** `specProblem`: this message has been reported already, so no event repeats it. */
+  /**
+   * Applies the disruption budgets and the primary's Service, and takes an unproven pod template
+   * out of the StatefulSet. A rejected object causes a warning event, unless the message equals
+   * `specProblem`, which has been reported already.
+   */
   async apply(
     cluster: MetaMasterCluster,
     members: readonly Member[],
@@ -46,6 +50,7 @@ export class EssentialObjects {
     const replicas = set?.spec?.replicas ?? 0;
     const withdrawn = set && withoutCanary(cluster, set);
     if (withdrawn !== undefined) await this.#applyOne(cluster, withdrawn, specProblem);
+
     const pods = members.map(({ pod }) => pod);
     const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
     // Without the budgets a drain would stop the primary at once.
@@ -53,12 +58,18 @@ export class EssentialObjects {
       cluster,
       replicas - strandedCount(members, claims),
       pods,
-    ))
+    )) {
       await this.#applyOne(cluster, budget, specProblem);
+    }
+
     const service = essentialService(cluster, members, this.#deps.store);
     if (service !== undefined) await this.#applyOne(cluster, service, specProblem);
   }
 
+  /**
+   * Applies one object, unless it is still in its backoff. A rejection doesn't throw. It starts the
+   * backoff, and is recorded as a warning event unless its message equals `specProblem`.
+   */
   async #applyOne(
     cluster: MetaMasterCluster,
     manifest: Manifest,
@@ -69,23 +80,26 @@ export class EssentialObjects {
     const backoff = this.#backoffs.get(key) ?? new RetryBackoff(clock);
     this.#backoffs.set(key, backoff);
     if (backoff.rejectionOf(key) !== undefined) return;
+
     try {
-      await writer.apply(inheriting(cluster, manifest), store.current(manifest));
+      await writer.apply(withInheritedMetadata(cluster, manifest), store.current(manifest));
       backoff.reset();
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
       const { message } = error;
-      backoff.rejected(key, message);
-      if (message !== specProblem)
+      backoff.recordRejection(key, message);
+      if (message !== specProblem) {
         await recorder.record(cluster, { type: "Warning", reason: "SpecNotApplied", message });
+      }
     }
   }
 }
 
 /**
- * Builds the primary's Service while the rest of the spec can't be applied. A new primary may have
- * other ports. Undefined: the Service stays as it is, because it selects the primary and the spec
- * would let clients bypass the sidecar.
+ * Builds the primary's Service while the rest of the spec can't be applied, because a new primary
+ * may have other ports. If the spec would let clients bypass the sidecar, the Service is built
+ * without that bypass. In that case it returns undefined, to leave the Service as it is, if there
+ * is no primary or the Service already selects it.
  */
 export function essentialService(
   cluster: MetaMasterCluster,
@@ -101,7 +115,10 @@ export function essentialService(
   return primaryService({ ...cluster, spec }, served);
 }
 
-/** The StatefulSet with the last good template, if it still has the one that it got for a canary. */
+/**
+ * Builds the StatefulSet with the last good pod template, if `set` still has the template that it
+ * got for a canary. Returns undefined otherwise, and with the update policy `OnDelete`.
+ */
 function withoutCanary(cluster: MetaMasterCluster, set: V1StatefulSet): Manifest | undefined {
   const stored = storedRendering(set);
   const isOffered = stored !== undefined && stored.revision !== offeredRevision(set);
@@ -116,7 +133,8 @@ function withoutCanary(cluster: MetaMasterCluster, set: V1StatefulSet): Manifest
 
 /**
  * Finds the ports that the Service should lead to now: those of the primary's pod. Without a
- * primary, the Service keeps its ports if a pod has them.
+ * primary, the Service keeps its ports if a pod has them. Otherwise it gets those of the first pod,
+ * or those of the spec if there is no pod.
  */
 export function currentPorts(
   cluster: MetaMasterCluster,
@@ -133,7 +151,7 @@ export function currentPorts(
   );
 }
 
-/** The value of `PROXIED_PORTS_LABEL` that the primary's Service selects now. */
+/** Returns the value of `PROXIED_PORTS_LABEL` that the primary's Service selects now. */
 function selectedPorts(
   cluster: MetaMasterCluster,
   store: Pick<ObjectStore, "listOf">,

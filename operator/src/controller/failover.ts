@@ -31,8 +31,9 @@ export function causeText({ cause }: Failover): string {
 }
 
 /**
- * The latest change of the primary that a member reports, or else the one that is already in the
- * status: a member that has restarted may only know an earlier one.
+ * Builds `status.lastFailover` from the latest change of primary that any member reports. If the
+ * previous status has a later change, it returns that, because a member that has restarted may know
+ * only an earlier one.
  */
 export function latestFailover(
   members: readonly Member[],
@@ -43,6 +44,7 @@ export function latestFailover(
     .toSorted((a, b) => b.epoch - a.epoch);
   const known = before?.lastFailover;
   if (last === undefined || (known !== undefined && known.epoch > last.epoch)) return known;
+
   const { detectMs, leaseMs, drainMs, claimMs, openMs, firstWriteMs } = last;
   const phases = {
     detect: detectMs,
@@ -57,6 +59,7 @@ export function latestFailover(
       ms === undefined ? [] : [[phase, Math.round(ms)]],
     ),
   );
+
   return {
     ...(last.from === undefined ? {} : { from: last.from }),
     to: last.to,

@@ -12,38 +12,48 @@ export interface NodeGoal {
 }
 
 /**
- * Moves the primary off a node that is being drained, which unblocks the eviction of its pod, or
- * off a node that is not Ready, where Kubernetes will evict it.
+ * Chooses the next step that moves the primary off a node that is being drained or has been not
+ * Ready for three minutes. The switchover unblocks the drain, or comes before Kubernetes evicts the
+ * pod. If the nodes of all members are being drained, a standby is moved first. Returns a `Wait`
+ * that says why if the move or the drain is blocked.
  */
 export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: HoldBack): Action {
   const primary = primaryOf(members);
   if (primary === undefined) return nothing;
-  if (isOnGoodNode(primary)) return blockedStandby(members);
+  if (isOnGoodNode(primary)) return waitForBlockedEviction(members);
   const { name, nodeDrained } = primary;
   if (nodeDrained === undefined && primary.nodeLongNotReady !== true) return nothing;
+
   const state = `The node of the primary ${name} ${nodeDrained ?? "is not Ready"}`;
   const target = bestTarget(members, goal.maxLagSeconds);
   if (target !== undefined) {
     const message = `Switching over to ${target.name}. ${state}.`;
     return { type: "Switchover", target: target.name, message };
   }
+
   const moves = standbysToMove(members, primary, goal).map(({ name: pod }) => {
     const message = `Moving ${pod} to another node, so that it can take over. The nodes of all members are being drained.`;
     return holdBack({ type: "DeletePod", pod, message });
   });
   const move = moves.find(({ type }) => type === "DeletePod") ?? moves[0];
-  if (move?.type === "Wait" && move.reason === "ChangeBlocked")
+  if (move?.type === "Wait" && move.reason === "ChangeBlocked") {
     return wait(
       "DrainBlocked",
       `${state}, and no standby is on a node that stays. ${move.message}`,
     );
+  }
   if (move !== undefined) return move;
+
   const reason = nodeDrained === undefined ? "SwitchingOver" : "DrainBlocked";
   return wait(reason, `${state}, and ${whyNoTarget(members, primary)}`);
 }
 
-/** The budget lets the next standby go only after the previous one is back. */
-function blockedStandby(members: readonly Member[]): Action {
+/**
+ * Returns a `Wait` if a drain can't evict a standby because another member is unschedulable, and
+ * `nothing` otherwise. The disruption budget lets a standby go only after the previous one is
+ * back.
+ */
+function waitForBlockedEviction(members: readonly Member[]): Action {
   const away = members.find(isUnschedulable);
   const next = members.find((each) => isFollowing(each) && each.nodeDrained !== undefined);
   if (away === undefined || next === undefined) return nothing;
@@ -54,8 +64,12 @@ function blockedStandby(members: readonly Member[]): Action {
 }
 
 /**
- * Upgrades of node pools cordon all old nodes before they drain the first one. Then no standby is
- * on a node where the primary could stay, and the drain would wait forever.
+ * Lists the standbys whose pod may be deleted to move it to another node, the last one first. The
+ * list is empty unless all pods exist, all standbys follow, and all their nodes and the primary's
+ * are being drained.
+ *
+ * An upgrade of a node pool cordons all old nodes before it drains the first. No standby is then on
+ * a node where the primary could stay, so the drain would wait forever.
  */
 function standbysToMove(
   members: readonly Member[],
@@ -70,11 +84,14 @@ function standbysToMove(
   return canMove ? standbys.toReversed() : [];
 }
 
+/** Explains why no standby can take over from the primary, as the end of a sentence. */
 function whyNoTarget(members: readonly Member[], primary: Member): string {
-  if (members.length === 1)
+  if (members.length === 1) {
     return "there is no standby. Increase spec.replicas to move the service without downtime, or delete the pod to move it with downtime. To allow that in every drain, set spec.primaryEviction to Immediate.";
+  }
   const standbys = members.filter((member) => member !== primary);
-  if (standbys.some(isOnGoodNode))
+  if (standbys.some(isOnGoodNode)) {
     return "no standby on another node is up to date enough to take over.";
+  }
   return "the nodes of all standbys are being drained or not Ready. Add a node.";
 }

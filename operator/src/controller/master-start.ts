@@ -11,9 +11,12 @@ import type { ClusterState } from "./cluster-state.ts";
 
 type MasterStart = NonNullable<Status["masterStart"]>;
 
-/** Each change of the status is a write to the API server. */
+/**
+ * The status shows the elapsed time of a start in steps of this size, because each change of the
+ * status is a write to the API server.
+ */
 export const START_STEP_SECONDS = 10;
-/** A pod may report any number, and the API server would refuse a status with it. */
+/** The cap on reported durations. A pod may report a number that the API server would reject. */
 const SECONDS_MAX = 86_400;
 
 /**
@@ -25,19 +28,21 @@ export function masterStartOf({
   members,
 }: Pick<ClusterState, "cluster" | "members">): MasterStart | undefined {
   const { masterStart, serving } = primaryOf(members)?.report ?? {};
-  // Only the second one is known without a health check, and only the first after some restarts.
+  // Without a health check only `startMs` is known, and after some restarts only `lastMs`.
   const measured = [masterStart?.lastMs, serving?.startMs].filter((ms) => ms !== undefined);
   const lastSeconds =
     measured.length === 0
       ? cluster.status?.masterStart?.lastSeconds
       : Math.ceil(secondsIn(Math.max(...measured)));
   const last = lastSeconds === undefined ? undefined : { lastSeconds };
+
   const starting = members.find(startsAsPrimary) ?? members.find(isMasterStarting);
   if (starting === undefined) return last;
   const steps = secondsIn(starting.report?.masterStart?.elapsedMs ?? 0) / START_STEP_SECONDS;
   return { member: starting.name, elapsedSeconds: Math.floor(steps) * START_STEP_SECONDS, ...last };
 }
 
+/** Converts milliseconds to seconds, limited to the range from 0 to `SECONDS_MAX`. */
 function secondsIn(ms: number): number {
   return Math.min(SECONDS_MAX, Math.max(0, ms / 1000));
 }
@@ -52,8 +57,9 @@ export function startTexts({ member, elapsedSeconds, lastSeconds }: MasterStart 
 }
 
 /**
- * Holds back a step that would interrupt the start of the primary's master. The member itself ends
- * one that makes no progress.
+ * Returns a `Wait` in place of a switchover or pod deletion that would interrupt the start of the
+ * primary's master, and otherwise `action`. The member itself aborts a start that makes no
+ * progress.
  */
 export function guardStart(members: readonly Member[], action: Action): Action {
   const affected =

@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { NEW_VOLUME_ANNOTATION } from "../../../api/src/labels.ts";
 import { testMembers } from "../testing/test-members.ts";
-import { newVolume } from "./new-volume.ts";
+import { replaceRequestedVolume } from "./new-volume.ts";
 
 test.each([
   ["P0 U1 S2", { type: "DeletePod", pod: "m-1", withVolume: true }],
@@ -20,6 +20,6 @@ test.each([
     const nodeFailure = member.nodeNotReady ? "its node is not Ready" : undefined;
     return { ...member, nodeFailure, pod: { metadata: { annotations } } };
   });
-  expect(newVolume(members)).toMatchObject(expected);
-  expect(newVolume(testMembers(text))).toEqual({ type: "Nothing" });
+  expect(replaceRequestedVolume(members)).toMatchObject(expected);
+  expect(replaceRequestedVolume(testMembers(text))).toEqual({ type: "Nothing" });
 });

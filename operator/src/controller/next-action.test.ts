@@ -58,12 +58,15 @@ test("no state of the members leads to the deletion of a primary with standbys, 
         const members = testMembers(`${a}0${am} ${b}1${bm}`);
         const action = nextAction(members, { ...goal, currentReplicas: 2, replicas });
         const primaries = members.filter(({ role }) => role === "Primary");
-        if (action.type === "DeletePod")
+        if (action.type === "DeletePod") {
           expect(primaries.map(({ name }) => name)).not.toContain(action.pod);
-        if (action.type === "SetReplicas" && action.replicas > 0 && action.replicas < 2)
+        }
+        if (action.type === "SetReplicas" && action.replicas > 0 && action.replicas < 2) {
           expect(primaries.some(({ ordinal }) => ordinal < action.replicas)).toBe(true);
-        if (action.type === "Switchover")
+        }
+        if (action.type === "Switchover") {
           expect(members.find(({ name }) => name === action.target)?.role).toBe("Standby");
+        }
         checked++;
       }
     }

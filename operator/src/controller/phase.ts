@@ -13,10 +13,14 @@ import { hasHadPrimary } from "./failover.ts";
 
 type State = Pick<ClusterState, "cluster" | "members" | "replicas" | "nowMs">;
 
-/** The column STATUS of `kubectl get`: the worst problem, or else what is in progress. */
+/**
+ * Returns the phase, which `kubectl get` shows as STATUS: the worst problem in the conditions, or
+ * else what is in progress.
+ */
 export function phaseOf(conditions: Condition[], state: State): Phase {
   if (findCondition({ conditions }, "Ready")?.reason === "SwitchingOver") return "SwitchingOver";
-  const isStarting = isNew(conditions, state);
+
+  const isStarting = isStartingUp(conditions, state);
   const normal = isStarting ? normalAtStart(conditions, state) : [];
   const present = conditions
     .filter(({ type, reason }) => type === "Ready" || reason !== ("NotObserved" satisfies Reason))
@@ -27,8 +31,11 @@ export function phaseOf(conditions: Condition[], state: State): Phase {
   return worst ?? (isStarting ? "Starting" : "Healthy");
 }
 
-/** Not all members have been ready yet, and the service has not failed. */
-function isNew(conditions: Condition[], { cluster, members, replicas }: State): boolean {
+/**
+ * Returns whether the cluster is still starting, after its creation or after a scale to zero. That
+ * lasts until all members are ready, or until the cluster stops being Ready.
+ */
+function isStartingUp(conditions: Condition[], { cluster, members, replicas }: State): boolean {
   const before = cluster.status;
   const wasNew =
     !hasHadPrimary(before) ||
@@ -38,11 +45,13 @@ function isNew(conditions: Condition[], { cluster, members, replicas }: State): 
     : wasNew && findCondition(before, "Ready")?.status !== "True";
 }
 
+/** Lists the condition reasons that are expected while a cluster starts, and so are no problem. */
 function normalAtStart(conditions: Condition[], { members, nowMs }: State): Reason[] {
   const normal: Reason[] = ["Updating", "StandbyMissing"];
   if (!isPrimaryLost(members)) normal.push("NoPrimary");
   const electedAt = findCondition({ conditions }, "PrimaryElected")?.lastTransitionTime ?? "";
-  if (nowMs - Date.parse(electedAt) < HANDOVER_MS_MAX)
+  if (nowMs - Date.parse(electedAt) < HANDOVER_MS_MAX) {
     normal.push("MasterNotReady", "ServiceMisrouted");
+  }
   return normal;
 }

@@ -10,7 +10,10 @@ import { creationObstacle, type ReplacementDeps } from "./placement/replacement-
 /** Kubernetes normally creates pods within this time. */
 const CREATION_MS = 5000;
 const CHECK_EVERY_MS = 15_000;
-/** Kubernetes tries again when the StatefulSet changes, and otherwise after up to 16 minutes. */
+/**
+ * An annotation on the StatefulSet that makes Kubernetes retry the creation of a pod. It retries
+ * when the StatefulSet changes, and otherwise only after up to 16 minutes.
+ */
 const RETRY_ANNOTATION = `${GROUP}/retry-at`;
 
 export interface PodCreationDeps extends ReplacementDeps {
@@ -20,8 +23,8 @@ export interface PodCreationDeps extends ReplacementDeps {
 }
 
 /**
- * Finds out why a pod of a StatefulSet is missing (an invalid field, Pod Security, a quota), with a
- * dry run every 15 s. Kubernetes' own events outlast their cause.
+ * Finds out why a pod of a StatefulSet is missing, such as an invalid field, Pod Security or a
+ * quota. It uses dry runs, because Kubernetes' own events remain after their cause is gone.
  */
 export class PodCreation {
   readonly #deps: PodCreationDeps;
@@ -32,7 +35,13 @@ export class PodCreation {
     this.#deps = deps;
   }
 
-  async errorOf(
+  /**
+   * Returns why the first missing pod can't be created, or undefined if no pod is missing or no
+   * cause is known. It makes a dry run after 5 s and then every 15 s, and returns the last result
+   * in between. Once the cause is gone, it annotates the StatefulSet so that Kubernetes retries at
+   * once. A failed check is only logged.
+   */
+  async checkMissingPods(
     set: V1StatefulSet | undefined,
     members: readonly Member[],
   ): Promise<string | undefined> {
@@ -44,15 +53,18 @@ export class PodCreation {
       this.#error = undefined;
       return undefined;
     }
+
     const nowMs = clock.monotonicMs();
     this.#dueMs ??= nowMs + CREATION_MS;
     if (nowMs < this.#dueMs) return this.#error;
     this.#dueMs = nowMs + CHECK_EVERY_MS;
+
     try {
       const error = await creationObstacle(`${nameOf(set)}-${missing}`, set, this.#deps);
       const annotations = { [RETRY_ANNOTATION]: new Date(clock.wallMs()).toISOString() };
-      if (error === undefined && this.#error !== undefined)
+      if (error === undefined && this.#error !== undefined) {
         await writer.patch(set, { metadata: { annotations } });
+      }
       this.#error = error;
     } catch (error) {
       logger.warn({ err: error, key: keyOf(set) }, "Can't check why a pod is missing, retrying");

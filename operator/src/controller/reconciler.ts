@@ -52,19 +52,24 @@ import { strandedCount } from "./placement/stranded-members.ts";
 import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
-import { changeOf, eventsOf } from "./status-changes.ts";
+import { statusChangeOf, eventsOf } from "./status-changes.ts";
 import { statusOf, withCurrentReports } from "./status.ts";
-import { attemptsAfter, requestError, withFailures, type Attempts } from "./switchover-attempt.ts";
+import {
+  attemptsAfter,
+  requestedSwitchoverError,
+  withFailedSwitchovers,
+  type Attempts,
+} from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
 import { closedProxyError, serviceProblem } from "./conditions/user-services.ts";
 import { specError } from "./validate.ts";
-import { podNameOf } from "./volumes.ts";
+import { podNameOf, type ResizeState } from "./volumes.ts";
 
-/** The progress of the log alone is written to the status this often. */
+/** How often the status is written if only the position of the log has changed. */
 const SLOTS_EVERY_MS = 60_000;
 
 export interface ReconcilerConfig extends RequeueIntervals {
-  /** The sidecar's image if the spec names none. */
+  /** The sidecar's image, unless the spec sets one. */
   readonly image: string;
   /** The names of the Secrets for that image, in the namespace of each cluster. */
   readonly pullSecrets?: readonly string[];
@@ -101,15 +106,16 @@ interface Memory {
   readonly essentials: EssentialObjects;
   readonly backups: Backups;
   readonly founding: FoundingGate;
-  /** The status has a copy for the next operator. */
+  /** The switchovers that were tried. The status has a copy, which survives an operator restart. */
   attempts: Attempts;
+  /** The last result of `replaceStalledPrimary`. */
   stall: StallStep;
   statusUpdatedMs: number;
-  /** When something else than the progress of the log changed. */
+  /** When the status last changed in more than the position of the log. */
   statusChangedMs: number;
 }
 
-/** One reconciliation. */
+/** The inputs of one reconciliation. */
 interface Context {
   readonly cluster: MetaMasterCluster;
   readonly members: readonly Member[];
@@ -117,7 +123,12 @@ interface Context {
   readonly memory: Memory;
 }
 
-/** Brings a cluster one step closer to its spec with each call, and updates its status. */
+/**
+ * Brings a cluster one step closer to its spec with each call. A reconciliation asks the members
+ * for their reports, chooses one `Action`, applies the Kubernetes objects, carries out the action,
+ * and writes the status. The functions that choose an action only return it, and this class carries
+ * it out.
+ */
 export class Reconciler {
   readonly #config: ReconcilerConfig;
   readonly #deps: ReconcilerDeps;
@@ -131,8 +142,9 @@ export class Reconciler {
   }
 
   /**
-   * `key`: `namespace/name`. Resolves to the time in ms after which the cluster must be reconciled
-   * again; undefined: not before something changes.
+   * Reconciles the cluster with the key `namespace/name` once: observes its members, applies its
+   * spec or continues its deletion, and updates its status. Returns the milliseconds until the next
+   * reconciliation, or undefined if none is needed before something changes.
    */
   async reconcile(key: string): Promise<number | undefined> {
     const { store, readReport } = this.#deps;
@@ -143,12 +155,15 @@ export class Reconciler {
       this.#placement.forget(key);
       return undefined;
     }
+
     const parsed = resource.safeParse(current);
-    if (!parsed.success)
+    if (!parsed.success) {
       throw new Error(`Can't read the MetaMasterCluster ${key}: ${parsed.error.message}`);
+    }
     const cluster = parsed.data as MetaMasterCluster;
     const memory = this.#memories.get(key) ?? this.#createMemory(cluster);
     this.#memories.set(key, memory);
+
     const observed = await observeMembers(cluster, {
       pods: store.listOf("Pod", cluster),
       slices: store.listOf("EndpointSlice", cluster),
@@ -158,6 +173,7 @@ export class Reconciler {
     });
     const members = await memory.nodes.examine(observed);
     this.#deps.reach.observe(members);
+
     const set = store.get("StatefulSet", name, namespace);
     const context: Context = { cluster, members, set, memory };
     try {
@@ -172,11 +188,15 @@ export class Reconciler {
     }
   }
 
-  /** For a cluster that is no longer reconciled. */
+  /**
+   * Drops what the operator remembers about a cluster that it no longer reconciles. Its primary
+   * still counts in the placement of other clusters' primaries.
+   */
   forget(key: string): void {
     this.#memories.delete(key);
   }
 
+  /** Creates the state that the operator keeps for a cluster between reconciliations. */
   #createMemory({ status }: MetaMasterCluster): Memory {
     const { clock } = this.#deps;
     return {
@@ -198,12 +218,18 @@ export class Reconciler {
     };
   }
 
+  /**
+   * Applies the spec of a cluster, takes the next step, and updates the status. If the spec is
+   * invalid or rejected, it only keeps the cluster running. Returns the milliseconds until the next
+   * reconciliation, or undefined if none is needed.
+   */
   async #reconcileSpec(context: Context): Promise<number | undefined> {
     const { cluster, members, set, memory } = context;
     const { applyBackoff, switchovers } = memory;
     const { hasCertificate, image, pullSecrets } = this.#config;
     const candidate = (): Rendering => render(cluster, image, pullSecrets);
     if (await memory.volumes.replacer.finish(set)) return this.#config.busyMs;
+
     const services = this.#deps.store.userServices(namespaceOf(cluster));
     const invalid =
       specError(cluster, hasCertificate) ??
@@ -216,40 +242,45 @@ export class Reconciler {
     const request = `${cluster.metadata.generation ?? ""} ${restartedAt(cluster.metadata) ?? ""}`;
     const rejection = applyBackoff.rejectionOf(request);
     if (rejection !== undefined) return await this.#maintain(context, rejection);
+
     await this.#addFinalizer(cluster);
-    const switchoverError = requestError(memory.attempts, context);
+    const switchoverError = requestedSwitchoverError(memory.attempts, context);
     const change = safeChange(context, candidate(), this.#deps.clock.wallMs());
     const goal = set && {
       ...goalOf(cluster, set, change),
       replicas: memory.founding.allowedReplicas(context, change.replicas),
       volumes: memory.volumes.goalOf(context),
     };
-    // The next step is chosen once the status has the error.
+    // After a failed switchover, the next step is chosen only once the status records the error.
     const next =
       goal === undefined || switchoverError !== undefined
         ? nothing
-        : await this.#nextAction(context, goal, withCandidate(context, change));
+        : await this.#chooseAction(context, goal, withCandidate(context, change));
     const canary = goal && offeredCanary(context, change, goal, next);
+
     let changed: boolean;
     try {
-      await memory.founding.holdBack(context);
+      await memory.founding.writeInitialPermit(context);
       changed = await this.#apply(context, next, change, canary);
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
-      applyBackoff.rejected(request, error.message);
+      applyBackoff.recordRejection(request, error.message);
       return await this.#maintain(context, error.message);
     }
     applyBackoff.reset();
+
     const { action, shown } = switchovers.pace(next, presumedPrimary(members));
-    // After a change the next action may be another one.
+    // If an object has just changed, the action may be outdated, so the next reconciliation chooses
+    // again.
     if (!changed || action.type === "SetReplicas") await this.#act(context, action, shown);
     const resize = await memory.volumes.update(context, !changed);
+
     await this.#updateStatus(memory, {
       cluster,
       members,
       action: shown,
       replicas: cluster.spec.replicas,
-      podCreationError: await memory.podCreation.errorOf(set, members),
+      podCreationError: await memory.podCreation.checkMissingPods(set, members),
       podUpdateError: await memory.pods.update(members, set),
       resize,
       switchoverError,
@@ -262,36 +293,51 @@ export class Reconciler {
       portProblem: change.ports.problem,
       outdatedSidecar: change.status ? undefined : outdatedSidecar(cluster, change.proven, image),
     });
-    const isBusy = changed || action.type !== "Nothing";
-    if (members.length === 0 && cluster.spec.replicas === 0 && !isBusy)
-      return (resize.error ?? cluster.spec.backup) === undefined
-        ? undefined
-        : this.#config.steadyMs;
-    return this.#requeueAfterMs(context, isBusy);
+
+    return this.#requeueAfterSpecMs(context, changed || action.type !== "Nothing", resize);
   }
 
   /**
-   * Keeps a cluster running whose spec can't be applied: a drained primary still hands over, and
-   * broken pods are replaced.
+   * Returns the time until the next reconciliation after the spec was applied. Returns undefined
+   * for an idle cluster that is scaled to zero, unless it has backups or a volume error to watch.
+   */
+  #requeueAfterSpecMs(context: Context, isBusy: boolean, resize: ResizeState): number | undefined {
+    const { cluster, members } = context;
+    const isStopped = members.length === 0 && cluster.spec.replicas === 0 && !isBusy;
+    if (!isStopped) return this.#requeueAfterMs(context, isBusy);
+
+    const needsPolling = resize.error !== undefined || cluster.spec.backup !== undefined;
+    return needsPolling ? this.#config.steadyMs : undefined;
+  }
+
+  /**
+   * Keeps a cluster running whose spec can't be applied, and reports `specProblem` in its status.
+   * It still applies the objects that a failover needs, and takes the next step towards the goal of
+   * `maintenanceGoalOf`, such as moving the primary off a drained node. Returns the milliseconds
+   * until the next reconciliation.
    */
   async #maintain(context: Context, specProblem: string): Promise<number> {
     const { cluster, members, set, memory } = context;
-    if (set !== undefined)
+    if (set !== undefined) {
       await memory.essentials.apply(currentSafePorts(context).cluster, members, specProblem);
-    const next = await this.#nextAction(context, maintenanceGoalOf(cluster, set, members));
+    }
+
+    const next = await this.#chooseAction(context, maintenanceGoalOf(cluster, set, members));
     const { action, shown } = memory.switchovers.pace(next, presumedPrimary(members));
     await this.#act(context, action, shown);
     await memory.volumes.updateMarks(context, undefined);
+
     await this.#updateStatus(memory, {
       cluster,
       members,
       action: shown,
       replicas: set?.spec?.replicas ?? cluster.spec.replicas,
       specProblem,
-      podCreationError: await memory.podCreation.errorOf(set, members),
+      podCreationError: await memory.podCreation.checkMissingPods(set, members),
     });
-    // The cause may disappear without a change of this cluster, for example with another object
-    // that has its name.
+
+    // Always check again, because the cause may disappear without a change to this cluster. For
+    // example, someone may delete another object that has its name.
     const requeueAfterMs =
       members.length === 0
         ? this.#config.steadyMs
@@ -299,16 +345,23 @@ export class Reconciler {
     return Math.min(requeueAfterMs, memory.applyBackoff.remainingMs);
   }
 
-  async #nextAction(context: Context, goal: Goal, canarySet = context.set): Promise<Action> {
+  /**
+   * Chooses the next action, and checks that a pod it would delete can come back. The replacement
+   * of a stalled primary goes first, and skips that check. Each call advances the timer for that
+   * replacement, and may ask the standbys for trial PUT requests. `canarySet` is the StatefulSet as
+   * it will be when it creates a canary.
+   */
+  async #chooseAction(context: Context, goal: Goal, canarySet = context.set): Promise<Action> {
     const { cluster, set, memory } = context;
     const { store, clock, writer } = this.#deps;
-    const members = withFailures(memory.attempts, context);
-    const facts = { cluster, members, ...this.#route(cluster), nowMs: clock.monotonicMs() };
+    const members = withFailedSwitchovers(memory.attempts, context);
+    const facts = { cluster, members, ...this.#networkFacts(cluster), nowMs: clock.monotonicMs() };
     const requested = goal.switchover?.target;
     memory.stall = replaceStalledPrimary({ ...facts, requested }, memory.stall.timer);
     await requestTrialPuts(facts, writer);
-    // Every other step needs a primary that works, and may wait for a pod's successor.
+    // Every other step needs a primary that works, and may wait until a pod can be recreated.
     if (memory.stall.action !== undefined) return memory.stall.action;
+
     const claims = store.listOf("PersistentVolumeClaim", cluster);
     const all = { ...goal, claims, accounts: store.listOf("ServiceAccount", cluster) };
     const choose = (holdBack: HoldBack): Action =>
@@ -316,26 +369,39 @@ export class Reconciler {
     return await memory.replacements.allowedAction(members, set, choose, canarySet);
   }
 
+  /** Returns when to reconcile again: sooner during a change, or while the primary is stalled. */
   #requeueAfterMs({ members, memory }: Context, isBusy: boolean): number {
     const unchangedMs = this.#deps.clock.monotonicMs() - memory.statusChangedMs;
-    // The failures of a path that flaps are short.
+    // Poll often while the stall timer runs, because a flapping connection fails only briefly.
     const isWatched = isBusy || memory.stall.timer !== undefined;
     return requeueInterval(members, { isBusy: isWatched, unchangedMs }, this.#config);
   }
 
-  /** The finalizer lets the members stop before Kubernetes deletes their permissions. */
+  /**
+   * Adds the operator's finalizer if the resource lacks it. The finalizer lets the members stop
+   * before Kubernetes deletes their permissions.
+   */
   async #addFinalizer(cluster: MetaMasterCluster): Promise<void> {
     const { finalizers = [] } = cluster.metadata;
-    if (!finalizers.includes(FINALIZER))
+    if (!finalizers.includes(FINALIZER)) {
       await this.#setFinalizers(cluster, [...finalizers, FINALIZER]);
+    }
   }
 
-  /** A patch replaces the whole list, so it must fail if someone else has changed the cluster. */
+  /**
+   * Replaces the resource's finalizers. Fails with status 409 if the resource has changed since it
+   * was read, because the patch overwrites the whole list.
+   */
   async #setFinalizers(cluster: MetaMasterCluster, finalizers: readonly string[]): Promise<void> {
     const { resourceVersion } = cluster.metadata;
     await this.#deps.writer.patch(cluster, { metadata: { finalizers, resourceVersion } });
   }
 
+  /**
+   * Builds and applies all Kubernetes objects of the cluster, and returns whether any changed. The
+   * StatefulSet gets the template of `canary` if that is given, and is scaled if `next` is
+   * `SetReplicas`. Throws a `RejectedError` if the API server rejects an object.
+   */
   async #apply(
     { members, set, memory }: Context,
     next: Action,
@@ -357,21 +423,26 @@ export class Reconciler {
       rendering: change.proven,
       existing: set,
     };
+
     // The API server must accept the template now, even if no pod gets it yet.
-    if (set !== undefined && isNewChange(cluster, change))
-      for (const manifest of clusterObjects(cluster, { ...config, canary: change.candidate }))
+    if (set !== undefined && isNewChange(cluster, change)) {
+      for (const manifest of clusterObjects(cluster, { ...config, canary: change.candidate })) {
         if (manifest.kind === "StatefulSet") await this.#deps.writer.dryRun(manifest, set);
+      }
+    }
     return await applyObjects(clusterObjects(cluster, { ...config, canary }), this.#deps);
   }
 
-  /** `shown`: what the status shows, if the primary has refused the action. */
-  async #act(
-    { cluster, members, set, memory }: Context,
-    action: Action,
-    shown: Action,
-  ): Promise<void> {
+  /**
+   * Carries out an action, records its events, and updates the remembered switchover attempts. For
+   * `SetReplicas` it only records the event, because `#apply` does the scaling. `shown` is what the
+   * status shows, which differs from `action` while a refused switchover is retried.
+   */
+  async #act(context: Context, action: Action, shown: Action): Promise<void> {
+    const { cluster, members, memory } = context;
     const { writer, recorder, clock } = this.#deps;
     memory.attempts = attemptsAfter(memory.attempts, { cluster, members }, action, clock.wallMs());
+
     switch (action.type) {
       case "Nothing":
       case "Wait":
@@ -392,53 +463,86 @@ export class Reconciler {
           action.type === "MarkCanary"
             ? { [CANARY_ANNOTATION]: action.settings }
             : { [VOLUME_OUTDATED_ANNOTATION]: "true" };
-        if (pod !== undefined)
+        if (pod !== undefined) {
           await writer.patch(pod, { metadata: { uid: pod.metadata?.uid, annotations } });
+        }
         return;
       }
-      case "DeletePod": {
-        const pod = members.find(({ name }) => name === action.pod)?.pod;
-        // Until Kubernetes has seen the template, the pod would come back with the one before.
-        const isObserved = set?.status?.observedGeneration === set?.metadata?.generation;
-        if (pod === undefined || !isObserved) return;
-        for (const object of [cluster, pod])
-          await recorder.record(object, {
-            type: "Normal",
-            reason: "ReplacingPod",
-            message: action.message,
-            step: pod.metadata?.uid,
-          });
-        // Before the pod: the next one waits until the old claim is gone.
-        if (action.withVolume === true) await this.#deleteVolume(cluster, action.pod);
-        if (action.graceSeconds !== undefined || pod.metadata?.deletionTimestamp === undefined)
-          await writer.delete(pod, action.graceSeconds);
+      case "DeletePod":
+        await this.#deletePod(context, action);
         return;
-      }
-      case "Switchover": {
-        const primary = presumedPrimary(members);
-        if (primary === undefined) return;
-        const isSent = await memory.switchovers.request(action.target, primary);
-        if (!isSent || shown.type !== "Switchover") return;
-        for (const object of [cluster, primary.pod])
-          await recorder.record(object, {
-            type: "Normal",
-            reason: "SwitchoverRequested",
-            message: action.message,
-            step: `${cluster.metadata.generation} ${primary.pod.metadata?.uid}`,
-          });
-      }
+      case "Switchover":
+        await this.#requestSwitchover(context, action, shown);
     }
   }
 
+  /**
+   * Records events and deletes a member's pod, with its volume if the action says so. Does nothing
+   * until Kubernetes has observed the current StatefulSet, because the pod would come back with the
+   * previous template.
+   */
+  async #deletePod(
+    { cluster, members, set }: Context,
+    action: Extract<Action, { type: "DeletePod" }>,
+  ): Promise<void> {
+    const { writer, recorder } = this.#deps;
+    const pod = members.find(({ name }) => name === action.pod)?.pod;
+    const isObserved = set?.status?.observedGeneration === set?.metadata?.generation;
+    if (pod === undefined || !isObserved) return;
+
+    for (const object of [cluster, pod]) {
+      await recorder.record(object, {
+        type: "Normal",
+        reason: "ReplacingPod",
+        message: action.message,
+        step: pod.metadata?.uid,
+      });
+    }
+
+    // The volume goes first, so that the next pod waits until the old claim is gone.
+    if (action.withVolume === true) await this.#deleteVolume(cluster, action.pod);
+    if (action.graceSeconds !== undefined || pod.metadata?.deletionTimestamp === undefined) {
+      await writer.delete(pod, action.graceSeconds);
+    }
+  }
+
+  /** Asks the primary to switch over, and records events unless the request is a repeat. */
+  async #requestSwitchover(
+    { cluster, members, memory }: Context,
+    action: Extract<Action, { type: "Switchover" }>,
+    shown: Action,
+  ): Promise<void> {
+    const primary = presumedPrimary(members);
+    if (primary === undefined) return;
+    const isSent = await memory.switchovers.request(action.target, primary);
+    if (!isSent || shown.type !== "Switchover") return;
+
+    for (const object of [cluster, primary.pod]) {
+      await this.#deps.recorder.record(object, {
+        type: "Normal",
+        reason: "SwitchoverRequested",
+        message: action.message,
+        step: `${cluster.metadata.generation} ${primary.pod.metadata?.uid}`,
+      });
+    }
+  }
+
+  /** Deletes the PersistentVolumeClaim of a pod, unless it is already being deleted. */
   async #deleteVolume(cluster: MetaMasterCluster, podName: string): Promise<void> {
     const { store, writer } = this.#deps;
     const claim = store
       .listOf("PersistentVolumeClaim", cluster)
       .find((each) => podNameOf(each) === podName);
-    if (claim !== undefined && claim.metadata?.deletionTimestamp === undefined)
+    if (claim !== undefined && claim.metadata?.deletionTimestamp === undefined) {
       await writer.delete(claim);
+    }
   }
 
+  /**
+   * Reconciles the cluster's initialization and its backups, then writes the status if it has
+   * changed, and records events for the changes. If only the position of the log has changed, it
+   * writes at most once per minute.
+   */
   async #updateStatus(
     memory: Memory,
     state: Omit<ClusterState, "nowMs" | "service" | "slices">,
@@ -448,28 +552,41 @@ export class Reconciler {
     const founding = await memory.founding.reconcile(state);
     const forJobs = { ...state, cluster: withPullSecrets(cluster, this.#config.pullSecrets) };
     const runs = { ...(await memory.backups.reconcile(forJobs, founding)), founding };
-    const known = { ...state, ...this.#route(cluster), replacement: memory.stall.replacement };
+    const known = {
+      ...state,
+      ...this.#networkFacts(cluster),
+      replacement: memory.stall.replacement,
+    };
     const status = statusOf({ ...known, runs, attempts: memory.attempts, nowMs: clock.wallMs() });
-    const change = changeOf(cluster.status, status);
+
+    const change = statusChangeOf(cluster.status, status);
     const nowMs = clock.monotonicMs();
     const isDue = change === "Significant" || nowMs - memory.statusUpdatedMs >= SLOTS_EVERY_MS;
     if (change === "Nothing" || !isDue) return;
+
     memory.statusUpdatedMs = nowMs;
     if (change === "Significant") memory.statusChangedMs = nowMs;
     await writer.updateStatus(cluster, status);
     for (const event of eventsOf(cluster.status, status)) await recorder.record(cluster, event);
   }
 
-  /** The conditions must follow the members also while a failing request ends each reconciliation. */
+  /**
+   * Writes the conditions that follow from the members' reports, if any has flipped. This keeps
+   * them current while a failing request aborts every reconciliation.
+   */
   async #updateReports({ cluster, members, set }: Context): Promise<void> {
     const { writer, clock } = this.#deps;
     const replicas = set?.spec?.replicas ?? cluster.spec.replicas;
     const state = { cluster, members, replicas, action: nothing, nowMs: clock.wallMs() };
-    const status = withCurrentReports({ ...state, ...this.#route(cluster) });
+    const status = withCurrentReports({ ...state, ...this.#networkFacts(cluster) });
     if (status !== undefined) await writer.updateStatus(cluster, status);
   }
 
-  #route(
+  /**
+   * Returns the cached facts about the network: the primary's Service, the EndpointSlices, the
+   * zones of the nodes, and the operator's node.
+   */
+  #networkFacts(
     cluster: MetaMasterCluster,
   ): Pick<ClusterState, "service" | "slices" | "nodeZones" | "operatorNode"> {
     const { store } = this.#deps;
@@ -480,6 +597,11 @@ export class Reconciler {
     return { service, slices, nodeZones, operatorNode: this.#config.node };
   }
 
+  /**
+   * Takes the next step in the deletion of a cluster, and reports in the status what it waits for.
+   * At the end it removes the finalizer. Returns the milliseconds until the next step, or undefined
+   * when it is done.
+   */
   async #delete({ cluster, members, memory }: Context): Promise<number | undefined> {
     const { finalizers = [], name } = cluster.metadata;
     if (!finalizers.includes(FINALIZER)) return undefined;
@@ -489,11 +611,12 @@ export class Reconciler {
       await this.#updateStatus(memory, { cluster, members, action: nothing, replicas, deletion });
       return this.#config.busyMs;
     }
+
     const others = finalizers.filter((each) => each !== FINALIZER);
     try {
       await this.#setFinalizers(cluster, others);
     } catch (error) {
-      // The local copy may still have the cluster after it is gone.
+      // The cache may still have the cluster after it is gone.
       if (statusCodeOf(error) === 404) return undefined;
       throw error;
     }

@@ -8,9 +8,12 @@ export interface RequeueIntervals {
 }
 
 /**
- * When a cluster is reconciled again if no watch reports a change. `unchangedMs`: since its status
- * last changed. Soon after a change another one is likely: an error in a member's report often
- * disappears within seconds, and only the next reconciliation notices that.
+ * Returns the milliseconds until a cluster is reconciled again if no watch reports a change. A busy
+ * or unhealthy cluster gets `busyMs`. Otherwise the interval grows up to `steadyMs` with
+ * `unchangedMs`, the time since the status last changed.
+ *
+ * One change makes another likely: an error in a member's report often disappears within seconds,
+ * and only the next reconciliation notices that.
  */
 export function requeueInterval(
   members: readonly Pick<Member, "role">[],

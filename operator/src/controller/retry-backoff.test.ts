@@ -8,7 +8,7 @@ test("a rejected request is repeated after pauses that double up to a minute, an
   expect([backoff.rejectionOf("1"), backoff.remainingMs]).toEqual([undefined, Infinity]);
   const pauses: number[] = [];
   for (let tries = 0; tries < 9; tries++) {
-    backoff.rejected("1", "no");
+    backoff.recordRejection("1", "no");
     pauses.push(backoff.remainingMs);
     clock.advance(backoff.remainingMs - 1);
     expect(backoff.rejectionOf("1")).toBe("no");
@@ -16,9 +16,9 @@ test("a rejected request is repeated after pauses that double up to a minute, an
     expect(backoff.rejectionOf("1")).toBeUndefined();
   }
   expect(pauses).toEqual([500, 1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]);
-  backoff.rejected("1", "no");
+  backoff.recordRejection("1", "no");
   expect(backoff.rejectionOf("2")).toBeUndefined();
-  backoff.rejected("2", "neither");
+  backoff.recordRejection("2", "neither");
   expect([backoff.rejectionOf("2"), backoff.remainingMs]).toEqual(["neither", 500]);
   backoff.reset();
   expect([backoff.rejectionOf("2"), backoff.remainingMs]).toEqual([undefined, Infinity]);

@@ -22,12 +22,16 @@ export class RetryBackoff {
     this.#clock = clock;
   }
 
-  /** Why the request was rejected, while it must not be repeated yet. */
+  /** Returns why `request` was rejected while its pause lasts, or undefined if it may be sent. */
   rejectionOf(request: string): string | undefined {
     return this.#last?.request === request && this.remainingMs > 0 ? this.#last.message : undefined;
   }
 
-  rejected(request: string, message: string): void {
+  /**
+   * Records a rejection and starts a pause. The pause begins at 0.5 s, and doubles up to a minute
+   * while the same request is rejected again.
+   */
+  recordRejection(request: string, message: string): void {
     const pauseMs =
       this.#last?.request === request
         ? Math.min(PAUSE_MS_MAX, 2 * this.#last.pauseMs)
@@ -35,12 +39,12 @@ export class RetryBackoff {
     this.#last = { request, message, atMs: this.#clock.monotonicMs(), pauseMs };
   }
 
-  /** The last request succeeded or is no longer wanted. */
+  /** Forgets the last rejection, because the request has succeeded or is no longer wanted. */
   reset(): void {
     this.#last = undefined;
   }
 
-  /** Until the rejected request may be repeated; Infinity: there is none. */
+  /** Returns the time until the rejected request may be repeated, or Infinity if there is none. */
   get remainingMs(): number {
     if (this.#last === undefined) return Infinity;
     const { atMs, pauseMs } = this.#last;

@@ -90,7 +90,7 @@ test("a rollout waits for a master that loads, and says so", () => {
   expect(rollout(members, goalFor("P0' S1' S2/"))).toMatchObject({
     type: "Wait",
     message: expect.stringMatching(
-      /^Waiting until m-2 can .* before its master has loaded its state\.$/,
+      /^Waiting until m-2 can .* until its master has loaded its state\.$/,
     ),
   });
 });

@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import type { Status } from "../../../crds/src/index.ts";
 import { latestUndo } from "../members/last-undo.ts";
 import { testMember } from "../testing/test-members.ts";
-import { changeOf, eventsOf } from "./status-changes.ts";
+import { statusChangeOf, eventsOf } from "./status-changes.ts";
 
 const status: Status = {
   replicas: 1,
@@ -11,11 +11,11 @@ const status: Status = {
 };
 
 test("the progress of the log is not a significant change", () => {
-  expect(changeOf(status, structuredClone(status))).toBe("Nothing");
+  expect(statusChangeOf(status, structuredClone(status))).toBe("Nothing");
   const members = [{ name: "meta-0", role: "Primary" as const, slot: 12 }];
-  expect(changeOf(status, { ...status, durable: { slot: 12 }, members })).toBe("Slots");
-  expect(changeOf(status, { ...status, members: [] })).toBe("Significant");
-  expect(changeOf(undefined, status)).toBe("Significant");
+  expect(statusChangeOf(status, { ...status, durable: { slot: 12 }, members })).toBe("Slots");
+  expect(statusChangeOf(status, { ...status, members: [] })).toBe("Significant");
+  expect(statusChangeOf(undefined, status)).toBe("Significant");
 });
 
 const degraded = (reason: string, message: string): Status => ({

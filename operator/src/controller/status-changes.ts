@@ -10,10 +10,10 @@ import { runEvents } from "./backups/run-state.ts";
 import { causeText, isUnplanned } from "./failover.ts";
 
 /**
- * How much two statuses differ. `Slots` is only the progress of the log, which changes all the time
- * and needs no immediate update.
+ * Classifies how much two statuses differ. `Slots` means that only the progress of the log differs,
+ * which changes all the time and needs no immediate update.
  */
-export function changeOf(
+export function statusChangeOf(
   before: Status | undefined,
   after: Status,
 ): "Nothing" | "Slots" | "Significant" {
@@ -22,6 +22,7 @@ export function changeOf(
   return textOf(before) === textOf(after) ? "Nothing" : "Slots";
 }
 
+/** Returns the status without the fields that advance with the log: slots, snapshot, member lag. */
 function withoutSlots({ durable: _durable, lastSnapshot: _snapshot, ...rest }: Status): object {
   return {
     ...rest,
@@ -29,6 +30,7 @@ function withoutSlots({ durable: _durable, lastSnapshot: _snapshot, ...rest }: S
   };
 }
 
+/** Serializes a value as JSON that doesn't depend on the order of its keys. */
 function textOf(value: unknown): string {
   return JSON.stringify(canonical(value));
 }
@@ -48,27 +50,29 @@ const WARNINGS: ReadonlySet<string> = new Set<Reason>([
   "ResourceRefused",
 ]);
 
-/** The events to record when the status changes. */
+/** Lists the Kubernetes events to record when the status changes from `before` to `after`. */
 export function eventsOf(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const changed = (after.conditions ?? []).filter(({ type, reason, message }) => {
     const was = before?.conditions?.find((each) => each.type === type);
     if (was?.reason !== reason) return WARNINGS.has(reason);
-    // A blocked change may quote the error of a member.
+    // A blocked change may quote a member's error. A new text of that error is not worth an event.
     const isQuote =
       reason === ("ChangeBlocked" satisfies Reason) && errorsOf(before) !== errorsOf(after);
     return WARNINGS.has(reason) && was.message !== message && !isQuote;
   });
+
   return [
     ...changed.map(warning),
-    ...bucketChanged(before, after),
-    ...undone(before, after),
-    ...newPrimary(before, after),
-    ...beganToWait(before, after),
-    ...successorChanged(before, after),
+    ...bucketEvents(before, after),
+    ...undoEvents(before, after),
+    ...newPrimaryEvents(before, after),
+    ...missingDataEvents(before, after),
+    ...successorEvents(before, after),
     ...runEvents(before, after),
   ];
 }
 
+/** Returns the error messages of all members as one string, for comparison. */
 function errorsOf(status: Status | undefined): string {
   return textOf((status?.members ?? []).flatMap(({ message }) => message ?? []));
 }
@@ -77,8 +81,11 @@ function warning({ reason, message }: Condition): RecordedEvent {
   return { type: "Warning", reason, message };
 }
 
-/** Once at the start and the end of each outage, because the message changes while it lasts. */
-function bucketChanged(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+/**
+ * Returns an event if an outage of the bucket has begun or ended. There is none in between,
+ * although the condition's message changes.
+ */
+function bucketEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const [was, is] = [before, after].map((each) => findCondition(each, "BucketReachable"));
   if (is?.status === "False" && was?.status !== "False") return [warning(is)];
   if (is?.status !== "True" || was?.status !== "False") return [];
@@ -86,14 +93,18 @@ function bucketChanged(before: Status | undefined, after: Status): readonly Reco
   return [{ type: "Normal", reason: "BucketReachable", message }];
 }
 
-function beganToWait(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+/** Returns a warning event if the reason of `Ready` became `WaitingForTails` or `HistoryLost`. */
+function missingDataEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const [was, is] = [before, after].map((each) => findCondition(each, "Ready"));
   const waits = is?.reason === "WaitingForTails" || is?.reason === "HistoryLost";
   return waits && was?.reason !== is.reason ? [warning(is)] : [];
 }
 
-/** Every new primary is without a successor for a moment, so that is no event. */
-function successorChanged(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+/**
+ * Returns an event if the successor has changed, become impaired or recovered. A missing successor
+ * causes no event, because every new primary lacks one for a moment.
+ */
+function successorEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const [was, is] = [before, after].map((each) => findCondition(each, "SuccessorReady"));
   if (is?.reason !== "AsExpected" && is?.reason !== "SuccessorImpaired") return [];
   if (is.reason === was?.reason && after.successor?.member === before?.successor?.member) return [];
@@ -101,21 +112,25 @@ function successorChanged(before: Status | undefined, after: Status): readonly R
   return [is.status === "True" ? named : warning(is)];
 }
 
-function undone(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+/** Returns an event if the status has a new restore in place. */
+function undoEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const { lastUndo: undo } = after;
   if (undo === undefined || undo.time === before?.lastUndo?.time) return [];
   const { time, fromSlot, to } = undo;
-  const message = `Restored in place from slot ${fromSlot} to ${to}, at ${time}. A restore to slot ${fromSlot} takes it back.`;
+  const message = `Restored in place from slot ${fromSlot} to ${to}, at ${time}. To revert this, restore to slot ${fromSlot}.`;
   return [{ type: "Normal", reason: "RestoredInPlace", message }];
 }
 
-function newPrimary(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+/** Returns an event if there is a primary in a new epoch. An unplanned failover is a warning. */
+function newPrimaryEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
   const { primary, epoch, lastFailover } = after;
   const lastEpoch = Math.max(before?.epoch ?? 0, before?.lastFailover?.epoch ?? 0);
   if (primary === undefined || epoch === undefined || epoch <= lastEpoch) return [];
+
   const reason = "PrimaryChanged";
-  if (lastFailover?.epoch !== epoch)
+  if (lastFailover?.epoch !== epoch) {
     return [{ type: "Normal", reason, message: `${primary} is primary in epoch ${epoch}.` }];
+  }
   const { from } = lastFailover;
   const change =
     from === undefined || from === primary ? "is primary" : `took over from ${from} as primary`;

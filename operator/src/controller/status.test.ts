@@ -250,8 +250,9 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   ],
 ])("%s", (_what, members, expected) => {
   const found = described(members);
-  for (const [type, text] of Object.entries(expected))
+  for (const [type, text] of Object.entries(expected)) {
     expect(found[type]).toMatch(typeof text === "string" ? new RegExp(`^${text} `) : text);
+  }
 });
 
 test("another Kubernetes cluster leads, so the members here only follow", () => {
@@ -391,7 +392,8 @@ test("pods that can't be created are a problem of their own", () => {
 });
 
 test("the condition Replicating says which standbys follow, or why none does", () => {
-  const [primary, standby] = [member(0, "Primary"), member(1, "Standby")];
+  const primary = member(0, "Primary");
+  const standby = member(1, "Standby");
   expect(message("Replicating", [primary], { replicas: 1 })).toBe(
     "meta-0 replicates to the bucket. No standby is desired.",
   );

@@ -6,7 +6,7 @@ import {
   type MemberStatus,
   type Status,
 } from "../../../crds/src/index.ts";
-import { timeAt } from "../base/duration.ts";
+import { kubernetesTime } from "../base/duration.ts";
 import { latestUndo } from "../members/last-undo.ts";
 import { presumedPrimary, primaryOf, type Member } from "../members/member.ts";
 import { selectorLabels } from "../objects/metadata.ts";
@@ -28,7 +28,10 @@ import { phaseOf } from "./phase.ts";
 import { completedSwitchover } from "./switchover.ts";
 
 const MESSAGE_CHARS_MAX = 1024;
-/** If the next primary fails sooner, the cause was not the place of the replaced one. */
+/**
+ * How long the cluster must be Ready before the replacement of a stalled primary is forgotten. If
+ * the next primary stalls sooner, the cause was not where the replaced one ran.
+ */
 const REPLACEMENT_KEPT_MS = 10 * 60_000;
 
 const conditions: {
@@ -47,8 +50,10 @@ const conditions: {
 };
 
 /**
- * Builds a cluster's complete status from what the operator has observed. What no member reports at
- * the moment is kept from the previous status.
+ * Builds a cluster's complete status from what the operator has observed. Records of the past, such
+ * as the last snapshot and the last failover, are kept from the previous status if no member
+ * reports them. The fields `primary`, `epoch`, `durable` and `lag` are left out while no primary
+ * answers.
  */
 export function statusOf(observed: ClusterState): Status {
   const state = withoutLostHistory(observed);
@@ -56,6 +61,7 @@ export function statusOf(observed: ClusterState): Status {
   const { metadata, spec, status: before } = cluster;
   const primary = primaryOf(members);
   const ship = primary?.report?.ship;
+  const runs = state.runs ?? before;
   const current = conditionTypes
     .filter((type) => type !== "BackupsHealthy" || spec.backup !== undefined)
     .map((type) => conditionOf(type, state));
@@ -63,10 +69,11 @@ export function statusOf(observed: ClusterState): Status {
     primary: servingPrimary(members),
     error: state.switchoverError?.slice(0, MESSAGE_CHARS_MAX),
   };
+
   return {
     conditions: [...current, ...kstatusOf(current, state)],
     phase: phaseOf(current, state),
-    ...given("observedGeneration", metadata.generation),
+    ...optionalField("observedGeneration", metadata.generation),
     replicas: members.length,
     readyReplicas: members.filter(isReady).length,
     selector: Object.entries(selectorLabels(cluster))
@@ -79,27 +86,34 @@ export function statusOf(observed: ClusterState): Status {
           epoch: primary.report?.epoch ?? 0,
           durable: { slot: primary.slot },
         }),
-    ...given("lag", ship && lagText(ship.durableLagSeconds)),
+    ...optionalField("lag", ship && lagText(ship.durableLagSeconds)),
     members: members.map(memberStatus),
     successor: successorStatus(state, current),
-    ...given("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
-    ...given("lastFailover", latestFailover(members, before)),
-    ...given("lastUndo", latestUndo(members, before)),
-    ...given("lastRebalance", state.rebalance ?? before?.lastRebalance),
-    ...given("replacement", state.replacement ?? keptReplacement(state, current)),
-    ...given("switchoverAttempts", state.attempts?.length === 0 ? undefined : state.attempts),
-    ...given("masterStart", masterStartOf(state)),
-    ...given("rollout", rolloutStatusOf(state)),
-    ...given("founding", (state.runs ?? before)?.founding),
-    ...given("backup", (state.runs ?? before)?.backup),
-    ...given("drill", (state.runs ?? before)?.drill),
-    ...given("switchover", completedSwitchover(spec.switchover, before?.switchover, result, nowMs)),
+    ...optionalField("lastSnapshot", snapshotOf(ship) ?? before?.lastSnapshot),
+    ...optionalField("lastFailover", latestFailover(members, before)),
+    ...optionalField("lastUndo", latestUndo(members, before)),
+    ...optionalField("lastRebalance", state.rebalance ?? before?.lastRebalance),
+    ...optionalField("replacement", state.replacement ?? keptReplacement(state, current)),
+    ...optionalField(
+      "switchoverAttempts",
+      state.attempts?.length === 0 ? undefined : state.attempts,
+    ),
+    ...optionalField("masterStart", masterStartOf(state)),
+    ...optionalField("rollout", rolloutStatusOf(state)),
+    ...optionalField("founding", runs?.founding),
+    ...optionalField("backup", runs?.backup),
+    ...optionalField("drill", runs?.drill),
+    ...optionalField(
+      "switchover",
+      completedSwitchover(spec.switchover, before?.switchover, result, nowMs),
+    ),
   };
 }
 
 /**
- * Flux and Helm wait by the rules of kstatus (kubernetes-sigs/cli-utils): `Stalled` has failed, and
- * `Reconciling` is in progress. Both exist only while they are true.
+ * Returns the condition `Stalled` if a change has failed, `Reconciling` if one is in progress, and
+ * otherwise no condition. Flux and Helm wait for these by the rules of kstatus
+ * (kubernetes-sigs/cli-utils).
  */
 function kstatusOf(current: Condition[], state: ClusterState): Condition[] {
   const failure = state.specProblem ?? rolloutProblem(state)?.message;
@@ -108,7 +122,10 @@ function kstatusOf(current: Condition[], state: ClusterState): Condition[] {
   return [{ ...source, type: failure ? "Stalled" : "Reconciling", reason: "Consequence" }];
 }
 
-/** The epochs and slots of a new history start again, and the old tails are gone. */
+/**
+ * Returns the state without the status fields about a previous, lost cluster, once the members may
+ * initialize a new one. Epochs and slots then start again, and the old tails are gone.
+ */
 function withoutLostHistory(state: ClusterState): ClusterState {
   const { cluster, runs } = state;
   if (runs?.founding?.state !== "Allowed" || cluster.status === undefined) return state;
@@ -124,14 +141,17 @@ function withoutLostHistory(state: ClusterState): ClusterState {
   return { ...state, cluster: { ...cluster, status } };
 }
 
-/** If the primary doesn't answer, the Service shows whether its master serves. */
+/**
+ * Returns the name of the primary, unless it is still completing a switchover. A primary that
+ * doesn't answer counts only if it is a ready endpoint of the Service.
+ */
 function servingPrimary(members: readonly Member[]): string | undefined {
   const { name, report, serving } = presumedPrimary(members) ?? {};
-  return (report === undefined ? serving : report.isCompletingSwitchover !== true)
-    ? name
-    : undefined;
+  const isServing = report === undefined ? serving : report.isCompletingSwitchover !== true;
+  return isServing ? name : undefined;
 }
 
+/** Returns the previous `status.replacement`, until the cluster has been Ready for ten minutes. */
 function keptReplacement(
   { cluster, nowMs }: ClusterState,
   current: Condition[],
@@ -142,8 +162,7 @@ function keptReplacement(
 }
 
 /**
- * These follow from the members' reports, so a failed reconciliation doesn't leave them as they
- * were.
+ * The conditions that follow from the members' reports. Even a failed reconciliation updates them.
  */
 const REPORTED: readonly ConditionType[] = [
   "Ready",
@@ -154,7 +173,11 @@ const REPORTED: readonly ConditionType[] = [
   "SuccessorReady",
 ];
 
-/** The previous status with the current `REPORTED` conditions and phase; undefined: as before. */
+/**
+ * Returns the previous status with a new phase, and with new values for the `REPORTED` conditions
+ * that have changed between True, False and Unknown. The other conditions keep their reason and
+ * message. Returns undefined if no condition has changed in that way.
+ */
 export function withCurrentReports(state: ClusterState): Status | undefined {
   const { status: before } = state.cluster;
   const was = before?.conditions ?? [];
@@ -167,6 +190,7 @@ export function withCurrentReports(state: ClusterState): Status | undefined {
   return { ...before, conditions: all, phase: phaseOf(all, state) };
 }
 
+/** Computes one condition. It keeps its `lastTransitionTime` while its status stays the same. */
 function conditionOf(type: ConditionType, state: ClusterState): Condition {
   const { metadata, status } = state.cluster;
   const value = conditions[type](state);
@@ -176,11 +200,12 @@ function conditionOf(type: ConditionType, state: ClusterState): Condition {
     ...fieldsOf(value),
     message: value.message.slice(0, MESSAGE_CHARS_MAX),
     lastTransitionTime:
-      before?.status === value.status ? before.lastTransitionTime : timeAt(state.nowMs),
-    ...given("observedGeneration", metadata.generation),
+      before?.status === value.status ? before.lastTransitionTime : kubernetesTime(state.nowMs),
+    ...optionalField("observedGeneration", metadata.generation),
   };
 }
 
+/** Builds a member's entry in `status.members`, with its most important problem as the message. */
 function memberStatus(member: Member): MemberStatus {
   const { name, role, slot, lagSeconds, report, podFailure, tlsError, nodeFailure } = member;
   const { halt, problems, since } = report ?? {};
@@ -192,27 +217,36 @@ function memberStatus(member: Member): MemberStatus {
     name,
     role,
     slot,
-    ...given("lagSeconds", lagSeconds && Math.round(lagSeconds)),
-    ...given("since", since),
-    ...given("message", error?.slice(0, MESSAGE_CHARS_MAX)),
+    ...optionalField("lagSeconds", lagSeconds && Math.round(lagSeconds)),
+    ...optionalField("since", since),
+    ...optionalField("message", error?.slice(0, MESSAGE_CHARS_MAX)),
   };
 }
 
+/** Builds `status.lastSnapshot` from the primary's report, if that has a checkpoint. */
 function snapshotOf(
   ship: NonNullable<Member["report"]>["ship"] | undefined,
 ): Status["lastSnapshot"] {
   if (ship?.lastCheckpointSlot === undefined) return undefined;
   const { lastCheckpointSlot: slot, lastCheckpointWallMs: ms } = ship;
-  return { slot, ...given("time", ms === undefined ? undefined : new Date(ms).toISOString()) };
+  return {
+    slot,
+    ...optionalField("time", ms === undefined ? undefined : new Date(ms).toISOString()),
+  };
 }
 
-/** Rounded, because each change of the status is a write to the API server. */
+/**
+ * Formats a lag as `<1s`, `15s` or `2m`. It rounds coarsely, because each change of the status is a
+ * write to the API server.
+ */
 function lagText(seconds: number): string {
   if (seconds < 1) return "<1s";
-  return seconds < 60 ? `${Math.round(seconds / 5) * 5 || 1}s` : `${Math.round(seconds / 60)}m`;
+  if (seconds >= 60) return `${Math.round(seconds / 60)}m`;
+  const rounded = Math.round(seconds / 5) * 5;
+  return rounded === 0 ? "1s" : `${rounded}s`;
 }
 
-/** Leaves out the key of an undefined value. */
-function given<K extends string, V>(key: K, value: V | undefined): Partial<Record<K, V>> {
+/** Returns `{ [key]: value }`, or an empty object if the value is undefined. */
+function optionalField<K extends string, V>(key: K, value: V | undefined): Partial<Record<K, V>> {
   return value === undefined ? {} : ({ [key]: value } as Record<K, V>);
 }

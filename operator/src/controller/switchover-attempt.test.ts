@@ -6,7 +6,12 @@ import { actionText, testMember, testMembers } from "../testing/test-members.ts"
 import { cantWatchPod, having } from "../testing/test-reports.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import { nextAction, type Goal } from "./next-action.ts";
-import { attemptsAfter, requestError, withFailures, type Attempts } from "./switchover-attempt.ts";
+import {
+  attemptsAfter,
+  requestedSwitchoverError,
+  withFailedSwitchovers,
+  type Attempts,
+} from "./switchover-attempt.ts";
 
 function member(ordinal: number, role: Member["role"], report = {}): Member {
   return testMember(ordinal, role, { report: report as Member["report"] });
@@ -47,7 +52,7 @@ test.each([
   const action = { type: "Switchover", target: "m-1", message: "" } as const;
   const made = attemptsAfter([], { cluster: clusterAt(1, requested), members: before }, action, 0);
   const facts = { cluster: clusterAt(now === requested ? 1 : 2, now), members };
-  expect(requestError(attemptsAfter(made, facts, nothing, 0), facts)).toBe(expected);
+  expect(requestedSwitchoverError(attemptsAfter(made, facts, nothing, 0), facts)).toBe(expected);
 });
 
 // The rule: whatever the reason for a switchover, each standby gets one attempt.
@@ -103,7 +108,11 @@ describe.each(reasons)("a switchover for %s", (_reason, ofPrimary, goal) => {
     const all = membersIn(epoch, "S0 S1 P2", report);
     const members = all.with(2, { ...all[2]!, ...ofPrimary });
     const facts = { cluster: clusterAt(generation), members };
-    const action = nextAction(withFailures(attempts, facts), { ...usual, ...goal, ...more });
+    const action = nextAction(withFailedSwitchovers(attempts, facts), {
+      ...usual,
+      ...goal,
+      ...more,
+    });
     attempts = attemptsAfter(attempts, facts, action, 0);
     return action;
   };
@@ -117,11 +126,12 @@ describe.each(reasons)("a switchover for %s", (_reason, ofPrimary, goal) => {
     (text) => {
       idle(2, text);
       expect(actionText(step(3))).toBe("Switchover m-1");
-      for (const epoch of [5, 5, 9])
+      for (const epoch of [5, 5, 9]) {
         expect(step(epoch)).toMatchObject({
           reason: "ChangeBlocked",
           message: expect.stringMatching(/to m-0 and to m-1 has failed.* switchover m --to m-0$/),
         });
+      }
       const switchover = { target: "m-1", maxLagSeconds: 1 };
       expect(actionText(step(9, {}, 1, { switchover }))).toBe("Switchover m-1");
     },

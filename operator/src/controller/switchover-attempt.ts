@@ -8,14 +8,21 @@ import { sentences } from "./conditions/member-text.ts";
 import { SETTLE_MS } from "./placement/rebalance.ts";
 import { pendingSwitchover } from "./switchover.ts";
 
-// Each switchover interrupts the service, so one that has failed is not repeated, whatever its
-// reason is (docs/decisions/0081).
+// Each switchover interrupts the service, so the operator doesn't repeat one that has failed,
+// whichever step asked for it. It remembers each attempt with its target and epoch. The attempt has
+// failed if a later epoch has another primary, and a switchover is still needed
+// (docs/decisions/0081).
 
+/** The switchovers that the operator has tried, at most one for each target. */
 export type Attempts = NonNullable<Status["switchoverAttempts"]>;
 type Facts = Pick<ClusterState, "cluster" | "members">;
 
-/** A new spec or template may be the remedy. A new pod is none: a failed member replaces its own. */
-function current(attempts: Attempts, { cluster, members }: Facts): Attempts {
+/**
+ * Returns the switchover attempts that still count. A changed spec or pod template clears one,
+ * because it may fix the cause. A recreated pod doesn't, because a failed member recreates its pod
+ * anyway.
+ */
+function validAttempts(attempts: Attempts, { cluster, members }: Facts): Attempts {
   return attempts.filter(
     ({ target, revision, generation }) =>
       generation === (cluster.metadata.generation ?? 0) &&
@@ -23,7 +30,12 @@ function current(attempts: Attempts, { cluster, members }: Facts): Attempts {
   );
 }
 
-/** Returns the attempts to remember once `action` is carried out. `nowMs`: the wall clock. */
+/**
+ * Returns the attempts to remember once `action` is carried out. A switchover adds one, and drops
+ * those of the current epoch and those to its target or to the current primary. Unless
+ * `spec.switchover` is pending, all are forgotten once a target has been primary for ten minutes,
+ * or once another member is primary and nothing is left to do. `nowMs` is wall-clock time.
+ */
 export function attemptsAfter(
   all: Attempts,
   facts: Facts,
@@ -31,13 +43,13 @@ export function attemptsAfter(
   nowMs: number,
 ): Attempts {
   const { cluster, members } = facts;
-  const [attempts, primary] = [current(all, facts), primaryOf(members)];
+  const attempts = validAttempts(all, facts);
+  const primary = primaryOf(members);
+
   if (action.type === "Switchover") {
-    const [{ target }, { generation = 0 }, epoch] = [
-      action,
-      cluster.metadata,
-      newestEpoch(members),
-    ];
+    const { target } = action;
+    const { generation = 0 } = cluster.metadata;
+    const epoch = newestEpoch(members);
     const { revision = "" } = members.find(({ name }) => name === target) ?? {};
     const others = attempts.filter((each) => ![target, primary?.name].includes(each.target));
     return [
@@ -45,20 +57,28 @@ export function attemptsAfter(
       { target, revision, epoch, generation },
     ];
   }
+
   if (!primary || pendingSwitchover(cluster)) return attempts;
-  if (attempts.every(({ target }) => target !== primary.name))
+  if (attempts.every(({ target }) => target !== primary.name)) {
     return action.type === "Nothing" ? [] : attempts;
-  // If the target's master fails soon, the member that had to leave may return.
+  }
+
+  // Keep the attempts for a while, because the old primary may return if the target's master fails
+  // soon.
   const { since = "", masterStart, isCompletingSwitchover } = primary.report ?? {};
   const isStarting = masterStart?.elapsedMs !== undefined || isCompletingSwitchover === true;
   return isStarting || nowMs - Date.parse(since) < SETTLE_MS ? attempts : [];
 }
 
-/** Sets `hasFailedSwitchover` of the members. */
-export function withFailures(attempts: Attempts, facts: Facts): readonly Member[] {
+/**
+ * Returns copies of the members, with `hasFailedSwitchover` set on the targets of remembered
+ * attempts that are over, because a later epoch has begun. Unless a member reports a handover in
+ * the attempt's epoch, that takes two later epochs.
+ */
+export function withFailedSwitchovers(attempts: Attempts, facts: Facts): readonly Member[] {
   const { members } = facts;
   // Without a handover, the next epoch may only be a restart of the primary.
-  const ended = current(attempts, facts).filter(({ epoch }) => {
+  const ended = validAttempts(attempts, facts).filter(({ epoch }) => {
     const isHandedOver = members.some(({ report }) => report?.handedOverEpoch === epoch);
     return newestEpoch(members) > epoch + Number(!isHandedOver);
   });
@@ -66,18 +86,27 @@ export function withFailures(attempts: Attempts, facts: Facts): readonly Member[
   return members.map((each) => ({ ...each, hasFailedSwitchover: names.has(each.name) }));
 }
 
-/** Why the switchover of the spec has failed: a later epoch has another primary than its target. */
-export function requestError(attempts: Attempts, facts: Facts): string | undefined {
+/**
+ * Returns an error message if the switchover in `spec.switchover` has failed, and otherwise
+ * undefined. It has failed if a later epoch has a primary other than the target.
+ */
+export function requestedSwitchoverError(attempts: Attempts, facts: Facts): string | undefined {
   const { cluster, members } = facts;
-  const [{ target } = {}, primary] = [pendingSwitchover(cluster), presumedPrimary(members)];
-  const { epoch = Infinity } = current(attempts, facts).find((one) => one.target === target) ?? {};
+  const target = pendingSwitchover(cluster)?.target;
+  const primary = presumedPrimary(members);
+  const { epoch = Infinity } =
+    validAttempts(attempts, facts).find((one) => one.target === target) ?? {};
   if (!primary || primary.name === target || newestEpoch(members) <= epoch) return undefined;
+
   const cause = firstError(members.find(({ name }) => name === target)?.report?.problems)?.message;
   const what = `${target} did not take over, and ${primary.name} is primary.`;
   return cause === undefined ? what : `${what} ${target} reports: ${cause}`;
 }
 
-/** Holds back a switchover that has failed before. `bestTarget` chooses such a target last. */
+/**
+ * Returns a `Wait` in place of a switchover to a target that has failed before, and otherwise
+ * `action`. `bestTarget` chooses such a target only if there is no other.
+ */
 export function guardRepeat(members: readonly Member[], action: Action): Action {
   const failed = members.filter((each) => each.hasFailedSwitchover).map(({ name }) => name);
   if (action.type !== "Switchover" || !failed.includes(action.target)) return action;

@@ -34,8 +34,9 @@ class Requests {
   async reconcile(seconds: number, action: Action, member: Member): Promise<[string, string]> {
     this.clock.advance(seconds * 1000 - this.clock.monotonicMs());
     const paced = this.#requests.pace(action, member);
-    if (paced.action.type === "Switchover")
+    if (paced.action.type === "Switchover") {
       await this.#requests.request(paced.action.target, member);
+    }
     return [textOf(paced.action), textOf(paced.shown)];
   }
 }
@@ -93,8 +94,9 @@ test.each<[string, readonly Step[]]>([
   ],
 ])("%s", async (_what, steps) => {
   const requests = new Requests();
-  for (const [seconds, action, refused, done, shown] of steps)
+  for (const [seconds, action, refused, done, shown] of steps) {
     expect(await requests.reconcile(seconds, action, primary(refused))).toEqual([done, shown]);
+  }
 });
 
 /** The seconds at which a switchover is requested if the refusal never disappears from the pod. */

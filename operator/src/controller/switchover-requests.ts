@@ -5,7 +5,7 @@ import type { Member } from "../members/member.ts";
 import { wait, type Action } from "./action.ts";
 
 const RETRY_MS = 30_000;
-/** The local copy of the pod may still show the previous refusal for this long. */
+/** How long the cached pod may still show the previous refusal. */
 const STALE_MS = 1000;
 
 export interface SwitchoverRequestsDeps {
@@ -16,7 +16,7 @@ export interface SwitchoverRequestsDeps {
 export interface PacedAction {
   /** What to do now. */
   readonly action: Action;
-  /** What the status shows: a refusal until the next request has succeeded. */
+  /** What the status shows. After a refusal, it shows that refusal until a request succeeds. */
   readonly shown: Action;
 }
 
@@ -28,18 +28,24 @@ export class SwitchoverRequests {
   readonly #deps: SwitchoverRequestsDeps;
   #refusal: { readonly target: string; readonly reason: string; atMs: number } | undefined;
   #primaryUid: string | undefined;
-  /** The target of the last request; undefined: an annotation on the pod is from before. */
+  /** The target of the last request. While it is undefined, a refusal on the pod is an old one. */
   #requested: string | undefined;
 
   constructor(deps: SwitchoverRequestsDeps) {
     this.#deps = deps;
   }
 
-  /** Holds back a switchover that the primary has just refused. */
+  /**
+   * Limits how often a refused switchover is requested. It remembers the refusal that it finds on
+   * the primary's pod, and returns a `Wait` in place of the switchover for 30 s. Other actions pass
+   * unchanged.
+   */
   pace(action: Action, primary: Member | undefined): PacedAction {
     const unchanged = { action, shown: action };
-    // A switchover that has to wait, for example for a standby's lag, is still the same one later.
+    // Keep the refusal, because a switchover that waits, for example for a standby's lag, is still
+    // the same one later.
     if (action.type === "Wait") return unchanged;
+
     const { uid, annotations } = primary?.pod.metadata ?? {};
     if (action.type !== "Switchover" || this.#primaryUid !== uid) {
       this.#refusal = undefined;
@@ -47,9 +53,11 @@ export class SwitchoverRequests {
     }
     this.#primaryUid = uid;
     if (action.type !== "Switchover" || this.#requested === undefined) return unchanged;
+
     const refused = annotations?.[REFUSED_ANNOTATION];
-    if (refused !== undefined) this.#onRefused(this.#requested, refused);
+    if (refused !== undefined) this.#recordRefusal(this.#requested, refused);
     if (this.#refusal === undefined) return unchanged;
+
     const { target, reason, atMs } = this.#refusal;
     const shown = wait(
       "ChangeBlocked",
@@ -59,7 +67,8 @@ export class SwitchoverRequests {
     return { action: isDue ? action : shown, shown };
   }
 
-  #onRefused(target: string, reason: string): void {
+  /** Remembers a refusal with the current time, unless it is the one that is already known. */
+  #recordRefusal(target: string, reason: string): void {
     const nowMs = this.#deps.clock.monotonicMs();
     const last = this.#refusal;
     const isSameReason = last?.reason === reason;
@@ -67,7 +76,10 @@ export class SwitchoverRequests {
     if (!isSame) this.#refusal = { target, reason, atMs: nowMs };
   }
 
-  /** Returns false if the request was already on the primary's pod. */
+  /**
+   * Asks the primary to switch over to `target`, by annotating its pod and clearing any refusal.
+   * Returns false, and writes nothing, if the pod already has this request.
+   */
   async request(target: string, { pod }: Member): Promise<boolean> {
     if (pod.metadata?.annotations?.[SWITCHOVER_ANNOTATION] === target) return false;
     await this.#deps.writer.patch(pod, {

@@ -13,7 +13,9 @@ import { describeMember, roleText, sentences } from "./conditions/member-text.ts
 type Requested = NonNullable<Spec["switchover"]>;
 type Completed = NonNullable<Status["switchover"]>;
 
-/** A smaller lag says nothing about a standby, because the operator measures once a second. */
+/**
+ * The lag up to which a standby counts as caught up. The operator measures only once per second.
+ */
 export const CAUGHT_UP_SECONDS = 2;
 
 /**
@@ -25,8 +27,13 @@ export function isOnGoodNode({ nodeDrained, nodeNotReady }: Member): boolean {
 }
 
 /**
- * The best standby to take over: first one that has not failed to, is no canary and has no errors,
- * then one that has caught up, then the one in the best place.
+ * Returns the best standby to switch over to, or undefined if none qualifies. It must be able to
+ * take over, be on a good node, lag by at most `maxLagSeconds`, and pass `isAllowed`. It must not
+ * be a canary that would remove files from the log because of its `exclude` setting. The target of
+ * a running switchover counts as having no lag.
+ *
+ * The preferences are, in order: no failed switchover, not a canary, no errors, caught up, and the
+ * best `placementRank`.
  */
 export function bestTarget(
   members: readonly Member[],
@@ -37,6 +44,7 @@ export function bestTarget(
   const asked = presumedPrimary(members)?.pod.metadata?.annotations?.[SWITCHOVER_ANNOTATION];
   const lag = ({ name, lagSeconds = Infinity }: Member): number =>
     name === asked ? 0 : lagSeconds;
+
   return members
     .filter((each) => canTakeOver(each) && isOnGoodNode(each) && isAllowed(each))
     .filter((each) => lag(each) <= maxLagSeconds && !needsConsent(each))
@@ -52,7 +60,10 @@ export function bestTarget(
     )[0];
 }
 
-/** As primary it would remove files from the log, which only a person may decide. */
+/**
+ * Returns whether the member is a canary whose `exclude` setting matches replicated files. As
+ * primary it would remove them from the log, which only a person may decide.
+ */
 function needsConsent(member: Member): boolean {
   return isCanary(member) && (member.report?.excludedFiles ?? []).length > 0;
 }
@@ -70,19 +81,23 @@ export function requestedSwitchover(
   const { target, maxLagSeconds } = request;
   const primary = presumedPrimary(members);
   if (primary?.name === target) return nothing;
+
   const member = members.find(({ name }) => name === target);
   const goal = `Waiting to switch over to ${target}`;
-  if (member === undefined)
-    return isExpected(target, members, replicas)
+  if (member === undefined) {
+    return isExpectedPodName(target, members, replicas)
       ? wait("SwitchingOver", `${goal}, because its pod doesn't exist yet.`)
       : wait(
           "ChangeBlocked",
           `Can't switch over to ${target}, because no pod of this cluster has that name. Correct or remove spec.switchover.`,
         );
+  }
+
   if (primary === undefined) return wait("SwitchingOver", `${goal}, because there is no primary.`);
   if (member.deleting) return wait("SwitchingOver", `${goal}, because it is being deleted.`);
-  if (!isFollowing(member))
+  if (!isFollowing(member)) {
     return wait("SwitchingOver", `${goal}, because it ${roleText(member.role)}.`);
+  }
   if ((member.lagSeconds ?? 0) > maxLagSeconds) {
     return wait(
       "SwitchingOver",
@@ -91,8 +106,10 @@ export function requestedSwitchover(
   }
   if (!canTakeOver(member)) return wait("SwitchingOver", sentences([goal, describeMember(member)]));
   // Without the primary's report there is no lag, but the target has just read the log to its end.
-  if (member.lagSeconds === undefined && !primary.maybePrimary)
+  if (member.lagSeconds === undefined && !primary.maybePrimary) {
     return wait("SwitchingOver", `${goal}, because its replication lag is not known yet.`);
+  }
+
   return {
     type: "Switchover",
     target,
@@ -100,14 +117,17 @@ export function requestedSwitchover(
   };
 }
 
-/** The pod is being created or replaced. Before the first pod exists, any may be. */
-function isExpected(target: string, [first]: readonly Member[], replicas: number): boolean {
+/**
+ * Returns whether `target` is the name of a pod that the cluster should have with `replicas`
+ * members. Before the first pod exists, every name counts.
+ */
+function isExpectedPodName(target: string, [first]: readonly Member[], replicas: number): boolean {
   if (first === undefined) return true;
   const prefix = first.name.replace(/\d+$/, "");
   return Array.from({ length: replicas }, (_, ordinal) => `${prefix}${ordinal}`).includes(target);
 }
 
-/** The requested switchover, unless it was completed before. */
+/** Returns `spec.switchover`, or undefined if the status records that it has already ended. */
 export function pendingSwitchover({
   spec,
   status,
@@ -122,9 +142,9 @@ export function pendingSwitchover({
 }
 
 /**
- * Builds the status's record of a requested switchover that has ended, so that it is made once:
- * after a later failover the operator must not switch back. `primary`: the member whose master
- * serves.
+ * Builds `status.switchover`, the record that the requested switchover has succeeded or failed. The
+ * record keeps the operator from switching back after a later failover. Returns undefined if there
+ * is no request, or it is still pending. `primary` is the member whose master serves.
  */
 export function completedSwitchover(
   requested: Requested | undefined,
@@ -132,7 +152,8 @@ export function completedSwitchover(
   { primary, error }: { readonly primary: string | undefined; readonly error?: string | undefined },
   nowMs: number,
 ): Completed | undefined {
-  if (requested === undefined || isSame(requested, completed)) return requested && completed;
+  if (requested === undefined) return undefined;
+  if (isSame(requested, completed)) return completed;
   if (primary !== requested.target && error === undefined) return undefined;
   const { target, requestedAt } = requested;
   return {
@@ -143,6 +164,7 @@ export function completedSwitchover(
   };
 }
 
+/** Returns whether `completed` is the record of this request. */
 function isSame({ target, requestedAt }: Requested, completed: Completed | undefined): boolean {
   return completed?.target === target && completed.requestedAt === requestedAt;
 }

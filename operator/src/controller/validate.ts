@@ -5,11 +5,11 @@ import { sizeError } from "../objects/rendering.ts";
 import { overlap, sourceStore } from "../objects/stores/store-access.ts";
 
 /**
- * Finds errors in a spec that the rules of the CustomResourceDefinition can't find. Returns a
- * message that names the field and the remedy.
+ * Checks a spec for errors that the rules of the CustomResourceDefinition can't find. Returns a
+ * message with the field and the remedy for the first error, or undefined.
  *
- * It never compares resources: they may belong to other tenants. The bucket decides who owns a
- * prefix (docs/decisions/0039).
+ * It never compares the resource with others, because they may belong to other tenants. The bucket
+ * decides who owns a prefix (docs/decisions/0039).
  */
 export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): string | undefined {
   return (
@@ -21,23 +21,33 @@ export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): 
   );
 }
 
-/** Otherwise a rollout would stop at the first member, which the operator couldn't read. */
+/**
+ * Returns an error if the spec turns on TLS but the operator has no client certificate. The
+ * operator could then read no member's status, and a rollout would stall.
+ */
 function tlsError({ spec }: MetaMasterCluster, hasCertificate: boolean): string | undefined {
   if (spec.sidecar.tls === undefined || hasCertificate) return undefined;
   return "spec.sidecar.tls is set, but the operator has no client certificate. Set tls.secretName in the operator's chart, or remove spec.sidecar.tls.";
 }
 
+/**
+ * Returns an error if the store that `spec.bootstrap.from` starts from overlaps the cluster's
+ * prefix, or if encrypted data would be copied to an unencrypted store.
+ */
 function sourceError({ spec }: MetaMasterCluster): string | undefined {
   const source = sourceStore(spec);
   if (source === undefined) return undefined;
   const isOwn = spec.bootstrap.from?.url === undefined;
   const field = isOwn ? "spec.backup.bucket" : "spec.bootstrap.from";
-  if (overlap(source, spec.bucket))
+  if (overlap(source, spec.bucket)) {
     return `${field}.url (${source.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Correct it, or remove spec.bootstrap.from.`;
+  }
+
   const isEncrypted = spec.bucket.encryption !== undefined;
   const isSourceEncrypted = source.encryption !== undefined;
-  if (isOwn && isEncrypted && !isSourceEncrypted)
+  if (isOwn && isEncrypted && !isSourceEncrypted) {
     return "The cluster is encrypted, so its backups must be. Set spec.backup.bucket.encryption.";
+  }
   if (isOwn || isEncrypted || !isSourceEncrypted) return undefined;
   return "spec.bootstrap.from is encrypted, so a cluster that starts from it must be. Create this resource again with spec.bucket.encryption, or remove spec.bootstrap.from.";
 }

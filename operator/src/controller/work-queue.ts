@@ -11,11 +11,11 @@ export interface WorkQueueConfig {
 export interface WorkQueueDeps {
   readonly clock: Clock;
   /**
-   * Processes a key. Resolves to the time in ms after which the key must be processed again;
-   * undefined: not before it is added.
+   * Processes a key. Resolves to the milliseconds until the key must be processed again, or to
+   * undefined if it can wait until it is added again.
    */
   readonly work: (key: string) => Promise<number | undefined>;
-  /** `failures`: the number of consecutive failures of the key. */
+  /** Is called when `work` fails. `failures` counts the key's consecutive failures. */
   readonly onFailure: (key: string, error: unknown, failures: number) => void;
 }
 
@@ -30,10 +30,10 @@ export interface WorkQueueDeps {
 export class WorkQueue {
   readonly #config: WorkQueueConfig;
   readonly #deps: WorkQueueDeps;
-  /** By namespace, in the order of their turns. */
+  /** The keys that are ready to run, by namespace. The order of the map is the order of turns. */
   readonly #waiting = new Map<string, Set<string>>();
   readonly #running = new Map<string, Promise<void>>();
-  /** Keys that wait for their time. */
+  /** The keys that are scheduled for later, each with the controller that cancels its timer. */
   readonly #delayed = new Map<string, AbortController>();
   readonly #failures = new Map<string, number>();
   #stopped = false;
@@ -43,19 +43,22 @@ export class WorkQueue {
     this.#deps = deps;
   }
 
-  /** The number of keys that wait or are being processed. */
+  /** Returns how many keys are queued or being processed, without those scheduled for later. */
   get depth(): number {
     return [...this.#waiting.values()].reduce((sum, { size }) => sum + size, this.#running.size);
   }
 
-  /** A failed key still waits for its backoff. */
+  /**
+   * Queues a key to be processed as soon as possible. Does nothing if the queue has stopped, or if
+   * the key has failed and still waits for its backoff.
+   */
   add(key: string): void {
     if (this.#stopped || (this.#failures.has(key) && this.#delayed.has(key))) return;
     this.#cancelDelay(key);
     this.#enqueue(key);
   }
 
-  /** Resolves once no key is being processed. */
+  /** Stops the queue for good, drops all waiting keys, and resolves once running work has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#waiting.clear();
@@ -63,12 +66,14 @@ export class WorkQueue {
     await Promise.all(this.#running.values());
   }
 
+  /** Puts a key into the queue of its namespace, and starts work if there is capacity. */
   #enqueue(key: string): void {
     const namespace = namespaceIn(key);
     this.#waiting.set(namespace, (this.#waiting.get(namespace) ?? new Set<string>()).add(key));
     this.#startNext();
   }
 
+  /** Starts waiting keys up to the limit `parallel`, one from each namespace in turn. */
   #startNext(): void {
     // The loop also visits a namespace that it has moved to the end.
     for (const [namespace, keys] of this.#waiting) {
@@ -82,11 +87,16 @@ export class WorkQueue {
     }
   }
 
+  /** Returns the first of the keys that is not being processed. */
   #firstIdle(keys: ReadonlySet<string>): string | undefined {
     for (const key of keys) if (!this.#running.has(key)) return key;
     return undefined;
   }
 
+  /**
+   * Runs the work for a key and schedules its next run, with a backoff if the work has failed. Then
+   * it starts the next waiting keys.
+   */
   async #process(key: string): Promise<void> {
     // `#running` must have the key before any work is done.
     await Promise.resolve();
@@ -106,6 +116,7 @@ export class WorkQueue {
     }
   }
 
+  /** Schedules a key to be queued after `ms`, unless it is already queued or the queue stopped. */
   #addAfter(key: string, ms: number): void {
     if (this.#stopped || this.#waiting.get(namespaceIn(key))?.has(key) === true) return;
     this.#cancelDelay(key);
@@ -125,6 +136,7 @@ export class WorkQueue {
   }
 }
 
+/** Returns the `namespace/` part of a key, with the slash. */
 function namespaceIn(key: string): string {
   return key.slice(0, key.indexOf("/") + 1);
 }

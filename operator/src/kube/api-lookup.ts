@@ -13,10 +13,16 @@ import { newestPod, podSelectorOf } from "./job-pods.ts";
 import { ObjectApi } from "./object-api.ts";
 import { listEach } from "./object-list.ts";
 
-/** Enough for 100 containers. The pods belong to any tenant. */
+/**
+ * The most memory that the resource requests of one pod may take, enough for 100 containers. It is
+ * limited because the pods on a node can belong to any tenant.
+ */
 const REQUESTS_BYTES_MAX = 64 * 1024;
 
-/** Requests that change nothing, for what is needed too rarely to watch it. */
+/**
+ * Asks the API server directly for objects that are needed too rarely to be watched, and makes dry
+ * runs. It changes nothing.
+ */
 export class ApiLookup {
   readonly #kubeConfig: KubeConfig;
   readonly #api: ObjectApi;
@@ -26,7 +32,11 @@ export class ApiLookup {
     this.#api = kubeConfig.makeApiClient(ObjectApi);
   }
 
-  /** The object as admission would store it, or why it would be refused. */
+  /**
+   * Asks the API server to create an object as a dry run. Returns the object as it would be stored,
+   * or the message with which it was refused. Any error response with a message counts as a
+   * refusal, even a temporary one. Throws errors that have no such message.
+   */
   async dryRunCreate<T extends Manifest>(
     manifest: T,
   ): Promise<{ readonly admitted?: T; readonly refusal?: string }> {
@@ -39,16 +49,23 @@ export class ApiLookup {
     }
   }
 
-  /** With its whole spec, which the store doesn't keep. */
+  /**
+   * Fetches a pod with its whole spec, which the store doesn't keep. Returns undefined if it is
+   * missing.
+   */
   async pod(name: string, namespace: string): Promise<V1Pod | undefined> {
     return await this.#find(`/api/v1/namespaces/${namespace}/pods/${name}`);
   }
 
+  /** Fetches a Lease. Returns undefined if it doesn't exist. */
   async lease(name: string, namespace: string): Promise<V1Lease | undefined> {
     return await this.#find(`/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/${name}`);
   }
 
-  /** The pods of all namespaces that use the node's resources, with only what says how much. */
+  /**
+   * Fetches the pods of all namespaces that are on the node and have not terminated. Each is
+   * reduced to its UID, priority and resources, and is left out if it is still too large.
+   */
   async podsOn(node: string): Promise<readonly V1Pod[]> {
     const fieldSelector = `spec.nodeName=${node},status.phase!=Succeeded,status.phase!=Failed`;
     // Only the API server's cache has an index of the pods by node.
@@ -62,7 +79,10 @@ export class ApiLookup {
     return pods;
   }
 
-  /** The newest pod of a Job. The store doesn't have it, because it lacks the cluster's label. */
+  /**
+   * Fetches the newest pod of a Job, if any. The store doesn't have such pods, because they lack
+   * the cluster's label.
+   */
   async podOfJob(job: V1Job): Promise<V1Pod | undefined> {
     const path = `/api/v1/namespaces/${job.metadata?.namespace ?? ""}/pods`;
     let found: V1Pod | undefined;
@@ -73,15 +93,18 @@ export class ApiLookup {
     return found;
   }
 
+  /** Fetches a PersistentVolume. Returns undefined if it doesn't exist. */
   async volume(name: string): Promise<V1PersistentVolume | undefined> {
     return await this.#find(`/api/v1/persistentvolumes/${name}`);
   }
 
+  /** Asks the API server whether a StorageClass with this name exists. */
   async hasStorageClass(name: string): Promise<boolean> {
     const path = `/apis/storage.k8s.io/v1/storageclasses/${encodeURIComponent(name)}`;
     return (await this.#find(path)) !== undefined;
   }
 
+  /** Fetches the object at an API path. Returns undefined for a 404, and throws other errors. */
   async #find<T extends object>(path: string): Promise<T | undefined> {
     try {
       return await this.#api.getJson<T>(path);
@@ -92,6 +115,10 @@ export class ApiLookup {
   }
 }
 
+/**
+ * Returns a copy of a pod with only its UID, its priority and the fields that determine its
+ * resources.
+ */
 function requestsOf({ metadata, spec }: V1Pod): V1Pod {
   const { priority, overhead, resources, containers, initContainers } = spec ?? {};
   return {
@@ -106,6 +133,7 @@ function requestsOf({ metadata, spec }: V1Pod): V1Pod {
   } as V1Pod;
 }
 
+/** Returns only the `resources` and the `restartPolicy` of a container. */
 function containerRequestsOf({ resources, restartPolicy }: V1Container): object {
   return { resources, restartPolicy };
 }

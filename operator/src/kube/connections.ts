@@ -2,7 +2,7 @@ import type { KubeConfig } from "@kubernetes/client-node";
 import { isDeepStrictEqual } from "node:util";
 import { Agent, type Dispatcher } from "undici";
 
-/** Also limits how long a watch may take to begin. */
+/** How long to wait for the headers of a response, and so also for a watch to begin. */
 const HEADERS_MS_MAX = 30_000;
 
 type Options = ReturnType<KubeConfig["createDispatcherOptions"]>;
@@ -19,6 +19,7 @@ export interface ApiRequest {
   readonly resource: string;
 }
 
+/** Returns an undici interceptor that calls `onRequest` before it passes each request on. */
 function reportRequests(
   onRequest: (request: ApiRequest) => void,
 ): Dispatcher.DispatcherComposeInterceptor {
@@ -28,7 +29,11 @@ function reportRequests(
   };
 }
 
-/** `/apis/apps/v1/namespaces/default/statefulsets/meta?watch=true` */
+/**
+ * Derives the metric labels of a request. For example,
+ * `/apis/apps/v1/namespaces/default/statefulsets/meta?watch=true` has the verb `watch` and the
+ * resource `statefulsets`.
+ */
 export function requestOf(method: string, path: string): ApiRequest {
   const { pathname, searchParams } = new URL(path, "http://api.invalid");
   const [, resource = ""] =
@@ -39,22 +44,31 @@ export function requestOf(method: string, path: string): ApiRequest {
 }
 
 /**
- * Makes all requests share connections. The library (2.0.1) opens a connection for every request,
- * with a TLS handshake each. It still reads certificate files again for each request, and a new
- * certificate gets new connections.
+ * Patches `kubeConfig` so that all its requests share connections and are reported to `onRequest`,
+ * and returns it. By itself, the library (2.0.1) opens a connection with a TLS handshake for every
+ * request. It still rereads certificate files for each request, and a new certificate gets new
+ * connections.
  *
- * Uses HTTP/1.1: an aborted request then closes its connection, so that the next one doesn't wait
- * for a server that is gone.
+ * The connections use HTTP/1.1. An aborted request then closes its connection, so that the next
+ * request doesn't wait for a server that is gone.
  */
 export function withSharedConnections(
   kubeConfig: KubeConfig,
   onRequest?: (request: ApiRequest) => void,
 ): KubeConfig {
-  const create = (Reflect.get(kubeConfig, "createDispatcher") as Create).bind(kubeConfig);
+  const original: unknown = Reflect.get(kubeConfig, "createDispatcher");
+  if (typeof original !== "function") {
+    throw new Error(
+      "The Kubernetes library no longer has createDispatcher, so connections can't be shared",
+    );
+  }
+
+  const create = (original as Create).bind(kubeConfig);
   let last: { readonly options: Options; readonly dispatcher: Dispatcher | undefined } | undefined;
   const shared: Create = (cluster, agentOptions) => {
     const options = kubeConfig.createDispatcherOptions(cluster, agentOptions);
     if (last !== undefined && isDeepStrictEqual(last.options, options)) return last.dispatcher;
+
     // Running watches keep their connections.
     last?.dispatcher?.close(() => undefined);
     const made =
@@ -69,10 +83,8 @@ export function withSharedConnections(
     last = { options, dispatcher };
     return dispatcher;
   };
-  // The library has no setting for this.
-  if (!Reflect.set(kubeConfig, "createDispatcher", shared))
-    throw new Error(
-      "The Kubernetes library no longer has createDispatcher, so connections can't be shared",
-    );
+
+  // Replace a private method, because the library has no setting for this.
+  Reflect.set(kubeConfig, "createDispatcher", shared);
   return kubeConfig;
 }

@@ -1,7 +1,7 @@
 /**
- * Whether an object has everything that is wanted. The API server adds defaults and a status, so
- * the object may have more. Lists must be equal in length and order, and a selector with more
- * labels selects other pods.
+ * Whether `live` has every field of `wanted` with the same value, at any depth. It may have more
+ * fields, because the API server adds defaults and a status. Lists must match in length and order.
+ * A `selector` must match exactly, because one with more labels selects other pods.
  */
 export function covers(live: unknown, wanted: unknown): boolean {
   if (Array.isArray(wanted)) {
@@ -22,7 +22,7 @@ export function covers(live: unknown, wanted: unknown): boolean {
   return live === wanted;
 }
 
-/** The API server drops empty objects. */
+/** Whether an object has no defined field. The API server drops such objects. */
 function isEmpty(value: object): boolean {
   return Object.values(value).every((each) => each === undefined);
 }

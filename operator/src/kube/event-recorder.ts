@@ -5,14 +5,15 @@ import { digestOf } from "../base/digest.ts";
 import { keyOf, nameOf, type KubeObject } from "../base/object.ts";
 import type { Writer } from "./writer.ts";
 
+/** The content of a Kubernetes Event that the operator wants to record. */
 export interface RecordedEvent {
   readonly type: "Normal" | "Warning";
   /** One word, for programs. */
   readonly reason: string;
   readonly message: string;
   /**
-   * Tells apart two steps of the operator that have the same text, such as the replacement of a pod
-   * in two rollouts. States have none.
+   * Tells apart two actions that have the same text, such as the replacement of a pod in two
+   * rollouts, so that the second isn't dropped as a repeat. Events about a state don't set it.
    */
   readonly step?: string | undefined;
 }
@@ -39,13 +40,17 @@ export class EventRecorder {
   }
 
   /**
-   * Drops an event that was recorded in the last ten minutes, so that a state that comes and goes
-   * doesn't flood the API server. An event that can't be written is only logged.
+   * Logs an event and creates it in the API server. If that request fails, it only logs a warning.
+   * Does nothing if the same event was recorded in the last ten minutes, so that a flapping state
+   * doesn't flood the API server.
    */
   async record(about: KubeObject, event: RecordedEvent): Promise<void> {
     const { type, reason, step = "" } = event;
     const message = event.message.slice(0, MESSAGE_CHARS_MAX);
-    if (this.#isRepeated(digestOf([about.kind, keyOf(about), reason, step, message]))) return;
+    if (this.#checkAndRememberRepeat(digestOf([about.kind, keyOf(about), reason, step, message]))) {
+      return;
+    }
+
     const fields = { object: keyOf(about), kind: about.kind, reason };
     this.#logger[type === "Warning" ? "warn" : "info"](fields, message);
     try {
@@ -60,15 +65,21 @@ export class EventRecorder {
     }
   }
 
-  #isRepeated(event: string): boolean {
+  /**
+   * Returns true if an event with this digest was recorded in the last ten minutes. Otherwise it
+   * remembers the digest and returns false. It also forgets older digests.
+   */
+  #checkAndRememberRepeat(event: string): boolean {
     const nowMs = this.#clock.monotonicMs();
-    for (const [each, recordedMs] of this.#recent)
+    for (const [each, recordedMs] of this.#recent) {
       if (nowMs - recordedMs >= REPEAT_MS) this.#recent.delete(each);
+    }
     if (this.#recent.has(event)) return true;
     this.#recent.set(event, nowMs);
     return false;
   }
 
+  /** Builds the fields of an Event that say which object it is about, who reports it, and when. */
   #body(about: KubeObject): Parameters<Writer["createEvent"]>[1] {
     const { apiVersion = "", kind = "", metadata = {} } = about;
     const { uid, namespace = "default" } = metadata;

@@ -3,7 +3,7 @@ import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { keyOf } from "../base/object.ts";
 import { pathOf, type Kind } from "./kinds.ts";
-import { entryOf, objectOf, type Entry, type ObjectCache } from "./object-cache.ts";
+import { trimToEntry, objectOf, type Entry, type ObjectCache } from "./object-cache.ts";
 import { listEach } from "./object-list.ts";
 
 /**
@@ -13,12 +13,14 @@ import { listEach } from "./object-list.ts";
 const WATCH_TIMEOUT_MS = 90_000;
 const RETRY_MS_MIN = 1000;
 const RETRY_MS_MAX = 30_000;
-/** The API server no longer has the changes since the requested version. */
+/**
+ * The HTTP status which says that the changes since the requested version are no longer available.
+ */
 const GONE = 410;
 
 /**
- * Requests bookmarks. They keep the version of a quiet watch recent, so that it can be resumed
- * without listing all objects again.
+ * A watch that requests bookmarks. They keep the version of a quiet watch recent, so that it can be
+ * resumed without listing all objects again.
  */
 export class BookmarkedWatch extends Watch {
   readonly #stopped: AbortSignal;
@@ -26,10 +28,14 @@ export class BookmarkedWatch extends Watch {
   constructor(kubeConfig: KubeConfig, stopped: AbortSignal) {
     super(kubeConfig);
     this.#stopped = stopped;
-    // The library has no setting for this. Its 30 s would cost two requests a minute for each kind.
+    // Set a private field, because the library has no setting for this. Its default of 30 s would
+    // cost two requests per minute for each kind.
     Reflect.set(this, "requestTimeoutMs", WATCH_TIMEOUT_MS);
   }
 
+  /**
+   * Starts a watch with bookmarks, which is also aborted by the signal given to the constructor.
+   */
   override async watch(
     path: string,
     query: Parameters<Watch["watch"]>[1],
@@ -43,20 +49,22 @@ export class BookmarkedWatch extends Watch {
   }
 }
 
+/** What the informers of all kinds share. */
 export interface InformerDeps {
   readonly kubeConfig: KubeConfig;
   readonly cache: ObjectCache;
-  /** Undefined: all namespaces. */
+  /** The only namespace to watch, or undefined for all namespaces. */
   readonly namespace: string | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
 /**
- * Keeps all objects of a kind in the cache: lists them once, then watches for changes. After an
- * error it continues with a growing delay. The library's ListWatch can't limit its memory.
+ * Keeps all objects of a kind in the cache: it lists them once, and then watches for changes. After
+ * an error it retries with a growing delay. It replaces the library's ListWatch, which can't limit
+ * its memory.
  *
- * Objects are plain JSON: what the library's types declare as Date is a string.
+ * Objects are plain JSON, so fields that the library's types declare as Date are strings.
  */
 export class Informer {
   readonly kind: Kind;
@@ -66,9 +74,11 @@ export class Informer {
   readonly #onChange: (object: KubernetesObject) => void;
   readonly #stopped = new AbortController();
   #watching = new AbortController();
-  /** Each waits for a list that begins after it was added. */
+  /** The callers of `listAgain`. Each waits for a list that begins after its call. */
   readonly #waiting: (() => void)[] = [];
-  /** Where the watch continues; undefined: a list is needed. */
+  /**
+   * The resource version from which the watch continues, or undefined if a list is needed first.
+   */
   #version: string | undefined;
 
   constructor(
@@ -84,26 +94,38 @@ export class Informer {
     this.#onChange = onChange;
   }
 
-  /** Resolves once all existing objects are known. */
+  /** Starts to list and watch in the background. Resolves once the first list is complete. */
   async start(): Promise<void> {
     const listed = this.listAgain();
     void this.#run();
     await listed;
   }
 
+  /**
+   * Stops listing and watching for good, and resolves the pending calls of `start` and `listAgain`.
+   */
   stop(): void {
     this.#stopped.abort();
     this.#watching.abort();
     for (const resolve of this.#waiting.splice(0)) resolve();
   }
 
-  /** Resolves once the cache was offered every object again. */
+  /**
+   * Interrupts the watch so that all objects are listed again. Resolves once each has been offered
+   * to the cache, or the informer has stopped.
+   */
   async listAgain(): Promise<void> {
     if (this.#stopped.signal.aborted) return;
     this.#watching.abort();
-    await new Promise<void>((resolve) => void this.#waiting.push(resolve));
+    await new Promise<void>((resolve) => {
+      this.#waiting.push(resolve);
+    });
   }
 
+  /**
+   * Lists and watches until the informer is stopped. Logs errors, and retries with exponential
+   * backoff.
+   */
   async #run(): Promise<void> {
     const { clock, logger } = this.#deps;
     const { signal } = this.#stopped;
@@ -116,7 +138,8 @@ export class Informer {
         else if (await this.#watch()) pauseMs = startedMs + RETRY_MS_MIN - clock.monotonicMs();
       } catch (error) {
         if (signal.aborted) return;
-        // A watch without permission starts, and fails a moment later: only a long one was a success.
+        // Reset the backoff only after a long watch, because a watch without permission also
+        // starts, and fails a moment later.
         if (clock.monotonicMs() - startedMs > RETRY_MS_MAX) retryMs = RETRY_MS_MIN;
         pauseMs = retryMs;
         retryMs = Math.min(RETRY_MS_MAX, 2 * retryMs);
@@ -125,11 +148,16 @@ export class Informer {
           `Can't watch objects of kind ${this.#name}, retrying in ${pauseMs} ms`,
         );
       }
+
       if (clock.monotonicMs() - startedMs > RETRY_MS_MAX && pauseMs <= 0) retryMs = RETRY_MS_MIN;
       if (pauseMs > 0) await clock.sleep(pauseMs, signal).catch(() => undefined);
     }
   }
 
+  /**
+   * Lists all objects into the cache, and removes the cached ones that no longer exist. Then it
+   * stores the version for the next watch, and resolves the earlier calls of `listAgain`.
+   */
   async #list(): Promise<void> {
     const { kubeConfig, cache } = this.#deps;
     const { apiVersion, labelSelector } = this.kind;
@@ -143,14 +171,22 @@ export class Informer {
       return !this.#stopped.signal.aborted;
     });
     if (version === undefined) return;
-    for (const namespace of cache.namespaces)
-      for (const [name, entry] of cache.entries(this.#name, namespace))
+
+    for (const namespace of cache.namespaces) {
+      for (const [name, entry] of cache.entries(this.#name, namespace)) {
         if (!listed.has(entry)) this.#remove(namespace, name);
+      }
+    }
+
     this.#version = version;
     for (const resolve of this.#waiting.splice(0, waiting)) resolve();
   }
 
-  /** Resolves to true if the API server has ended the watch. */
+  /**
+   * Runs one watch, and applies its events to the cache. Returns false if this informer aborted it,
+   * and true if it timed out or the API server closed it. If the version has expired, it is cleared
+   * so that a list follows. Throws any other error.
+   */
   async #watch(): Promise<boolean> {
     this.#watching = new AbortController();
     const { signal } = this.#watching;
@@ -169,16 +205,21 @@ export class Informer {
         ended.resolve,
       )
       .catch(ended.resolve);
+
     const error = await ended.promise;
     if (signal.aborted) return false;
     this.#watching.abort();
+
     const { name, code, statusCode, message } = (error ?? {}) as Record<string, unknown>;
-    if (code === GONE || statusCode === GONE) this.#version = undefined;
-    else if (error !== null && error !== undefined && name !== "TimeoutError")
+    if (code === GONE || statusCode === GONE) {
+      this.#version = undefined;
+    } else if (error !== null && error !== undefined && name !== "TimeoutError") {
       throw error instanceof Error ? error : new Error(String(message));
+    }
     return true;
   }
 
+  /** Applies one watch event to the cache, and stores its version as the point to resume from. */
   #onEvent(phase: string, object: KubernetesObject): void {
     const { name = "", resourceVersion } = object.metadata ?? {};
     const namespace = object.metadata?.namespace ?? this.kind.tenantOf?.(name) ?? "";
@@ -187,6 +228,10 @@ export class Informer {
     this.#version = resourceVersion;
   }
 
+  /**
+   * Trims an object in place, caches it and calls `onChange`, unless this version is already
+   * cached. Returns its entry, or undefined if the cache doesn't accept its namespace.
+   */
   #put(object: KubernetesObject): Entry | undefined {
     const { cache, logger } = this.#deps;
     const { name = "", resourceVersion } = object.metadata ?? {};
@@ -194,17 +239,21 @@ export class Informer {
     if (!cache.accepts(namespace)) return undefined;
     const before = cache.entries(this.#name, namespace).get(name);
     if (before?.version === resourceVersion) return before;
-    const entry = entryOf(object, this.kind);
-    if (entry.isTooLarge && before?.isTooLarge !== true)
+
+    const entry = trimToEntry(object, this.kind);
+    if (entry.isTooLarge && before?.isTooLarge !== true) {
       logger.warn(
         { kind: this.#name, object: keyOf(object) },
         "Ignoring an object that is too large",
       );
+    }
+
     cache.set(this.#name, namespace, name, entry);
     this.#onChange(object);
     return entry;
   }
 
+  /** Removes an object from the cache and calls `onChange`. Does nothing if it isn't cached. */
   #remove(namespace: string, name: string): void {
     const { cache } = this.#deps;
     const entry = cache.entries(this.#name, namespace).get(name);

@@ -26,21 +26,22 @@ import { KIND, PLURAL, type MetaMasterCluster } from "../../../crds/src/index.ts
 import { heapBytes } from "../base/heap-bytes.ts";
 import { trimNode } from "./node-state.ts";
 
+/** How the operator watches and caches one kind of Kubernetes object. */
 export interface Kind {
   readonly apiVersion: string;
   readonly plural: string;
-  /** Undefined: all objects of the kind. */
+  /** Selects the objects to watch. Without it, all objects of the kind are watched. */
   readonly labelSelector?: string;
   readonly clusterScoped?: boolean;
   /** Removes what the operator doesn't need from an object, to save memory. */
   readonly trim?: (object: KubernetesObject) => void;
-  /** Kept as objects instead of JSON, because all of them are read often. */
+  /** Whether the cache keeps parsed objects instead of JSON, because all of them are read often. */
   readonly isParsed?: boolean;
-  /** A stricter limit than that for all objects. */
+  /** Checks a size limit that is stricter than the one for all kinds. */
   readonly isTooLarge?: (object: KubernetesObject) => boolean;
   /** What is kept of an object that is too large, in addition to its name. */
   readonly summary?: (object: KubernetesObject) => object;
-  /** For a cluster-scoped object: the namespace that its memory counts for. */
+  /** Returns the namespace that is charged for the memory of a cluster-scoped object. */
   readonly tenantOf?: (name: string) => string;
   /** The memory that the operator needs for each object outside the cache. */
   readonly extraBytes?: number;
@@ -64,14 +65,17 @@ export interface Watched {
   Node: V1Node;
 }
 
-/** A reconciliation makes several copies. */
+/**
+ * The size limit of a MetaMasterCluster. It is low because a reconciliation makes several copies.
+ */
 const RESOURCE_BYTES_MAX = 256 * 1024;
 
 const rbac = "rbac.authorization.k8s.io/v1";
 const managed = { labelSelector: `${MANAGED_BY_LABEL}=${FIELD_MANAGER}` };
-// Kubernetes creates these for the operator's StatefulSets.
+// Selects objects that Kubernetes creates for the operator's StatefulSets and Services.
 const created = { labelSelector: CLUSTER_LABEL };
 
+/** How each watched kind is selected and cached. */
 export const kinds: Readonly<Record<keyof Watched, Kind>> = {
   [KIND]: {
     apiVersion: `${GROUP}/${VERSION}`,
@@ -88,7 +92,7 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
   StatefulSet: { apiVersion: "apps/v1", plural: "statefulsets", ...managed },
   Pod: { apiVersion: "v1", plural: "pods", ...created, trim: trimPod },
   PersistentVolumeClaim: { apiVersion: "v1", plural: "persistentvolumeclaims", ...created },
-  // Those of users too, because they may lead to standbys.
+  // The users' Services are watched too, because they may send clients to standbys.
   Service: { apiVersion: "v1", plural: "services" },
   // A slice has the labels of its Service.
   EndpointSlice: { apiVersion: "discovery.k8s.io/v1", plural: "endpointslices", ...created },
@@ -101,7 +105,9 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
     apiVersion: "batch/v1",
     plural: "jobs",
     labelSelector: RUN_LABEL,
-    trim: (job: V1Job) => void delete job.spec,
+    trim: (job: V1Job) => {
+      delete job.spec;
+    },
   },
   ClusterRoleBinding: {
     apiVersion: rbac,
@@ -113,19 +119,34 @@ export const kinds: Readonly<Record<keyof Watched, Kind>> = {
   Node: { apiVersion: "v1", plural: "nodes", clusterScoped: true, trim: trimNode, isParsed: true },
 };
 
-/** A pod's spec is three quarters of its size. Other code may only read these fields of it. */
+/**
+ * Reduces a pod's spec, in place, to the fields that the operator uses. The spec is three quarters
+ * of a pod's size. Code that gets a pod from the cache can read only these fields of it.
+ */
 function trimPod(object: KubernetesObject): void {
   const pod: V1Pod = object;
-  const { nodeName, serviceAccountName, tolerations, containers = [] } = pod.spec ?? {};
+  const {
+    nodeName,
+    serviceAccountName,
+    tolerations,
+    containers = [],
+    initContainers,
+  } = pod.spec ?? {};
   pod.spec = {
     nodeName,
     serviceAccountName,
     tolerations,
     containers: containers.map(({ name, ports }) => ({ name, ports })),
+    // A Service can target the ports of a native sidecar, but not those of other init containers.
+    initContainers: initContainers
+      ?.filter(({ restartPolicy, ports }) => restartPolicy === "Always" && ports !== undefined)
+      .map(({ name, ports }) => ({ name, ports })),
   } as V1PodSpec;
 }
 
-/** The path of all objects of a kind, in one namespace or in all. */
+/**
+ * Returns the API path that lists a kind in `namespace`, or in all namespaces if that is undefined.
+ */
 export function pathOf({ apiVersion, plural }: Kind, namespace: string | undefined): string {
   const root = apiVersion.includes("/") ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
   return namespace === undefined

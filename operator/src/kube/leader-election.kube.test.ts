@@ -75,7 +75,9 @@ test("the leader renews without reading the Lease, even after someone else has c
 });
 
 test("a candidate takes over immediately after a release, and after the lease duration if the leader is gone", async () => {
-  const [a, b, c] = [candidate("a"), candidate("b"), candidate("c")];
+  const a = candidate("a");
+  const b = candidate("b");
+  const c = candidate("c");
   await a.acquire(never);
   const renewal = keepRenewing(a);
   let acquired = false;

@@ -10,21 +10,26 @@ import { withDeadline } from "../../../sidecar/src/base/concurrency/deadline.ts"
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
 import { statusCodeOf } from "./api-errors.ts";
 
+/** The name of the operator's Lease, this replica's identity, and the timing of the election. */
 export interface LeaderElectionConfig {
   readonly name: string;
   readonly namespace: string;
   /** Identifies this process. */
   readonly identity: string;
   /**
-   * What the identities of all processes of this pod begin with. Only one runs at a time, so the
-   * Lease of an earlier one doesn't have to expire.
+   * The common prefix of the identities of this pod's processes. Only one of them runs at a time,
+   * so a new process can take the Lease from an earlier one without waiting.
    */
   readonly podPrefix?: string | undefined;
+  /** How long a replica is the leader after it has sent a successful renewal. */
   readonly leaseMs: number;
+  /** How long after its last successful renewal a leader gives up renewing. */
   readonly renewDeadlineMs: number;
+  /** The pause between two attempts to acquire or renew the Lease. */
   readonly retryMs: number;
 }
 
+/** The election's access to the API server, the time and the logger. */
 export interface LeaderElectionDeps {
   readonly kubeConfig: KubeConfig;
   readonly clock: Clock;
@@ -49,6 +54,7 @@ export class LeaderElection {
    * rejects the write (409) if someone else has changed it.
    */
   #written: V1Lease | undefined;
+  /** The latest version of another replica's Lease, and when this process first read it. */
   #seen: { readonly version: string; readonly atMs: number } | undefined;
 
   constructor(config: LeaderElectionConfig, { kubeConfig, clock, logger }: LeaderElectionDeps) {
@@ -58,12 +64,18 @@ export class LeaderElection {
     this.#logger = logger;
   }
 
-  /** False as soon as another replica may lead, even if this process was paused in the meantime. */
+  /**
+   * Whether this process holds the Lease now. It turns false as soon as another replica may lead,
+   * even if this process was paused in the meantime.
+   */
   get isLeader(): boolean {
     return this.#clock.monotonicMs() - this.#renewedMs < this.#config.leaseMs;
   }
 
-  /** Resolves when this process is the leader. Rejects with the signal's reason. */
+  /**
+   * Keeps trying to take the Lease, and resolves once this process is the leader. Errors are logged
+   * and retried. If the signal aborts, it rejects with the signal's reason.
+   */
   async acquire(signal: AbortSignal): Promise<void> {
     let lastHolder = "";
     for (;;) {
@@ -75,8 +87,9 @@ export class LeaderElection {
           this.#renewedMs = sentMs;
           return;
         }
-        if (holder !== lastHolder)
+        if (holder !== lastHolder) {
           this.#logger.info({ holder }, `Waiting, because ${holder} is the leader`);
+        }
         lastHolder = holder;
       } catch (error) {
         this.#logger.warn({ err: error }, "Can't acquire the operator's Lease, retrying");
@@ -85,7 +98,10 @@ export class LeaderElection {
     }
   }
 
-  /** Keeps renewing. Resolves when this process is no longer the leader, or the signal aborts. */
+  /**
+   * Keeps renewing the Lease. Resolves when another replica has taken it, when no renewal has
+   * succeeded for `renewDeadlineMs`, or when the signal aborts.
+   */
   async renew(signal: AbortSignal): Promise<void> {
     const { retryMs, renewDeadlineMs } = this.#config;
     while (!signal.aborted && this.#clock.monotonicMs() - this.#renewedMs < renewDeadlineMs) {
@@ -104,7 +120,10 @@ export class LeaderElection {
     }
   }
 
-  /** Lets another replica take over immediately. */
+  /**
+   * Gives up the leadership, and clears the Lease's holder if that is this process, so that another
+   * replica can take over immediately. Errors are only logged.
+   */
   async release(): Promise<void> {
     const { name, namespace } = this.#config;
     this.#renewedMs = -Infinity;
@@ -118,15 +137,24 @@ export class LeaderElection {
     }
   }
 
+  /**
+   * Tries once to take or renew the Lease, and throws after 4 s. Returns undefined on success, and
+   * otherwise the holder.
+   */
   async #tryWithDeadline(): Promise<string | undefined> {
     const deadline = { clock: this.#clock, ms: REQUEST_MS_MAX, what: "The request for the Lease" };
     return await withDeadline(deadline, () => this.#tryAcquire());
   }
 
-  /** The identity of the leader; undefined: it is this process. */
+  /**
+   * Tries once to renew the Lease, to create it, or to take it if it is free, has expired, or is
+   * held by an earlier process of this pod. Returns undefined on success, and otherwise who holds
+   * it.
+   */
   async #tryAcquire(): Promise<string | undefined> {
     const { name, namespace, identity, podPrefix } = this.#config;
     if (await this.#tryRenew()) return undefined;
+
     let lease: V1Lease;
     try {
       lease = await this.#api.readNamespacedLease({ name, namespace });
@@ -136,9 +164,11 @@ export class LeaderElection {
       this.#written = await this.#api.createNamespacedLease({ namespace, body });
       return undefined;
     }
+
     const holder = lease.spec?.holderIdentity ?? "";
     const hasEnded = holder === "" || (podPrefix !== undefined && holder.startsWith(podPrefix));
-    if (holder !== identity && !hasEnded && !this.#hasExpired(lease)) return holder;
+    if (holder !== identity && !hasEnded && !this.#trackExpiry(lease)) return holder;
+
     const transitions = (lease.spec?.leaseTransitions ?? 0) + (holder === identity ? 0 : 1);
     try {
       await this.#write(lease, transitions);
@@ -149,7 +179,10 @@ export class LeaderElection {
     return undefined;
   }
 
-  /** False if the Lease must be read first. */
+  /**
+   * Renews the Lease from the copy that this process last wrote. Returns false if there is no such
+   * copy or it is outdated, so that the Lease must be read first.
+   */
   async #tryRenew(): Promise<boolean> {
     const lease = this.#written;
     this.#written = undefined;
@@ -163,13 +196,20 @@ export class LeaderElection {
     }
   }
 
+  /**
+   * Writes the Lease with this process as its holder, and keeps the result for the next renewal.
+   */
   async #write(lease: V1Lease, transitions: number): Promise<void> {
     const { name, namespace } = this.#config;
     const body = { ...lease, spec: { ...lease.spec, ...this.#leaseSpec(transitions) } };
     this.#written = await this.#api.replaceNamespacedLease({ name, namespace, body });
   }
 
-  #hasExpired({ metadata, spec }: V1Lease): boolean {
+  /**
+   * Records when this version of the Lease was first seen, and returns whether it has stayed
+   * unchanged for a whole lease duration since.
+   */
+  #trackExpiry({ metadata, spec }: V1Lease): boolean {
     const version = metadata?.resourceVersion ?? "";
     const nowMs = this.#clock.monotonicMs();
     if (this.#seen?.version !== version) this.#seen = { version, atMs: nowMs };
@@ -177,6 +217,7 @@ export class LeaderElection {
     return nowMs - this.#seen.atMs > leaseMs;
   }
 
+  /** Builds the spec of a Lease that this process holds as of now. */
   #leaseSpec(leaseTransitions: number): V1LeaseSpec {
     const { identity, leaseMs } = this.#config;
     const now = new V1MicroTime();

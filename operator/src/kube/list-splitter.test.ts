@@ -13,8 +13,9 @@ test.each([
   for (let size = 1; size <= bytes.length; size++) {
     const splitter = new ListSplitter();
     const found: string[] = [];
-    for (let at = 0; at < bytes.length; at += size)
+    for (let at = 0; at < bytes.length; at += size) {
       found.push(...splitter.push(bytes.subarray(at, at + size)));
+    }
     expect(found.map((item): unknown => JSON.parse(item))).toEqual(list.items);
     expect(JSON.parse(splitter.rest)).toEqual({ ...list, items: [] });
   }

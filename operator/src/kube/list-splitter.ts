@@ -1,48 +1,67 @@
-const [QUOTE, BACKSLASH, OPEN_OBJECT, CLOSE_OBJECT, OPEN_ARRAY, CLOSE_ARRAY] =
-  Buffer.from('"\\{}[]');
+const QUOTE = '"'.codePointAt(0);
+const BACKSLASH = "\\".codePointAt(0);
+const OPEN_OBJECT = "{".codePointAt(0);
+const CLOSE_OBJECT = "}".codePointAt(0);
+const OPEN_ARRAY = "[".codePointAt(0);
+const CLOSE_ARRAY = "]".codePointAt(0);
 
 /**
- * Cuts the JSON of a Kubernetes list into its items while it arrives. A page of large objects would
- * not fit into memory. `items` is the only array at the top of a list.
+ * Splits the JSON of a Kubernetes list into its items while it arrives, because a whole page of
+ * large objects would not fit into memory.
+ *
+ * It only counts the brackets outside of strings. Depth 1 is the list, depth 2 is the array `items`
+ * (the only array at that depth), and depth 3 is one item.
  */
 export class ListSplitter {
   readonly #rest: Uint8Array[] = [];
+  /** The bytes of the unfinished item that came in earlier chunks. */
   #item: Uint8Array[] = [];
   #depth = 0;
   #isInItems = false;
   #isInString = false;
   #isEscaped = false;
 
-  /** The list with an empty array of items, after the last chunk. */
+  /**
+   * Returns the JSON of the list with an empty array of items. It is complete after the last chunk.
+   */
   get rest(): string {
     return Buffer.concat(this.#rest).toString();
   }
 
-  /** Returns the items that end in this chunk. */
+  /**
+   * Consumes the next chunk, and returns the JSON of each item that it completes. Buffers the rest.
+   */
   push(chunk: Uint8Array): string[] {
     const items: string[] = [];
     let from = 0;
     for (let at = 0; at < chunk.length; at++) {
       const byte = chunk[at];
-      if (this.#isEscaped) this.#isEscaped = false;
-      else if (byte === QUOTE) this.#isInString = !this.#isInString;
-      else if (this.#isInString) this.#isEscaped = byte === BACKSLASH;
-      else if (byte === OPEN_OBJECT || byte === OPEN_ARRAY) {
+      if (this.#isEscaped) {
+        this.#isEscaped = false;
+      } else if (byte === QUOTE) {
+        this.#isInString = !this.#isInString;
+      } else if (this.#isInString) {
+        this.#isEscaped = byte === BACKSLASH;
+      } else if (byte === OPEN_OBJECT || byte === OPEN_ARRAY) {
         this.#depth++;
         if (this.#isInItems && this.#depth === 3) from = at;
         if (this.#depth !== 2 || byte !== OPEN_ARRAY) continue;
+        // The array of items begins.
         this.#isInItems = true;
         this.#rest.push(Buffer.from(chunk.subarray(from, at + 1)));
       } else if (byte === CLOSE_OBJECT || byte === CLOSE_ARRAY) {
         this.#depth--;
         if (!this.#isInItems || this.#depth > 2) continue;
-        if (this.#depth === 2)
+        // An item ends (depth 2), or the array of items does (depth 1).
+        if (this.#depth === 2) {
           items.push(Buffer.concat([...this.#item, chunk.subarray(from, at + 1)]).toString());
+        }
         this.#isInItems = this.#depth === 2;
         this.#item = [];
         from = at;
       }
     }
+
     if (!this.#isInItems) this.#rest.push(chunk.subarray(from));
     else if (this.#depth > 2) this.#item.push(chunk.subarray(from));
     return items;

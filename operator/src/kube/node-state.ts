@@ -7,27 +7,33 @@ import type {
 } from "@kubernetes/client-node";
 import { ZONE_LABEL } from "../../../api/src/labels.ts";
 
+/** What the state of a node means for a pod on it. */
 export interface NodeState {
-  /** Why no pod like this one would be placed on the node now; undefined: it would. */
+  /** Why the node would not accept the pod now, such as "is cordoned". Undefined if it would. */
   readonly drained: string | undefined;
-  /** Kubernetes removes the pods of such a node from all Services, even if they still work. */
+  /**
+   * Whether the node is not Ready. Kubernetes then removes its pods from all Services, even if they
+   * still work.
+   */
   readonly notReady: boolean;
 }
 
 /**
- * Taints for a state that passes. Kubernetes sets `node.kubernetes.io/disk-pressure` and others,
- * Cilium sets `node.cilium.io/agent-not-ready` while its agent restarts.
+ * Taints for a temporary state, which don't announce a drain. Kubernetes sets
+ * `node.kubernetes.io/disk-pressure` and others, and Cilium sets `node.cilium.io/agent-not-ready`
+ * while its agent restarts.
  */
-const PASSING_TAINT = /^node\.kubernetes\.io\/|not-ready|uninitialized/;
+const TEMPORARY_TAINT = /^node\.kubernetes\.io\/|not-ready|uninitialized/;
 
 /**
- * `tolerations`: those of a pod on the node. Autoscalers, Karpenter and the handlers of spot
- * instances taint a node before they drain it, each with a key of its own.
+ * Returns whether a node is not Ready, and whether it is being drained for a pod with these
+ * tolerations. A cordon or any lasting taint that blocks the pod counts as a drain, because
+ * autoscalers, Karpenter and the handlers of spot instances each use their own taint.
  */
 export function nodeState(node: V1Node, tolerations: readonly V1Toleration[] = []): NodeState {
   const { spec, status } = node;
   const ready = status?.conditions?.find(({ type }) => type === "Ready");
-  const taint = blockingTaint(node, tolerations, PASSING_TAINT);
+  const taint = blockingTaint(node, tolerations, TEMPORARY_TAINT);
   const tainted = taint && `has the taint ${taint.key}`;
   return {
     drained: spec?.unschedulable === true ? "is cordoned" : tainted,
@@ -36,12 +42,18 @@ export function nodeState(node: V1Node, tolerations: readonly V1Toleration[] = [
   };
 }
 
-/** `node`: undefined if the operator may not read nodes. */
+/**
+ * Returns the zone label of the pod's node. If `node` is undefined, as when the operator may not
+ * read nodes, it returns the pod's own zone label.
+ */
 export function zoneOf(pod: V1Pod, node: V1Node | undefined): string | undefined {
   return (node ?? pod).metadata?.labels?.[ZONE_LABEL];
 }
 
-/** A taint that keeps new pods away. By default only those of the condition Ready are ignored. */
+/**
+ * Returns the first taint that keeps a new pod with these tolerations off the node, if any. It
+ * skips keys that match `ignored`, by default the taints of a node that is not Ready.
+ */
 export function blockingTaint(
   { spec }: V1Node,
   tolerations: readonly V1Toleration[] = [],
@@ -56,12 +68,14 @@ export function blockingTaint(
 }
 
 /**
- * After an outage of the API server, the controller manager may mark all nodes as not Ready until
- * its watches are back. That took 82 s, and in that time the Service would not follow a switchover.
- * Kubernetes evicts the pods after 300 s.
+ * How long a node's state "not Ready" may be a false alarm. After an outage of the API server, the
+ * controller manager may mark all nodes as not Ready until its watches are back. That has taken 82
+ * s, during which the Service would not follow a switchover. Kubernetes evicts the pods after 300
+ * s.
  */
 const NOT_READY_GRACE_MS = 180_000;
 
+/** Whether the node is not Ready, and has been so for less than three minutes at `wallMs`. */
 export function hasJustTurnedNotReady(node: V1Node, wallMs: number): boolean {
   const ready = node.status?.conditions?.find(({ type }) => type === "Ready");
   const ageMs = wallMs - new Date(ready?.lastTransitionTime ?? 0).getTime();
@@ -75,7 +89,9 @@ function tolerates({ key, operator, value, effect }: V1Toleration, taint: V1Tain
   return key === taint.key && (value ?? "") === (taint.value ?? "");
 }
 
-/** Removes everything that the operator doesn't need: a node can have 50 KB. */
+/**
+ * Removes the fields that the operator doesn't need from a node, in place. A node can take 50 KB.
+ */
 export function trimNode(object: KubernetesObject): void {
   const node: V1Node = object;
   const { name, resourceVersion, labels } = node.metadata ?? {};

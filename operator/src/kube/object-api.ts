@@ -12,20 +12,21 @@ import type { Manifest } from "../base/object.ts";
 const UNCHANGED = "unchanged";
 
 /**
- * Requests that the library can't make as needed: it converts every object to instances of its
- * classes and back, which costs memory and drops fields that it doesn't know.
+ * An API client that can send and receive plain JSON. The library's own methods convert every
+ * object to instances of its classes and back, which costs memory and drops unknown fields.
  */
 export class ObjectApi extends KubernetesObjectApi {
   /**
-   * Server-side apply, which takes over fields of other managers. Sends the manifest unchanged, so
-   * that the API server can reject misspelled fields. `dryRun`: validates without saving.
+   * Creates or updates an object by server-side apply, taking over fields of other managers, and
+   * returns the result. It sends the manifest unchanged, so that the API server can reject
+   * misspelled fields. With `dryRun`, the object is validated but not saved.
    */
   async apply(
     manifest: Manifest,
     fieldManager: string,
     dryRun: boolean,
   ): Promise<KubernetesObject> {
-    // `specUriPath` changes what it gets.
+    // Pass a copy, because `specUriPath` modifies its argument.
     const { apiVersion, kind, metadata } = manifest;
     const path = await this.specUriPath({ apiVersion, kind, metadata: { ...metadata } }, "patch");
     const context = this.#request(path, HttpMethod.PATCH);
@@ -37,12 +38,18 @@ export class ObjectApi extends KubernetesObjectApi {
     return await this.requestPromise(context);
   }
 
+  /**
+   * Sends a GET request to an API path, and returns the parsed JSON. Throws for an error status.
+   */
   async getJson<T extends object>(path: string): Promise<T> {
     const context = this.#request(path, HttpMethod.GET);
     return await this.requestPromise<T>(context, UNCHANGED);
   }
 
-  /** Sends the manifest unchanged. `dryRun`: passes it through admission without saving it. */
+  /**
+   * Creates an object from the unchanged manifest, and returns it as the API server stores it. With
+   * `dryRun`, it passes through admission but is not saved.
+   */
   async post<T extends Manifest>(manifest: T, dryRun: boolean): Promise<T> {
     const { apiVersion, kind, metadata } = manifest;
     const path = await this.specUriPath({ apiVersion, kind, metadata: { ...metadata } }, "create");
@@ -53,7 +60,10 @@ export class ObjectApi extends KubernetesObjectApi {
     return await this.requestPromise<T>(context, UNCHANGED);
   }
 
-  /** The library would drop fields that it doesn't know. */
+  /**
+   * Parses a successful response of the type `UNCHANGED` as plain JSON, which keeps the fields that
+   * the library doesn't know. Leaves all other responses to the library.
+   */
   protected override async processResponse<T extends KubernetesObject>(
     response: ResponseContext,
     type?: string,
@@ -63,6 +73,7 @@ export class ObjectApi extends KubernetesObjectApi {
       : await super.processResponse(response, type);
   }
 
+  /** Prepares a request that accepts JSON, without sending it. */
   #request(path: string, method: HttpMethod): RequestContext {
     const context = this.configuration.baseServer.makeRequestContext(path, method);
     context.setHeaderParam("Accept", "application/json");

@@ -10,6 +10,7 @@ import { ListSplitter } from "./list-splitter.ts";
 
 const PAGE_OBJECTS = 100;
 
+/** The query parameters of a list request. */
 export interface ListQuery {
   readonly labelSelector?: string | undefined;
   readonly fieldSelector?: string;
@@ -17,9 +18,9 @@ export interface ListQuery {
 }
 
 /**
- * Lists objects exactly as the API server sends them. Only one of them is in memory at a time, as
- * long as `take` doesn't keep it. Resolves to the version of the list; undefined: `take` has
- * returned false to stop it.
+ * Lists the objects at an API path page by page, and passes each to `take` exactly as the API
+ * server sent it. Only one object is in memory at a time, unless `take` keeps it. Returns the
+ * list's resource version, or undefined if `take` stopped the listing by returning false.
  */
 export async function listEach(
   kubeConfig: KubeConfig,
@@ -35,9 +36,12 @@ export async function listEach(
       continue: next,
       ...(next === "" ? {} : { resourceVersion: "" }),
     };
-    for await (const chunk of await bodyOf(kubeConfig, path, page))
-      for (const item of splitter.push(chunk))
+    for await (const chunk of await fetchBodyStream(kubeConfig, path, page)) {
+      for (const item of splitter.push(chunk)) {
         if (!take(JSON.parse(item) as KubernetesObject)) return undefined;
+      }
+    }
+
     const { metadata } = JSON.parse(splitter.rest) as {
       readonly metadata: { readonly continue?: string; readonly resourceVersion: string };
     };
@@ -46,15 +50,20 @@ export async function listEach(
   }
 }
 
-/** The library would read the whole body first. */
-async function bodyOf(
+/**
+ * Sends an authenticated GET request, and returns the body as a stream, where the library would
+ * read all of it first. Throws `ApiException` unless the status is 200.
+ */
+async function fetchBodyStream(
   kubeConfig: KubeConfig,
   path: string,
   query: Readonly<Record<string, string | undefined>>,
 ): Promise<AsyncIterable<Uint8Array>> {
   const url = new URL(`${kubeConfig.getCurrentCluster()?.server ?? ""}${path}`);
-  for (const [name, value = ""] of Object.entries(query))
+  for (const [name, value = ""] of Object.entries(query)) {
     if (value !== "") url.searchParams.set(name, value);
+  }
+
   const context = new RequestContext(url.href, HttpMethod.GET);
   await kubeConfig.applySecurityAuthentication(context);
   const dispatcher = context.getDispatcher();

@@ -10,17 +10,20 @@ import { FIELD_MANAGER } from "../../../api/src/labels.ts";
 import { KIND, PLURAL, type MetaMasterCluster, type Status } from "../../../crds/src/index.ts";
 import { digestOf } from "../base/digest.ts";
 import { keyOf, type KubeObject, type Manifest } from "../base/object.ts";
-import { ownershipConflict, RejectedError, rejectedOr, statusCodeOf } from "./api-errors.ts";
+import { ownershipConflict, RejectedError, wrapIfRejected, statusCodeOf } from "./api-errors.ts";
 import { covers } from "./covers.ts";
 import { ObjectApi } from "./object-api.ts";
 
 /**
- * Digest of the manifest that was applied last. It tells when a field was removed from the manifest
- * and must be removed from the object, too.
+ * The annotation with the digest of the manifest that was applied last. It shows when a field was
+ * removed from the manifest, and so must be removed from the object too.
  */
 const APPLIED_ANNOTATION = `${GROUP}/applied`;
 
-/** All writes of the operator to the API server. It doesn't retry: the next reconciliation does. */
+/**
+ * Sends the operator's writes to the API server. Each write throws if this replica is no longer the
+ * leader. Nothing is retried here, because the next reconciliation does that.
+ */
 export class Writer {
   readonly #objects: ObjectApi;
   readonly #custom: CustomObjectsApi;
@@ -32,7 +35,7 @@ export class Writer {
    * The value is the digest of the manifest and the version of the object.
    */
   readonly #normalized = new Map<string, string>();
-  /** The number of requests, for metrics. */
+  /** The number of write requests so far, for metrics. */
   writes = 0;
 
   /** `isLeader` is checked before each write, because another operator may have taken over. */
@@ -44,11 +47,13 @@ export class Writer {
   }
 
   /**
-   * Creates or updates an object by server-side apply, unless it is up to date. Returns whether it
-   * changed. Throws `RejectedError` if that is impossible.
+   * Creates or updates an object by server-side apply, unless its cached version `current` is up to
+   * date. Returns whether the object changed. Throws `RejectedError` if the API server rejects it,
+   * or if an object with its name belongs to someone else.
    */
   async apply(manifest: Manifest, current: KubeObject | undefined): Promise<boolean> {
     if (this.#isUpToDate(manifest, current)) return false;
+
     const applied = await this.#apply(manifest, current, false);
     const key = writeKeyOf(manifest);
     const version = applied.metadata?.resourceVersion ?? "";
@@ -58,11 +63,17 @@ export class Writer {
     return changed;
   }
 
-  /** Throws `RejectedError` if `apply` would, without changing anything. */
+  /**
+   * Tests `apply` with a dry run, which changes nothing. Throws `RejectedError` if `apply` would.
+   */
   async dryRun(manifest: Manifest, current: KubeObject): Promise<void> {
     if (!this.#isUpToDate(manifest, current)) await this.#apply(manifest, current, true);
   }
 
+  /**
+   * Whether this manifest is the one that was last applied to `current`, and the object still has
+   * its values or is unchanged since then.
+   */
   #isUpToDate(manifest: Manifest, current: KubeObject | undefined): boolean {
     const digest = appliedDigest(manifest);
     if (current?.metadata?.annotations?.[APPLIED_ANNOTATION] !== digest) return false;
@@ -73,57 +84,68 @@ export class Writer {
     );
   }
 
+  /**
+   * Sends a server-side apply of the manifest, annotated with its digest, and returns the resulting
+   * object. Throws `RejectedError` if the API server rejects it or the object belongs to someone
+   * else.
+   */
   async #apply(
     manifest: Manifest,
     current: KubeObject | undefined,
     dryRun: boolean,
   ): Promise<KubeObject> {
-    // The store has labeled objects only: without this check an object of someone else would be
-    // taken over, and deleted with the cluster.
+    // The store has only labeled objects, so ask the API server too. Otherwise someone else's
+    // object would be taken over, and later deleted with the cluster.
     const existing = current ?? (await this.#read(manifest));
     const conflict = existing && ownershipConflict(existing, manifest);
     if (conflict !== undefined) throw new RejectedError(manifest, conflict);
+
     const { metadata } = manifest;
     const annotations = { ...metadata.annotations, [APPLIED_ANNOTATION]: appliedDigest(manifest) };
-    this.#beforeWrite();
+    this.#admitWrite();
     return await this.#objects
       .apply({ ...manifest, metadata: { ...metadata, annotations } }, FIELD_MANAGER, dryRun)
       .catch((error: unknown) => {
-        throw rejectedOr(error, manifest);
+        throw wrapIfRejected(error, manifest);
       });
   }
 
-  #beforeWrite(): void {
-    if (!this.#isLeader())
+  /** Throws if this replica is no longer the leader, and otherwise counts one write. */
+  #admitWrite(): void {
+    if (!this.#isLeader()) {
       throw new Error("This operator is no longer the leader, so it doesn't write anything");
+    }
     this.writes += 1;
   }
 
+  /** Fetches the manifest's object from the API server. Returns undefined if it doesn't exist. */
   async #read(manifest: Manifest): Promise<KubeObject | undefined> {
     try {
       return await this.#objects.read(referenceTo(manifest));
     } catch (error) {
       if (statusCodeOf(error) === 404) return undefined;
-      throw rejectedOr(error, manifest);
+      throw wrapIfRejected(error, manifest);
     }
   }
 
-  /** Does nothing if an object has the name. Throws `RejectedError` if it is refused. */
+  /**
+   * Creates an object, unless one with its name exists. Throws `RejectedError` if it is rejected.
+   */
   async create(manifest: Manifest): Promise<void> {
-    this.#beforeWrite();
+    this.#admitWrite();
     await this.#objects.post(manifest, false).catch((error: unknown) => {
-      if (statusCodeOf(error) !== 409) throw rejectedOr(error, manifest);
+      if (statusCodeOf(error) !== 409) throw wrapIfRejected(error, manifest);
     });
   }
 
-  /** Sends a JSON merge patch. */
+  /** Changes an object's metadata or spec with a JSON merge patch. */
   async patch(
     object: KubeObject,
     change: { readonly metadata?: object; readonly spec?: object },
   ): Promise<void> {
     const reference = referenceTo(object);
     const metadata = { ...change.metadata, ...reference.metadata };
-    this.#beforeWrite();
+    this.#admitWrite();
     await this.#objects.patch(
       { ...reference, ...change, metadata },
       undefined,
@@ -134,14 +156,17 @@ export class Writer {
     );
   }
 
-  /** Does nothing if the object is gone. Fails (409) if another object has its name by now. */
+  /**
+   * Deletes an object, and succeeds if it is already gone. Throws a 409 error if an object with
+   * another UID has its name by now.
+   */
   async delete(
     object: KubeObject,
     gracePeriodSeconds?: number,
     propagationPolicy: "Background" | "Orphan" = "Background",
   ): Promise<void> {
     const uid = object.metadata?.uid;
-    this.#beforeWrite();
+    this.#admitWrite();
     try {
       await this.#objects.delete(
         referenceTo(object),
@@ -170,10 +195,12 @@ export class Writer {
     if (existing !== undefined && matches) await this.delete(existing);
   }
 
-  /** Fails (409) if the resource has changed since it was read. */
+  /**
+   * Replaces a cluster's status. Throws a 409 error if the resource has changed since it was read.
+   */
   async updateStatus(cluster: Pick<MetaMasterCluster, "metadata">, status: Status): Promise<void> {
     const { name, namespace = "default", resourceVersion } = cluster.metadata;
-    this.#beforeWrite();
+    this.#admitWrite();
     await this.#custom.replaceNamespacedCustomObjectStatus({
       group: GROUP,
       version: VERSION,
@@ -190,8 +217,9 @@ export class Writer {
     });
   }
 
+  /** Creates a Kubernetes Event. */
   async createEvent(namespace: string, body: CoreV1Event): Promise<void> {
-    this.#beforeWrite();
+    this.#admitWrite();
     await this.#core.createNamespacedEvent({ namespace, body });
   }
 }
@@ -202,6 +230,7 @@ interface Reference {
   readonly metadata: { readonly name: string; readonly namespace?: string };
 }
 
+/** Returns only the API version, kind, name and namespace of an object. */
 function referenceTo({ apiVersion = "", kind = "", metadata = {} }: KubeObject): Reference {
   const { name = "", namespace } = metadata;
   return {
@@ -211,6 +240,7 @@ function referenceTo({ apiVersion = "", kind = "", metadata = {} }: KubeObject):
   };
 }
 
+/** Returns the digest of a manifest for `APPLIED_ANNOTATION`, ignoring `volumeClaimTemplates`. */
 function appliedDigest(manifest: Manifest): string {
   // A StatefulSet's volumeClaimTemplates can't be changed, so they are sent as they are.
   return digestOf(
@@ -220,6 +250,7 @@ function appliedDigest(manifest: Manifest): string {
   );
 }
 
+/** Returns the key `Kind namespace/name` of a manifest. */
 function writeKeyOf(manifest: Manifest): string {
   return `${manifest.kind} ${keyOf(manifest)}`;
 }

@@ -2,7 +2,7 @@ import type { V1Endpoint, V1EndpointSlice, V1Pod } from "@kubernetes/client-node
 import { SERVICE_NAME_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 
-/** The slices of the Service `<name>-primary`, whichever program writes them. */
+/** Selects the EndpointSlices of the Service `<name>-primary`, whichever controller wrote them. */
 export function primarySlices(
   { metadata }: MetaMasterCluster,
   slices: readonly V1EndpointSlice[],
@@ -12,7 +12,10 @@ export function primarySlices(
   );
 }
 
-/** The addresses that get new connections. An endpoint without the condition counts as ready. */
+/**
+ * Returns the distinct addresses of the ready endpoints, which receive new connections. An endpoint
+ * without the condition `ready` counts as ready.
+ */
 export function readyAddresses(slices: readonly V1EndpointSlice[]): string[] {
   const addresses = slices
     .flatMap(endpointsOf)
@@ -25,7 +28,10 @@ function endpointsOf({ endpoints }: V1EndpointSlice): V1Endpoint[] {
   return endpoints ?? [];
 }
 
-/** A pod that has ended keeps its addresses in its status, although another pod may have them. */
+/**
+ * Returns the IP addresses of a pod, or [] if it has terminated. Such a pod keeps its addresses in
+ * its status, although another pod may have them by now.
+ */
 export function addressesOf({ status }: V1Pod): string[] {
   if (status?.phase === "Failed" || status?.phase === "Succeeded") return [];
   return status?.podIPs?.map(({ ip }) => ip) ?? (status?.podIP === undefined ? [] : [status.podIP]);

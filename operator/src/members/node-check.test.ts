@@ -42,7 +42,8 @@ test.each<[string, (nowMs: number) => number | undefined, unknown[]]>([
 
 test("a Lease is read only for a member that doesn't answer, and not each second", async () => {
   const { check, state } = setUp(() => 0);
-  for (; state.nowMs < 6000; state.nowMs += 1000)
+  for (; state.nowMs < 6000; state.nowMs += 1000) {
     await check.examine([testMember(0, "Unknown", { pod }), member(1, "Standby", {}, { pod })]);
+  }
   expect(state.reads).toBe(2);
 });

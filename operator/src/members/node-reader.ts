@@ -3,14 +3,19 @@ import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import { NODE_LEASES, type NodeCheckDeps } from "./node-check.ts";
 
+/** What `nodeReader` needs to read Leases from the API server. */
 export interface NodeReaderDeps {
   readonly kubeConfig: KubeConfig;
   readonly clock: Clock;
-  /** False: the operator may read neither nodes nor their Leases. */
+  /** Whether the operator may read nodes and their Leases. */
   readonly clusterWide: boolean;
 }
 
-/** The operator's access to nodes. It doesn't watch their Leases, which change all the time. */
+/**
+ * Returns the functions with which `NodeCheck` reads nodes from the store, and their Leases from
+ * the API server. Leases are not watched, because they change all the time. Without `clusterWide`,
+ * both functions return undefined.
+ */
 export function nodeReader(
   store: Pick<ObjectStore, "get">,
   { kubeConfig, clock, clusterWide }: NodeReaderDeps,
@@ -20,7 +25,7 @@ export function nodeReader(
   return {
     clock,
     node: async (name) => store.get("Node", name) ?? "Gone",
-    // The status then says that the state of the node is unknown.
+    // After an error, the status says that the state of the node is unknown.
     lease: (name) =>
       api.readNamespacedLease({ name, namespace: NODE_LEASES }).catch(() => undefined),
   };

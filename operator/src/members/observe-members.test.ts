@@ -107,6 +107,6 @@ test("a master that keeps failing is named before Kubernetes reports CrashLoopBa
     }),
   });
   expect(member?.podFailure).toMatch(
-    /^container master ends right after its start with exit code 1;/,
+    /^container master exits right after its start with exit code 1;/,
   );
 });

@@ -9,6 +9,7 @@ import { masterFailure, podFailure, sidecarFailure } from "./pod-failure.ts";
 import type { ReplicationLag } from "./replication-lag.ts";
 import { TlsError, type ReadMemberReport } from "./status-client.ts";
 
+/** The sources from which `observeMembers` learns about the members. */
 export interface ObservationDeps {
   /** All pods with the cluster's label. */
   readonly pods: readonly V1Pod[];
@@ -28,7 +29,10 @@ interface ObservedPod {
   readonly masterContainer: string;
 }
 
-/** The members of the cluster by ordinal, each with a fresh report of its sidecar. */
+/**
+ * Requests the status of all sidecars in parallel, and returns the cluster's members, sorted by
+ * ordinal. It also records the primary's slot in `lag`, to compute how far each standby is behind.
+ */
 export async function observeMembers(
   cluster: MetaMasterCluster,
   { pods, slices, nodeNamed, lag, readReport }: ObservationDeps,
@@ -42,14 +46,16 @@ export async function observeMembers(
       const node = nodeNamed(pod.spec?.nodeName ?? "");
       const serving = addressesOf(pod).some((address) => served.includes(address));
       return [
-        request(pod, readReport).then((answer) =>
+        requestReport(pod, readReport).then((answer) =>
           memberOf({ pod, ordinal, node, serving, masterContainer }, answer),
         ),
       ];
     }),
   );
+
   const primary = primaryOf(members);
   if (primary?.report?.position !== undefined) lag.observePrimary(primary.slot);
+
   return members
     .toSorted((a, b) => a.ordinal - b.ordinal)
     .map((member) => ({
@@ -64,13 +70,18 @@ export async function observeMembers(
     }));
 }
 
-async function request(
+/**
+ * Requests the status of a pod's sidecar, and returns the report or the TLS error. Both are
+ * undefined if the pod has no address, has failed or doesn't answer.
+ */
+async function requestReport(
   pod: V1Pod,
   readReport: ReadMemberReport,
 ): Promise<Pick<Member, "report" | "tlsError">> {
   const none = { report: undefined, tlsError: undefined };
   const address = pod.status?.podIP;
   if (address === undefined || pod.status?.phase === "Failed") return none;
+
   const host = address.includes(":") ? `[${address}]` : address;
   const scheme = servesHttps(pod) ? "https" : "http";
   try {
@@ -82,11 +93,18 @@ async function request(
   }
 }
 
-/** Reads the pod, not the spec, because old and new pods differ during a rollout. */
+/**
+ * Whether the pod's sidecar serves HTTPS. This reads the pod's annotation and not the spec, because
+ * old and new pods differ during a rollout.
+ */
 export function servesHttps({ metadata }: V1Pod): boolean {
   return metadata?.annotations?.[SCHEME_ANNOTATION] === "https";
 }
 
+/**
+ * Builds a member from its pod, its node and its sidecar's answer. The caller fills in
+ * `maybePrimary` and the lag, which depend on the other members.
+ */
 function memberOf(
   { pod, ordinal, node, serving, masterContainer }: ObservedPod,
   { report, tlsError }: Pick<Member, "report" | "tlsError">,
@@ -117,9 +135,9 @@ function memberOf(
 }
 
 /**
- * The member doesn't answer, but its sidecar had set this role label and, as far as Kubernetes
- * knows, is still running. Failures of other containers don't matter. With `gate: HoldStart` the
- * phase of a standby's pod is Pending.
+ * Whether a member that doesn't answer may still have this role: its pod has the role label, and
+ * its sidecar is running as far as Kubernetes knows. Failures of other containers don't matter. A
+ * Pending pod counts too, because that is the phase of a standby with `gate: HoldStart`.
  */
 function mayStillBe(role: "primary" | "standby", { pod, report }: Member): boolean {
   return (
@@ -130,7 +148,7 @@ function mayStillBe(role: "primary" | "standby", { pod, report }: Member): boole
   );
 }
 
-/** Undefined for other pods with the cluster's label. */
+/** Returns the ordinal of a pod named `<cluster>-<ordinal>`, or undefined for any other pod. */
 function ordinalOf(cluster: MetaMasterCluster, pod: V1Pod): number | undefined {
   const name = nameOf(pod);
   const prefix = `${cluster.metadata.name}-`;

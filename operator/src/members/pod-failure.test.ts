@@ -101,7 +101,7 @@ test.each<[string, V1ContainerStatus]>([
   (_, status) => {
     const pod = { metadata: { name: "m-0" }, status: { containerStatuses: [status] } };
     expect(masterFailure(pod, "master", primarySince(9))).toBe(
-      "container master ends right after its start with exit code 2 (unknown flag: --bogus); see: kubectl logs m-0 -c master --previous",
+      "container master exits right after its start with exit code 2 (unknown flag: --bogus); see: kubectl logs m-0 -c master --previous",
     );
   },
 );

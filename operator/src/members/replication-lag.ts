@@ -15,7 +15,10 @@ export class ReplicationLag {
     this.#clock = clock;
   }
 
-  /** Records the primary's current slot. */
+  /**
+   * Records when the primary was first seen at this slot. If the slot is lower than the last one,
+   * it forgets all earlier observations.
+   */
   observePrimary(slot: number): void {
     const last = this.#observations.at(-1);
     if (last?.slot === slot) return;
@@ -25,7 +28,11 @@ export class ReplicationLag {
     if (this.#observations.length > OBSERVATIONS_MAX) this.#observations.shift();
   }
 
-  /** Undefined if no primary is known, or the standby was behind before the first observation. */
+  /**
+   * Returns how many seconds a standby at `slot` is behind, or 0 if it has caught up. Returns
+   * undefined if no primary was observed, or if the standby was already behind at the oldest
+   * observation.
+   */
   secondsBehind(slot: number): number | undefined {
     const at = this.#observations.findIndex((each) => each.slot > slot);
     if (at < 0) return this.#observations.length === 0 ? undefined : 0;
@@ -33,12 +40,16 @@ export class ReplicationLag {
     return first === undefined || at === 0 ? undefined : this.#secondsSince(first.atMs);
   }
 
-  /** A lower bound where `secondsBehind` is unknown; undefined if the standby isn't behind. */
+  /**
+   * Returns a lower bound of the lag in seconds, for a standby at `slot` that was already behind at
+   * the oldest observation. Returns undefined for any other standby.
+   */
   secondsBehindMin(slot: number): number | undefined {
     const [first] = this.#observations;
     return first === undefined || first.slot <= slot ? undefined : this.#secondsSince(first.atMs);
   }
 
+  /** Returns the seconds since a time of the monotonic clock, rounded to one decimal. */
   #secondsSince(ms: number): number {
     return Math.round((this.#clock.monotonicMs() - ms) / 100) / 10;
   }

@@ -6,7 +6,9 @@ import {
   type RunStatus,
 } from "../../../crds/src/index.ts";
 
-/** What the operator knows even of a resource that is too large. */
+/**
+ * The fields of a cluster that the metrics use. They are known even if it is too large to cache.
+ */
 export type CountedCluster = Pick<MetaMasterCluster, "metadata" | "status"> & {
   readonly spec: { readonly replicas: number };
 };
@@ -16,16 +18,24 @@ interface ClusterMetric {
   readonly help: string;
   /** A label in addition to those of the cluster. */
   readonly label?: string;
-  /** A sample without a value is left out. */
+  /**
+   * Returns the cluster's samples, each with its value for `label`. Undefined values are not
+   * exported.
+   */
   readonly samples: (cluster: CountedCluster) => [value: number | undefined, ...label: string[]][];
 }
 
 const BIT = { True: 1, False: 0, Unknown: undefined };
 
+/**
+ * Returns a `samples` function that applies `valueOf` to the status of the backups and of the
+ * drills.
+ */
 function ofRuns(valueOf: (run: RunStatus) => number | undefined): ClusterMetric["samples"] {
   return ({ status }) => runKinds.map((run) => [status?.[run] && valueOf(status[run]), run]);
 }
 
+/** Converts an ISO 8601 time to Unix seconds. */
 function secondsAt(time: string | undefined): number | undefined {
   return time === undefined ? undefined : Date.parse(time) / 1000;
 }
@@ -59,7 +69,7 @@ const metrics: readonly ClusterMetric[] = [
   },
   {
     name: "metamaster_cluster_waits_for",
-    help: "1 while no member can take over before one of those in the label `members` is back.",
+    help: "1 while a failover must wait for one of the members in the label `members` to return.",
     label: "members",
     samples: ({ status }) =>
       status?.successor?.waitsFor ? [[1, status.successor.waitsFor.join(" or ")]] : [],
@@ -88,14 +98,15 @@ const metrics: readonly ClusterMetric[] = [
 ];
 
 /**
- * Metrics about each cluster, for alerts that must also fire when no member runs and so none
- * exports metrics. The labels are the same as those of the members' metrics.
+ * Registers gauges about each cluster, which are computed from `clusters()` at each scrape. They
+ * let alerts fire even when no member is running to export metrics. The labels are the same as
+ * those of the members' metrics.
  */
 export function registerClusterMetrics(
   registry: Registry,
   clusters: () => readonly CountedCluster[],
 ): void {
-  for (const { name, help, label, samples } of metrics)
+  for (const { name, help, label, samples } of metrics) {
     void new Gauge({
       name,
       help,
@@ -105,9 +116,11 @@ export function registerClusterMetrics(
         this.reset();
         for (const cluster of clusters()) {
           const own = [cluster.metadata.namespace ?? "default", cluster.metadata.name];
-          for (const [value, ...more] of samples(cluster))
+          for (const [value, ...more] of samples(cluster)) {
             if (value !== undefined) this.labels(...own, ...more).set(value);
+          }
         }
       },
     });
+  }
 }

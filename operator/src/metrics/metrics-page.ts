@@ -1,6 +1,8 @@
 import { OperatorMetrics } from "./operator-metrics.ts";
 
-/** docs/reference/operator-metrics.md */
+/**
+ * Returns the Markdown of docs/reference/operator-metrics.md, built from the metrics' help texts.
+ */
 export async function operatorMetricsPage(): Promise<string> {
   const { registry } = new OperatorMetrics({ depth: () => 0, writes: () => 0, clusters: () => [] });
   const all = await registry.getMetricsAsJSON();

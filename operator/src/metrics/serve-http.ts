@@ -7,17 +7,24 @@ import {
   SERVER_OPTIONS,
 } from "../../../sidecar/src/base/serving/guarded-connections.ts";
 
-/** With many clusters the metrics have megabytes, and each connection may hold one answer. */
+/**
+ * The limits on connections. Each may hold an answer in memory, and with many clusters the metrics
+ * take megabytes.
+ */
 const LIMITS = { total: 64, perAddress: 8, servesMaster: false };
 const METRICS_EVERY_MS = 1000;
 
+/** The sources of the answers to `/metrics` and `/readyz`. */
 export interface ServeHttpDeps {
   readonly clock: Clock;
   readonly registry: Registry;
   readonly isReady: () => boolean;
 }
 
-/** Serves the operator's metrics and probes. `close` also closes all connections. */
+/**
+ * Starts an HTTP server for `/metrics`, `/healthz` and `/readyz`. The returned `close` stops it and
+ * closes all its connections.
+ */
 export function serveHttp(
   port: number,
   { clock, registry, isReady }: ServeHttpDeps,
@@ -27,16 +34,19 @@ export function serveHttp(
     const answer = (status: number, text: string, type = "text/plain"): void => {
       response.writeHead(status, { "content-type": type }).end(text);
     };
+
     const path = request.url ?? "/";
     if (path === "/healthz") return answer(200, "ok\n");
     if (path === "/readyz") return isReady() ? answer(200, "ok\n") : answer(503, "stopping\n");
-    if (path !== "/metrics")
+    if (path !== "/metrics") {
       return answer(404, "Not found. The paths are /metrics, /healthz and /readyz.\n");
+    }
     metrics().then(
       (text) => answer(200, text, registry.contentType),
       (error: unknown) => answer(500, `${String(error)}\n`),
     );
   };
+
   const server = createServer(SERVER_OPTIONS);
   const connections = guardConnections(server, LIMITS, { clock, serve });
   server.listen({ port, backlog: 4096 });

@@ -4,8 +4,9 @@ import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { selectorLabels } from "./metadata.ts";
 
 /**
- * The template's affinity, and a preference for different nodes and zones. A preference never keeps
- * a pod from being scheduled, so the template's required rules win.
+ * Returns the template's affinity, plus a preference to put the members on different nodes and in
+ * different zones. A preference never keeps a pod from being scheduled, so the template's required
+ * rules win.
  */
 export function affinityOf(cluster: MetaMasterCluster, { affinity }: V1PodSpec): V1Affinity {
   const apart = (topologyKey: string, weight: number): V1WeightedPodAffinityTerm => ({
@@ -18,7 +19,7 @@ export function affinityOf(cluster: MetaMasterCluster, { affinity }: V1PodSpec):
     podAntiAffinity: {
       ...affinity?.podAntiAffinity,
       preferredDuringSchedulingIgnoredDuringExecution: [
-        // The API server rejects other values when it gets the StatefulSet.
+        // If the user's value is not a list, pass it on for the API server to validate.
         ...[own ?? []].flat(),
         apart("kubernetes.io/hostname", 100),
         apart(ZONE_LABEL, 50),

@@ -3,10 +3,10 @@ import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { digestOf } from "../base/digest.ts";
 import type { Manifest } from "../base/object.ts";
 import { disruptionBudgets } from "./disruption-budgets.ts";
-import { inheriting } from "./live-metadata.ts";
+import { withInheritedMetadata } from "./live-metadata.ts";
 import { clusterRoleBinding, role, roleBinding, serviceAccount } from "./rbac.ts";
 import {
-  inputsOf,
+  inputsDigestOf,
   renderedAnnotation,
   restartedAt,
   sourceOf,
@@ -17,19 +17,20 @@ import type { ServedPorts } from "./served-ports.ts";
 import { podTemplate, statefulSet } from "./stateful-set.ts";
 import { withPullSecrets } from "./user-pod.ts";
 
+/** Everything besides the resource itself that a cluster's objects depend on. */
 export interface ClusterObjectsConfig {
-  /** The sidecar's image if the spec names none. */
+  /** The sidecar's image, unless the spec sets one. */
   readonly image: string;
   readonly replicas: number;
   readonly pods?: readonly V1Pod[];
   /** The number of members that the disruption budgets don't wait for. */
   readonly stranded?: number;
   readonly existing?: V1StatefulSet | undefined;
-  /** The last rendering that has served. Default: that of the spec. */
+  /** The last rendering whose pods have served. By default, the current spec is rendered. */
   readonly rendering?: Rendering | undefined;
   /** The ServiceAccounts of existing pods, which keep their rights until they are replaced. */
   readonly accounts?: readonly string[];
-  /** What new pods get instead, while a canary is created. */
+  /** The rendering that new pods get instead, while a canary is being created. */
   readonly canary?: Rendering | undefined;
   /** The ports of the primary's pod. */
   readonly served: ServedPorts;
@@ -37,7 +38,10 @@ export interface ClusterObjectsConfig {
   readonly clusterWide: boolean;
 }
 
-/** All objects of a cluster in the order in which they are applied: the pods come last. */
+/**
+ * Builds the manifests of a cluster's ServiceAccount, RBAC objects, Services, disruption budgets
+ * and StatefulSet. They are in the order in which they are applied, so the pods come last.
+ */
 export function clusterObjects(
   cluster: MetaMasterCluster,
   config: ClusterObjectsConfig,
@@ -50,6 +54,7 @@ export function clusterObjects(
   ];
   const annotations = renderedAnnotation(rendering);
   const set = statefulSet(cluster, { ...config, template, annotations });
+
   return [
     ...(cluster.spec.serviceAccount.name === undefined ? [serviceAccount(cluster)] : []),
     role(cluster),
@@ -60,10 +65,14 @@ export function clusterObjects(
     standbyService(cluster),
     ...disruptionBudgets(cluster, config.replicas - (config.stranded ?? 0), config.pods ?? []),
     set,
-  ].map((manifest) => inheriting(cluster, manifest));
+  ].map((manifest) => withInheritedMetadata(cluster, manifest));
 }
 
-/** Like the image, other `pullSecrets` replace no pod, and wait for the next rollout. */
+/**
+ * Builds the pod template for the current spec, with its digests and the fields that it comes from.
+ * `image` and `pullSecrets` are not part of the digest `inputs`, so a change of them replaces no
+ * pod and waits for the next rollout.
+ */
 export function render(
   cluster: MetaMasterCluster,
   image: string,
@@ -72,7 +81,7 @@ export function render(
   const config = { image, restartedAt: restartedAt(cluster.metadata) };
   const template = podTemplate(withPullSecrets(cluster, pullSecrets), config);
   return {
-    inputs: inputsOf(cluster),
+    inputs: inputsDigestOf(cluster),
     template,
     revision: digestOf(template),
     source: sourceOf(cluster),

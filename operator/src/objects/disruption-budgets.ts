@@ -6,17 +6,21 @@ import { isPodReady, nameOf, type Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
 
 /**
- * Kubernetes doesn't count again when a pod leaves a budget by a change of its label. A promoted
- * standby would let the last one be evicted. A change of this annotation makes Kubernetes count.
+ * Lists the standbys on their budget, so that each change makes Kubernetes recount the pods. It
+ * doesn't recount when a pod leaves a budget by a change of its label. A promoted standby would
+ * then still be counted, and the last real standby could be evicted.
  */
 const STANDBYS_ANNOTATION = `${GROUP}/standbys`;
 
 /**
- * One budget protects the primary until another member has taken over. The other one lets one
- * standby go at a time. Both select by the role label, so they work without the operator.
+ * Builds the cluster's two PodDisruptionBudgets. One protects the primary until another member has
+ * taken over, unless `primaryEviction` is `Immediate`. The other lets one standby be evicted at a
+ * time, or all if their pods are not ready. Both select by the role label, so they work without the
+ * operator.
  *
- * They use `minAvailable`, because `maxUnavailable` counts all pods of the StatefulSet, also those
- * with the other role. Neither demands more than a healthy cluster has, or alerts would fire.
+ * They use `minAvailable`, because `maxUnavailable` counts all pods of the StatefulSet, including
+ * those with the other role. Neither demands more pods than a healthy cluster has, because alerts
+ * would fire.
  */
 export function disruptionBudgets(
   cluster: MetaMasterCluster,
@@ -26,6 +30,7 @@ export function disruptionBudgets(
   const { spec, status } = cluster;
   const isLedElsewhere = findCondition(status, "Ready")?.reason === "LedElsewhere";
   const hasPrimary = replicas > 0 && !isLedElsewhere;
+
   const standbys = pods.filter(
     ({ metadata }) =>
       metadata?.labels?.[ROLE_LABEL] === "standby" && metadata.deletionTimestamp === undefined,
@@ -41,12 +46,16 @@ export function disruptionBudgets(
   const annotations = {
     [STANDBYS_ANNOTATION]: standbys.map(nameOf).toSorted().join(",") || "none",
   };
+
   return [
     budget(cluster, "primary", hasPrimary && spec.primaryEviction !== "Immediate" ? 1 : 0),
     { ...ofStandbys, metadata: { ...ofStandbys.metadata, annotations } },
   ];
 }
 
+/**
+ * Builds the PodDisruptionBudget for the pods with this role. A negative `minAvailable` becomes 0.
+ */
 function budget(
   cluster: MetaMasterCluster,
   role: "primary" | "standby",

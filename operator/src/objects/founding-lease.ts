@@ -5,8 +5,9 @@ import type { Manifest } from "../base/object.ts";
 import { namespaceOf, selectorLabels } from "./metadata.ts";
 
 /**
- * A Lease without a holder, which tells the members whether they may found a cluster. For the
- * election it is the same as none.
+ * Builds the cluster's Lease. `permit` is the value of the annotation that tells the members
+ * whether they may initialize a cluster. The Lease has no holder, so the election treats it like a
+ * missing one.
  */
 export function foundingLease(cluster: MetaMasterCluster, permit: string): Manifest<V1Lease> {
   return {
@@ -21,11 +22,17 @@ export function foundingLease(cluster: MetaMasterCluster, permit: string): Manif
   };
 }
 
+/**
+ * Returns the Lease's annotation that says whether members may initialize a cluster, if it has one.
+ */
 export function permitOf({ metadata }: V1Lease): string | undefined {
   return metadata?.annotations?.[MAY_FOUND_ANNOTATION];
 }
 
-/** A member has written the Lease, which it does only after it has joined a cluster. */
+/**
+ * Whether a member has ever written this Lease, which it does only after it has joined a cluster. A
+ * Lease without the operator's permit annotation also counts as used.
+ */
 export function wasUsed(lease: V1Lease | undefined): boolean {
   if (lease === undefined) return false;
   const isWritten = lease.spec?.renewTime ?? lease.metadata?.annotations?.[HELD_BY_ANNOTATION];

@@ -4,9 +4,11 @@ import { sidecarGet } from "./sidecar-tls.ts";
 import { hasCommand, HOLD_PROGRAM } from "./sync-library.ts";
 import { masterContainerOf } from "./user-pod.ts";
 
-// With `gate: HoldProcess` the master's container runs on standbys, where its process waits and its
-// probes must succeed (docs/decisions/0020). With `durability: OnSync`, they must not fail while the
-// master waits for barriers (docs/decisions/0085). In both cases the probes ask the sidecar.
+// Rewrites the master's probes so that they ask the sidecar first. Two settings need that:
+// - With `gate: HoldProcess`, the master's container also runs on standbys. Its process is held
+//   there (it waits), and its probes must still succeed (docs/decisions/0020).
+// - With `durability: OnSync`, probes must not fail while the master waits for barriers
+//   (docs/decisions/0085).
 
 const HANDLERS: ReadonlySet<string> = new Set(["exec", "httpGet", "tcpSocket"]);
 const types = ["startup", "liveness", "readiness"] as const;
@@ -23,19 +25,28 @@ interface ProbeSetting {
   readonly headers?: readonly string[];
 }
 
-/** Why the master's container can't run on standbys; undefined: it can, or need not. */
+/**
+ * Returns an error message if the spec has `gate: HoldProcess` and the master's container uses what
+ * that doesn't support: a gRPC probe or a postStart hook.
+ */
 export function holdError(spec: Spec): string | undefined {
   const container = masterContainerOf(spec);
   if (spec.gate !== "HoldProcess" || container === undefined) return undefined;
+
   const where = `spec.template.spec: container ${spec.masterContainer}`;
-  if (types.some((type) => isSet(container[`${type}Probe`]?.grpc)))
+  if (types.some((type) => isSet(container[`${type}Probe`]?.grpc))) {
     return `${where} has a probe with grpc, which gate: HoldProcess doesn't support. Use httpGet, tcpSocket or exec, or set gate: HoldStart.`;
-  if (isSet(container.lifecycle?.postStart))
+  }
+  if (isSet(container.lifecycle?.postStart)) {
     return `${where} has a postStart hook. With gate: HoldProcess it would run on standbys, too, where the master waits. Start it from the master's command, or set gate: HoldStart.`;
+  }
   return undefined;
 }
 
-/** The sidecar's settings for the master's probes; undefined if there are none to configure. */
+/**
+ * Returns the sidecar's setting `probes`, which describes each probe of the master that goes
+ * through the sidecar. Returns undefined if no probe does.
+ */
 export function probeSettings(spec: Spec): readonly ProbeSetting[] | undefined {
   const container = masterContainerOf(spec);
   if (container === undefined) return undefined;
@@ -47,15 +58,20 @@ export function probeSettings(spec: Spec): readonly ProbeSetting[] | undefined {
   return settings.length === 0 ? undefined : settings;
 }
 
-/** The probes and the command of the master's container, which first ask the sidecar. */
-export function heldCommands(
+/**
+ * Returns the fields to override in the master's container for `gate: HoldProcess` or `durability:
+ * OnSync`: probes that ask the sidecar first, and, if the container sets a command, that command
+ * wrapped in the program `hold`. Returns {} with neither setting.
+ */
+export function wrappedCommandAndProbes(
   spec: Spec,
   container: V1Container,
 ): Pick<V1Container, "command" | "startupProbe" | "livenessProbe" | "readinessProbe"> {
   const probes = probesForSidecar(spec, container).map(({ type, probe }) => [
     `${type}Probe`,
-    askFirst(spec, type, probe),
+    probeThroughSidecar(spec, type, probe),
   ]);
+
   const isHeld = spec.gate === "HoldProcess";
   const needsHold = hasCommand(container) && (isHeld || spec.durability === "OnSync");
   const command = [HOLD_PROGRAM, isHeld ? "master" : "preload", ...(container.command ?? [])];
@@ -71,27 +87,37 @@ function probesForSidecar(
     const probe = container[`${type}Probe`];
     return isSet(probe) ? [{ type, probe }] : [];
   });
+
   if (spec.gate === "HoldProcess") return all;
   if (spec.durability !== "OnSync") return [];
-  // An excused startup probe would end the start too early. A TCP probe is answered by the kernel.
+  // Leave the startup probe alone, because the start would count as finished if the sidecar let it
+  // pass. TCP probes need no help, because the kernel answers them.
   return all.filter(({ type, probe: { exec, httpGet } }) => {
     const asksMaster = isSet(exec) || (isSet(httpGet) && !isSet(httpGet.host));
     return type !== "startup" && asksMaster;
   });
 }
 
-function askFirst(spec: Spec, type: ProbeSetting["type"], probe: V1Probe): V1Probe {
+/**
+ * Returns a copy of a master's probe that asks the sidecar first. An exec probe is wrapped in the
+ * program `hold`, and any other becomes a request to the sidecar's `/v1/probe`. The timeout of a
+ * startup or liveness probe is raised if necessary.
+ */
+function probeThroughSidecar(spec: Spec, type: ProbeSetting["type"], probe: V1Probe): V1Probe {
   const { exec } = probe;
   const handler: V1Probe = isSet(exec)
     ? { exec: { command: [HOLD_PROGRAM, type, ...(exec.command ?? [])] } }
     : { httpGet: sidecarGet(spec, `/v1/probe?type=${type}`) };
-  const rhythm = Object.entries(probe).filter(([name]) => !HANDLERS.has(name));
-  const patience = type === "readiness" ? {} : timeForSidecar(probe);
-  return { ...Object.fromEntries(rhythm), ...patience, ...handler };
+  const timing = Object.entries(probe).filter(([name]) => !HANDLERS.has(name));
+  const longerTimeout = type === "readiness" ? {} : timeoutForBusySidecar(probe);
+  return { ...Object.fromEntries(timing), ...longerTimeout, ...handler };
 }
 
-/** Raises the time limit of a probe whose failures would add up while the sidecar is only busy. */
-function timeForSidecar(probe: V1Probe): Pick<V1Probe, "timeoutSeconds"> {
+/**
+ * Returns a longer timeout for a probe that would make the kubelet kill the master while the
+ * sidecar is only briefly busy. Returns {} if the probe already tolerates `SIDECAR_STALL_SECONDS`.
+ */
+function timeoutForBusySidecar(probe: V1Probe): Pick<V1Probe, "timeoutSeconds"> {
   const failures = probe.failureThreshold ?? 3;
   const timeout = probe.timeoutSeconds ?? 1;
   // The kubelet begins the next attempt only after the last one has ended.
@@ -100,12 +126,17 @@ function timeForSidecar(probe: V1Probe): Pick<V1Probe, "timeoutSeconds"> {
   return { timeoutSeconds: Math.ceil(SIDECAR_STALL_SECONDS / failures) };
 }
 
-/** How long the kubelet waits in a new container before a failure has an effect. */
+/** Returns how long a probe may fail in a new container before the kubelet acts, such as `30s`. */
 function graceOf(probe: V1Probe): string {
   const { initialDelaySeconds, failureThreshold, periodSeconds } = probe;
   return `${(initialDelaySeconds ?? 0) + (failureThreshold ?? 3) * (periodSeconds ?? 10)}s`;
 }
 
+/**
+ * Returns the port of a TCP probe, or the port, path, scheme and headers of an HTTP probe, as
+ * sidecar settings. Returns {} for other probes. A probe's `host` is left out, because the sidecar
+ * always probes the pod's IP address.
+ */
 function targetOf(
   { httpGet, tcpSocket }: V1Probe,
   container: V1Container,
@@ -121,13 +152,16 @@ function targetOf(
   };
 }
 
-/** Probes may name a port. An unknown name never answers, as with the kubelet. */
+/**
+ * Resolves a port's name or number to a number. An unknown name becomes port 1, so that a probe of
+ * it fails, as it would with the kubelet.
+ */
 export function portOf(port: number | string, { ports }: V1Container): number {
   if (typeof port === "number") return port;
   return (ports ?? []).find(({ name }) => name === port)?.containerPort ?? 1;
 }
 
-/** Helm renders fields without a value as null. */
+/** Whether a value is neither undefined nor null. Helm renders fields without a value as null. */
 function isSet<T>(value: T | null | undefined): value is T {
   return value !== undefined && value !== null;
 }

@@ -10,13 +10,17 @@ import { digestOf } from "../base/digest.ts";
 import { labelsOf } from "./metadata.ts";
 import { sidecarSettings } from "./sidecar-config.ts";
 
-// Labels and annotations that change without new pods (docs/decisions/0040).
+// "Live" metadata is the labels and annotations that the operator updates on running pods, without
+// replacing the pods (docs/decisions/0040).
 
 type Kind = "labels" | "annotations";
 type Strings = Readonly<Record<string, string>>;
 type Metadata = { readonly [K in Kind]?: Strings | undefined };
 
-/** On a pod: the keys that it has from `spec.inheritedMetadata`, so that they can be removed. */
+/**
+ * The annotations that list which keys a pod has from `spec.inheritedMetadata`, so that the
+ * operator can remove those keys later.
+ */
 const INHERITED = {
   labels: `${GROUP}/inherited-labels`,
   annotations: `${GROUP}/inherited-annotations`,
@@ -25,14 +29,14 @@ const INHERITED = {
 /** The operator's own annotations that it updates on running pods. */
 const LIVE_ANNOTATIONS = [SETTINGS_ANNOTATION, SUBDOMAIN_ANNOTATION, ...Object.values(INHERITED)];
 
-/** Adds `spec.inheritedMetadata` to an object, whose own keys take precedence. */
-export function inheriting<T extends { readonly metadata?: Metadata | undefined }>(
+/** Returns a copy of an object with `spec.inheritedMetadata` added. The object's own keys win. */
+export function withInheritedMetadata<T extends { readonly metadata?: Metadata | undefined }>(
   cluster: MetaMasterCluster,
   object: T,
 ): T {
   const { labels, annotations } = cluster.spec.inheritedMetadata;
   const { metadata } = object;
-  // Also on an object that lacks one of them on purpose.
+  // The operator's own labels are never inherited, because an object may lack one on purpose.
   const own = labelsOf(cluster);
   const inherited = Object.fromEntries(Object.entries(labels).filter(([key]) => !(key in own)));
   return {
@@ -46,20 +50,23 @@ export function inheriting<T extends { readonly metadata?: Metadata | undefined 
 }
 
 /**
- * Returns the template of new pods, which need no operator to get the current metadata and
- * settings. `serviceName` is the name of the StatefulSet's headless Service.
+ * Returns a copy of a pod template with the inherited metadata, and with annotations for the
+ * reloadable settings and the template's digest. New pods then have these even while the operator
+ * is down. Further annotations list the inherited keys, and give the name of the headless Service
+ * (`serviceName`) if it differs from the cluster's name.
  */
 export function withLiveMetadata(
   cluster: MetaMasterCluster,
   template: V1PodTemplateSpec,
   serviceName = cluster.metadata.name,
 ): V1PodTemplateSpec {
-  const { metadata } = inheriting(cluster, template);
+  const { metadata } = withInheritedMetadata(cluster, template);
   const lists = (["labels", "annotations"] as const).flatMap((kind) => {
     const own = template.metadata?.[kind] ?? {};
     const keys = Object.keys(metadata?.[kind] ?? {}).filter((key) => !(key in own));
     return keys.length === 0 ? [] : [[INHERITED[kind], keys.toSorted().join(",")] as const];
   });
+
   const annotations = {
     ...metadata?.annotations,
     ...Object.fromEntries(lists),
@@ -70,13 +77,18 @@ export function withLiveMetadata(
   return { ...template, metadata: { ...metadata, annotations } };
 }
 
-/** The entries of a merge patch that gives a pod what `withLiveMetadata` has added to `template`. */
+/**
+ * Returns the merge patch for a running pod's labels or annotations that brings its inherited
+ * metadata and reloadable settings up to date. `template` comes from `withLiveMetadata`. A null
+ * value removes a key.
+ */
 export function liveChanges(
   kind: Kind,
   pod: V1ObjectMeta,
   template: V1ObjectMeta,
 ): Readonly<Record<string, string | null>> {
-  const [present, wanted]: [Strings, Strings] = [pod[kind] ?? {}, template[kind] ?? {}];
+  const present: Strings = pod[kind] ?? {};
+  const wanted: Strings = template[kind] ?? {};
   const keys = [
     ...inheritedKeys(kind, template),
     // A key that has moved to spec.template stays until the pod is replaced.
@@ -88,6 +100,7 @@ export function liveChanges(
   );
 }
 
+/** Returns the keys of the labels or annotations that a pod has from `spec.inheritedMetadata`. */
 function inheritedKeys(kind: Kind, { annotations }: V1ObjectMeta): readonly string[] {
   return annotations?.[INHERITED[kind]]?.split(",") ?? [];
 }

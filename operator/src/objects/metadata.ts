@@ -7,24 +7,32 @@ import type { Manifest } from "../base/object.ts";
 /** Keeps a deleted resource until the operator has cleaned up. */
 export const FINALIZER = `${GROUP}/operator`;
 
+/** Returns the cluster's namespace, or "default" if it specifies none. */
 export function namespaceOf(cluster: MetaMasterCluster): string {
   return cluster.metadata.namespace ?? "default";
 }
 
+/** Returns the name of a member's pod, `<cluster>-<ordinal>`. */
 export function podName(cluster: MetaMasterCluster, ordinal: number): string {
   return `${cluster.metadata.name}-${ordinal}`;
 }
 
+/**
+ * Returns the name of the members' ServiceAccount: the one in the spec, or else the cluster's name.
+ */
 export function serviceAccountName({ metadata, spec }: MetaMasterCluster): string {
   return spec.serviceAccount.name ?? metadata.name;
 }
 
-/** Selects the pods of a cluster within its namespace. */
+/** Returns the labels that select the pods of a cluster within its namespace. */
 export function selectorLabels(cluster: MetaMasterCluster): Record<string, string> {
   return { [CLUSTER_LABEL]: cluster.metadata.name };
 }
 
-/** AKS gives a pod the identity of its ServiceAccount only if the pod has this label. */
+/**
+ * Returns the pod label for Azure Workload Identity if the ServiceAccount is annotated for it, and
+ * otherwise {}. AKS gives a pod the identity of its ServiceAccount only if the pod has this label.
+ */
 export function identityLabels({
   serviceAccount,
 }: Pick<MetaMasterCluster["spec"], "serviceAccount">): Record<string, string> {
@@ -33,13 +41,15 @@ export function identityLabels({
     : { "azure.workload.identity/use": "true" };
 }
 
+/** Returns the standard labels of the objects that the operator creates for a cluster. */
 export function labelsOf(cluster: MetaMasterCluster): Record<string, string> {
   return { ...labelsWithoutOwner(cluster), "app.kubernetes.io/instance": cluster.metadata.name };
 }
 
 /**
- * For an object without an owner. Argo CD takes the instance label for the name of an application,
- * and deletes such an object if the application's repository doesn't have it.
+ * Returns the standard labels except `app.kubernetes.io/instance`, for an object without an owner
+ * reference. Argo CD reads that label as the name of an application, and would delete such an
+ * object because the application's repository doesn't have it.
  */
 export function labelsWithoutOwner(cluster: MetaMasterCluster): Record<string, string> {
   return {
@@ -49,7 +59,10 @@ export function labelsWithoutOwner(cluster: MetaMasterCluster): Record<string, s
   };
 }
 
-/** For an object in the cluster's namespace. Kubernetes deletes it together with the cluster. */
+/**
+ * Builds the metadata of an object in the cluster's namespace, with the standard labels and an
+ * owner reference. Kubernetes then deletes the object together with the cluster.
+ */
 export function ownedMetadata(
   cluster: MetaMasterCluster,
   name = cluster.metadata.name,

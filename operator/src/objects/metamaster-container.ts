@@ -17,15 +17,19 @@ const CONFIG_VOLUME = "metamaster-config";
 const TEMPORARY_VOLUME = "metamaster-tmp";
 
 /**
- * The request is the 200 MB that the sidecar may use. Short peaks are higher. Without a limit of
- * its own, it would get the default of the namespace's LimitRange, which may be too small for it.
+ * The sidecar's default resources. It requests the 200 MB that it may use, but short peaks are
+ * higher. Without a limit of its own, it would get the default of the namespace's LimitRange, which
+ * may be too small.
  */
 const RESOURCES: V1ResourceRequirements = {
   requests: { cpu: "100m", memory: "192Mi" },
   limits: { memory: "1Gi" },
 };
 
-/** `image` is the default if the spec names none. */
+/**
+ * Builds the base of the sidecar's container: its name, image, arguments and resources. `image` is
+ * used unless the spec sets one.
+ */
 export function metamasterContainer(spec: Spec, image: string): V1Container {
   return {
     ...imageContainer(spec, image, SIDECAR_CONTAINER),
@@ -34,6 +38,10 @@ export function metamasterContainer(spec: Spec, image: string): V1Container {
   };
 }
 
+/**
+ * Builds a minimal container that runs MetaMaster's image. `image` is used unless the spec sets
+ * one.
+ */
 export function imageContainer({ sidecar }: Spec, image: string, name: string): V1Container {
   return {
     name,
@@ -44,17 +52,23 @@ export function imageContainer({ sidecar }: Spec, image: string, name: string): 
   };
 }
 
-/** Each member has its own name, so it can't be in the configuration file. */
+/**
+ * Passes the pod's name as the member's name, which can't be in the file that all members share.
+ */
 export const memberEnv: V1EnvVar = {
   name: "METAMASTER_MEMBER",
   valueFrom: fieldRef("metadata.name"),
 };
 
+/** Builds a downward API reference to a field of the pod, such as `metadata.name`. */
 export function fieldRef(fieldPath: string): V1EnvVarSource {
   return { fieldRef: { fieldPath } };
 }
 
-/** All mounts but the data volume's. */
+/**
+ * Returns the mounts for the sidecar's configuration, for `/tmp` and for the object stores'
+ * Secrets.
+ */
 export function sidecarMounts(stores: Stores): V1VolumeMount[] {
   return [
     { name: CONFIG_VOLUME, mountPath: CONFIG_DIRECTORY, readOnly: true },
@@ -63,6 +77,10 @@ export function sidecarMounts(stores: Stores): V1VolumeMount[] {
   ];
 }
 
+/**
+ * Returns the volumes for the sidecar's configuration, for `/tmp` and for the object stores'
+ * Secrets. The configuration files come from the pod's annotations.
+ */
 export function sidecarVolumes(stores: Stores): V1Volume[] {
   const items = [
     { path: CONFIG_FILE, ...fieldRef(`metadata.annotations['${CONFIG_ANNOTATION}']`) },

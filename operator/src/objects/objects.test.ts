@@ -9,7 +9,7 @@ import type { V1Container, V1PodSpec, V1VolumeMount } from "@kubernetes/client-n
 import type { Manifest } from "../base/object.ts";
 import type { Watched } from "../kube/kinds.ts";
 import { clusterObjects } from "./cluster-objects.ts";
-import { inputsOf, storedRendering } from "./rendering.ts";
+import { inputsDigestOf, storedRendering } from "./rendering.ts";
 import { CONFIG_FILE, sidecarConfig } from "./sidecar-config.ts";
 
 const quickstart = parse(
@@ -103,10 +103,11 @@ test.each([
 test.each(["10.1.2.3", "fd00::17"])("a member at %s is reached there by the others", (host) => {
   const fields: Record<string, string> = { "status.podIP": host, "spec.nodeName": "n1" };
   const environment: Record<string, string> = {};
-  for (const { name, value = "", valueFrom } of addedContainers()[1]?.env ?? [])
+  for (const { name, value = "", valueFrom } of addedContainers()[1]?.env ?? []) {
     environment[name] = valueFrom
       ? (fields[valueFrom.fieldRef?.fieldPath ?? ""] ?? "x")
       : value.replaceAll(/\$\((\w+)\)/g, (_all, other: string) => environment[other] ?? "");
+  }
   const load = (text: string) => parseConfig(text, { file: "/c", assignments: [], environment });
   const usual = load("cluster: c\ndataDirectory: /data\nbucket: {url: s3://bucket/c}");
   expect(load(sidecarConfig(cluster({ barrier: { waitFor: "Standby" } }))).config).toMatchObject({
@@ -299,12 +300,14 @@ test("the members' permissions are limited to their own Lease, pods and namespac
 test("the StatefulSet records its rendering, which another version of the operator can keep", () => {
   const set = find("StatefulSet");
   const rendering = storedRendering(set);
-  expect(rendering?.inputs).toBe(inputsOf(cluster({ replicas: 7, deletionPolicy: "Delete" })));
+  expect(rendering?.inputs).toBe(
+    inputsDigestOf(cluster({ replicas: 7, deletionPolicy: "Delete" })),
+  );
   const next = clusterObjects(cluster(), { ...config, image: "metamaster:2", rendering });
   expect(next).toContainEqual(set);
   const annotations = { "metamaster.io/restarted-at": "now" };
   const restarted = { ...cluster(), metadata: { ...cluster().metadata, annotations } };
-  expect(inputsOf(restarted)).not.toBe(rendering?.inputs);
+  expect(inputsDigestOf(restarted)).not.toBe(rendering?.inputs);
   expect(find("StatefulSet", restarted).spec?.template.metadata?.annotations).toMatchObject(
     annotations,
   );
@@ -315,10 +318,10 @@ test("the StatefulSet records its rendering, which another version of the operat
 test("fields with their default value don't affect the rendering, because a new operator may add some", () => {
   const more = structuredClone(cluster());
   const { stop, ...spec } = more.spec;
-  expect(inputsOf({ ...more, spec: { ...spec, stop: {} } as typeof more.spec })).toBe(
-    inputsOf(cluster()),
+  expect(inputsDigestOf({ ...more, spec: { ...spec, stop: {} } as typeof more.spec })).toBe(
+    inputsDigestOf(cluster()),
   );
-  expect(inputsOf(cluster({ exclude: ["logs"] }))).not.toBe(inputsOf(cluster()));
+  expect(inputsDigestOf(cluster({ exclude: ["logs"] }))).not.toBe(inputsDigestOf(cluster()));
   expect(stop.grace).not.toBe("");
 });
 
@@ -340,11 +343,12 @@ test("the keys of an encrypted cluster are mounted for the sidecar and not for t
 
 test("a workload identity of AKS labels the pods, also those of a running cluster", () => {
   const annotations = { "azure.workload.identity/client-id": "id" };
-  const [without, withIdentity] = [cluster(), cluster({ serviceAccount: { annotations } })];
+  const without = cluster();
+  const withIdentity = cluster({ serviceAccount: { annotations } });
   const labels = [without, withIdentity].map(
     (of) =>
       find("StatefulSet", of).spec?.template.metadata?.labels?.["azure.workload.identity/use"],
   );
   expect(labels).toEqual([undefined, "true"]);
-  expect(inputsOf(withIdentity)).not.toBe(inputsOf(without));
+  expect(inputsDigestOf(withIdentity)).not.toBe(inputsDigestOf(without));
 });

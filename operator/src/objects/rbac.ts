@@ -12,11 +12,12 @@ import { labelsWithoutOwner, namespaceOf, ownedMetadata, podName } from "./metad
 const API_GROUP = "rbac.authorization.k8s.io";
 const API_VERSION = `${API_GROUP}/v1`;
 /**
- * From the chart. It lets a standby read whether the primary's node is Ready, so that it can take
- * over before the lease expires.
+ * The ClusterRole that the Helm chart installs for members. It lets a standby read whether the
+ * primary's node is Ready, so that it can take over before the lease expires.
  */
 const MEMBER_CLUSTER_ROLE = "metamaster-member";
 
+/** Builds the members' ServiceAccount, with the annotations from the spec. */
 export function serviceAccount(cluster: MetaMasterCluster): Manifest<V1ServiceAccount> {
   const { annotations } = cluster.spec.serviceAccount;
   return {
@@ -26,7 +27,10 @@ export function serviceAccount(cluster: MetaMasterCluster): Manifest<V1ServiceAc
   };
 }
 
-/** The permissions of a member (docs/reference/permissions.md), each limited to names. */
+/**
+ * Builds the members' Role (docs/reference/permissions.md). Each rule is limited by name to the
+ * cluster's own Lease, pods or namespace.
+ */
 export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
   const { name } = cluster.metadata;
   const pods = Array.from({ length: podNameCount(cluster) }, (_, ordinal) =>
@@ -60,7 +64,10 @@ export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
   };
 }
 
-/** Grows in steps of ten, so that the Role rarely changes with the number of members. */
+/**
+ * Returns how many pod names the Role must list to cover all desired and existing members. It is
+ * rounded up to a multiple of ten, so that the Role rarely changes.
+ */
 function podNameCount({ spec, status }: MetaMasterCluster): number {
   // A pod on a dead node outlasts a scale-down, and the next primary must remove its labels.
   const counts = (status?.members ?? []).map(({ name }) => Number(name.split("-").at(-1)) + 1);
@@ -68,6 +75,7 @@ function podNameCount({ spec, status }: MetaMasterCluster): number {
   return Math.min(MEMBERS_MAX, Math.ceil(most / 10) * 10);
 }
 
+/** Builds the RoleBinding that grants the members' Role to these ServiceAccounts. */
 export function roleBinding(
   cluster: MetaMasterCluster,
   accounts: readonly string[],
@@ -81,11 +89,15 @@ export function roleBinding(
   };
 }
 
+/** Returns `metamaster:<namespace>:<name>`, the name of the cluster's ClusterRoleBinding. */
 export function clusterRoleBindingName(cluster: MetaMasterCluster): string {
   return `metamaster:${namespaceOf(cluster)}:${cluster.metadata.name}`;
 }
 
-/** Cluster-scoped, so it can't have an owner in a namespace: the operator deletes it. */
+/**
+ * Builds the ClusterRoleBinding that lets these ServiceAccounts read nodes. A cluster-scoped object
+ * can't have an owner in a namespace, so the operator must delete it itself.
+ */
 export function clusterRoleBinding(
   cluster: MetaMasterCluster,
   accounts: readonly string[],
@@ -99,6 +111,7 @@ export function clusterRoleBinding(
   };
 }
 
+/** Converts names of ServiceAccounts to RBAC subjects, sorted and without duplicates. */
 function subjects(cluster: MetaMasterCluster, accounts: readonly string[]): RbacV1Subject[] {
   const namespace = namespaceOf(cluster);
   return [...new Set(accounts)]

@@ -12,15 +12,20 @@ import { identityLabels } from "./metadata.ts";
 import { memberStores } from "./stores/store-access.ts";
 import { isObject } from "../../../sidecar/src/base/text/json.ts";
 
-/** On the StatefulSet: the last `Rendering` that has served. */
+/** The StatefulSet's annotation that stores the last `Rendering` whose pods have served. */
 const RENDERED_ANNOTATION = `${GROUP}/rendered`;
-/** A rendering has it three times, and Kubernetes allows 256 KiB for all annotations. */
+/**
+ * The size limit of a `Source`. A rendering contains about three times as much (`template`,
+ * `source` and `previous`), and Kubernetes allows 256 KiB for all annotations.
+ */
 const SOURCE_BYTES_MAX = 64 * 1024;
 
 /**
- * What the operator has made of a spec, as far as a change would replace pods. Another version of
- * the operator renders the same spec differently, and an upgrade must not restart the members: the
- * old rendering stays until the spec changes, no pod exists, or a user asks for a restart.
+ * The pod template that the operator has built from a spec, together with what it was built from.
+ *
+ * It is stored because another version of the operator may build another template from the same
+ * spec, and an upgrade must not restart the members. The old rendering stays until the spec
+ * changes, no pod exists, or a user asks for a restart.
  */
 export interface Rendering {
   /** Digest of what the user has set. */
@@ -36,13 +41,13 @@ export interface Rendering {
   readonly servicePorts?: readonly V1ServicePort[] | undefined;
 }
 
-/** The part of a resource that reaches its pods. */
+/** The fields of a MetaMasterCluster that can't change on running pods. */
 export interface Source {
   readonly spec: unknown;
   readonly restartedAt?: string | undefined;
 }
 
-/** A spec with all defaults, and with required values that no one uses. */
+/** A spec with all defaults. Its required fields have placeholders that no real spec uses. */
 const defaults = resource.shape.spec.parse({
   bucket: { url: "s3://none/none" },
   template: { spec: { containers: [{ name: "x" }] } },
@@ -50,10 +55,10 @@ const defaults = resource.shape.spec.parse({
 });
 
 /**
- * Digest of what the user has set. Fields with their default value don't count, so that a new
- * version of the operator can add fields.
+ * Returns a digest of the user's settings whose change requires new pods. Fields with their default
+ * value don't count, so that a new version of the operator can add fields without a rollout.
  */
-export function inputsOf({ spec, metadata }: MetaMasterCluster): string {
+export function inputsDigestOf({ spec, metadata }: MetaMasterCluster): string {
   const { backup } = memberStores(spec);
   return digestOf([
     canonical(withoutDefaults(podFields(spec, []), defaults)),
@@ -65,49 +70,77 @@ export function inputsOf({ spec, metadata }: MetaMasterCluster): string {
   ]);
 }
 
-/** The fields that a running pod can't take on. */
+/**
+ * Computes the digest that identifies a change of the spec, so that a failed rollout is only tried
+ * again after a correction. More time for the master's start is a correction too, and so are other
+ * ports of the Service.
+ */
+export function changeDigest(
+  { spec }: MetaMasterCluster,
+  { inputs }: Pick<Rendering, "inputs">,
+): string {
+  return digestOf([inputs, spec.update.startTimeout, spec.primaryService.spec["ports"]]);
+}
+
+/**
+ * Filters `value`, the part of the spec at `path`, down to the fields that can't change on a
+ * running pod. Returns undefined for a part that is left out entirely.
+ */
 function podFields(value: unknown, path: readonly string[]): unknown {
   const effect = effectOf(path);
   if (effect !== undefined) return effect === "NewPods" || effect === "Never" ? value : undefined;
   const entries = Object.entries(isObject(value) ? value : {})
     .map(([key, each]) => [key, podFields(each, [...path, key])] as const)
     .filter(([, each]) => each !== undefined);
-  // An undo would remove an optional section that the earlier source lacks, with its other fields.
+  // Leave out an empty nested section. If the earlier source lacks it, `rollout undo` would
+  // otherwise remove the whole section, including its other fields.
   return entries.length === 0 && path.length > 1 ? undefined : Object.fromEntries(entries);
 }
 
+/** Returns the value of the annotation with which a user asks to replace all pods, if it is set. */
 export function restartedAt({ annotations }: MetaMasterCluster["metadata"]): string | undefined {
   return annotations?.[RESTARTED_ANNOTATION];
 }
 
+/** Returns the fields of the spec that can't change on running pods, and the restart annotation. */
 export function sourceOf({ spec, metadata }: MetaMasterCluster): Source {
   return { spec: podFields(spec, []), restartedAt: restartedAt(metadata) };
 }
 
-/** The revision of the pods that the StatefulSet creates now. */
+/** Returns the revision (the template's digest) of the pods that the StatefulSet creates now. */
 export function offeredRevision({ spec }: V1StatefulSet): string | undefined {
   return spec?.template.metadata?.annotations?.[TEMPLATE_ANNOTATION];
 }
 
+/**
+ * Returns the rendering in the StatefulSet's annotation, or undefined if it is missing or invalid.
+ */
 export function storedRendering(set: V1StatefulSet | undefined): Rendering | undefined {
-  return parsed(set?.metadata?.annotations?.[RENDERED_ANNOTATION]);
+  return parseRendering(set?.metadata?.annotations?.[RENDERED_ANNOTATION]);
 }
 
+/** Builds the annotation that stores a rendering on the StatefulSet, as JSON. */
 export function renderedAnnotation(rendering: Rendering): Readonly<Record<string, string>> {
   const { inputs, template, revision, source, previous, servicePorts } = rendering;
-  // In a fixed order, because another text would be another write.
+  // Keep the keys in a fixed order, because a different text would cause another write.
   const value = JSON.stringify({ inputs, template, revision, source, previous, servicePorts });
   return { [RENDERED_ANNOTATION]: value };
 }
 
-/** Without its rendering in the annotation, a rollout could not go back. */
+/**
+ * Returns an error message if the pod-related fields of the spec are too large to store in the
+ * StatefulSet's annotation. Without that copy, a rollout could not be rolled back.
+ */
 export function sizeError(cluster: MetaMasterCluster): string | undefined {
   const bytes = Buffer.byteLength(JSON.stringify(sourceOf(cluster)));
   if (bytes <= SOURCE_BYTES_MAX) return undefined;
-  return `spec.template has about ${Math.ceil(bytes / 1024)} KiB, and the operator can keep ${SOURCE_BYTES_MAX / 1024} KiB to go back to. Move long scripts and values into a ConfigMap.`;
+  return `spec.template has about ${Math.ceil(bytes / 1024)} KiB, but the operator can store only ${SOURCE_BYTES_MAX / 1024} KiB for a rollback. Move long scripts and values into a ConfigMap.`;
 }
 
-/** The sidecars' image if this operator would use another one. */
+/**
+ * Returns the sidecar image of a rendering if this operator would now use another one, and
+ * otherwise undefined. `image` is the operator's default.
+ */
 export function outdatedSidecar(
   { spec }: MetaMasterCluster,
   { template }: Rendering,
@@ -117,8 +150,11 @@ export function outdatedSidecar(
   return current?.image === (spec.sidecar.image ?? image) ? undefined : current?.image;
 }
 
-/** Undefined also if someone has edited the annotation. */
-function parsed(annotation: string | undefined): Rendering | undefined {
+/**
+ * Parses a stored rendering. Returns undefined if it is missing or malformed, as after a manual
+ * edit.
+ */
+function parseRendering(annotation: string | undefined): Rendering | undefined {
   try {
     const value: unknown = JSON.parse(annotation ?? "null");
     if (!isObject(value)) return undefined;
@@ -131,12 +167,17 @@ function parsed(annotation: string | undefined): Rendering | undefined {
   }
 }
 
+/**
+ * Returns a copy of `value` without the fields that equal their default in `fallback`, at any
+ * depth. Objects that end up empty are left out too.
+ */
 function withoutDefaults(value: unknown, fallback: unknown): unknown {
   if (Array.isArray(value)) {
     const item: unknown = Array.isArray(fallback) ? fallback[0] : undefined;
     return value.map((each) => withoutDefaults(each, item));
   }
   if (!isObject(value) || !isObject(fallback)) return value;
+
   const entries = Object.entries(value).flatMap(([key, each]) => {
     const rest = withoutDefaults(each, fallback[key]);
     const isDefault =

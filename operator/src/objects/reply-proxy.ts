@@ -1,3 +1,9 @@
+/**
+ * With `durability: OnReply`, clients connect to a proxy in the sidecar, which holds back the
+ * master's replies until the writes are durable. This file gives each TCP port of the master a
+ * proxy port, points Services at those ports, and finds settings that would let clients bypass the
+ * proxy.
+ */
 import type {
   V1Container,
   V1ContainerPort,
@@ -11,6 +17,7 @@ import { sidecarGet } from "./sidecar-tls.ts";
 import type { ServedPorts } from "./served-ports.ts";
 import { isTcp, masterContainerOf, userPodSpec } from "./user-pod.ts";
 
+/** A port of the master, and the port of the sidecar's proxy in front of it. */
 export interface ProxiedPort {
   /** The port on which the master listens. */
   readonly port: number;
@@ -18,7 +25,7 @@ export interface ProxiedPort {
   readonly proxyPort: number;
 }
 
-/** The TCP ports of the master's container; empty without `durability: OnReply`. */
+/** Returns each TCP port of the master with its proxy port, or [] without `durability: OnReply`. */
 export function proxiedPorts(spec: Spec): readonly ProxiedPort[] {
   if (spec.durability !== "OnReply") return [];
   return (masterContainerOf(spec)?.ports ?? []).filter(isTcp).map(({ containerPort }, index) => ({
@@ -27,30 +34,41 @@ export function proxiedPorts(spec: Spec): readonly ProxiedPort[] {
   }));
 }
 
-/** The kubelet calls the sidecar before it stops the master, unless the user has another hook. */
+/**
+ * Returns the master's `lifecycle` with a preStop hook that calls the sidecar, unless the user has
+ * set another preStop hook. Returns {} without `durability: OnReply`.
+ */
 export function stopHook(spec: Spec, { lifecycle }: V1Container): Pick<V1Container, "lifecycle"> {
   if (spec.durability !== "OnReply") return {};
   const preStop = lifecycle?.preStop ?? { httpGet: sidecarGet(spec, "/v1/pre-stop") };
   return { lifecycle: { ...lifecycle, preStop } };
 }
 
-/** Why clients could bypass the sidecar; undefined: they can't. */
+/**
+ * Returns an error message if the spec has `durability: OnReply` but would let clients bypass the
+ * proxy: through a headless Service, a hostPort, or a target port that no container lists.
+ */
 export function bypassError(spec: Spec): string | undefined {
   if (spec.durability !== "OnReply") return undefined;
+
   const { clusterIP, ports = [] }: V1ServiceSpec = spec.primaryService.spec;
   const why = "With durability: OnReply, clients must not bypass the sidecar.";
-  if (clusterIP === "None")
+  if (clusterIP === "None") {
     return `spec.primaryService.spec.clusterIP is None, so clients would connect to the pod itself. ${why} Remove clusterIP.`;
-  if (masterContainerOf(spec)?.ports?.some(({ hostPort }) => hostPort !== undefined))
+  }
+  if (masterContainerOf(spec)?.ports?.some(({ hostPort }) => hostPort !== undefined)) {
     return `spec.template.spec: a port of container ${spec.masterContainer} has a hostPort. ${why} Remove hostPort, and use the Service <name>-primary.`;
+  }
+
   const unknown = ports.find((port) => isUnlisted(port, userPodSpec(spec)));
   if (unknown === undefined) return undefined;
   return `spec.primaryService.spec.ports leads to port ${targetOf(unknown)}, which no container in spec.template.spec lists. ${why} Add it to the ports of the container that listens on it.`;
 }
 
 /**
- * A spec with a `bypassError`, without the parts of its Service that would bypass the sidecar.
- * `pod`: the primary's; undefined if its sidecar holds no replies.
+ * Returns a copy of the spec without the parts of `primaryService` that would bypass the proxy:
+ * `clusterIP: None`, and TCP target ports that `pod` doesn't list. `pod` is the primary's pod, or
+ * undefined if that has no proxy, in which case all ports stay.
  */
 export function withoutBypass(spec: Spec, pod: V1PodSpec | undefined): Spec {
   const { clusterIP, ports, ...rest }: V1ServiceSpec = spec.primaryService.spec;
@@ -63,23 +81,26 @@ export function withoutBypass(spec: Spec, pod: V1PodSpec | undefined): Spec {
   return { ...spec, primaryService: { ...spec.primaryService, spec: safe } };
 }
 
-/** The master may listen on such a port, and the sidecar holds none of its replies. */
+/**
+ * Whether a Service port targets a TCP port that no container lists, other than the sidecar's HTTP
+ * port. The master may listen there without a proxy in front of it.
+ */
 function isUnlisted(port: V1ServicePort, { containers, initContainers = [] }: V1PodSpec): boolean {
   const target = targetOf(port);
   const listed = [...containers, ...initContainers].flatMap((container) => container.ports ?? []);
   return isTcp(port) && target !== HTTP_PORT && !listed.some((each) => isTarget(each, target));
 }
 
-/** The labels of a pod from which `servedPorts` reads its ports. */
+/** Returns the pod label that lists the master's proxied ports. `servedPorts` reads it. */
 export function proxyLabels(spec: Spec): Readonly<Record<string, string>> {
   const ports = proxiedPorts(spec).map(({ port }) => port);
   return { [PROXIED_PORTS_LABEL]: ports.join("-") };
 }
 
 /**
- * Changes the ports of a Service so that they lead through the sidecar. `proxied`: the master's
- * ports that the pod's sidecar forwards. Leaves out ports of the master that it doesn't forward
- * yet.
+ * Returns a Service's ports, redirected to the sidecar's proxy where they target one of the
+ * master's `proxied` ports. TCP ports of the master that the proxy doesn't forward yet are left
+ * out. If nothing is proxied, the ports are returned unchanged.
  */
 export function portsThroughProxy(
   ports: readonly V1ServicePort[],
@@ -87,6 +108,7 @@ export function portsThroughProxy(
   { proxied, master = [] }: Pick<ServedPorts, "proxied" | "master">,
 ): readonly V1ServicePort[] {
   if (proxied.length === 0) return ports;
+
   const known = [...master, ...(masterContainerOf(spec)?.ports ?? [])];
   return ports.flatMap((port) => {
     if (!isTcp(port)) return port;
@@ -98,11 +120,12 @@ export function portsThroughProxy(
   });
 }
 
-/** The number or the name of a container's port. */
+/** Returns the number or name of the container port that a Service port targets. */
 export function targetOf({ port, targetPort = port }: V1ServicePort): number | string {
   return targetPort;
 }
 
+/** Whether a container port has the number or name `target`. */
 export function isTarget(port: V1ContainerPort, target: number | string): boolean {
   return port.containerPort === target || port.name === target;
 }

@@ -12,9 +12,9 @@ const HARDENED: V1SecurityContext = {
 };
 
 /**
- * The sidecar runs as the master's user, because it stops the master's processes and shares its
- * files. If only the master's image knows the user, the sidecar runs as root with few
- * capabilities.
+ * Builds the sidecar's security context. The sidecar runs as the master's user, because it stops
+ * the master's processes and shares its files. If that user is root or is set only in the master's
+ * image, the sidecar runs as root with few capabilities.
  */
 export function sidecarSecurity(spec: Spec): V1SecurityContext {
   const { user, group } = masterUser(spec);
@@ -35,7 +35,10 @@ export function sidecarSecurity(spec: Spec): V1SecurityContext {
   };
 }
 
-/** The container's settings override the pod's. */
+/**
+ * Returns the master's user and group IDs, where the template sets them. The container's settings
+ * override the pod's.
+ */
 function masterUser(spec: Spec): { readonly user?: number; readonly group?: number } {
   const pod = userPodSpec(spec).securityContext;
   const container = masterContainerOf(spec)?.securityContext;

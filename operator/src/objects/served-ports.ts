@@ -13,10 +13,14 @@ export interface ServedPorts {
   readonly selector: Readonly<Record<string, string>>;
   /** The master's ports whose replies the sidecar holds back, in the order of the sidecar's ports. */
   readonly proxied: readonly number[];
-  /** Those of the master's container. Undefined without a pod. */
+  /** The ports that the master's container lists, or undefined if there is no pod spec. */
   readonly master: readonly V1ContainerPort[] | undefined;
 }
 
+/**
+ * Reads from a pod which ports its master lists and which of them its sidecar proxies. The proxied
+ * ports come from the pod's label, or from the sidecar's configuration if the label is missing.
+ */
 export function servedPorts({ metadata, spec }: Pick<V1Pod, "metadata" | "spec">): ServedPorts {
   const name = metadata?.annotations?.[MASTER_ANNOTATION];
   const master = spec && (spec.containers.find((each) => each.name === name)?.ports ?? []);
@@ -25,12 +29,16 @@ export function servedPorts({ metadata, spec }: Pick<V1Pod, "metadata" | "spec">
     const proxied = label === "" ? [] : label.split("-").map(Number);
     return { selector: { [PROXIED_PORTS_LABEL]: label }, proxied, master };
   }
+
   // Someone has removed the label. Clients must not get past the sidecar because of that.
   const config: unknown = parse(metadata?.annotations?.[CONFIG_ANNOTATION] ?? "{}");
   const proxies: unknown = isObject(config) ? config["proxy"] : undefined;
   return { selector: {}, proxied: Array.isArray(proxies) ? proxies.map(portOf) : [], master };
 }
 
+/**
+ * Returns the master's port from an item of the sidecar's setting `proxy`, or NaN if it is invalid.
+ */
 function portOf(proxy: unknown): number {
   return Number(isObject(proxy) ? String(proxy["master"]).split(":").at(-1) : undefined);
 }

@@ -18,7 +18,7 @@ const SIDECAR_PORT: V1ServicePort = {
   targetPort: HTTP_PORT,
 };
 
-/** Gives each pod a DNS name. */
+/** Builds the headless Service that gives each pod a DNS name, even while it is not ready. */
 export function headlessService(cluster: MetaMasterCluster, name: string): Manifest<V1Service> {
   return {
     apiVersion: "v1",
@@ -34,9 +34,12 @@ export function headlessService(cluster: MetaMasterCluster, name: string): Manif
 }
 
 /**
- * The address of the primary's master. `served`: the ports of the primary's pod. Clients reach a
- * new primary with other ports only after the operator has changed the selector and the ports, both
- * in one write. So no connection can bypass its sidecar.
+ * Builds the Service `<name>-primary`, through which clients reach the primary's master. `served`
+ * has the ports of the primary's pod.
+ *
+ * The selector matches only pods with the same proxied ports. Clients reach a new primary with
+ * other ports only after the operator has changed the selector and the ports in one write, so no
+ * connection can bypass the sidecar.
  */
 export function primaryService(
   cluster: MetaMasterCluster,
@@ -44,8 +47,8 @@ export function primaryService(
 ): Manifest<V1Service> {
   const { labels, annotations, spec: own } = cluster.spec.primaryService;
   const service = roleService(cluster, "primary", served.master);
-  // The label already says that the master is ready. Kubernetes' own check would also remove a
-  // working primary whose node is not Ready (docs/decisions/0037).
+  // Ignore the pod's readiness, because the serving label already says that the master is ready.
+  // Kubernetes would also remove a working primary whose node is not Ready (docs/decisions/0037).
   const spec: V1ServiceSpec = { ...service.spec, publishNotReadyAddresses: true, ...own };
   const ports = portsThroughProxy(spec.ports ?? [], cluster.spec, served);
   return {
@@ -64,11 +67,18 @@ export function primaryService(
   };
 }
 
-/** With `gate: RoleAware`, the address of the standbys' masters. */
+/**
+ * Builds the Service `<name>-standby`, through which clients reach hot standbys (`gate:
+ * RoleAware`).
+ */
 export function standbyService(cluster: MetaMasterCluster): Manifest<V1Service> {
   return roleService(cluster, "standby");
 }
 
+/**
+ * Builds a ClusterIP Service `<name>-<role>` for the master's ports on the pods with this role
+ * label.
+ */
 function roleService(
   cluster: MetaMasterCluster,
   role: "primary" | "standby",
@@ -86,14 +96,17 @@ function roleService(
   };
 }
 
-/** The ports of the master's container. A Service needs at least one port. */
+/**
+ * Converts the master's container ports to Service ports. If there are none, it returns the
+ * sidecar's HTTP port, because a Service needs at least one port.
+ */
 function masterPorts(listed: readonly V1ContainerPort[]): V1ServicePort[] {
   const ports = listed.map(({ name, containerPort, protocol }) => {
     const suffix = protocol === undefined || protocol === "TCP" ? "" : `-${protocol.toLowerCase()}`;
     return {
       name: name ?? `port-${containerPort}${suffix}`,
       port: containerPort,
-      // Not by name, which a port of another container may have, too.
+      // Target the number, because a port of another container may have the same name.
       targetPort: containerPort,
       ...(protocol === undefined ? {} : { protocol }),
     };

@@ -12,13 +12,18 @@ import { TLS_DIRECTORY } from "./sidecar-tls.ts";
 import { memberStores, storeSettings } from "./stores/store-access.ts";
 import { syncDirectory } from "./sync-library.ts";
 
+/** The name of the sidecar's configuration file in `CONFIG_DIRECTORY`. */
 export const CONFIG_FILE = "metamaster.yaml";
+/** The name of the file with the settings that a running sidecar reloads. */
 export const SETTINGS_FILE = "settings.json";
+/** Where the configuration is mounted in the sidecar's container. */
 export const CONFIG_DIRECTORY = "/etc/metamaster";
+/** Where the sidecar and the watchdog mount the volume that they share. */
 export const WATCHDOG_DIRECTORY = "/run/metamaster";
+/** The Unix socket between the sidecar and the watchdog. */
 export const WATCHDOG_SOCKET = `${WATCHDOG_DIRECTORY}/watchdog.sock`;
 
-/** The sidecar's configuration file (docs/reference/config.md). */
+/** Returns the YAML text of the sidecar's configuration file (docs/reference/config.md). */
 export function sidecarConfig(cluster: MetaMasterCluster): string {
   const { metadata, spec } = cluster;
   const { bucket, bootstrap } = spec;
@@ -67,7 +72,7 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
   });
 }
 
-/** The fields of the spec that a running sidecar reloads, by the names of its settings. */
+/** Returns the values of the spec that a running sidecar reloads, by the names of its settings. */
 export function sidecarSettings(spec: Spec): Readonly<Record<string, string | number>> {
   const { wal, checkpoint, retention } = spec;
   return {

@@ -10,7 +10,7 @@ import {
   readSettings,
 } from "../../../sidecar/src/runtime/config/settings-file.ts";
 import { testCluster } from "../testing/test-cluster.ts";
-import { inputsOf, sourceOf } from "./rendering.ts";
+import { inputsDigestOf, sourceOf } from "./rendering.ts";
 import { sidecarSettings } from "./sidecar-config.ts";
 import { podTemplate } from "./stateful-set.ts";
 
@@ -48,10 +48,11 @@ test.each(fieldsOf(openApiSchema().properties?.["spec"]))(
   "a change of %s has the effect that is listed for it",
   (name, node) => {
     const effect = effectOf(name.split("."));
-    const [before, after] = [testCluster(), changed([name, node])];
+    const before = testCluster();
+    const after = changed([name, node]);
     const needsPods = effect === "NewPods" || effect === "Never";
     expect(effect).toBeDefined();
-    expect(inputsOf(after) !== inputsOf(before)).toBe(needsPods);
+    expect(inputsDigestOf(after) !== inputsDigestOf(before)).toBe(needsPods);
     expect(templateOf(needsPods ? before : after)).toEqual(templateOf(before));
     const [settings, usual] = [after, before].map(({ spec }) => sidecarSettings(spec));
     expect(JSON.stringify(settings) !== JSON.stringify(usual)).toBe(effect === "Reload");

@@ -24,7 +24,7 @@ import { secondsOf } from "../base/duration.ts";
 import type { Manifest } from "../base/object.ts";
 import { affinityOf } from "./affinity.ts";
 import { claimTemplate } from "./claim-template.ts";
-import { heldCommands } from "./held-master.ts";
+import { wrappedCommandAndProbes } from "./held-master.ts";
 import { withLiveMetadata } from "./live-metadata.ts";
 import {
   identityLabels,
@@ -50,11 +50,14 @@ import { tokenMount, tokenVolume } from "./token-volume.ts";
 import { userPodSpec } from "./user-pod.ts";
 import { watchdogContainer, watchdogMount, watchdogVolume } from "./watchdog-container.ts";
 
-/** Time for the kubelet, on top of the times in spec.stop. */
+/** Extra time for the kubelet in the pod's grace period, on top of the times in `spec.stop`. */
 const GRACE_MARGIN_S = 10;
-/** The sidecar answers a waiting probe after at most 25 s. */
+/** The timeout of the sidecar's startup probe. The sidecar keeps it waiting for at most 25 s. */
 const GATE_TIMEOUT_S = 30;
-/** With `gate: HoldStart`, the startup probe of a standby fails for as long as it is a standby. */
+/**
+ * A failure threshold that is never reached. With `gate: HoldStart`, the startup probe fails for as
+ * long as the member is a standby.
+ */
 const NEVER = 2_147_483_647;
 
 const PEER_ENV: readonly V1EnvVar[] = [
@@ -64,38 +67,47 @@ const PEER_ENV: readonly V1EnvVar[] = [
   { name: "METAMASTER_PEER_NODE", valueFrom: fieldRef("spec.nodeName") },
 ];
 
+/** What the pod template depends on besides the spec. */
 export interface TemplateConfig {
-  /** The sidecar's image if the spec names none. */
+  /** The sidecar's image, unless the spec sets one. */
   readonly image: string;
-  /** A new value replaces the pods. */
+  /** The value of the restart annotation. A new value replaces the pods. */
   readonly restartedAt: string | undefined;
 }
 
+/** What the StatefulSet depends on besides the spec. */
 export interface StatefulSetConfig {
   readonly template: V1PodTemplateSpec;
   readonly annotations: Readonly<Record<string, string>>;
-  /** May differ from the spec while a scaling step waits. */
+  /** The number of pods, which may differ from the spec while a scaling step waits. */
   readonly replicas: number;
-  /** Kubernetes doesn't allow changing its claim templates and the name of its Service. */
+  /**
+   * The current StatefulSet. Its claim templates and Service name are immutable, so they are kept.
+   */
   readonly existing?: V1StatefulSet | undefined;
 }
 
-/** Runs the pods. The operator replaces them itself, so the update strategy is OnDelete. */
+/**
+ * Builds the StatefulSet that runs the members. Its update strategy is OnDelete, because the
+ * operator replaces the pods itself.
+ */
 export function statefulSet(
   cluster: MetaMasterCluster,
   config: StatefulSetConfig,
 ): Manifest<V1StatefulSet> & { readonly spec: V1StatefulSetSpec } {
   const { metadata, spec } = cluster;
-  // The clients of an adopted StatefulSet often use a Service with its name.
+  // An adopted StatefulSet often has a client Service with its own name, so avoid that name.
   const defaultName = spec.bootstrap.type === "Adopt" ? `${metadata.name}-members` : metadata.name;
   const serviceName = config.existing?.spec?.serviceName ?? defaultName;
-  // As they were applied, without the fields that the API server has added.
+
+  // Keep the claim templates as they were applied, without the fields that the API server added.
   const claims = config.existing?.spec?.volumeClaimTemplates?.map(
     ({ status: _status, ...claim }) => {
       const { creationTimestamp: _creationTimestamp, ...rest } = claim.metadata ?? {};
       return { ...claim, metadata: rest };
     },
   );
+
   return {
     apiVersion: "apps/v1",
     kind: "StatefulSet",
@@ -114,7 +126,10 @@ export function statefulSet(
   };
 }
 
-/** The user's pod with the sidecar and its watchdog. */
+/**
+ * Builds the members' pod template: the user's template, plus the sidecar, the watchdog, and the
+ * operator's labels and annotations.
+ */
 export function podTemplate(cluster: MetaMasterCluster, config: TemplateConfig): V1PodTemplateSpec {
   const { spec } = cluster;
   const { restartedAt } = config;
@@ -139,6 +154,10 @@ export function podTemplate(cluster: MetaMasterCluster, config: TemplateConfig):
   };
 }
 
+/**
+ * Builds a member's pod spec from the user's. It adds the watchdog, the sidecar, their volumes and
+ * the pod settings that they need, and adapts the master's container.
+ */
 function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec {
   const { spec } = cluster;
   const user = userPodSpec(spec);
@@ -153,7 +172,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
       Math.ceil(secondsOf(spec.stop.shipTimeout)) +
       GRACE_MARGIN_S,
     initContainers: [
-      // First, because the containers stop in reverse order.
+      // The watchdog comes first so that it stops last: these containers stop in reverse order.
       watchdogContainer(spec, config.image, dataMount(cluster)),
       sidecar(cluster, config),
       ...(user.initContainers ?? []),
@@ -172,10 +191,15 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
   };
 }
 
+/** Returns the mount of the data volume at `spec.dataDirectory`. */
 function dataMount({ spec }: MetaMasterCluster): V1VolumeMount {
   return { name: dataVolume(spec), mountPath: spec.dataDirectory };
 }
 
+/**
+ * Returns a copy of the user's master container with the data volume and `METAMASTER_URL`, and with
+ * the library, probes and hook that `gate` and `durability` need.
+ */
 function masterContainer(cluster: MetaMasterCluster, container: V1Container): V1Container {
   const variables = withSyncLibrary(cluster.spec, container);
   const mounts = [...(container.volumeMounts ?? []), ...syncMounts(cluster.spec)];
@@ -186,17 +210,19 @@ function masterContainer(cluster: MetaMasterCluster, container: V1Container): V1
       subPath === undefined,
   );
   const url = { name: "METAMASTER_URL", value: `http://127.0.0.1:${LOCAL_HTTP_PORT}` };
+
   return {
-    // The status shows why a canary has failed.
+    // This lets the status show why a canary has failed.
     terminationMessagePolicy: "FallbackToLogsOnError",
     ...container,
-    ...heldCommands(cluster.spec, container),
+    ...wrappedCommandAndProbes(cluster.spec, container),
     ...stopHook(cluster.spec, container),
     env: [...variables, ...(variables.some(({ name }) => name === url.name) ? [] : [url])],
     volumeMounts: isMounted ? mounts : [...mounts, dataMount(cluster)],
   };
 }
 
+/** Builds the sidecar's container for a member's pod, as an init container that keeps running. */
 function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Container {
   const { spec } = cluster;
   // Kubernetes starts the master's container only after this probe has succeeded.

@@ -7,38 +7,55 @@ import type { Spec } from "../../../crds/src/index.ts";
 
 const VOLUME = "metamaster-sync";
 const DIRECTORY = "/run/metamaster-sync";
-/** sidecar/native/hold.c */
+/** The path of `hold` (sidecar/native/hold.c), which wraps the master's command and exec probes. */
 export const HOLD_PROGRAM = `${DIRECTORY}/hold`;
 const PRELOAD = "LD_PRELOAD";
 /** Holds the user's value of `LD_PRELOAD`, which can be a `valueFrom`. */
 const USER_PRELOAD = "METAMASTER_USER_LD_PRELOAD";
 
-/** Whether the pod has the volume with the library and `hold`. */
-function isShared({ durability, gate }: Spec): boolean {
+/** Whether the pod needs the volume with the preloaded library and the program `hold`. */
+function needsSyncVolume({ durability, gate }: Spec): boolean {
   return durability === "OnSync" || gate === "HoldProcess";
 }
 
-/** True if the template has the command. Then `hold` starts it, and needs no library to wait. */
+/**
+ * Whether the container sets `command`, instead of using its image's entrypoint. The program `hold`
+ * can then wrap the command, and needs no library to make the master wait.
+ */
 export function hasCommand({ command }: V1Container): boolean {
   return (command ?? []).length > 0;
 }
 
+/**
+ * Returns the in-memory volume for the preloaded library and the program `hold`, or [] unless the
+ * spec has `durability: OnSync` or `gate: HoldProcess`.
+ */
 export function syncVolumes(spec: Spec): readonly V1Volume[] {
-  if (!isShared(spec)) return [];
+  if (!needsSyncVolume(spec)) return [];
   // The library's lists of writes take up to 8.2 MiB of it.
   return [{ name: VOLUME, emptyDir: { medium: "Memory", sizeLimit: "16Mi" } }];
 }
 
+/**
+ * Returns the mount of the volume with the preloaded library, or [] if the spec doesn't need it.
+ */
 export function syncMounts(spec: Spec): readonly V1VolumeMount[] {
-  return isShared(spec) ? [{ name: VOLUME, mountPath: DIRECTORY }] : [];
+  return needsSyncVolume(spec) ? [{ name: VOLUME, mountPath: DIRECTORY }] : [];
 }
 
-/** The sidecar's setting for the volume. */
+/**
+ * Returns where the volume with the preloaded library is mounted, or undefined if the spec doesn't
+ * need it.
+ */
 export function syncDirectory(spec: Spec): string | undefined {
-  return isShared(spec) ? DIRECTORY : undefined;
+  return needsSyncVolume(spec) ? DIRECTORY : undefined;
 }
 
-/** The master's variables with the library. Keeps the libraries that the user preloads. */
+/**
+ * Returns the master's environment variables, plus those that preload and configure the library if
+ * the spec needs it. A container that sets `command` gets no `LD_PRELOAD`, because the program
+ * `hold` preloads the library. Libraries in the user's own `LD_PRELOAD` stay loaded.
+ */
 export function withSyncLibrary(spec: Spec, container: V1Container): readonly V1EnvVar[] {
   const env = container.env ?? [];
   const sync =
@@ -46,7 +63,8 @@ export function withSyncLibrary(spec: Spec, container: V1Container): readonly V1
       ? [{ name: "METAMASTER_SYNC", value: `${DIRECTORY}/sync.sock` }]
       : [];
   // `hold` preloads the library itself, and also keeps the libraries that the image preloads.
-  if (!isShared(spec) || hasCommand(container)) return [...env, ...sync];
+  if (!needsSyncVolume(spec) || hasCommand(container)) return [...env, ...sync];
+
   const isHeld = spec.gate === "HoldProcess";
   const library = `${DIRECTORY}/sync-barrier.so`;
   const preloaded = env.find(({ name }) => name === PRELOAD);

@@ -8,17 +8,27 @@ import { WATCHDOG_DIRECTORY, WATCHDOG_SOCKET } from "./sidecar-config.ts";
 // container, because Kubernetes kills all processes of a container that runs out of memory.
 
 const VOLUME = "metamaster-watchdog";
-/** The request is without the program's file, whose memory is shared with the sidecar. */
+/**
+ * The watchdog's default resources. The request leaves out the executable, whose memory is shared
+ * with the sidecar.
+ */
 const RESOURCES = { requests: { cpu: "10m", memory: "24Mi" }, limits: { memory: "128Mi" } };
 
+/** Mounts the volume with the watchdog's socket. */
 export const watchdogMount: V1VolumeMount = { name: VOLUME, mountPath: WATCHDOG_DIRECTORY };
-/** In memory, so that the socket also works on a node with a full disk. */
+/**
+ * The volume for the watchdog's socket. It is in memory, so it works even if the node's disk is
+ * full.
+ */
 export const watchdogVolume: V1Volume = {
   name: VOLUME,
   emptyDir: { medium: "Memory", sizeLimit: "1Mi" },
 };
 
-/** It needs no startup probe: the sidecar waits for the watchdog before it lets the master start. */
+/**
+ * Builds the watchdog's container. It needs no startup probe, because the sidecar waits for the
+ * watchdog before it lets the master start.
+ */
 export function watchdogContainer(
   spec: Spec,
   image: string,
@@ -31,7 +41,7 @@ export function watchdogContainer(
       "watchdog",
       `--socket=${WATCHDOG_SOCKET}`,
       `--data=${dataDirectory}`,
-      // The kubelet replaces `$(NAME)` in arguments.
+      // Escape `$` as `$$`, because the kubelet expands `$(NAME)` in arguments.
       ...exclude.map((pattern) => `--exclude=${pattern.replaceAll("$", "$$$$")}`),
     ],
     restartPolicy: "Always",

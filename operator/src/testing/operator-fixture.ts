@@ -65,11 +65,15 @@ export class OperatorFixture {
     await this.operator.stop();
     await this.server.kubectl(["delete", "mmc", "--all", "--all-namespaces", "--wait=false"]);
     const query = ["get", "mmc", "-A", "-o", "jsonpath={.items[*].metadata.name}"];
-    for (const name of (await this.server.kubectl(query)).split(" ").filter((each) => each !== ""))
+    for (const name of (await this.server.kubectl(query))
+      .split(" ")
+      .filter((each) => each !== "")) {
       await this.patch("mmc", { metadata: { finalizers: [] } }, name).catch(() => "");
+    }
     // No garbage collector ends a deletion that leaves the pods.
-    if ((await this.server.api.find("statefulset", this.name)) !== undefined)
+    if ((await this.server.api.find("statefulset", this.name)) !== undefined) {
       await this.patch("statefulset", { metadata: { finalizers: [] } });
+    }
     const rest = ["delete", "pods,statefulsets", "--all", "--force", "--grace-period=0"];
     await this.server.kubectl(rest);
   }
@@ -251,7 +255,8 @@ export class OperatorFixture {
     const { writer } = this.operator;
     const before = writer.writes;
     await sleep(ms);
-    if (writer.writes !== before)
+    if (writer.writes !== before) {
       throw new Error(`${writer.writes - before} writes\n${this.logged.join("\n")}`);
+    }
   }
 }

@@ -209,7 +209,8 @@ export class RolloutModel {
   /** As `Reconciler` does it. */
   #reconcile(): void {
     const { cluster } = this;
-    const [members, set] = [this.pods.map((pod) => this.#memberOf(pod)), this.#set];
+    const members = this.pods.map((pod) => this.#memberOf(pod));
+    const set = this.#set;
     const change = safeChange({ cluster, members, set }, this.#candidate, this.#now * 1000);
     const goal = set && goalOf(cluster, set, change);
     const action: Action = goal === undefined ? { type: "Nothing" } : nextAction(members, goal);

@@ -28,7 +28,7 @@ export function leadByLeaseAlone(): PlantedBug {
 /** A standby claims once it has the Lease, although the log continues. */
 export function claimDespiteLog(): PlantedBug {
   return inElection("Primary", (election, { leaseMs }) => ({
-    observed: (entry, atMs) => election.observed(entry, atMs - 2 * leaseMs),
+    recordEntry: (entry, atMs) => election.recordEntry(entry, atMs - 2 * leaseMs),
   }));
 }
 
@@ -42,9 +42,9 @@ export function claimDespiteLease(): PlantedBug {
   return inElection("Standbys", (election, { leaseMs }) => {
     let lastMs = Infinity;
     return {
-      observed: (entry, atMs) => {
+      recordEntry: (entry, atMs) => {
         lastMs = atMs;
-        election.observed(entry, atMs);
+        election.recordEntry(entry, atMs);
       },
       candidacy: (nowMs) =>
         nowMs - lastMs > leaseMs
@@ -59,9 +59,9 @@ export function countEntryFromResponse(): PlantedBug {
   return inElection("ApiThenBucket", (election, { clock }) => {
     let answeredMs = 0;
     return {
-      durable: () => {
+      updateDeadlines: () => {
         answeredMs = clock.monotonicMs();
-        election.durable();
+        election.updateDeadlines();
       },
       lead: (term, signal) => {
         const writer = overriding(term.writer, {
@@ -80,11 +80,11 @@ export function trustOldRelease(): PlantedBug {
   return inElection("OldRelease", (election, { leaseMs }) => {
     let aheadMs = 0;
     return {
-      observed: (entry, atMs) => {
+      recordEntry: (entry, atMs) => {
         aheadMs = entry.header.kind === "release" ? leaseMs : 0;
-        election.observed(entry, atMs);
+        election.recordEntry(entry, atMs);
       },
-      observedEnd: (atMs) => election.observedEnd(atMs + aheadMs),
+      recordEmptyPoll: (atMs) => election.recordEmptyPoll(atMs + aheadMs),
     };
   });
 }

@@ -7,7 +7,7 @@ import type { Profile } from "../profile.ts";
 class CheckBeforeClaims extends DeletionCheck {
   override async afterClaim(): Promise<void> {}
   override async afterAppend(): Promise<void> {}
-  override async whileIdle(): Promise<void> {}
+  override async checkWhileIdle(): Promise<void> {}
 }
 
 /** A claim in an empty slot counts as won without a check that the log still exists. */
@@ -36,8 +36,9 @@ export function restoreDeletedIdentity(): PlantedBug {
           const bytes = await bucket.get(key, call);
           if (key !== CLUSTER_KEY) return bytes;
           known ??= bytes;
-          if (bytes === undefined && known !== undefined)
+          if (bytes === undefined && known !== undefined) {
             await bucket.putIfAbsent(key, known, { signal: call.signal });
+          }
           return bytes ?? known;
         },
       });

@@ -33,7 +33,7 @@ export function trustOpenedDatabase(): PlantedBug {
       const undoRead = patched(HistoryGuard.prototype, "read", () => () => true);
       const undoCheck = patched(
         HistoryGuard.prototype,
-        "isAnotherDatabase",
+        "detectAnotherDatabase",
         () => async () => false,
       );
       return () => {

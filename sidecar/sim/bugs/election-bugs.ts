@@ -86,7 +86,7 @@ export function believeCopiedLease(): PlantedBug {
   return {
     scenario: "ControlPlanes",
     adjust: withControlPlanes,
-    install: () => patched(ForeignPrimary.prototype, "located", () => () => undefined),
+    install: () => patched(ForeignPrimary.prototype, "setLocation", () => () => undefined),
   };
 }
 
@@ -98,7 +98,7 @@ export function countRenewalsOfCopies(): PlantedBug {
     install: () =>
       patched(
         ForeignPrimary.prototype,
-        "leaseRead",
+        "recordLeaseRead",
         (real) =>
           function leaseRead(this: ForeignPrimary, stored, sentMs) {
             if (stored === undefined) return real.call(this, stored, sentMs);
@@ -161,9 +161,9 @@ export function claimAfterHalfLease(): PlantedBug {
     election: (election, { clock, leaseMs }) => {
       let lastMs = clock.monotonicMs();
       return overriding(election, {
-        observed: (entry, atMs) => {
+        recordEntry: (entry, atMs) => {
           lastMs = clock.monotonicMs();
-          election.observed(entry, atMs);
+          election.recordEntry(entry, atMs);
         },
         candidacy: (nowMs) => {
           const rightly = election.candidacy(nowMs);

@@ -24,10 +24,11 @@ export function staleExtraFileListing(): PlantedBug {
         (list) =>
           function (this: DataDirectory, ...args: Parameters<DataDirectory["list"]>) {
             const known = seen.get(this);
-            if (known !== undefined && known.uses++ < 12)
+            if (known !== undefined && known.uses++ < 12) {
               return Promise.all([known.listing, list.apply(this, args)]).then(
                 ([{ extraFiles }, now]) => ({ ...now, extraFiles }),
               );
+            }
             const listing = list.apply(this, args);
             seen.set(this, { listing, uses: 0 });
             return listing;
@@ -52,8 +53,9 @@ export function shipExtraFilesLate(): PlantedBug {
           });
           operations.unshift(...late.values());
           late.clear();
-          for (const [file, operation] of fresh)
+          for (const [file, operation] of fresh) {
             if (operation.type !== "remove") late.set(file, operation);
+          }
           return writer.append({ ...draft, operations }, signal);
         },
       });

@@ -12,7 +12,7 @@ export function nameByDigest(): PlantedBug {
     install: () =>
       patched(
         TableKeys.prototype,
-        "of",
+        "keyFor",
         (real) =>
           function of(this: TableKeys, file) {
             return `${real.call(this, file)}-${file.sha256}`;

@@ -29,7 +29,7 @@ export function ignoreProgress(): PlantedBug {
       const starts = new WeakMap<StartLimit, number>();
       return patched(
         StartLimit.prototype,
-        "exceeded",
+        "checkTimeout",
         () =>
           function (this: StartLimit, nowMs, timeoutMs) {
             starts.set(this, starts.get(this) ?? nowMs);

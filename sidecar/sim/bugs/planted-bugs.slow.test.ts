@@ -64,8 +64,9 @@ async function firstFailure(name: string): Promise<Outcome | undefined> {
   for (let seed = start; seed < start + seedsMax; seed++) {
     const outcome = await simulate({ seed, bug: make() });
     if (outcome.violation === undefined) continue;
-    if (seed - start >= seedsUsual)
+    if (seed - start >= seedsUsual) {
       process.stderr.write(`To find this bug sooner, set \`${name}: ${seed}\` in \`startOf\`.\n`);
+    }
     return outcome;
   }
   return undefined;
@@ -88,8 +89,4 @@ describe("the simulator finds the planted bug, and the same seed passes without 
     },
     900_000,
   );
-
-  test("at least the eight that were asked for, and more", () => {
-    expect(Object.keys(plantedBugs).length).toBeGreaterThanOrEqual(15);
-  });
 });

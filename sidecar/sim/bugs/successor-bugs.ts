@@ -50,8 +50,9 @@ function appendEmptyRest(): PlantedBug {
           position: end,
           lastError: undefined,
           append: async (draft) => {
-            if (isFirst && draft.kind === "release")
+            if (isFirst && draft.kind === "release") {
               await writer.append({ kind: "wal", ...empty }, signal);
+            }
             isFirst = false;
             return await writer.append(draft, signal);
           },
@@ -139,7 +140,7 @@ function sendPiecesDuringDrop(): PlantedBug {
             },
         ),
         inQueue(
-          "followed",
+          "markDurable",
           (followed) =>
             function (this: PieceQueue, draft) {
               if (isDrop(draft)) follow.call(this, draft);
@@ -169,7 +170,7 @@ function dropBeforePieces(): PlantedBug {
 
 /** `passes-an-entry`: a piece doesn't wait for earlier data that goes to the bucket alone. */
 function passEarlierEntry(): PlantedBug {
-  const followed = Reflect.get(PieceQueue.prototype, "followed");
+  const followed = Reflect.get(PieceQueue.prototype, "markDurable");
   return {
     ...inScript("LostBoth", { tailBytes: 4096 }, ({ master }) => ({
       ...slowBucket(),
@@ -190,7 +191,7 @@ function passEarlierEntry(): PlantedBug {
               return named;
             },
         ),
-        inQueue("followed", () => () => undefined),
+        inQueue("markDurable", () => () => undefined),
       ),
   };
 }
@@ -199,12 +200,13 @@ function keptOpen(connection: PeerConnection, clock: Clock): PeerConnection {
   let isClosed = false;
   const answer = (bytes: Uint8Array): void => {
     const message = decodeMessage(bytes);
-    if (message?.type !== "Piece")
+    if (message?.type !== "Piece") {
       connection.send(encodeMessage({ type: "Grant", slot: -1, receivedBytes: 0 }));
-    else
+    } else {
       clock.after(5, () =>
         connection.send(encodeMessage({ type: "Synced", number: message.piece.number })),
       );
+    }
   };
   return overriding(connection, {
     close: () => void (isClosed = true),
@@ -276,7 +278,7 @@ function countGrantFromAnswer(): PlantedBug {
     install: () =>
       patched(
         ConnectedStandby.prototype,
-        "received",
+        "handleMessage",
         (received) =>
           function (this: ConnectedStandby, message) {
             received.call(this, message);

@@ -13,7 +13,7 @@ function uploadTablesLate(): PlantedBug {
   return {
     scenario: "Compaction",
     compaction: ["Ingestion", "Later"],
-    install: () => patched(NewTables.prototype, "roundEnded", () => () => undefined),
+    install: () => patched(NewTables.prototype, "recordRoundEnd", () => () => undefined),
   };
 }
 
@@ -35,7 +35,7 @@ function useDiscardedUploads(): PlantedBug {
       const undoPins = patched(Uploader.prototype, "pinnedKeys", () => () => []);
       const undoUpload = patched(
         Uploader.prototype,
-        "one",
+        "uploadFile",
         (one) =>
           async function (this: Uploader, upload, signal) {
             const object = await one.call(this, upload, signal);

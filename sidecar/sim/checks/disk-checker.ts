@@ -22,7 +22,8 @@ export interface DiskCheck {
 
 export function localPath(layout: Layout, file: string): string {
   const slash = file.indexOf("/");
-  const [root, rest] = [file.slice(0, slash), file.slice(slash + 1)];
+  const root = file.slice(0, slash);
+  const rest = file.slice(slash + 1);
   const name = root.split("@wal:").at(-1) ?? "";
   const path = root === "@extra" || name === "%2E" ? [] : name.split(":");
   const directory = [layout.dataDirectory, ...path].join("/");
@@ -32,7 +33,8 @@ export function localPath(layout: Layout, file: string): string {
 /** The master may put a new shard in the place of one that the image still has. */
 function isOfReplacedShard({ disk, layout, files }: DiskCheck, file: string): boolean {
   const name = file.replace(/\/.*/, "/IDENTITY");
-  const [identity, path] = [files.get(name), localPath(layout, name)];
+  const identity = files.get(name);
+  const path = localPath(layout, name);
   if (!file.startsWith("shards:") || identity === undefined || !disk.exists(path)) return false;
   return Buffer.compare(disk.file(path).data.view(), bytesOf(identity)) !== 0;
 }
@@ -65,9 +67,11 @@ export function checkDisk(check: DiskCheck): void {
   const directories = disk.exists(layout.dataDirectory) ? [layout.dataDirectory] : [];
   for (const directory of directories) {
     for (const { name, kind } of disk.list(directory)) {
-      const [path, type] = [`${directory}/${name}`, parseFileName(name)?.type];
-      if (name === ".metamaster" || type === "lock" || type === "infoLog" || type === "temporary")
+      const path = `${directory}/${name}`;
+      const type = parseFileName(name)?.type;
+      if (name === ".metamaster" || type === "lock" || type === "infoLog" || type === "temporary") {
         continue;
+      }
       if (kind === "directory") directories.push(path);
       else if (!expected.has(path)) throw bad(`${path} is not in the image`);
     }

@@ -73,8 +73,9 @@ function syncedRest(
 ): ReturnType<typeof unloggedPieces> {
   const disk = new Disk(0n, () => 0);
   disk.makeDirectory(folders.root);
-  if (original.exists(folders.tail))
+  if (original.exists(folders.tail)) {
     disk.append(disk.create(folders.tail), original.file(folders.tail).data.synced());
+  }
   const process = new SimulatedProcess(new Scheduler(), "a check");
   const fs = new SimulatedFileSystem(disk, process, random, AT_ONCE);
   const logger = new Trace(() => 0).logger(owner);

@@ -175,8 +175,9 @@ describe("the log checker", () => {
     const setup = new Setup();
     const keys = ["tables/1/db/2", "tables/1/db/3"];
     await setup.put({});
-    for (const key of keys)
+    for (const key of keys) {
       await setup.view.put(key, { size: 1, read: async () => Buffer.from("x") });
+    }
     setup.nowMs = 500;
     await setup.put({ kind: "trim" }, [
       { type: "trim", fromSlot: 0, throughSlot: -1, keys, executedThrough: -1 },

@@ -233,8 +233,9 @@ export class LogChecker {
     );
     if (key !== logKey(slot)) throw bad(`under the key ${key}`);
     if (slot !== this.lastSlot + 1) throw bad(`the last slot is ${this.lastSlot}`);
-    if (previous !== (this.#slots.at(-1)?.chain ?? ""))
+    if (previous !== (this.#slots.at(-1)?.chain ?? "")) {
       throw bad("the digest of its predecessor is wrong");
+    }
     this.#clusterUid ??= cluster;
     if (cluster !== this.#clusterUid) throw bad(`of cluster ${cluster}, not ${this.#clusterUid}`);
     const before = this.#slots.at(-1)?.entry.header;
@@ -249,14 +250,16 @@ export class LogChecker {
     }
     for (const operation of entry.operations) {
       const trimmed = objectsIn(operation).find((each) => this.#trimmed.has(each.key));
-      if (trimmed !== undefined)
+      if (trimmed !== undefined) {
         throw new Violation("TrimIsSafe", `slot ${slot} refers to the trimmed ${trimmed.key}`);
+      }
       if (operation.type === "trim") this.#trim(operation, slot);
-      if (operation.type === "upload" && this.objectAt(operation.key)?.length !== operation.size)
+      if (operation.type === "upload" && this.objectAt(operation.key)?.length !== operation.size) {
         throw new Violation(
           "LogReplays",
           `slot ${slot} names ${operation.key}, which is not stored`,
         );
+      }
     }
     this.onEntry(entry, before);
     this.#image.push(entry);
@@ -276,8 +279,9 @@ export class LogChecker {
     const objects = [...this.#image.files.values()].flatMap(storedObjectsOf);
     const used = new Set(objects.map(({ key }) => key));
     for (const key of keys) {
-      if (used.has(key))
+      if (used.has(key)) {
         throw new Violation("TrimIsSafe", `slot ${slot} trims ${key}, which is in use`);
+      }
       this.#recordTrim(key);
     }
   }
@@ -294,11 +298,12 @@ export class LogChecker {
     // Slot 0 has the requests for a handover, which a standby repeats.
     if (slot === 0) return;
     const newest = this.#slots.findLastIndex(({ entry }) => entry.header.kind === "handover");
-    if (slot >= newest)
+    if (slot >= newest) {
       throw new Violation(
         "OnlyTrimmedIsDeleted",
         `${who} deleted ${key}, the newest handover is ${newest}`,
       );
+    }
   }
 
   #checkDeletedSegment(key: string, who: string): void {
@@ -309,8 +314,9 @@ export class LogChecker {
 
   #checkDeleted(key: string, who: string): void {
     const trimmedMs = this.#trimmed.get(key);
-    if (trimmedMs === undefined)
+    if (trimmedMs === undefined) {
       throw new Violation("OnlyTrimmedIsDeleted", `${who} deleted ${key}, which was not trimmed`);
+    }
     const afterMs = this.#nowMs() - trimmedMs;
     if (afterMs >= this.#graceMs * (1 - driftMax)) return;
     throw new Violation(
@@ -324,19 +330,27 @@ export class LogChecker {
     if (this.#slots[slot]?.entry.header.kind === "claim") {
       throw new Violation("ClaimsAreKept", `${who} deleted the claim in slot ${slot}`);
     }
+    if (this.#slots[slot]?.entry.header.by !== undefined) {
+      throw new Violation(
+        "ClaimsAreKept",
+        `${who} deleted slot ${slot}, which ended another epoch`,
+      );
+    }
     // A restore from the newest snapshot must find every slot it needs.
     const snapshots = this.#store.entries().filter(([each]) => each.startsWith("snapshots/"));
     const newest = snapshots.at(-1);
-    if (newest === undefined)
+    if (newest === undefined) {
       throw new Violation(
         "OnlyTrimmedIsDeleted",
         `${who} deleted slot ${slot} with no snapshot there`,
       );
+    }
     const { files, position } = await decodeSnapshot(newest[1], newest[0], inlineCompression);
     let oldest = position.slot + 1;
     for (const file of files.values()) {
-      if (file.kind === "append" && file.base?.size !== file.size)
+      if (file.kind === "append" && file.base?.size !== file.size) {
         oldest = Math.min(oldest, file.firstSlot);
+      }
     }
     if (slot >= oldest) {
       throw new Violation(

@@ -7,6 +7,7 @@ const DIGITS = 16;
 
 /** Keys are the same with encryption, which doesn't hide them. */
 export function checkNameHidesContent({ who, key, bytes }: StoreChange): void {
-  if (key.includes(sha256Hex(bytes).slice(0, DIGITS)))
+  if (key.includes(sha256Hex(bytes).slice(0, DIGITS))) {
     throw new Violation("NamesHideContents", `${who} named ${key} after its sha256`);
+  }
 }

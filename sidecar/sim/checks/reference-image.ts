@@ -74,16 +74,18 @@ export class ReferenceImage {
 
   push(entry: Entry): void {
     const { kind, more } = entry.header;
-    if (kind === "claim") this.#open = [];
-    else if (kind === "wal" || kind === "checkpoint") {
+    if (kind === "claim") {
+      this.#open = [];
+    } else if (kind === "wal" || kind === "checkpoint") {
       this.#open.push(entry);
       if (more) return;
       const group = this.#open;
       this.#open = [];
       this.#order.push(group);
       this.#files = new Map(this.#files);
-      for (const each of group)
+      for (const each of group) {
         for (const operation of each.operations) this.#apply(operation, each.header.slot);
+      }
     }
   }
 
@@ -137,8 +139,9 @@ export class ReferenceImage {
         this.#files.set(operation.file, { kind: "directory" });
         return;
       case "remove":
-        if (!this.#files.delete(operation.file))
+        if (!this.#files.delete(operation.file)) {
           throw bad(`removes ${operation.file}, which does not exist`);
+        }
         return;
       case "handover":
       case "failure":

@@ -78,8 +78,9 @@ export class RowChecker {
    */
   opened(who: string, epoch: number, rows: readonly string[], lostTail = false): void {
     this.opens++;
-    if (this.#epochs.length === 0 && (this.#existingRows.size > 0 || this.startsWithData))
+    if (this.#epochs.length === 0 && (this.#existingRows.size > 0 || this.startsWithData)) {
       this.#adoptExistingRows(who, epoch, rows);
+    }
     for (const [index, { value, epoch: since }] of this.#acknowledged.entries()) {
       // A master of an old epoch, on a machine that was frozen, need not have later rows. Another
       // check makes sure that it does not write.
@@ -172,8 +173,9 @@ export class RowChecker {
   writes(who: string, epoch: number, number: number, value: string): void {
     this.written++;
     const found = this.#epochs.find((each) => each.epoch === epoch);
-    if (found === undefined)
+    if (found === undefined) {
       throw new Error(`${who} writes in epoch ${epoch}, which no master opened`);
+    }
     const later = this.#epochs.find((each) => each.epoch > epoch);
     if (later !== undefined && later.who !== who && !this.#mayOverlap(who)) {
       throw new Violation(
@@ -198,8 +200,9 @@ export class RowChecker {
           `${who} acknowledges row ${index + 1} as ${String(value)} in epoch ${epoch}; it was acknowledged as ${String(before.value)}`,
         );
       }
-      if (before === undefined || epoch < before.epoch)
+      if (before === undefined || epoch < before.epoch) {
         this.#acknowledged[index] = { value, epoch, atMs: this.#nowMs() };
+      }
     }
   }
 }

@@ -55,8 +55,9 @@ export async function checkStream(check: StreamCheck): Promise<void> {
 async function read(log: LogChecker, start: ChangeStart): Promise<Change[]> {
   const changes: Change[] = [];
   try {
-    for await (const batch of readChanges(depsOf(log), { start }, new AbortController().signal))
+    for await (const batch of readChanges(depsOf(log), { start }, new AbortController().signal)) {
       changes.push(...batch);
+    }
   } catch (error) {
     throw new Violation("StreamReads", `from ${JSON.stringify(start)}: ${messageOf(error)}`);
   }
@@ -76,14 +77,18 @@ function compare({ log, mayExpire }: StreamCheck, changes: readonly Change[], sl
     const copied = log.filesAt(own[gapAt]?.slot ?? -1);
     if (copied === files) continue;
     const rows = scan(copied, database);
-    for (const change of own.slice(gapAt + 1))
-      if (change.op === "put")
+    for (const change of own.slice(gapAt + 1)) {
+      if (change.op === "put") {
         rows.set(`${change.columnFamily} ${change.key.toString()}`, String(change.value));
+      }
+    }
     const restored = scan(files, database);
     for (const key of new Set([...rows.keys(), ...restored.keys()])) {
-      const [have, want] = [rows.get(key), restored.get(key)];
-      if (have === want || (want === undefined && mayExpire(database, key.split(" ")[1]!)))
+      const have = rows.get(key);
+      const want = restored.get(key);
+      if (have === want || (want === undefined && mayExpire(database, key.split(" ")[1]!))) {
         continue;
+      }
       const message = `at slot ${slot} the stream gives ${key} = ${have?.slice(0, 40)} in ${database}, a restore ${want?.slice(0, 40)}`;
       throw new Violation("StreamEqualsRestore", message);
     }
@@ -96,10 +101,12 @@ function scan(files: ImageFiles, database: string): Rows {
   if (!files.has(`${name}/CURRENT`)) return rows;
   const disk = new Disk(1n, () => 0);
   const path = join(layout.dataDirectory, database);
-  let [walPath, twoPhase] = [path, false];
+  let walPath = path;
+  let twoPhase = false;
   for (const [file, content] of files) {
     if (content.kind === "directory" || file.split(/[@/]/)[0] !== name) continue;
-    const [local, bytes] = [localPath(layout, file), bytesOf(content)];
+    const local = localPath(layout, file);
+    const bytes = bytesOf(content);
     disk.makeDirectory(dirname(local));
     disk.append(disk.create(local), bytes);
     if (file.includes("@wal:")) walPath = dirname(local);
@@ -108,8 +115,9 @@ function scan(files: ImageFiles, database: string): Rows {
   const { families } = recover({ disk, path, walPath, twoPhase, who: "a restore" });
   for (const { name: family, tables, memtable } of families.values()) {
     const all = [...[...tables.values()].flatMap((table) => table.rows), ...memtable];
-    for (const { key, value } of all.toSorted((left, right) => left.sequence - right.sequence))
+    for (const { key, value } of all.toSorted((left, right) => left.sequence - right.sequence)) {
       rows.set(`${family} ${key}`, value);
+    }
   }
   return rows;
 }

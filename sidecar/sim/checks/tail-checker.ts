@@ -123,11 +123,12 @@ export class TailChecker {
     if (by !== undefined) this.#checkRecoveryWriter(entry.header, before);
     else if (before.by !== undefined) throw bad("is of a primary that was replaced");
     if (kind === "successor" && successor !== undefined) {
-      if (named !== undefined || this.#named.has(successor.connection))
+      if (named !== undefined || this.#named.has(successor.connection)) {
         throw new Violation(
           "NamedOnce",
           `slot ${slot} names ${successor.member} too soon or again`,
         );
+      }
       this.#named.add(successor.connection);
       this.counts.namings++;
     } else if (kind !== "successor" && kind !== "release") {
@@ -146,8 +147,9 @@ export class TailChecker {
       const { file, offset } = operation;
       const logged = last.files.get(file);
       const size = logged?.kind === "bytes" ? logged.size : 0;
-      if (offset > Math.max(size, this.#ends.get(connection + file) ?? 0))
+      if (offset > Math.max(size, this.#ends.get(connection + file) ?? 0)) {
         report(new Violation("PiecesContinueTheLog", `piece ${number} leaves a gap in ${file}`));
+      }
       this.#ends.set(connection + file, offset + operation.bytes.length);
     }
   }
@@ -156,8 +158,9 @@ export class TailChecker {
     const { successor, writer } = before;
     const isAccepted = this.acceptedSlots.has(slot - 1);
     const isOwner = successor?.tails !== undefined && by?.member === writer.member;
-    if (by?.member !== successor?.member && !isOwner && !isAccepted)
+    if (by?.member !== successor?.member && !isOwner && !isAccepted) {
       throw new Violation("OnlyNamedMembersRelease", `${by?.member} wrote slot ${slot}`);
+    }
     this.counts[kind === "release" ? "takeovers" : "rests"]++;
     if (kind !== "release" || !isAccepted || this.intactOwners(before).length > 0) return;
     this.counts.losses++;

@@ -36,8 +36,9 @@ export class UndoChecker {
     while (this.#checked < logChecker.lastSlot) {
       const entry = logChecker.slot(++this.#checked)?.entry;
       const last = this.undos.at(-1);
-      if (entry?.header.epoch === last?.epoch && entry?.header.kind !== "release")
+      if (entry?.header.epoch === last?.epoch && entry?.header.kind !== "release") {
         throw new Violation("UndoEndsItsEpoch", `slot ${this.#checked} follows an undo`);
+      }
       const undo = entry && undoIn(entry);
       if (undo === undefined) continue;
       this.undos.push(undo);
@@ -49,9 +50,11 @@ export class UndoChecker {
 
   #compare(slot: number, other: number): void {
     const { logChecker } = this.#deps;
-    const [left, right] = [logChecker.filesAt(slot), logChecker.filesAt(other)];
+    const left = logChecker.filesAt(slot);
+    const right = logChecker.filesAt(other);
     for (const name of new Set([...left.keys(), ...right.keys()])) {
-      const [one, two] = [left.get(name), right.get(name)];
+      const one = left.get(name);
+      const two = right.get(name);
       if (one && two && Buffer.compare(bytesOf(one), bytesOf(two)) === 0) continue;
       throw new Violation("UndoIsExact", `${name} differs between slots ${slot} and ${other}`);
     }

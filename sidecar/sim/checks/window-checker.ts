@@ -56,14 +56,16 @@ export class WindowChecker {
 
   #reachesEnd({ slot, oldestSlotNeeded: oldest, keys }: Start): boolean {
     for (const key of keys) if (this.#deleted.has(key)) return false;
-    for (let each = oldest; each < this.#slots.length; each++)
+    for (let each = oldest; each < this.#slots.length; each++) {
       if (this.#deleted.has(logKey(each))) return false;
+    }
     const seen = new Set<unknown>();
     for (const { files } of this.#slots.slice(slot + 1)) {
       if (seen.has(files)) continue;
       seen.add(files);
-      for (const file of files.values())
+      for (const file of files.values()) {
         if (storedObjectsOf(file).some(({ key }) => this.#deleted.has(key))) return false;
+      }
     }
     return true;
   }

@@ -86,13 +86,14 @@ export class Cluster {
     this.#letter = letter;
     this.profile = profile;
     const changed = (change: StoreChange): void => {
-      if (!change.who.startsWith(letter))
+      if (!change.who.startsWith(letter)) {
         report(
           new Violation(
             "SourceIsReadOnly",
             `${change.who} ${change.what} ${change.key} of ${prefix}`,
           ),
         );
+      }
       this.logChecker.changed(change);
     };
     const { listingDelayMsMax } = profile;
@@ -199,8 +200,9 @@ export class Cluster {
       if (adoption.second === "Copy" && first !== undefined) second?.copyExistingData(first);
     }
     for (const machine of this.machines) machine.start();
-    if (adoption?.crashesAt !== undefined && first !== undefined)
+    if (adoption?.crashesAt !== undefined && first !== undefined) {
       this.faults.crashAt(first, adoption.crashesAt);
+    }
   }
 
   addMachine(foreign = false): void {
@@ -303,8 +305,9 @@ export class Cluster {
 
   checkFinalState(): void {
     const deleted = this.store.deletedForeign;
-    if (deleted.length > 0)
+    if (deleted.length > 0) {
       throw new Violation("ForeignObjectsStay", `${deleted.join(", ")} were deleted`);
+    }
     const slot = this.logChecker.lastSlot;
     const files = this.logChecker.filesAt(slot);
     const [primary] = this.primaries;
@@ -313,9 +316,11 @@ export class Cluster {
       if (foreign) continue;
       // No scenario puts a person's file on a member, so each one is a false alarm.
       const folder = `${dataDirectory}/.metamaster/quarantine`;
-      for (const kept of disk.exists(folder) ? disk.list(folder) : [])
-        if (kept.name.endsWith("-found"))
+      for (const kept of disk.exists(folder) ? disk.list(folder) : []) {
+        if (kept.name.endsWith("-found")) {
           throw new Violation("OwnFilesAreKnown", `${name} has ${folder}/${kept.name}`);
+        }
+      }
       if (machine.existingData !== undefined && this.#holdsForeignData(machine)) {
         checkUnchanged(name, disk, dataDirectory, machine.existingData);
         continue;
@@ -374,8 +379,9 @@ export class Cluster {
   /** A starting member that has not read the cluster's identity yet would join the next cluster. */
   crashUnidentified(): void {
     for (const machine of this.machines) {
-      if (machine.running && !machine.isConnected && !this.#mayStart(machine))
+      if (machine.running && !machine.isConnected && !this.#mayStart(machine)) {
         machine.crashSidecar();
+      }
     }
   }
 
@@ -396,8 +402,9 @@ export class Cluster {
       const added = await addStray(this.store, this.logChecker, random);
       if (added !== undefined) trace.line("world", added);
     };
-    for (let count = random.between(1, 8); count > 0; count--)
+    for (let count = random.between(1, 8); count > 0; count--) {
       scheduler.after(random.float() * this.profile.chaosMs, () => void add().catch(report));
+    }
   }
 
   /** An object that is only listed late must not count as lost. */
@@ -405,8 +412,9 @@ export class Cluster {
     const { scenario, listingDelayMsMax } = this.profile;
     if (scenario === "Loss" || listingDelayMsMax === 0) return;
     const machine = this.machines.find(({ reportsLoss }) => reportsLoss);
-    if (machine !== undefined)
+    if (machine !== undefined) {
       throw new Violation("OnlyLossesAreReported", `${machine.name} misses objects that exist`);
+    }
   }
 
   /** A member with an empty disk would join the next cluster under this prefix. */

@@ -54,9 +54,9 @@ export function damageFile(
   const older = olderCopy(path, bytes.subarray(0, rest.within), earlier);
   const after = damaged(bytes, fault, { ...rest, older, share: random.float() });
   if (after !== undefined && Buffer.compare(after, bytes) === 0) return undefined;
-  if (after !== undefined && isSilent(fault) && (file === "ExtraFile" || random.chance(0.5)))
+  if (after !== undefined && isSilent(fault) && (file === "ExtraFile" || random.chance(0.5))) {
     bytes.set(after);
-  else if (after !== undefined && random.chance(0.7)) {
+  } else if (after !== undefined && random.chance(0.7)) {
     disk.write(node, after, 0);
     disk.truncate(node, after.length);
   } else {
@@ -100,8 +100,9 @@ function olderCopy(name: string, bytes: Uint8Array, earlier: Earlier): Uint8Arra
   if (
     own !== undefined &&
     (own.length < bytes.length || Buffer.compare(own.subarray(0, bytes.length), bytes) !== 0)
-  )
+  ) {
     return own;
+  }
 
   const other = [...earlier].findLast(
     ([each]) => each < name && withoutNumbers(each) === withoutNumbers(name),

@@ -71,10 +71,11 @@ export class DiskDamage {
    */
   opened(who: string, known: readonly string[], report: (error: unknown) => void): void {
     const path = this.paths.find((each) => known.includes(each));
-    if (path !== undefined)
+    if (path !== undefined) {
       report(
         new Violation("DamageIsRepaired", `${who} opens ${path}, which it knows to be damaged`),
       );
+    }
     this.#flips.forEach(toggle);
     this.#flips = [];
   }

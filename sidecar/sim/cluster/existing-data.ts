@@ -27,11 +27,14 @@ export function runMasterAlone(
   const parts = { disk, rowChecker, who: `${who}-before`, epoch: 0, reopens: true };
   const workload = new Workload(config, { ...parts, random: random.stream("workload") });
   run(workload.open());
-  let [writing, working]: Step[] = [workload.write(), workload.job()];
+  let writing: Step = workload.write();
+  let working: Step = workload.job();
   for (let step = 0; step < steps; step++) {
     if (random.chance(0.6)) {
       if (writing?.next().done === true) writing = workload.write();
-    } else if (working?.next().done === true) working = workload.job();
+    } else if (working?.next().done === true) {
+      working = workload.job();
+    }
   }
   const rows = new Workload(config, { ...parts, random: random.stream("look") }).readRows();
   disk.syncAll();

@@ -126,8 +126,9 @@ export class FaultInjector {
    */
   resumeHalted(): void {
     for (const { member, master } of this.#deps.machines) {
-      if (member?.status.halt?.reason === "MasterWillNotDie" && master === undefined)
+      if (member?.status.halt?.reason === "MasterWillNotDie" && master === undefined) {
         member.resume("MasterWillNotDie");
+      }
     }
   }
 

@@ -120,8 +120,12 @@ export class Machine {
 
   /** Also while a damaged table is being replaced. */
   get isDamaged(): boolean {
-    if (this.damage.paths.length > 0 || (this.#sidecar?.simulated?.damagedTables ?? []).length > 0)
+    if (
+      this.damage.paths.length > 0 ||
+      (this.#sidecar?.simulated?.damagedTables ?? []).length > 0
+    ) {
       return true;
+    }
     const { profile, logChecker } = this.#deps;
     return profile.cell !== undefined && this.wasDamaged && differsFromLog(this, logChecker);
   }
@@ -292,8 +296,9 @@ export class Machine {
   freeze(): void {
     this.#deps.trace.line(this.name, "FREEZE");
     this.#frozen = true;
-    for (const each of [this.#sidecar?.process, this.#watchdog, this.#master?.process])
+    for (const each of [this.#sidecar?.process, this.#watchdog, this.#master?.process]) {
       each?.freeze();
+    }
   }
 
   /** Until `thaw`. In contrast to a freeze, time stands still for the processes. */
@@ -402,18 +407,24 @@ export class Machine {
         // The end of a master in the middle of a removal can't be told from damage.
         const isOver = this.#master === undefined || this.member?.status.role.role === "Syncing";
         if ((path.startsWith("shards:") && isOver) || this.wasDamaged) return;
-        if (!profile.master.workload.losesTailOnReopen && fault !== MAY_BE_FLUSHED && process.alive)
+        if (
+          !profile.master.workload.losesTailOnReopen &&
+          fault !== MAY_BE_FLUSHED &&
+          process.alive
+        ) {
           report(new Violation("NoFalseAlarm", `${this.name} reports that ${path} ${fault}`));
+        }
       },
       onViolation: (name, what) => report(new Violation(name, `${this.name} ${what}`)),
       onPrepared: (slot, ahead) => {
-        if (logChecker.slot(slot) === undefined)
+        if (logChecker.slot(slot) === undefined) {
           report(
             new Violation(
               "PrimaryStartsFromLog",
               `${this.name} becomes primary at slot ${slot}, which is not in the log`,
             ),
           );
+        }
         this.#ownTail = ahead;
         this.#check(slot, ahead ? "Ahead" : "Exact");
       },
@@ -496,13 +507,14 @@ export class Machine {
         const member = this.#sidecar?.process === sidecar ? this.member : undefined;
         if (member === undefined || sidecar.frozen) throw new Error("the sidecar does not answer");
         const { position } = await member.barrier(new AbortController().signal);
-        if (hasLess)
+        if (hasLess) {
           this.#deps.report(
             new Violation(
               "LessIsNotAcknowledged",
               `${this.name} has opened with less than the log has, and its barrier succeeds`,
             ),
           );
+        }
         this.#deps.onBarrier(epoch, row);
         try {
           logChecker.acknowledged(this.name, position);

@@ -108,8 +108,9 @@ export class SimulatedMember {
       error: (fields, message) => {
         logger.error(fields, message);
         if (!("err" in fields)) return;
-        if (hasCode(fields.err, "AssertionFailed"))
+        if (hasCode(fields.err, "AssertionFailed")) {
           deps.onViolation("Assertion", `logs: ${message}`);
+        }
         deps.tailChecker.logged(deps.name, fields.err);
       },
     };
@@ -226,11 +227,12 @@ export class SimulatedMember {
     return {
       ...real,
       claim: async (...given) => {
-        if (!this.#isConformant)
+        if (!this.#isConformant) {
           deps.onViolation(
             "ClaimNeedsConformanceCheck",
             "claims before the bucket conformance check has passed",
           );
+        }
         this.#damagedAtClaim = this.damagedTables;
         const result = await claim(...given);
         if (result.outcome === "lost" || bug.writer === undefined) return result;

@@ -116,8 +116,9 @@ function slowestOf({ linkBytesPerSecond }: Profile, unlimited: number): number {
 }
 
 function putConfigOf(profile: Profile): PutConfig {
-  if (["Hanging", "Outage", "SharedOutage", "Compaction"].includes(profile.scenario))
+  if (["Hanging", "Outage", "SharedOutage", "Compaction"].includes(profile.scenario)) {
     return putDefaults;
+  }
   return {
     ...putDefaults,
     tryMs: 400,
@@ -131,12 +132,13 @@ export function retryPolicyOf(profile: Profile): RetryPolicy | undefined {
   const { scenario, leaseMs } = profile;
   if (["Hanging", "SlowClaim", "Outage", "SharedOutage"].includes(scenario)) return undefined;
   const minBytesPerSecond = slowestOf(profile, 1_000_000);
-  if (scenario === "Compaction")
+  if (scenario === "Compaction") {
     return {
       ...retryDefaults,
       speedup: 1,
       attempt: { ...retryDefaults.attempt, minBytesPerSecond },
     };
+  }
   return {
     attempt: { callMs: 600, minBytesPerSecond },
     totalMs: 2 * leaseMs,

@@ -39,10 +39,12 @@ export async function runCompactionScenario(context: ScenarioContext): Promise<v
   await context.recover(cluster);
   // A repaired disk waits a whole lease, not two thirds. That doesn't grow with the backlog.
   const detectionMs = run.cell.event === "RebootAlone" ? context.profile.leaseMs / 3 : 0;
-  if (share > PAUSE_SHARE + (waitsForBacklog(run.cell) ? 1 + detectionMs / run.backlogMs : 0))
+  if (share > PAUSE_SHARE + (waitsForBacklog(run.cell) ? 1 + detectionMs / run.backlogMs : 0)) {
     throw new Violation("WritesDoNotWaitForCompactions", text);
-  if (run.wrongLag !== undefined)
+  }
+  if (run.wrongLag !== undefined) {
     throw new Violation("LagCountsTables", `${cell}: ${run.wrongLag}`);
+  }
 }
 
 function tablesOf({ disk, databases }: Machine): string[] {
@@ -96,16 +98,18 @@ class CompactionRun {
       yield* rewriteAll(workload);
     });
     await this.#catchUp();
-    for (const { route } of machines)
+    for (const { route } of machines) {
       route.link = linkOf(environment.scheduler, profile.linkBytesPerSecond);
+    }
   }
 
   async pauseWithoutBacklog(): Promise<number> {
     this.#longestPauseMs = 0;
     await this.#event("first");
     // Until the members have forgotten these failures.
-    if (this.cell.event === "MasterKeepsFailing")
+    if (this.cell.event === "MasterKeepsFailing") {
       await this.#pass(5 * this.#context.profile.leaseMs);
+    }
     await this.#catchUp();
     return this.#longestPauseMs;
   }
@@ -145,9 +149,11 @@ class CompactionRun {
       scheduler.after(NOTICE_MS, watchLag);
     };
     scheduler.after(NOTICE_MS, watchLag);
-    if (moment === "Later") await this.#pass(2.5 * this.backlogMs);
-    else if (moment === "Checkpointed") await this.#checkpoint();
-    else {
+    if (moment === "Later") {
+      await this.#pass(2.5 * this.backlogMs);
+    } else if (moment === "Checkpointed") {
+      await this.#checkpoint();
+    } else {
       primary.member?.checkpoint("OnDemand", new AbortController().signal).catch(() => undefined);
       const bytes = (0.1 + 0.8 * this.#random.float()) * TABLES * TABLE_BYTES;
       await this.#until("a part is uploaded", () => sentBytes() >= before + bytes);
@@ -159,8 +165,9 @@ class CompactionRun {
   #compactEvery(ms: number): void {
     if (!this.#isSteady) return;
     const master = this.#cluster.primaries[0]?.master;
-    if (master?.healthy === true)
+    if (master?.healthy === true) {
       master.runJob((workload) => rewrite(workload, STEADY_TABLES, STEADY_TABLES));
+    }
     this.#context.environment.scheduler.after(ms, () => this.#compactEvery(ms));
   }
 
@@ -172,8 +179,9 @@ class CompactionRun {
     const tables = tablesOf(primary).filter((name) => !stored.some((key) => key.includes(name)));
     const bytes = (tables.length - this.#context.profile.ship.parallel) * TABLE_BYTES;
     const reported = primary.member?.status.ship?.durableLagBytes ?? 0;
-    if (reported < bytes)
+    if (reported < bytes) {
       this.wrongLag ??= `the lag is ${reported} bytes, but at least ${bytes} are not uploaded`;
+    }
   }
 
   async #event(name: string): Promise<void> {

@@ -79,7 +79,8 @@ export function compactionCellOf(seed: number, values: readonly string[] = []): 
     values.every((value) => Object.values<string>(cell).includes(value)),
   );
   const cell = cells[(seed * STEP) % cells.length];
-  if (cell === undefined)
+  if (cell === undefined) {
     throw new Error(`no cell has ${values.join(" and ")}; see compaction-table.ts`);
+  }
   return cell;
 }

@@ -207,8 +207,9 @@ export class Disk {
     const node = this.#find(path);
     if (node === undefined) return;
     const { parent, name } = this.#parent(path);
-    if (node.kind === "directory")
+    if (node.kind === "directory") {
       for (const child of node.entries.keys()) this.removeTree(`${path}/${child}`);
+    }
     this.#change({ remove: { directory: parent, name, node } });
   }
 

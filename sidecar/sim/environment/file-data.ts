@@ -86,8 +86,9 @@ export class FileData {
   }
 
   #keepDurable(changedFrom: number): void {
-    if (this.#durable === undefined && changedFrom < this.#durableSize)
+    if (this.#durable === undefined && changedFrom < this.#durableSize) {
       this.#durable = this.#bytes.slice(0, this.#durableSize);
+    }
   }
 
   #grow(size: number): void {

@@ -28,8 +28,9 @@ export class LateListings {
   }
 
   deleted(object: ListedObject): void {
-    if (!this.#hidden.delete(object.key))
+    if (!this.#hidden.delete(object.key)) {
       this.#ghosts.set(object.key, { object, untilMs: this.#laterMs() });
+    }
   }
 
   /** What a listing of `prefix` shows, sorted by key. `objects` are those that exist. */

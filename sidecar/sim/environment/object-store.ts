@@ -117,8 +117,9 @@ export class ObjectStore {
   /** The store replaces its objects by these, without a request. */
   revertTo(entries: readonly (readonly [string, Uint8Array])[]): void {
     const kept = new Map(entries);
-    for (const [key] of this.entries())
+    for (const [key] of this.entries()) {
       if (!kept.has(key)) void this.#objects.delete(fullKey(this.#prefix, key), {});
+    }
     for (const [key, bytes] of entries) this.#objects.poke(fullKey(this.#prefix, key), bytes);
   }
 

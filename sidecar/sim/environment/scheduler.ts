@@ -84,7 +84,9 @@ export class Scheduler {
           if (end !== undefined) {
             stopped = true;
             resolve(end);
-          } else if (last) batch();
+          } else if (last) {
+            batch();
+          }
         } catch (error) {
           stopped = true;
           reject(error instanceof Error ? error : new Error(String(error)));

@@ -3,8 +3,9 @@ import type { Random } from "../../src/base/random.ts";
 /** 32-bit FNV-1a over UTF-16 code units. */
 function hashOf(text: string, start: number): number {
   let hash = start >>> 0;
-  for (let index = 0; index < text.length; index++)
+  for (let index = 0; index < text.length; index++) {
     hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193) >>> 0;
+  }
   return hash;
 }
 

@@ -60,10 +60,11 @@ export class SimulatedBucket implements Bucket {
     const bytes = new Uint8Array(await readExactly(source, 0, source.size));
     const { route } = this.#deps;
     const { onHungUpload } = route;
-    if (onHungUpload === undefined || bytes.length <= SLICE_BYTES)
+    if (onHungUpload === undefined || bytes.length <= SLICE_BYTES) {
       return await this.#upload({ operation: "put", key }, bytes.length, call, (store) =>
         store.put(key, bytesSource(bytes)),
       );
+    }
     route.onHungUpload = undefined;
     onHungUpload();
     // As in a real store, only the watch or the deadline ends it.
@@ -127,11 +128,12 @@ export class SimulatedBucket implements Bucket {
     const { route } = this.#deps;
     const { link, puts } = route;
     const what = `${request.operation} ${request.key}`;
-    if (puts !== undefined && (puts !== "full" || bytes > 0))
+    if (puts !== undefined && (puts !== "full" || bytes > 0)) {
       return callOver<T>(
         { ...this.#deps, route: { ...route, state: puts === "full" ? "refused" : puts } },
         { what, codes: "Bucket", ...call, effect: never },
       );
+    }
     if (link === undefined) return this.#call(what, call, effect);
     const startMs = this.#clock.monotonicMs();
     return this.#transfer(link, request, bytes, call).then(() =>
@@ -153,8 +155,9 @@ export class SimulatedBucket implements Bucket {
     const isDownload = request.operation === "get";
     const move = async (signal: AbortSignal, onProgress: () => void): Promise<void> => {
       for (let left = bytes; left > 0;) {
-        if (route.state === "refused")
+        if (route.state === "refused") {
           throw new MetaMasterError("BucketUnavailable", `${request.key}: the connection broke.`);
+        }
         if (route.state === "cut" || (isDownload && route.state === "mute")) {
           await clock.sleep(STALLED_CHECK_MS, signal);
           continue;

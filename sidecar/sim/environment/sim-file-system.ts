@@ -140,8 +140,9 @@ export class SimulatedFileSystem implements FileSystem {
         closed ||
         !this.#process.alive ||
         this.#random.chance(this.#timing.watchLostShare)
-      )
+      ) {
         return;
+      }
       notified = true;
       this.#process.after(this.#random.float() * this.#timing.watchDelayMsMax, () => {
         notified = false;
@@ -161,8 +162,9 @@ export class SimulatedFileSystem implements FileSystem {
     let open = true;
     const check = (writes: boolean): void => {
       if (!open) throw fileError("FileSystemFailure", path, "bad file descriptor: it was closed");
-      if (writes && !writable)
+      if (writes && !writable) {
         throw fileError("FileSystemFailure", path, "was opened for reading only");
+      }
     };
     return {
       read: (target, position) =>
@@ -228,7 +230,9 @@ export class SimulatedFileSystem implements FileSystem {
       };
       if (slowShare > 0 && this.#random.chance(slowShare)) {
         this.#process.after(this.#random.float() * slowMsMax, act);
-      } else act();
+      } else {
+        act();
+      }
     });
   }
 }

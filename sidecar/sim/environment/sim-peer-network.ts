@@ -48,9 +48,11 @@ export class PeerFabric {
 
   /** Calls `arrive` as soon as packets get from one machine to the other. */
   whenOpen(from: PeerHost, to: PeerHost, arrive: () => void): void {
-    if (from.isBlocked("outgoing") || to.isBlocked("incoming") || !to.isOn)
+    if (from.isBlocked("outgoing") || to.isBlocked("incoming") || !to.isOn) {
       this.#held.push(() => this.whenOpen(from, to, arrive));
-    else arrive();
+    } else {
+      arrive();
+    }
   }
 
   changed(): void {
@@ -147,10 +149,12 @@ class SimulatedPeerNetwork implements PeerNetwork {
 
   #accepts(caller: Socket, { fingerprint }: PeerEndpoint): boolean {
     const listener = this.#listener;
-    if (listener?.signal.aborted !== false || fingerprint !== this.endpoint.fingerprint)
+    if (listener?.signal.aborted !== false || fingerprint !== this.endpoint.fingerprint) {
       return false;
+    }
     const socket = new Socket(this, caller.id);
-    [socket.other, caller.other] = [caller, socket];
+    socket.other = caller;
+    caller.other = socket;
     listener.onConnection(socket);
     return true;
   }
@@ -186,8 +190,9 @@ class Socket implements PeerConnection {
 
   receive(receiver: PeerReceiver): void {
     this.#receiver = receiver;
-    for (let left = this.#incoming.length; left > 0; left--)
+    for (let left = this.#incoming.length; left > 0; left--) {
       this.#network.process.after(0, () => this.#read());
+    }
   }
 
   send(message: Uint8Array): void {
@@ -246,8 +251,9 @@ class Socket implements PeerConnection {
       fabric.whenOpen(host, other.#network.host, () => {
         sent.hasLanded = true;
         const late = this.#outgoing.findIndex(({ hasLanded }) => !hasLanded);
-        for (const each of this.#outgoing.splice(0, late === -1 ? Infinity : late))
+        for (const each of this.#outgoing.splice(0, late === -1 ? Infinity : late)) {
           other.#arrived(each.packet);
+        }
       }),
     );
   }

@@ -23,8 +23,9 @@ export function oldestWalOf(families: Iterable<Family>): number {
   let oldest = Infinity;
   for (const { logNumber, memtable, immutable } of families) {
     oldest = Math.min(oldest, logNumber);
-    for (const rows of [memtable, immutable])
+    for (const rows of [memtable, immutable]) {
       for (const { preparedIn } of rows) oldest = Math.min(oldest, preparedIn ?? oldest);
+    }
   }
   return oldest;
 }
@@ -66,9 +67,11 @@ export function mergedRows(
   outputs: number,
 ): Row[][] {
   const newest = new Map<string, Row>();
-  for (const row of tables.flatMap(({ rows }) => rows))
-    if (keep(row.key) && (newest.get(row.key)?.sequence ?? -1) < row.sequence)
+  for (const row of tables.flatMap(({ rows }) => rows)) {
+    if (keep(row.key) && (newest.get(row.key)?.sequence ?? -1) < row.sequence) {
       newest.set(row.key, row);
+    }
+  }
   const rows = [...newest.values()].toSorted(byKey);
   const count = Math.min(outputs, rows.length);
   const startOf = (index: number): number => Math.floor((index * rows.length) / count);

@@ -61,14 +61,20 @@ export function decodeBatch(bytes: Uint8Array): Batch {
   while (input.more) {
     const type = input.byte();
     if (type === tag.beginPrepare) continue;
-    if (type === tag.endPrepare) transaction = { step: "prepare", xid: input.text() };
-    else if (type === tag.commit) transaction = { step: "commit", xid: input.text() };
-    else if (type === tag.rollback) transaction = { step: "rollback", xid: input.text() };
-    else if (type === tag.put || type === tag.putInFamily) {
+    if (type === tag.endPrepare) {
+      transaction = { step: "prepare", xid: input.text() };
+    } else if (type === tag.commit) {
+      transaction = { step: "commit", xid: input.text() };
+    } else if (type === tag.rollback) {
+      transaction = { step: "rollback", xid: input.text() };
+    } else if (type === tag.put || type === tag.putInFamily) {
       const family = type === tag.put ? 0 : input.varint();
-      const [key, value] = [input.text(), input.text()];
+      const key = input.text();
+      const value = input.text();
       rows.push({ family, key, value, sequence: sequence + rows.length });
-    } else throw new Error(`unexpected record ${type}`);
+    } else {
+      throw new Error(`unexpected record ${type}`);
+    }
   }
   if (rows.length !== count) throw new Error(`a batch of ${count} rows holds ${rows.length}`);
   return { sequence, rows, transaction };

@@ -68,21 +68,23 @@ export function encodeEdit(edit: VersionEdit): Uint8Array {
   number("maxFamily", edit.maxFamily);
   number("minLogToKeep", edit.minLogToKeep);
   number("lastSequence", edit.lastSequence);
-  for (const each of edit.deleted ?? [])
+  for (const each of edit.deleted ?? []) {
     out.varint(tag.deletedFile).varint(each.level).varint(each.number);
+  }
   for (const each of edit.added ?? []) {
     out.varint(tag.newFile4).varint(each.level).varint(each.number).varint(each.size);
     out
       .text(internalKey(each.smallest, each.firstSequence))
       .text(internalKey(each.largest, each.lastSequence));
     out.varint(each.firstSequence).varint(each.lastSequence);
-    if (each.blob !== undefined)
+    if (each.blob !== undefined) {
       out.varint(OLDEST_BLOB_FIELD).text(new Encoder().varint(each.blob).done());
+    }
     out.varint(1);
   }
   // One blob, without a checksum or further fields.
-  for (const { blob } of edit.added ?? [])
-    if (blob !== undefined)
+  for (const { blob } of edit.added ?? []) {
+    if (blob !== undefined) {
       out
         .varint(tag.blobAdded)
         .varint(blob)
@@ -91,12 +93,17 @@ export function encodeEdit(edit: VersionEdit): Uint8Array {
         .text("")
         .text("")
         .varint(0);
-  for (const { blob } of edit.deleted ?? [])
-    if (blob !== undefined)
+    }
+  }
+  for (const { blob } of edit.deleted ?? []) {
+    if (blob !== undefined) {
       out.varint(tag.blobGarbage).varint(blob).varint(1).varint(blobBytes(blob)).varint(0);
+    }
+  }
   if (edit.family !== undefined && edit.family !== 0) number("family", edit.family);
-  if (edit.addFamily !== undefined && edit.family !== 0)
+  if (edit.addFamily !== undefined && edit.family !== 0) {
     out.varint(tag.addFamily).text(edit.addFamily);
+  }
   if (edit.dropFamily === true) out.varint(tag.dropFamily);
   number("atomicGroup", edit.remaining);
   return out.done();

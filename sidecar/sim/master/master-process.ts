@@ -158,13 +158,15 @@ export class MasterProcess {
     const { process, random } = this.#deps;
     process.after(random.float() * 2 * this.#config.writeEveryMs, () => {
       if (this.#ending) return;
-      if (this.#idle) this.#writeSoon();
-      else {
+      if (this.#idle) {
+        this.#writeSoon();
+      } else {
         this.#writing = true;
         this.#drive(this.#deps.workload.write(), () => {
           this.#writing = false;
-          if (random.chance(this.#config.barrierShare) || this.#deps.barriersAlways())
+          if (random.chance(this.#config.barrierShare) || this.#deps.barriersAlways()) {
             this.#barrier();
+          }
           this.#writeSoon();
         });
       }
@@ -175,8 +177,9 @@ export class MasterProcess {
     const { process, random } = this.#deps;
     process.after(random.float() * 2 * this.#config.jobEveryMs, () => {
       if (this.#ending) return;
-      if (this.#idle || this.#working) this.#workSoon();
-      else {
+      if (this.#idle || this.#working) {
+        this.#workSoon();
+      } else {
         this.#working = true;
         this.#drive(this.#deps.workload.job(), () => {
           this.#working = false;

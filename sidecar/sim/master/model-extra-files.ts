@@ -50,14 +50,16 @@ export class ModelExtraFiles {
       bytes === undefined ? 0 : Number.parseInt(Buffer.from(bytes.subarray(0, 20)).toString(), 10);
     const bad = (what: string): Violation =>
       this.#bad(`${what}; there are ${rows.length} rows and a marker of ${marker}`);
-    if (counted < marker)
+    if (counted < marker) {
       throw bad(`the note counts ${counted} rows, but the rows refer to a newer one`);
+    }
     if (counted > rows.length) throw bad(`the note counts ${counted} rows`);
     if (
       bytes === undefined ||
       Buffer.compare(bytes, this.#noteOf(counted, rows[counted - 1] ?? "")) === 0
-    )
+    ) {
       return;
+    }
     throw bad(`the note of ${counted} rows (${bytes.length} bytes) is not what was written`);
   }
 
@@ -74,10 +76,12 @@ export class ModelExtraFiles {
   checkCheckpoint(reference: string): string {
     const [name = "", digest] = reference.split("=");
     const path = this.pathOfCheckpoint(name);
-    if (!this.#deps.disk.exists(`${path}/CURRENT`))
+    if (!this.#deps.disk.exists(`${path}/CURRENT`)) {
       throw this.#bad(`the journal refers to ${name}, which does not exist`);
-    if (this.#digestOfCheckpoint(name) !== digest)
+    }
+    if (this.#digestOfCheckpoint(name) !== digest) {
       throw this.#bad(`${name} differs from the checkpoint that the journal refers to`);
+    }
     return path;
   }
 
@@ -88,8 +92,9 @@ export class ModelExtraFiles {
     writeWhole(disk, `${folder}/VERSION.tmp`, Buffer.from(`checkpoint ${name}\n`));
     disk.rename(`${folder}/VERSION.tmp`, `${folder}/VERSION`);
     for (const entry of disk.list(folder)) {
-      if (entry.kind === "directory" && entry.name !== name)
+      if (entry.kind === "directory" && entry.name !== name) {
         disk.removeTree(`${folder}/${entry.name}`);
+      }
     }
   }
 

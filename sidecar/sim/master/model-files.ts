@@ -32,7 +32,9 @@ export function* writeInPieces(
     disk.write(file, bytes.subarray(0, at), position);
     yield;
     disk.write(file, bytes.subarray(at), position + at);
-  } else disk.write(file, bytes, position);
+  } else {
+    disk.write(file, bytes, position);
+  }
 }
 
 export function writeWhole(disk: Disk, path: string, bytes: Uint8Array): FileNode {

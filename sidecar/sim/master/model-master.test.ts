@@ -43,7 +43,9 @@ function churn(workload: Workload, random: SeededRandom, steps: number): void {
   for (let step = 0; step < steps; step++) {
     if (random.chance(0.6)) {
       if (writing.next().done === true) writing = workload.write();
-    } else if (working.next().done === true) working = workload.job();
+    } else if (working.next().done === true) {
+      working = workload.job();
+    }
   }
 }
 

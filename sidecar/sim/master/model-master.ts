@@ -126,8 +126,9 @@ export class ModelMaster implements Master {
   sidecarDied(): void {
     this.#timer?.cancel();
     const master = this.#master;
-    if (master !== undefined)
+    if (master !== undefined) {
       this.#deps.watchdog.after(this.#deps.random.float() * 5, () => master.kill());
+    }
   }
 
   /**

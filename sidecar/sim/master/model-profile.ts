@@ -35,7 +35,7 @@ export function masterProfile(
       walStyle,
     },
   ];
-  if (journalAndState)
+  if (journalAndState) {
     databases.push({
       ...shared,
       path: path(1),
@@ -43,6 +43,7 @@ export function masterProfile(
       walDisabled: true,
       walStyle: "Plain",
     });
+  }
   const ingests = !journalAndState && random.chance(0.4);
   const twoPhase =
     !journalAndState && walStyle !== "Recycled" && random.stream("two-phase").chance(0.15);

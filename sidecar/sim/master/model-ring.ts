@@ -45,7 +45,8 @@ export class ModelRing {
         .padEnd(NUMBER_BYTES)
         .padEnd(row % SLOT_BYTES, "r"),
     );
-    const [beforeNs, start] = [file.modifiedNs, (row % SLOTS) * SLOT_BYTES];
+    const beforeNs = file.modifiedNs;
+    const start = (row % SLOTS) * SLOT_BYTES;
     this.#disk.write(file, bytes, start);
     if (row % (2 * LISTED_ROWS) < LISTED_ROWS) this.#list(beforeNs, start, start + bytes.length);
     file.data.sync();
@@ -53,7 +54,8 @@ export class ModelRing {
 
   /** Like `call_and_list` in native/sync-barrier.c. */
   #list(beforeNs: bigint, start: number, end: number): void {
-    const [disk, { headerBytes, recordBytes, records }] = [this.#disk, LIST_FORMAT];
+    const disk = this.#disk;
+    const { headerBytes, recordBytes, records } = LIST_FORMAT;
     const file = disk.file(this.#path);
     const path = `${writeListsIn(dirname(this.#path))}/${disk.device}-${file.inode}`;
     if (!disk.exists(path) || disk.freeBytes < headerBytes + recordBytes) return;
@@ -73,8 +75,9 @@ export class ModelRing {
     for (let row = Math.max(1, rows - SLOTS + 1); row <= rows; row++) {
       const offset = (row % SLOTS) * SLOT_BYTES;
       const found = Number(Buffer.from(bytes.slice(offset, offset + NUMBER_BYTES)).toString());
-      if (!(found >= row))
+      if (!(found >= row)) {
         throw new Violation("RingMatches", `${this.#who}: the ring has ${found} for row ${row}`);
+      }
     }
   }
 }

@@ -58,8 +58,9 @@ export class ModelShards {
     const { disk } = this.#deps;
     disk.makeDirectory(this.#directory);
     if (this.#opening !== undefined) yield* this.#opening;
-    for (const { name } of disk.list(this.#directory))
+    for (const { name } of disk.list(this.#directory)) {
       if (name !== this.#current?.name) yield* this.#remove(name);
+    }
   }
 
   *job(isKept = false): Step {
@@ -84,7 +85,8 @@ export class ModelShards {
 
   *#drop(shard: Shard): Step {
     yield* this.#deps.note("");
-    [this.#current, this.lock] = [undefined, undefined];
+    this.#current = undefined;
+    this.lock = undefined;
     yield* this.#remove(shard.name);
   }
 
@@ -94,8 +96,9 @@ export class ModelShards {
     const shard = this.#shard(String(random.between(1, 3)));
     yield* this.#begin(shard);
     const { path } = shard.database.config;
-    for (const each of [path, this.#directory, this.#directory.replace(/\/[^/]*$/, "")])
+    for (const each of [path, this.#directory, this.#directory.replace(/\/[^/]*$/, "")]) {
       disk.syncDirectory(each);
+    }
     this.#current = shard;
     return shard;
   }

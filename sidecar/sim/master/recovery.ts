@@ -68,8 +68,9 @@ export function recover(location: DatabaseLocation): Recovered {
   const current = Buffer.from(disk.file(`${path}/CURRENT`).data.view()).toString("latin1");
   const name = /^(MANIFEST-\d+)\n$/.exec(current)?.[1];
   if (name === undefined) throw broken(location, `CURRENT is ${JSON.stringify(current)}`);
-  if (!disk.exists(`${path}/${name}`))
+  if (!disk.exists(`${path}/${name}`)) {
     throw broken(location, `CURRENT names ${name}, which does not exist`);
+  }
   const version = replayManifest(readRecordFile(disk.file(`${path}/${name}`).data.view()).payloads);
   const families = new Map<number, RecoveredFamily>();
   for (const [id, family] of version.families) {
@@ -144,8 +145,9 @@ function rowsOf(location: DatabaseLocation, mark: TableMetadata): readonly Row[]
   const path = `${location.path}/${names.table(mark.number)}`;
   if (!location.disk.exists(path)) throw broken(location, `table ${path} is missing`);
   const bytes = location.disk.file(path).data.view();
-  if (bytes.length !== mark.size)
+  if (bytes.length !== mark.size) {
     throw broken(location, `table ${path} has ${bytes.length} bytes, not ${mark.size}`);
+  }
   const rows = decodeTable(bytes);
   if (rows === undefined) throw broken(location, `table ${path} is damaged`);
   if (mark.blob === undefined) return rows;
@@ -153,8 +155,9 @@ function rowsOf(location: DatabaseLocation, mark: TableMetadata): readonly Row[]
   if (
     !location.disk.exists(blob) ||
     !isBlobFileIntact(mark.blob, location.disk.file(blob).data.view())
-  )
+  ) {
     throw broken(location, `blob file ${blob} is missing or damaged`);
+  }
   return rows;
 }
 

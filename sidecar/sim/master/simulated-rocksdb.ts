@@ -79,8 +79,9 @@ export class SimulatedRocksDb {
 
   /** Keys that are only in memtables. */
   *keysInMemory(): Generator<string, void, void> {
-    for (const { memtable, immutable } of this.#families.values())
+    for (const { memtable, immutable } of this.#families.values()) {
       for (const { key } of [...immutable, ...memtable]) yield key;
+    }
   }
 
   /** The newest value of every key. */
@@ -115,11 +116,14 @@ export class SimulatedRocksDb {
       const { twoPhase } = this.config;
       const found = recover({ disk: this.#disk, path, walPath, twoPhase, who: this.#who });
       const { families, nextFile, lastSequence, maxFamily, tornTail } = found;
-      [this.#prepared, this.#minLogToKeep] = [found.prepared, found.minLogToKeep];
+      this.#prepared = found.prepared;
+      this.#minLogToKeep = found.minLogToKeep;
       this.#families = new Map(
         [...families].map(([id, family]) => [id, { ...family, immutable: [] }]),
       );
-      [this.#nextFile, this.#lastSequence, this.#maxFamily] = [nextFile, lastSequence, maxFamily];
+      this.#nextFile = nextFile;
+      this.#lastSequence = lastSequence;
+      this.#maxFamily = maxFamily;
       // No new WAL may follow one with a torn tail.
       torn = tornTail;
       onRecovered({ tornTail });
@@ -203,7 +207,10 @@ export class SimulatedRocksDb {
       ([, { memtable }]) =>
         memtable.length > 0 && (this.config.atomicFlush || this.#random.chance(0.8)),
     );
-    for (const [, family] of chosen) [family.immutable, family.memtable] = [family.memtable, []];
+    for (const [, family] of chosen) {
+      family.immutable = family.memtable;
+      family.memtable = [];
+    }
     // A column family with empty memtables needs no older WAL.
     for (const family of this.#families.values()) {
       if (family.memtable.length === 0 && family.immutable.length === 0) family.logNumber = log;
@@ -256,8 +263,9 @@ export class SimulatedRocksDb {
     const old = [...family.tables.values()].slice(0, size?.inputs);
     const added: Table[] = [];
     yield;
-    for (const rows of mergedRows(old, keep, size?.outputs ?? 1))
+    for (const rows of mergedRows(old, keep, size?.outputs ?? 1)) {
       added.push(yield* this.#writeTable(rows, 1, size?.tableBytes));
+    }
     yield* this.#logEdits([{ family: id, deleted: old, added, nextFile: this.#nextFile }]);
     for (const { number } of old) family.tables.delete(number);
     for (const table of added) family.tables.set(table.number, table);
@@ -330,8 +338,9 @@ export class SimulatedRocksDb {
     }
     const recovered = [...this.#families.values()].filter(({ memtable }) => memtable.length > 0);
     const tables: [Family, Table][] = [];
-    for (const family of flushes ? recovered : [])
+    for (const family of flushes ? recovered : []) {
       tables.push([family, yield* this.#writeTable(family.memtable, 0)]);
+    }
     const walNumber = this.#nextFile++;
     // The new MANIFEST begins with the state before recovery (db/version_set.cc,
     // ProcessManifestWrites).
@@ -346,8 +355,9 @@ export class SimulatedRocksDb {
         family.logNumber = walNumber;
       }
       // A version that records a minimum also raises it here (db/db_impl/db_impl_open.cc).
-      if (!this.config.twoPhase && snapshot[0]?.minLogToKeep !== undefined)
+      if (!this.config.twoPhase && snapshot[0]?.minLogToKeep !== undefined) {
         edits.push({ family: 0, minLogToKeep: (this.#minLogToKeep = walNumber) });
+      }
     }
     yield* this.beginManifest(edits, snapshot);
     yield;
@@ -386,8 +396,9 @@ export class SimulatedRocksDb {
     yield* writeInPieces(this.#disk, file, 0, bytes, this.#split());
     file.data.sync();
     const blob = this.config.blobs === true ? this.#nextFile++ : undefined;
-    if (blob !== undefined)
+    if (blob !== undefined) {
       writeWhole(this.#disk, `${this.config.path}/${names.blob(blob)}`, encodeBlobFile(blob));
+    }
     this.#disk.syncDirectory(this.config.path);
     return tableOf({ number, level, size: bytes.length, blob }, sorted);
   }

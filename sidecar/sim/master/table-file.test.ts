@@ -21,11 +21,13 @@ test.each([0, 1, 16, 100])(
 test("the product's check notices each flipped bit that the model master refuses", async () => {
   const table = encodeTable(rowsOf(20));
   const missed: string[] = [];
-  for (let at = 0; at < table.length; at++)
+  for (let at = 0; at < table.length; at++) {
     for (let bit = 0; bit < 8; bit++) {
       const changed = flipped(table, at, bit);
-      if (decodeTable(changed) === undefined && !(await isNoticed(changed)))
+      if (decodeTable(changed) === undefined && !(await isNoticed(changed))) {
         missed.push(`bit ${bit} of ${at - table.length}`);
+      }
     }
+  }
   expect(missed).toEqual([]);
 });

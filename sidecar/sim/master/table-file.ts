@@ -60,8 +60,9 @@ export function encodeTable(rows: readonly Row[], padding?: Uint8Array): Uint8Ar
 /** Undefined if the table is damaged. Like RocksDB, it ignores the padding in the footer. */
 export function decodeTable(bytes: Uint8Array): Row[] | undefined {
   const footer = bytes.subarray(-FOOTER_BYTES);
-  if (footer[0] !== CRC32C || !FOOTER_END.equals(footer.subarray(-FOOTER_END.length)))
+  if (footer[0] !== CRC32C || !FOOTER_END.equals(footer.subarray(-FOOTER_END.length))) {
     return undefined;
+  }
   const blocksOf = (handles: Decoder): Entry[][] =>
     decodeBlock(bytes, handles).map(([, handle]) => decodeBlock(bytes, new Decoder(handle)));
   try {
@@ -90,22 +91,26 @@ function decodeRow([key, value]: Entry): Row {
 /** With one restart point, no shared prefixes, and the trailer of an uncompressed block. */
 function encodeBlock(entries: readonly Entry[]): Uint8Array {
   const output = new Encoder();
-  for (const [key, value] of entries)
+  for (const [key, value] of entries) {
     output.varint(0).varint(key.length).varint(value.length).raw(key).raw(value);
+  }
   const checked = output.fixed32(0).fixed32(1).byte(0).done();
   return output.fixed32(maskCrc(crc32c(checked))).done();
 }
 
 /** Reads the block at the next handle in `handles`. Throws if it is damaged. */
 function decodeBlock(file: Uint8Array, handles: Decoder): Entry[] {
-  const [offset, size] = [handles.varint(), handles.varint()];
+  const offset = handles.varint();
+  const size = handles.varint();
   const block = new Decoder(file.subarray(offset));
   const checked = block.raw(size + 1);
   if (block.fixed32() !== maskCrc(crc32c(checked))) throw new Error("wrong checksum");
   const input = new Decoder(checked.subarray(0, size - 8));
   const entries: Entry[] = [];
   while (input.more) {
-    const [, keyBytes, valueBytes] = [input.varint(), input.varint(), input.varint()];
+    input.varint(); // Skips the number of bytes that the key shares with the previous one.
+    const keyBytes = input.varint();
+    const valueBytes = input.varint();
     entries.push([input.raw(keyBytes), input.raw(valueBytes)]);
   }
   return entries;

@@ -121,19 +121,22 @@ export class Workload {
       who: `${deps.who}, epoch ${deps.epoch}`,
       padBytes: config.noteBytes,
     });
-    if (config.shards)
+    if (config.shards) {
       this.shards = new ModelShards(`${config.dataDirectory}/shards`, journal.config, {
         ...deps,
         note: (value) => this.#putSynced(shardKey, value),
       });
-    if (config.ringBytes > 0)
+    }
+    if (config.ringBytes > 0) {
       this.#ring = new ModelRing(deps, `${config.dataDirectory}/${RING}`, config.ringBytes);
-    if (config.binlog)
+    }
+    if (config.binlog) {
       this.#binlog = new ModelBinlog(
         deps.disk,
         `${config.dataDirectory}/${BINLOG}`,
         `${deps.who}, epoch ${deps.epoch}`,
       );
+    }
   }
 
   /** Number of rows in the files. */
@@ -174,8 +177,9 @@ export class Workload {
     const count = random.chance(0.3) ? random.between(2, 5) : 1;
     const rows = Array.from({ length: count }, () => this.#nextRow());
     const placed = rows.map((row) => ({ ...row, family: random.pick(this.journal.families) }));
-    if (this.#twoPhase) yield* this.#writeInTwoPhases(placed);
-    else {
+    if (this.#twoPhase) {
+      yield* this.#writeInTwoPhases(placed);
+    } else {
       this.#binlog?.write(rows.map(({ value }) => value));
       yield* this.journal.put(placed);
     }
@@ -208,8 +212,9 @@ export class Workload {
       note: this.#config.note ? 2 : 0,
       hold: this.#twoPhase ? 2 : 0,
     };
-    if (this.shards !== undefined && random.chance(0.6))
+    if (this.shards !== undefined && random.chance(0.6)) {
       return this.shards.job(this.#config.keepsShards);
+    }
     switch (random.weighted(jobs)) {
       case "flush":
         return this.journal.flush();
@@ -359,7 +364,8 @@ export class Workload {
    */
   *writeNote(): Step {
     while (this.journal.busy) yield;
-    const [rows, lastValue] = [this.#written, this.#lastValue];
+    const rows = this.#written;
+    const lastValue = this.#lastValue;
     this.journal.syncWal();
     yield;
     this.#extraFiles.writeNote(rows, lastValue);
@@ -378,7 +384,8 @@ export class Workload {
   }
 
   #wrote(): void {
-    [this.#written, this.#lastValue] = [this.#rows, this.#newestValue];
+    this.#written = this.#rows;
+    this.#lastValue = this.#newestValue;
   }
 
   #nextRow(): { key: string; value: string } {
@@ -475,7 +482,8 @@ export class Workload {
     this.shards?.check(journal.get(shardKey) ?? "");
     this.#lastValue = rows.at(-1) ?? "";
     this.#newestValue = this.#lastValue;
-    [this.#rows, this.#written] = [rows.length, rows.length];
+    this.#rows = rows.length;
+    this.#written = rows.length;
     this.#trimmed = trimmed;
     return rows;
   }
@@ -487,7 +495,8 @@ function isTrimmed(key: string, through: number): boolean {
 
 function lastRow(contents: ReadonlyMap<string, string>, atLeast: number): number {
   let last = atLeast;
-  for (const key of contents.keys())
+  for (const key of contents.keys()) {
     if (key.startsWith("r")) last = Math.max(last, Number(key.slice(1)));
+  }
   return last;
 }

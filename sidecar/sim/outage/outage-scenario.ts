@@ -119,7 +119,9 @@ class Outage {
   #wrongMs = 0;
 
   constructor(context: ScenarioContext, cluster: Cluster, cell: OutageCell, primary: Machine) {
-    [this.#context, this.#cluster, this.#cell] = [context, cluster, cell];
+    this.#context = context;
+    this.#cluster = cluster;
+    this.#cell = cell;
     const { machines } = cluster;
     const standbys = machines.filter((each) => each !== primary);
     this.#machines = { Primary: [primary], Standby: standbys, All: machines }[cell.place];
@@ -160,8 +162,9 @@ class Outage {
       this.#cell.fault === "DiskFull" && master?.exit?.code === 1
         ? false
         : primary?.master !== master || this.#cluster.primaries[0] !== primary;
-    if (await this.until(forMs, isReplaced))
+    if (await this.until(forMs, isReplaced)) {
       throw new Violation("NoNeedlessFailover", this.#cluster.describe());
+    }
   }
 
   end(): void {
@@ -175,8 +178,9 @@ class Outage {
     if (fault === "WriteStall" || (health === "None" && !this.#isOnFirstMaster())) return;
     const fine = this.#cluster.primaries.find(({ member }) => !firstError(member?.problems));
     this.#wrongMs = fine !== undefined && this.#silentMs > 0 ? this.#wrongMs + TICK_MS : 0;
-    if (fine !== undefined && this.#wrongMs >= STATUS_MS)
+    if (fine !== undefined && this.#wrongMs >= STATUS_MS) {
       throw new Violation("GreenServes", `${fine.name} reports nothing, but takes no writes`);
+    }
   }
 
   #isOnFirstMaster(): boolean {

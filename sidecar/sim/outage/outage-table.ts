@@ -76,7 +76,8 @@ export function outcomeOf({ fault, place, health, platform }: OutageCell): Outco
   if (fault === "NoBucket" && place === "All") return platform === "Machines" ? "Stops" : "Stays";
   if (place === "All") return "Stays";
   if (fault === "NoBucket") return platform === "Machines" ? "Recovers" : "NeedsOperator";
-  if (fault === "MasterFrozen" || fault === "MasterSpins")
+  if (fault === "MasterFrozen" || fault === "MasterSpins") {
     return health === "None" ? "NeedsSwitchover" : "Recovers";
+  }
   return fault === "MasterExits" || fault.startsWith("Disk") ? "Recovers" : "Stays";
 }

@@ -62,7 +62,8 @@ const puts =
 const network =
   (state: "cut" | "open", ofApi = state): Step =>
   ({ route, apiRoute, peer }) => {
-    [route.state, apiRoute.state] = [state, ofApi];
+    route.state = state;
+    apiRoute.state = ofApi;
     peer.partition(state === "cut" ? "both" : "none");
   };
 /** The master syncs its writes. Otherwise it would lose them without MetaMaster, too. */
@@ -126,8 +127,9 @@ class SharedOutage {
       step(this.#primary);
     }
     await this.#writesReturn(this.#context.profile.leaseMs + (isLost ? TAKEOVER_MS : RETURN_MS));
-    if (!isLost && this.#cluster.primaries[0] !== this.#primary)
+    if (!isLost && this.#cluster.primaries[0] !== this.#primary) {
       throw new Violation("TheOldPrimaryGoesFirst", this.#cluster.describe());
+    }
   }
 
   /** Faults of the bucket that are too short to end a term, at any moment between two heartbeats. */
@@ -143,8 +145,9 @@ class SharedOutage {
       for (const [index, step] of stepsOf[cause].entries()) {
         for (const machine of machines) step(machine);
         await this.#wait(index === 0 ? SHORT_MS : 4000 + 3000 * this.#random.float());
-        if (roles() !== before)
+        if (roles() !== before) {
           throw new Violation("AShortFaultIsRiddenOut", `${before} became ${roles()}`);
+        }
       }
     }
   }
@@ -173,8 +176,9 @@ class SharedOutage {
       await this.#context.until("the next tick", Math.min(leftMs, TICK_MS), () => false, true);
       const { master, member } = this.#primary;
       const { epoch, role } = member?.roles.state ?? {};
-      if (this.#cell.primary === "Survives" && role === "Primary" && master?.healthy === true)
+      if (this.#cell.primary === "Survives" && role === "Primary" && master?.healthy === true) {
         rowChecker.acknowledges(name, epoch ?? 0, master.written);
+      }
     }
   }
 

@@ -128,14 +128,19 @@ export class SuccessorFaults {
     if (fault === "RollBack" && (copy === undefined || !this.#isExposed(copy))) return;
     log(`the tail of ${name} is DAMAGED: ${fault} at byte ${at}`);
     tailChecker.harm(name);
-    if (fault === "Flip")
+    if (fault === "Flip") {
       for (const each of places) disk.write(file, Uint8Array.of((bytes[each] ?? 0) ^ 0x10), each);
-    else if (fault === "Zeros")
+    } else if (fault === "Zeros") {
       for (const each of places) disk.write(file, new Uint8Array(512), each - (each % 512));
-    else if (fault === "Truncate") disk.truncate(file, random.pick([at, half + at]));
-    else if (fault === "Delete") disk.unlink(TAIL);
-    else if (fault === "Wipe") machine.wipe();
-    else if (copy !== undefined) disk.write(file, copy.bytes, 0);
+    } else if (fault === "Truncate") {
+      disk.truncate(file, random.pick([at, half + at]));
+    } else if (fault === "Delete") {
+      disk.unlink(TAIL);
+    } else if (fault === "Wipe") {
+      machine.wipe();
+    } else if (copy !== undefined) {
+      disk.write(file, copy.bytes, 0);
+    }
     disk.syncAll();
   }
 
@@ -162,8 +167,9 @@ export class SuccessorFaults {
   /** No member can tell a copy from this naming that has all pieces that the log knows of. */
   #isExposed({ newest }: TailCopy): boolean {
     const { connection, tails } = this.last?.successor ?? {};
-    if (tails === undefined || newest === undefined || newest.connection !== connection)
+    if (tails === undefined || newest === undefined || newest.connection !== connection) {
       return true;
+    }
     return newest.number < tails.synced;
   }
 

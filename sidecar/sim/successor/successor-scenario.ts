@@ -42,7 +42,8 @@ const scripts: Readonly<Record<SuccessorScript, (stage: Stage) => Promise<void>>
 /** Random faults around a successor, or one script whose outcome is known. */
 export async function runSuccessorScenario(context: ScenarioContext): Promise<void> {
   const cluster = context.addCluster("", "m");
-  const [plan, faults] = [context.profile.successor, cluster.faults.ofSuccessor];
+  const plan = context.profile.successor;
+  const faults = cluster.faults.ofSuccessor;
   if (plan === undefined || faults === undefined) throw new Error("the profile has no successor");
   const random = context.environment.random.stream("successor script");
   const stage = { context, cluster, plan, faults, random };
@@ -86,8 +87,9 @@ async function lostSuccessor(stage: Stage): Promise<void> {
     await pass(stage, 1.5 * random.float() * plan.detectionMs);
     bringBack(successor);
     await settled(stage);
-    if (cluster.logChecker.epoch !== epoch || primary.member?.status.fencedTotal !== 0)
+    if (cluster.logChecker.epoch !== epoch || primary.member?.status.fencedTotal !== 0) {
       throw new Violation("HealthyPrimaryStays", `its term has ended: ${cluster.describe()}`);
+    }
   }
 }
 
@@ -120,8 +122,9 @@ async function lostBoth(stage: Stage): Promise<void> {
 async function damagedTail(stage: Stage): Promise<void> {
   const { context, cluster, faults, random } = stage;
   const { primary, successor } = await settled(stage);
-  if (stage.plan.tailFault === "RollBack" && random.chance(0.5))
+  if (stage.plan.tailFault === "RollBack" && random.chance(0.5)) {
     return await tailOfEarlierNaming(stage, { primary, successor });
+  }
   const [first, second] = random.chance(0.5) ? [primary, successor] : [successor, primary];
   await failWithRest(stage, [first], random.float() * 500);
   faults.damageTail(first, stage.plan.tailFault);
@@ -156,10 +159,12 @@ async function lostTails(stage: Stage): Promise<void> {
   const { primary, successor } = await settled(stage);
   const isLong = context.profile.election === "Lease" && random.chance(0.4);
   await failWithRest(stage, [primary, successor], isLong ? 13_000 : random.float() * 500);
-  if (context.profile.members > 2 && random.chance(0.4))
+  if (context.profile.members > 2 && random.chance(0.4)) {
     return await tailsReturn(stage, [primary, successor]);
-  for (const each of [primary, successor])
+  }
+  for (const each of [primary, successor]) {
     faults.damageTail(each, random.chance(0.5) ? "Wipe" : stage.plan.tailFault);
+  }
 }
 
 /** A person gives up tails that are only switched off. Their pieces must go to quarantine. */
@@ -249,8 +254,9 @@ async function leaving(stage: Stage): Promise<void> {
   stage.cluster.quiet = false;
   successor.route.state = "open";
   await pass(stage, 2 * stage.context.profile.leaseMs);
-  if (primary.member?.status.fencedTotal !== 0)
+  if (primary.member?.status.fencedTotal !== 0) {
     throw new Violation("HealthyPrimaryStays", `its term has ended: ${stage.cluster.describe()}`);
+  }
 }
 
 /** No member is fenced when all stop in turn. */
@@ -261,8 +267,9 @@ async function rollout(stage: Stage): Promise<void> {
     const { starts } = machine;
     machine.stopGracefully();
     await context.until("it starts again", context.recoveryMs, () => machine.starts > starts);
-    if (cluster.machines.some(({ member }) => (member?.status.fencedTotal ?? 0) > 0))
+    if (cluster.machines.some(({ member }) => (member?.status.fencedTotal ?? 0) > 0)) {
       throw new Violation("HealthyPrimaryStays", `a stop fenced it: ${cluster.describe()}`);
+    }
   }
 }
 

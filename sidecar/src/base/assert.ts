@@ -1,7 +1,8 @@
 import { MetaMasterError } from "./errors.ts";
 
-/** Checks an invariant of our own code. Never use it for input. Throws `AssertionFailed`. */
+/** Throws `AssertionFailed` unless an invariant of our own code holds. Never use it for input. */
 export function assert(holds: boolean, invariant: string): asserts holds {
-  if (!holds)
+  if (!holds) {
     throw new MetaMasterError("AssertionFailed", `An assertion has failed: ${invariant}.`);
+  }
 }

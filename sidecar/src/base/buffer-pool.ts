@@ -1,9 +1,13 @@
-/** A smaller array costs less to allocate than to keep. */
+/** The smallest size that is pooled. A smaller array costs less to allocate than to keep. */
 const POOLED_BYTES_MIN = 256 * 1024;
 
+/** A buffer that is borrowed from a `BufferPool`. */
 export interface PooledBuffer {
   readonly bytes: Uint8Array;
-  /** Call it once, after the last read: the next caller of `take` overwrites the bytes. */
+  /**
+   * Returns the buffer to the pool. Call it once, after the last read, because the next caller of
+   * `take` overwrites the bytes.
+   */
   readonly release: () => void;
 }
 
@@ -16,12 +20,16 @@ export class BufferPool {
   readonly #pooledBytesMin: number;
   readonly #free: Uint8Array[] = [];
 
+  /** Creates a pool that serves lengths from `pooledBytesMin` to `bytesMax`. */
   constructor(bytesMax: number, pooledBytesMin: number = POOLED_BYTES_MIN) {
     this.#bytesMax = bytesMax;
     this.#pooledBytesMin = pooledBytesMin;
   }
 
-  /** `length` bytes with arbitrary content. A buffer that is never released is garbage collected. */
+  /**
+   * Borrows a buffer of `length` bytes with arbitrary content. A length outside the pool's range
+   * gets a new array. A buffer that is never released is garbage collected.
+   */
   take(length: number): PooledBuffer {
     if (length < this.#pooledBytesMin || length > this.#bytesMax) {
       return { bytes: new Uint8Array(length), release: () => undefined };

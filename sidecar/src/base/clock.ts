@@ -1,11 +1,11 @@
 /** Time, always passed in so that the simulator can control it. All values are milliseconds. */
 export interface Clock {
   /**
-   * Never steps back, and also counts while the machine is suspended. Leases and deadlines use it;
-   * it has no relation to the time of day.
+   * Returns a time that never steps back, and that also counts while the machine is suspended.
+   * Leases and deadlines use it. It has no relation to the time of day.
    */
   monotonicMs(): number;
-  /** Since 1970. For logs and records only: safety never depends on it. */
+  /** Returns the time since 1970. Use it only for logs and records: safety never depends on it. */
   wallMs(): number;
   /**
    * Resolves after `ms` of the monotonic time, or rejects with `signal.reason` as soon as `signal`
@@ -19,7 +19,8 @@ export interface Clock {
   after(ms: number, action: () => void): Timer;
 }
 
+/** An action that was scheduled with `Clock.after`. */
 export interface Timer {
-  /** Afterwards the action is not called. */
+  /** Cancels the action, unless it has already been called. */
   cancel(): void;
 }

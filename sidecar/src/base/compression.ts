@@ -1,17 +1,18 @@
 /**
- * zstd. Production code runs it in the thread pool; the simulator runs it in the main thread, so
- * that the order of events is fixed.
+ * Compresses and decompresses with zstd. Production code uses the thread pool. The simulator uses
+ * the main thread, so that the order of events is fixed.
  */
 export interface Compression {
+  /** Returns `bytes` as one zstd frame in a new buffer. */
   compress(bytes: Uint8Array): Promise<Uint8Array>;
   /**
    * Writes one frame of all `parts` to the start of `target` and returns its length in bytes.
-   * Throws a RangeError if it doesn't fit.
+   * Throws a RangeError if it doesn't fit. `parts` must not be empty.
    */
   compressInto(parts: readonly Uint8Array[], target: Uint8Array): Promise<number>;
   /**
-   * Throws `CompressionCorrupt` (corrupt) if the frame is damaged or expands to more than
-   * `maxBytes`. The result shares no memory with `bytes`.
+   * Returns the content of one zstd frame, which shares no memory with `bytes`. Throws
+   * `CompressionCorrupt` (corrupt) if the frame is damaged or expands to more than `maxBytes`.
    */
   decompress(bytes: Uint8Array, maxBytes: number): Promise<Uint8Array>;
 }

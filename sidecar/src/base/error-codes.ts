@@ -9,7 +9,9 @@ import { memberErrorCodes } from "./error-codes/member-codes.ts";
 import { replicaErrorCodes } from "./error-codes/replica-codes.ts";
 import { appErrorCodes } from "./error-codes/app-codes.ts";
 
-/** `make docs` generates docs/reference/errors.md from this. */
+/**
+ * The error codes under their headings in docs/reference/errors.md, which `make docs` generates.
+ */
 export const errorCodesByPart: Readonly<Record<string, Catalog>> = {
   "Command line, configuration and HTTP": appErrorCodes,
   Member: memberErrorCodes,
@@ -35,6 +37,7 @@ export const errorCodes = {
   ...fileErrorCodes,
 };
 
+/** The name of an error in the catalog, such as `DiskFull`. */
 export type ErrorCode = keyof typeof errorCodes;
 
 /** Whether a value from a file or another process is an error code that this version knows. */

@@ -3,11 +3,12 @@ import type { ErrorKind } from "./error-codes/catalog.ts";
 
 export type { ErrorCode };
 
+/** The optional parts of a `MetaMasterError`. */
 export interface ErrorOptions {
   readonly cause?: unknown;
   /**
-   * Replaces the catalog's remedy. Give one only if it has facts of this case, such as a path, or
-   * if this case needs another remedy. Empty: the message has the remedy.
+   * Advice that replaces the catalog's remedy. Give it only if it adds facts of this case, such as
+   * a path, or if this case needs another remedy. Pass "" if the message already says what to do.
    */
   readonly hint?: string | undefined;
   /** Fields for the log line: file, offset, key, slot. Never a secret. */
@@ -50,10 +51,11 @@ export function messageWithHint(error: unknown): string {
   if (!(error instanceof MetaMasterError)) return messageOf(error);
   const { message, hint } = error;
   if (hint === "") return message;
-  return `${message}${/[.?]$/.test(message) ? "" : "."} ${hint}`;
+  const sentence = /[.?]$/.test(message) ? message : `${message}.`;
+  return `${sentence} ${hint}`;
 }
 
-/** The text of anything thrown, for messages and logs. */
+/** Returns the message of an `Error`, or any other thrown value as a string. */
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
@@ -63,8 +65,11 @@ export function codeOf(error: unknown): ErrorCode {
   return error instanceof MetaMasterError ? error.code : "Unexpected";
 }
 
-/** Wraps an error so that its message begins with its consequence, `what`. Code and hint stay. */
-export function explained(what: string, cause: unknown): MetaMasterError {
+/**
+ * Wraps `cause` in a new error with the same code and hint. The new message begins with `what`,
+ * which states the consequence of the failure.
+ */
+export function errorWithContext(what: string, cause: unknown): MetaMasterError {
   const hint = cause instanceof MetaMasterError ? cause.hint : "";
   return new MetaMasterError(codeOf(cause), `${what}: ${messageOf(cause)}`, { cause, hint });
 }

@@ -11,41 +11,46 @@
  * are followed.
  */
 export interface FileSystem {
+  /** Returns the metadata of a path, or undefined if it doesn't exist. */
   stat(path: string): Promise<FileStat | undefined>;
-  /** Entries of a directory, sorted by name. */
+  /** Returns the entries of a directory, sorted by name. */
   list(path: string): Promise<DirectoryEntry[]>;
   /**
-   * `read` needs an existing file, `readWrite` creates a missing one, `createExclusive` fails if it
-   * exists. A new file gets exactly `permissions`, regardless of the umask. Throws
-   * `FileSystemFailure` for anything but a regular file.
+   * Opens a regular file. The mode `read` needs an existing file, `readWrite` creates a missing
+   * one, and `createExclusive` fails if the file exists. A new file gets exactly `permissions`,
+   * regardless of the umask. Throws `FileSystemFailure` for anything but a regular file.
    */
   open(
     path: string,
     mode: "read" | "readWrite" | "createExclusive",
     permissions?: number,
   ): Promise<FileHandle>;
-  /** The whole content. Throws `FileTooLarge` (invalid) above `maxBytes`. */
+  /** Reads a whole file. Throws `FileTooLarge` (invalid) if it has more than `maxBytes`. */
   readFile(path: string, maxBytes: number): Promise<Uint8Array>;
   /**
-   * After a crash the file has its old or its new content, never a mixture. Writes
-   * `<path>.<unique>.tmp`, syncs it, renames it and syncs the directory. A crash may leave the
-   * temporary file.
+   * Creates or replaces a file so that a crash leaves its old or its new content, never a mixture.
+   * Writes `<path>.<unique>.tmp`, syncs it, renames it and syncs the directory. A crash may leave
+   * the temporary file.
    */
   writeFileAtomic(path: string, bytes: Uint8Array, permissions?: number): Promise<void>;
   /** Creates a hard link. Both paths must be on one file system. */
   link(existing: string, created: string): Promise<void>;
-  /** Replaces a file at `to`. Does nothing if both are links to the same file. */
+  /** Renames `from`, replacing a file at `to`. Does nothing if both are links to the same file. */
   rename(from: string, to: string): Promise<void>;
-  /** No error if absent. */
+  /** Removes a file. Does nothing if it doesn't exist. */
   unlink(path: string): Promise<void>;
-  /** Creates the parents too, all with `permissions` (0755). No error if it exists. */
+  /**
+   * Creates a directory and its missing parents, all with `permissions` (0755 by default). Does
+   * nothing if the directory exists.
+   */
   makeDirectory(path: string, permissions?: number): Promise<void>;
   /**
-   * Sets the permissions (0o777) and the owner of a file or directory. In between it is never more
-   * open than before or afterwards. Throws `FileDenied` if this process may not do it.
+   * Sets the permissions (the bits 0o777) and the owner of a file or directory. No step in between
+   * grants more access than the old or the new state. Throws `FileDenied` if this process may not
+   * make the change.
    */
   setAccess(path: string, permissions: number, owner?: Owner): Promise<void>;
-  /** Removes a directory with its content. No error if absent. */
+  /** Removes a directory with its content. Does nothing if it doesn't exist. */
   removeTree(path: string): Promise<void>;
   /** Makes new, renamed and removed names in the directory survive a power failure. */
   syncDirectory(path: string): Promise<void>;
@@ -59,12 +64,14 @@ export interface FileSystem {
   watch(directories: readonly string[], onChange: () => void): Watch;
 }
 
+/** The free and the total space of a file system. */
 export interface DiskSpace {
   /** What an unprivileged user can still write. */
   readonly freeBytes: number;
   readonly sizeBytes: number;
 }
 
+/** A running `FileSystem.watch`, which reports changes until it is closed. */
 export interface Watch {
   close(): void;
 }
@@ -75,14 +82,16 @@ export interface Owner {
   readonly gid: number;
 }
 
+/** The metadata of a file, a directory or a symbolic link. */
 export interface FileStat {
   readonly size: number;
-  /** Nanoseconds since 1970. */
+  /** When the content last changed, in nanoseconds since 1970. */
   readonly modifiedNs: bigint;
   /** When the file was created, if that is known. */
   readonly bornNs?: bigint | undefined;
   readonly inode: bigint;
   readonly device: bigint;
+  /** The number of hard links. */
   readonly links: number;
   /** Permission bits, e.g. 0o644. */
   readonly permissions: number;
@@ -90,21 +99,30 @@ export interface FileStat {
   readonly kind: EntryKind;
 }
 
-/** `other`: a socket, a pipe or a device. */
+/** What a path refers to. `link` is a symbolic link, and `other` a socket, a pipe or a device. */
 export type EntryKind = "file" | "directory" | "link" | "other";
 
+/** One name in a directory. */
 export interface DirectoryEntry {
   readonly name: string;
   readonly kind: EntryKind;
 }
 
+/** An open file. Its methods throw the same errors as those of `FileSystem`. */
 export interface FileHandle {
-  /** Reads up to `target.length` bytes at `position`; fewer only at the end of the file. */
+  /**
+   * Fills `target` with the bytes at `position`, and returns how many it has read. It reads fewer
+   * than `target.length` only at the end of the file.
+   */
   read(target: Uint8Array, position: number): Promise<number>;
   /** Writes all of `bytes` at `position`. After an error (`DiskFull`), a part may be written. */
   write(bytes: Uint8Array, position: number): Promise<void>;
+  /** Sets the size of the file in bytes. */
   truncate(size: number): Promise<void>;
-  /** `Data` may leave out times, permissions and owner, which saves a commit of the journal. */
+  /**
+   * Flushes the file to the disk (fsync). With `Data` (fdatasync) it may leave out times,
+   * permissions and owner, which saves a commit of the file system's journal.
+   */
   sync(what?: "Data"): Promise<void>;
   stat(): Promise<FileStat>;
   close(): Promise<void>;

@@ -15,6 +15,7 @@ export const FORMAT_VERSIONS = {
   cursor: 1,
 } as const;
 
+/** The name of one of MetaMaster's versioned formats. */
 export type Format = keyof typeof FORMAT_VERSIONS;
 
 /**

@@ -4,25 +4,28 @@ import { keepBusyConnections } from "./system/busy-connections.ts";
 import { http } from "./system/node-http.ts";
 import { SLICE_BYTES, slicedBody } from "./sliced-body.ts";
 
+/** A request for `HttpTransport.send`. */
 export interface HttpRequest {
   readonly method: "GET" | "HEAD" | "POST" | "PUT" | "PATCH" | "DELETE";
   readonly url: URL;
   readonly headers: Readonly<Record<string, string>>;
-  /** Sent one after the other, without copying them into one buffer. */
+  /** The parts of the body. They are sent in order, without copying them into one buffer. */
   readonly body?: readonly Uint8Array[] | undefined;
   readonly signal: AbortSignal;
   /** Called while a large body is sent. */
   readonly onProgress?: (() => void) | undefined;
 }
 
+/** How an `HttpTransport` connects to servers. */
 export interface HttpTransportConfig {
   /** PEM of the CA that replaces the system's. */
   readonly ca: string | undefined;
   readonly maxSockets: number;
-  /** Without it, every connection is direct. */
+  /** The settings for an HTTP proxy. Without them, every connection is direct. */
   readonly proxy?: Pick<AgentOptions, "proxyEnv" | "timeout">;
 }
 
+/** The options of Node's HTTP agent that control the reuse of connections. */
 export interface ConnectionOptions {
   readonly keepAlive: true;
   readonly maxSockets: number;
@@ -31,9 +34,9 @@ export interface ConnectionOptions {
 }
 
 /**
- * Returns the options with which an HTTP agent reuses its connections. Few idle connections are
- * kept. A firewall that fails over forgets all of them without a word, and a repeated request must
- * soon get a new one. `keepBusyConnections` lets an agent keep more during a burst of requests.
+ * Returns the options with which an HTTP agent reuses its connections. The agent keeps few idle
+ * connections, because a firewall that fails over silently drops all of them, and a retry must soon
+ * get a new one. `keepBusyConnections` lets an agent keep more during a burst of requests.
  */
 export function connectionOptions(maxSockets: number): ConnectionOptions {
   return { keepAlive: true, maxSockets, maxFreeSockets: 2, scheduling: "lifo" };
@@ -44,6 +47,7 @@ export function connectionOptions(maxSockets: number): ConnectionOptions {
  * connection to a proxy open after the proxy has refused a tunnel.
  */
 export class SecureAgent extends HttpsAgent {
+  /** Connects like Node's agent, but destroys the socket if that fails. */
   override createConnection(
     ...[options, callback]: Parameters<HttpsAgent["createConnection"]>
   ): ReturnType<HttpsAgent["createConnection"]> {
@@ -71,8 +75,8 @@ export class HttpTransport {
   }
 
   /**
-   * Resolves with the response head. The caller reads or destroys the body. Rejects with Node's
-   * errors.
+   * Sends a request, and resolves once the status and headers of the response have arrived. The
+   * caller must read or destroy the body. Rejects with Node's errors or with the signal's reason.
    */
   send({
     method,
@@ -93,6 +97,7 @@ export class HttpTransport {
       headers: hasBody ? { ...headers, "content-length": String(length) } : headers,
       agent: secure ? this.#https : this.#http,
     });
+
     const onAbort = (): void => {
       request.destroy();
       reject(signal.reason);
@@ -100,12 +105,13 @@ export class HttpTransport {
     signal.addEventListener("abort", onAbort, { once: true });
     request.once("close", () => signal.removeEventListener("abort", onAbort));
     request.once("response", resolve);
-    // Never removed: after the response head the body reports errors too, and this event must not be
-    // unhandled.
+    // This listener is never removed. Errors can also occur while the body is read, and the event
+    // must not be unhandled then.
     request.on("error", reject);
-    if (onProgress !== undefined && length > SLICE_BYTES)
+
+    if (onProgress !== undefined && length > SLICE_BYTES) {
       slicedBody(body, onProgress).pipe(request);
-    else {
+    } else {
       for (const part of body) request.write(part);
       request.end();
     }
@@ -117,6 +123,7 @@ export class HttpTransport {
     this.#https.options.ca = ca;
   }
 
+  /** Closes all connections, including those of running requests. */
   close(): void {
     this.#http.destroy();
     this.#https.destroy();

@@ -5,22 +5,24 @@ import { messageOf } from "./errors.ts";
 
 /** How long a caller waits for files that have become slow, such as those on a dead NFS mount. */
 const WAIT_MS = { current: 200, reload: 2000 };
+/** A read that has run for this long counts as hung, and causes a warning. */
 const HUNG_MS = 10_000;
 
+/** What a `LastGood` reads, and how often. */
 export interface LastGoodDeps<T> {
   readonly clock: Clock;
-  /** The files are read again when they are needed after this time. */
+  /** How old the value may be before `current` reads the files again. */
   readonly maxAgeMs: number;
   /** Names the files in the warning, such as "The CA in /etc/ca.crt". */
   readonly what: string;
-  /** Throws if the files are missing or invalid. */
+  /** Reads the value from the files. Throws if they are missing or invalid. */
   readonly read: (previous: T | undefined) => Promise<T>;
 }
 
 /**
- * Keeps the last good value from files that others can change, such as a mounted Secret. Once it
- * was read, files that are missing, invalid or hung never replace it, and never fail or stall a
- * caller.
+ * Caches the last good value from files that others can change, such as a mounted Secret. After the
+ * first successful read, callers keep getting that value while the files are missing, invalid or
+ * too slow to read.
  */
 export class LastGood<T> {
   readonly #deps: LastGoodDeps<T>;
@@ -33,37 +35,54 @@ export class LastGood<T> {
     this.#deps = deps;
   }
 
-  /** Why the files can't be used, while an earlier value takes their place. */
+  /**
+   * Returns a warning for the user while the last good value stands in for files that can't be
+   * read. Undefined if the files are fine, or if there never was a value.
+   */
   get warning(): string | undefined {
     const isHung = this.#reading !== undefined && this.#ageMs >= HUNG_MS;
-    const failure = isHung ? "reading them doesn't end" : this.#failure;
+    const failure = isHung ? "the read hangs" : this.#failure;
     if (failure === undefined || this.#value === undefined) return undefined;
-    return `${this.#deps.what} can't be read again: ${failure.replace(/\.$/, "")}. The last good version stays in use until this process ends. Correct the files before a restart.`;
+    return `${this.#deps.what} can't be read again: ${failure.replace(/\.$/, "")}. The last good version stays in use until this process exits. Correct the files before a restart.`;
   }
 
-  /** Returns the same object until the content changes. Throws only if there never was a value. */
+  /**
+   * Returns the value, after reading the files again if it is older than `maxAgeMs`. Falls back to
+   * the last good value if that read fails or takes more than 200 ms, so it throws only if there
+   * never was a value. The result is the same object until the content changes.
+   */
   async current(): Promise<T> {
     const isFresh = this.#reading === undefined && this.#ageMs < this.#deps.maxAgeMs;
     return isFresh && this.#value !== undefined ? this.#value : await this.#read(WAIT_MS.current);
   }
 
-  /** Like `current`, but reads the files now. */
+  /**
+   * Reads the files now and returns their value. Falls back to the last good value if the read
+   * fails or takes more than 2 s. Throws only if there never was a value.
+   */
   async reload(): Promise<T> {
     if (this.#reading !== undefined) await this.#read(WAIT_MS.reload).catch(() => undefined);
     return await this.#read(WAIT_MS.reload);
   }
 
+  /** Returns the time since the latest read began. */
   get #ageMs(): number {
     return this.#deps.clock.monotonicMs() - this.#startedMs;
   }
 
-  /** One read at a time, because one that hangs blocks a thread. */
+  /**
+   * Starts a read of the files, or joins the running one, and returns its result. Once that read
+   * has run for `waitMs`, returns the last good value instead, if there is one. Only one read runs
+   * at a time, because a read that hangs blocks a thread.
+   */
   async #read(waitMs: number): Promise<T> {
-    const reading = (this.#reading ??= this.#readFiles().finally(
-      () => (this.#reading = undefined),
-    ));
+    this.#reading ??= this.#readFiles().finally(() => {
+      this.#reading = undefined;
+    });
+    const reading = this.#reading;
     const known = this.#value;
     if (known === undefined) return await reading;
+
     const leftMs = waitMs - this.#ageMs;
     if (leftMs <= 0) return known;
     const late = Promise.withResolvers<T>();
@@ -71,6 +90,10 @@ export class LastGood<T> {
     return await Promise.race([reading, late.promise]).finally(() => timer.cancel());
   }
 
+  /**
+   * Reads the files, and stores and returns their value. After a failure it records the reason and
+   * returns the last good value, or throws if there is none.
+   */
   async #readFiles(): Promise<T> {
     this.#startedMs = this.#deps.clock.monotonicMs();
     const known = this.#value;

@@ -2,51 +2,55 @@
 export interface PeerEndpoint {
   /** `host:port`. */
   readonly address: string;
-  /** The sha256 of its certificate in hex, which is new for each run. */
+  /** The SHA-256 of the member's certificate in hex. The certificate is new at each start. */
   readonly fingerprint: string;
 }
 
 /** The most bytes in one message. */
 export const PEER_MESSAGE_BYTES_MAX = 2 * 1024 * 1024;
-/** The same, until the other end is trusted. */
+/** The most bytes in one message while the other end is not trusted yet. */
 export const STRANGER_MESSAGE_BYTES_MAX = 2048;
 
-/** Encrypted connections between members, or the simulator's. */
+/** Makes encrypted connections between members. The simulator has its own implementation. */
 export interface PeerNetwork {
-  /** This member's. */
+  /** Where other members can reach this one. */
   readonly endpoint: PeerEndpoint;
   /**
-   * Passes on new connections until `signal` aborts. At other times callers are refused. Any
-   * program may be at the other end.
+   * Passes incoming connections to `onConnection` until `signal` aborts. At other times they are
+   * refused. They are not authenticated yet, so any program may be at the other end.
    */
   accept(onConnection: (connection: PeerConnection) => void, signal: AbortSignal): void;
   /**
-   * Resolves only if the other end has the certificate of `to`. Rejects with `PeerUnreachable`
-   * (transient), or with the signal's reason. It has no time limit of its own.
+   * Connects to another member, and checks that it has the certificate of `to`. Rejects with
+   * `PeerUnreachable` (transient), or with the signal's reason. It has no time limit of its own.
    */
   connect(to: PeerEndpoint, signal: AbortSignal): Promise<PeerConnection>;
 }
 
-/** Messages arrive whole, in order and once, but may be late for any time. */
+/** A connection between members. Messages arrive whole, in order and once, but with any delay. */
 export interface PeerConnection {
   /** 32 hex digits that both ends know. No other connection has them, not even a replayed one. */
   readonly id: string;
-  /** Call it once, before the next `await`. Nothing is received after `close`. */
+  /**
+   * Sets the receiver of incoming messages. Call it once, before the next `await`. Nothing is
+   * received after `close`.
+   */
   receive(receiver: PeerReceiver): void;
-  /** Never throws. The caller doesn't change the bytes afterwards. */
+  /** Sends a message, and never throws. The caller must not change the bytes afterwards. */
   send(message: Uint8Array): void;
   /**
-   * For an accepted connection: a member is at the other end. Before, it may send one small
-   * message, and is closed after a while or to make room for other strangers.
+   * Marks an accepted connection as coming from a member. Until then the other end may send only
+   * one small message, and the connection is closed after a while or if too many are untrusted.
    */
   trust(): void;
-  /** Messages that were sent before still arrive, if the network works. */
+  /** Closes the connection. Messages that were sent before still arrive, if the network works. */
   close(): void;
 }
 
+/** Handles the events of a `PeerConnection`. */
 export interface PeerReceiver {
-  /** The receiver may keep the bytes. */
+  /** Handles one incoming message. The receiver may keep the bytes. */
   message(bytes: Uint8Array): void;
-  /** The other end or the network has ended the connection. */
+  /** Is called when the other end or the network has closed the connection. */
   closed(reason: string): void;
 }

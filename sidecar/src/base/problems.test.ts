@@ -13,7 +13,8 @@ const sources = (): string[] => problems.list().map(({ source }) => source);
 const record = (_fields: object, message: string): void => void lines.push(message);
 
 beforeEach(() => {
-  [clock, lines] = [new ManualClock(), []];
+  clock = new ManualClock();
+  lines = [];
   problems = new Problems({
     clock,
     logger: { ...silent, info: record, warn: record, error: record },
@@ -23,7 +24,7 @@ beforeEach(() => {
 test("no problem hides another, and the order is fixed", () => {
   problems.set("Retention", new Error("Denied."));
   problems.set("Shipping", full, "Can't ship");
-  problems.until().set("Shipping", full);
+  problems.childUntil().set("Shipping", full);
   problems.watch("Disk", () => full);
   expect(sources()).toEqual(["Disk", "Shipping", "Shipping", "Retention"]);
   expect(problems.list().slice(1, 4)).toMatchObject([
@@ -73,14 +74,15 @@ test("a watched problem ends with its cause", () => {
 
 test("a part that has ended leaves no problem behind, and can add none", () => {
   const term = new AbortController();
-  const ofTerm = problems.until(term.signal);
-  const ofShipper = ofTerm.until();
+  const ofTerm = problems.childUntil(term.signal);
+  const ofShipper = ofTerm.childUntil();
   ofShipper.set("Shipping", full);
   ofTerm.watch("Log", () => full);
   expect(sources()).toEqual(["Log", "Shipping"]);
   term.abort();
   const count = lines.length;
-  for (const late of [ofTerm, ofShipper, ofTerm.until(), problems.until(term.signal)])
+  for (const late of [ofTerm, ofShipper, ofTerm.childUntil(), problems.childUntil(term.signal)]) {
     late.set("Checkpoint", full);
+  }
   expect([sources(), lines.length]).toEqual([[], count]);
 });

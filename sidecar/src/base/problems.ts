@@ -3,12 +3,16 @@ import type { Clock } from "./clock.ts";
 import { codeOf, isKind, messageWithHint } from "./errors.ts";
 import type { Logger } from "./logger.ts";
 
-/** A message may differ at each retry, by a slot or a temporary name. */
+/**
+ * How many messages of one problem are logged before it is limited to one per `QUIET_MS`. A message
+ * may differ at each retry, by a slot or a temporary name.
+ */
 const CHANGES_LOGGED = 3;
 const QUIET_MS = 60_000;
 
 const ORDER: readonly string[] = Object.keys(problemSources);
 
+/** What `Problems` needs to date and log its changes. */
 export interface ProblemsDeps {
   readonly clock: Pick<Clock, "wallMs">;
   readonly logger: Logger;
@@ -16,9 +20,10 @@ export interface ProblemsDeps {
 
 /**
  * The registry of everything that is wrong with one member at the moment (docs/decisions/0054). The
- * status lists it all, and each change is logged once. A registry has one problem for each source,
- * so a part that shares its source or ends before the member takes a registry of its own with
- * `until`.
+ * status lists all problems, and their changes are logged.
+ *
+ * A registry holds at most one problem for each source. A component that shares its source with
+ * another, or that stops before the member does, creates a child registry with `childUntil`.
  */
 export class Problems {
   readonly #deps: ProblemsDeps;
@@ -33,16 +38,24 @@ export class Problems {
     this.#deps = deps;
   }
 
-  /** Replaces the source's problem. `what` comes before the error's message: "Can't do this". */
+  /**
+   * Records `error` as the current problem of `source`, and logs it if its message is new. After
+   * three lines with the same code, it logs at most one per minute. `what` precedes the error's
+   * message, such as "Can't do this". Does nothing once this registry has ended.
+   */
   set(source: ProblemSource, error: unknown, what?: string): void {
     const { clock, logger } = this.#deps;
     const before = this.#problems.get(source);
-    const message = `${what === undefined ? "" : `${what}: `}${messageWithHint(error)}`;
+    const prefix = what === undefined ? "" : `${what}: `;
+    const message = `${prefix}${messageWithHint(error)}`;
     if (this.#hasEnded || before?.message === message) return;
+
     const [severity] = problemSources[source];
-    const [code, wallMs] = [codeOf(error), clock.wallMs()];
+    const code = codeOf(error);
+    const wallMs = clock.wallMs();
     const since = before?.since ?? new Date(wallMs).toISOString();
     this.#problems.set(source, { source, severity, code, message, since });
+
     const last = before?.code === code ? this.#logged.get(source) : undefined;
     if (last && last.lines >= CHANGES_LOGGED && Math.abs(wallMs - last.wallMs) < QUIET_MS) return;
     this.#logged.set(source, { lines: (last?.lines ?? 0) + 1, wallMs });
@@ -50,6 +63,7 @@ export class Problems {
     logger[severity === "Error" && needsPerson ? "error" : "warn"]({ err: error, source }, message);
   }
 
+  /** Removes the problems of these sources, if they have any, and logs that each has ended. */
   clear(...sources: readonly ProblemSource[]): void {
     for (const source of sources) {
       const { code, since } = this.#problems.get(source) ?? {};
@@ -58,13 +72,19 @@ export class Problems {
     }
   }
 
-  /** For a problem that follows from other state. `find` returns an error or undefined. */
+  /**
+   * Registers a check for a problem that follows from other state. Each `update` or `list` calls
+   * `find`, which returns an error, or undefined if there is no problem.
+   */
   watch(source: ProblemSource, find: () => unknown): void {
     this.#watched.set(source, find);
   }
 
-  /** A registry whose problems are listed here until `signal` aborts, so that none stays behind. */
-  until(signal?: AbortSignal): Problems {
+  /**
+   * Creates a child registry, whose problems this one lists too. They are discarded when `signal`
+   * aborts or this registry ends, so that a stopped component leaves no problem behind.
+   */
+  childUntil(signal?: AbortSignal): Problems {
     const child = new Problems(this.#deps);
     const end = (): void => {
       this.#children.delete(child);
@@ -76,7 +96,7 @@ export class Problems {
     return child;
   }
 
-  /** Asks the functions of `watch` now, and logs what has changed. */
+  /** Runs the checks of `watch`, also in child registries, and sets or clears their problems. */
   update(): void {
     for (const [source, find] of this.#watched) {
       const error = find();
@@ -86,16 +106,23 @@ export class Problems {
     for (const child of this.#children) child.update();
   }
 
-  /** In the order of `problemSources`. */
+  /**
+   * Runs `update`, which may log, and returns all problems of this registry and its children in the
+   * order of `problemSources`.
+   */
   list(): readonly Problem[] {
     this.update();
     return this.#all().toSorted((a, b) => ORDER.indexOf(a.source) - ORDER.indexOf(b.source));
   }
 
+  /** Returns the recorded problems of this registry and of all registries below it. */
   #all(): Problem[] {
     return [...this.#problems.values(), ...[...this.#children].flatMap((child) => child.#all())];
   }
 
+  /**
+   * Silently discards all problems and checks, also of the children, and accepts no new problems.
+   */
   #end(): void {
     this.#hasEnded = true;
     this.#problems.clear();

@@ -8,14 +8,14 @@ export interface SelfSigned {
 
 /** ecdsa-with-SHA256 */
 const ALGORITHM = der(0x30, Buffer.from("06082a8648ce3d040302", "hex"));
-/** An empty name is valid. */
+/** The name of both issuer and subject. It is empty, which is valid. */
 const NAME = der(0x30);
 const VALIDITY = der(0x30, utcTime("000101000000Z"), utcTime("491231235959Z"));
 
 /**
- * Creates a certificate that no client trusts, for callers that check none, such as the kubelet.
- * Node.js can't create certificates, so this writes the few fields of X.509 version 1 (RFC 5280,
- * 4.1).
+ * Creates a new key and a self-signed certificate, for clients that need no CA: the kubelet doesn't
+ * verify certificates, and other members compare the fingerprint. Node.js can't create
+ * certificates, so this writes the few fields of X.509 version 1 (RFC 5280, 4.1).
  */
 export function selfSigned(): SelfSigned {
   const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
@@ -30,15 +30,22 @@ export function selfSigned(): SelfSigned {
   };
 }
 
+/** Encodes a time of the form YYMMDDhhmmssZ as an ASN.1 UTCTime. */
 function utcTime(text: string): Buffer {
   return der(0x17, Buffer.from(text));
 }
 
-/** An ASN.1 value of up to 65,535 bytes. */
+/**
+ * Encodes an ASN.1 value in DER: the tag, the length, and `parts` with up to 65,535 bytes in all.
+ */
 function der(tag: number, ...parts: readonly Uint8Array[]): Buffer {
   const content = Buffer.concat(parts);
-  const { length } = content;
-  const size =
-    length < 128 ? [length] : length < 256 ? [0x81, length] : [0x82, length >> 8, length];
-  return Buffer.concat([Buffer.from([tag, ...size]), content]);
+  return Buffer.concat([Buffer.from([tag, ...derLength(content.length)]), content]);
+}
+
+/** Encodes a length in DER. From 128 on, a first byte says how many bytes follow. */
+function derLength(length: number): number[] {
+  if (length < 128) return [length];
+  if (length < 256) return [0x81, length];
+  return [0x82, length >> 8, length];
 }

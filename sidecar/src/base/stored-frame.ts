@@ -1,4 +1,4 @@
-/** zstd's format (RFC 8878): no block is larger, and with this window none may be. */
+/** The largest block that zstd's format (RFC 8878) and our window size allow. */
 const BLOCK_BYTES = 128 * 1024;
 const MAGIC = 0xfd2fb528;
 /** No content size, no checksum, no dictionary; a window of 128 KiB. */
@@ -7,16 +7,19 @@ const HEADER_BYTES = 4 + FRAME_HEADER.length;
 const BLOCK_HEADER_BYTES = 3;
 
 /**
- * Writes all `parts` as one zstd frame of raw blocks to the start of `target`; returns its length.
- * Every zstd decompresses it. Throws a RangeError if it doesn't fit.
+ * Writes all `parts`, uncompressed, as one zstd frame to the start of `target`, and returns the
+ * frame's length. Every zstd decoder can read it, provided that `parts` have at least one byte.
+ * Throws a RangeError if it doesn't fit.
  */
 export function storeFrame(parts: readonly Uint8Array[], target: Uint8Array): number {
   const bytes = parts.reduce((sum, { length }) => sum + length, 0);
   const length = HEADER_BYTES + Math.ceil(bytes / BLOCK_BYTES) * BLOCK_HEADER_BYTES + bytes;
   if (length > target.length) throw new RangeError(`a frame of more than ${target.length} bytes`);
+
   const frame = Buffer.from(target.buffer, target.byteOffset, length);
   frame.writeUInt32LE(MAGIC, 0);
   frame.set(FRAME_HEADER, 4);
+
   let at = HEADER_BYTES;
   let left = bytes;
   /** Bytes that still fit into the current block. */
@@ -25,7 +28,8 @@ export function storeFrame(parts: readonly Uint8Array[], target: Uint8Array): nu
     for (let from = 0; from < part.length;) {
       if (room === 0) {
         room = Math.min(BLOCK_BYTES, left);
-        // Bit 0: the last block. Bits 1 and 2: its type, 0 for raw.
+        // In the block header, bit 0 marks the last block, bits 1 and 2 are the type (0 for raw),
+        // and the other bits are the size.
         frame.writeUIntLE(room * 8 + (room === left ? 1 : 0), at, BLOCK_HEADER_BYTES);
         at += BLOCK_HEADER_BYTES;
       }
@@ -40,11 +44,15 @@ export function storeFrame(parts: readonly Uint8Array[], target: Uint8Array): nu
   return length;
 }
 
-/** A view of the content, if `storeFrame` has written the frame as one block. */
+/**
+ * Returns a view of the content of a zstd frame that `storeFrame` wrote as a single uncompressed
+ * block. Undefined for any other frame.
+ */
 export function storedBlock(bytes: Uint8Array): Uint8Array | undefined {
   const start = HEADER_BYTES + BLOCK_HEADER_BYTES;
   const size = bytes.length - start;
   if (size <= 0 || size > BLOCK_BYTES) return undefined;
+
   const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   const isStored =
     frame.readUInt32LE(0) === MAGIC &&

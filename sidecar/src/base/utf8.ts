@@ -1,4 +1,4 @@
-/** One for all calls: a new decoder takes as long as decoding a log entry's header. */
+/** The shared decoder. Creating one takes as long as decoding the header of a log entry. */
 const UTF8 = new TextDecoder("utf-8", { fatal: true });
 
 /**

@@ -3,12 +3,13 @@ import { Mutex } from "./concurrency/mutex.ts";
 import { freeMemory } from "./system/free-memory.ts";
 
 /**
- * zlib's output chunk. Each one is a round trip to the thread pool, but the C library maps and
- * unmaps larger ones every time. An entry of 8 MB takes 14.8 ms of processor time with 256 KiB,
- * 16.4 ms with 1 MiB and 20.7 ms with a single chunk.
+ * The size of zlib's output chunks. Each chunk is a round trip to the thread pool, but the C
+ * library maps and unmaps larger ones every time. An entry of 8 MB takes 14.8 ms of CPU time with
+ * 256 KiB, 16.4 ms with 1 MiB and 20.7 ms with a single chunk.
  */
 const CHUNK_BYTES = 256 * 1024;
 
+/** The frame that is being written. `length` counts the bytes in `target` so far. */
 interface Job {
   readonly target: Uint8Array;
   readonly reject: (error: unknown) => void;
@@ -26,16 +27,22 @@ export class ZstdFrames {
     this.#options = options;
   }
 
-  /** Writes a frame to the start of `target`; returns its length. RangeError if it doesn't fit. */
+  /**
+   * Compresses `parts` into one frame at the start of `target`, and returns the frame's length.
+   * Calls run one at a time. Rejects with a RangeError if the frame doesn't fit.
+   */
   compress(parts: readonly Uint8Array[], target: Uint8Array): Promise<number> {
-    return this.#mutex.runExclusive(() => this.#frame(parts, target));
+    return this.#mutex.runExclusive(() => this.#writeFrame(parts, target));
   }
 
-  #frame(parts: readonly Uint8Array[], target: Uint8Array): Promise<number> {
+  /** Compresses one frame into `target`, and returns its length. The caller holds the mutex. */
+  #writeFrame(parts: readonly Uint8Array[], target: Uint8Array): Promise<number> {
     const { promise, resolve, reject } = Promise.withResolvers<number>();
     const job: Job = { target, reject, length: 0 };
     this.#job = job;
-    const stream = (this.#stream ??= this.#open());
+    this.#stream ??= this.#open();
+    const stream = this.#stream;
+
     for (const part of parts) stream.write(part);
     // The callback gets errors too; Node's types don't know that.
     stream.flush(constants.ZSTD_e_end, (error?: Error | null) => {
@@ -48,14 +55,19 @@ export class ZstdFrames {
     return promise;
   }
 
+  /** Creates a compression stream whose output and errors go to the current job. */
   #open(): ZstdCompress {
     const stream = createZstdCompress({ ...this.#options, chunkSize: CHUNK_BYTES });
-    stream.on("data", (chunk: Buffer) => this.#take(chunk));
+    stream.on("data", (chunk: Buffer) => this.#appendOutput(chunk));
     stream.on("error", (error) => this.#fail(error));
     return stream;
   }
 
-  #take(chunk: Buffer): void {
+  /**
+   * Appends compressed output to the target of the current job, or fails the job if it doesn't fit.
+   * Frees the chunk's buffer once the stream has filled it.
+   */
+  #appendOutput(chunk: Buffer): void {
     const job = this.#job;
     if (job === undefined) return;
     if (job.length + chunk.length > job.target.length) {
@@ -68,9 +80,10 @@ export class ZstdFrames {
     if (chunk.byteOffset + chunk.length === chunk.buffer.byteLength) freeMemory(chunk);
   }
 
-  /** Drops the stream: it may hold a part of the failed frame. */
+  /** Rejects the current job, and destroys the stream because it may hold a part of that frame. */
   #fail(error: unknown): void {
-    const [job, stream] = [this.#job, this.#stream];
+    const job = this.#job;
+    const stream = this.#stream;
     this.#job = undefined;
     this.#stream = undefined;
     stream?.destroy();

@@ -3,8 +3,8 @@ import { MetaMasterError } from "../base/errors.ts";
 import { freeMemory } from "../base/system/free-memory.ts";
 
 /**
- * Makes bytes in memory the source of an upload. `read` returns views, so the bytes must not change
- * during a put.
+ * Wraps bytes in memory as the source of an upload. They are not copied, so they must not change
+ * during the upload.
  */
 export function bytesSource(bytes: Uint8Array): ByteSource {
   return {
@@ -14,8 +14,8 @@ export function bytesSource(bytes: Uint8Array): ByteSource {
 }
 
 /**
- * Reads a range of an upload's source. Throws if the source returns a different number of bytes: a
- * file that shrank must not be uploaded.
+ * Reads a range of an upload's source. Throws `SourceChanged` if the source returns a different
+ * number of bytes, because a file that shrank must not be uploaded.
  */
 export async function readExactly(
   source: ByteSource,
@@ -34,16 +34,20 @@ export async function readExactly(
   return bytes;
 }
 
+/** One part of an upload, read into memory. */
 export interface Part {
   readonly bytes: Uint8Array;
   /** Frees the memory. Call it only if no request can still be reading the bytes. */
   readonly free: () => void;
 }
 
-/** Reads a part for an upload. Throws like `readExactly`. */
+/**
+ * Reads a range of an upload's source, and returns the bytes with a function that frees their
+ * memory. Throws `SourceChanged` if the source returns a different number of bytes.
+ */
 export async function readPart(source: ByteSource, offset: number, length: number): Promise<Part> {
   const buffer = new Uint8Array(length);
   const bytes = await readExactly(source, offset, length, buffer);
-  // A source in memory returns its own bytes, which must stay.
+  // Free `buffer` and not `bytes`, because a source in memory returns its own bytes.
   return { bytes, free: () => freeMemory(buffer) };
 }

@@ -15,12 +15,14 @@ import type { ProgressWatch } from "./progress-watch.ts";
 import { failureOf, storeError } from "./store-errors.ts";
 import { transferMs, type TransferConfig } from "./transfer.ts";
 
+/** The response to a GET request, before its body has been read. */
 export interface Download {
-  /** Bytes of the body, if the store reported them. */
+  /** The size of the body in bytes, if the store reported it. */
   readonly length: number | undefined;
   readonly body: Readable;
 }
 
+/** What `download` needs to enforce its time limits. */
 export interface DownloadDeps {
   readonly clock: Clock;
   readonly transfer: TransferConfig;
@@ -28,14 +30,19 @@ export interface DownloadDeps {
 }
 
 interface Progress {
+  /** The number of bytes that have arrived so far. */
   got: number;
   readonly onProgress: (bytes: number) => void;
 }
 
 /**
- * Reads the whole body that `open` returns, or undefined if there is no object. The response must
- * start within `callMs`, then transfer at least `minBytesPerSecond`, and not pause for long. A body
- * that is neither read to its end nor destroyed would keep its socket forever.
+ * Sends a request by calling `open`, and returns the whole body of the response, or undefined if
+ * there is no object. Throws `BucketTimeout` unless the response starts within `callMs`, and
+ * `ObjectTooLarge` if it exceeds `maxBytes`. Throws `BucketSlowBody` if the body stalls or misses
+ * the call's deadline, which by default follows from `minBytesPerSecond`.
+ *
+ * The body is always read to its end or destroyed, because otherwise it would keep its socket
+ * forever.
  */
 export async function download(
   { clock, transfer, watch }: DownloadDeps,
@@ -50,19 +57,22 @@ export async function download(
     { clock, signal, ms: headMs, timeoutError: () => bucketTimeout(context, headMs) },
     async (inner) => {
       const answer = await open(inner);
-      // Too late: the caller has its error.
+      // If the response comes too late, the caller already got an error and won't read it.
       if (inner.aborted) answer?.body.destroy();
       return answer;
     },
   );
   if (found === undefined) return undefined;
+
   const { body, length } = found;
   // An error after we destroy the body must not be unhandled.
   body.on("error", () => undefined);
   try {
-    if (length !== undefined && length > maxBytes)
+    if (length !== undefined && length > maxBytes) {
       throw objectTooLarge(context.url, context.key, length, maxBytes);
+    }
     call.onBody?.(length ?? maxBytes);
+
     const bodyMs = transferMs(transfer, length ?? maxBytes);
     const leftMs =
       deadlineMs === undefined ? bodyMs : Math.max(1, deadlineMs - (clock.monotonicMs() - startMs));
@@ -79,8 +89,8 @@ export async function download(
         };
         progress = { got: 0, onProgress };
         return length === undefined
-          ? collectUnknown(body, context, maxBytes, progress)
-          : collect(body, context, length, progress);
+          ? readUnknownLength(body, context, maxBytes, progress)
+          : readKnownLength(body, context, length, progress);
       }),
     );
   } finally {
@@ -88,7 +98,11 @@ export async function download(
   }
 }
 
-async function collect(
+/**
+ * Reads a body of known length into one array, and updates `progress`. Throws `BucketUnavailable`
+ * if the body has another length.
+ */
+async function readKnownLength(
   body: Readable,
   context: ErrorContext,
   length: number,
@@ -96,8 +110,9 @@ async function collect(
 ): Promise<Uint8Array> {
   const bytes = new Uint8Array(length);
   await eachChunk(body, context, (chunk) => {
-    if (progress.got + chunk.length > length)
+    if (progress.got + chunk.length > length) {
       throw brokenBody(context, `more than the announced ${length} bytes`);
+    }
     bytes.set(chunk, progress.got);
     progress.got += chunk.length;
     progress.onProgress(chunk.length);
@@ -107,7 +122,11 @@ async function collect(
   return bytes;
 }
 
-async function collectUnknown(
+/**
+ * Reads a body of unknown length into one array, and updates `progress`. Throws `ObjectTooLarge` as
+ * soon as it exceeds `maxBytes`.
+ */
+async function readUnknownLength(
   body: Readable,
   context: ErrorContext & { readonly key: string },
   maxBytes: number,
@@ -117,14 +136,19 @@ async function collectUnknown(
   await eachChunk(body, context, (chunk) => {
     progress.got += chunk.length;
     progress.onProgress(chunk.length);
-    if (progress.got > maxBytes)
+    if (progress.got > maxBytes) {
       throw objectTooLarge(context.url, context.key, progress.got, maxBytes);
+    }
     chunks.push(chunk);
   });
   return new Uint8Array(Buffer.concat(chunks));
 }
 
-/** Uses events, because an iterator's promises for every 64 KiB cost as much as the copying. */
+/**
+ * Calls `take` with each chunk of the body, and resolves at its end. Rejects if the stream fails,
+ * or if `take` throws, which also destroys the body. It uses events, because an iterator's promises
+ * for every 64 KiB cost as much as the copying.
+ */
 function eachChunk(
   body: Readable,
   context: ErrorContext,
@@ -140,7 +164,7 @@ function eachChunk(
       body.destroy();
     }
   });
-  // Also called if the body has already ended.
+  // `finished` also calls back if the body has already ended.
   finished(body, { writable: false }, (error) => {
     if (error === undefined || error === null) resolve();
     else reject(storeError({ ...failureOf(error), status: undefined }, context));
@@ -148,6 +172,7 @@ function eachChunk(
   return promise;
 }
 
+/** Builds the `BucketUnavailable` error for a body that doesn't have the announced length. */
 function brokenBody(context: ErrorContext, got: string): Error {
   return bucketError("BucketUnavailable", context, `the connection ended after ${got}.`, {
     hint: "MetaMaster retries. If this persists, check for a proxy or firewall that closes connections to the store.",

@@ -105,8 +105,9 @@ describe("hedged", () => {
     for (const key of ["a", "b"]) await store.time(store.bucket.putIfAbsent(key, entry, {}));
     expect(store.repeats).toEqual([]);
     store.tookMs = 100;
-    for (let slot = 0; slot < 50; slot++)
+    for (let slot = 0; slot < 50; slot++) {
       await store.time(store.bucket.putIfAbsent(`log/${slot}`, entry, {}));
+    }
     store.hangs = (request) => request === 53;
     expect(await store.time(store.bucket.putIfAbsent("c", entry, {}))).toBeLessThanOrEqual(1200);
     expect(store.repeats).toEqual(["putIfAbsent c"]);

@@ -1,7 +1,9 @@
 import { MetaMasterError } from "../base/errors.ts";
 
 const PROXY_NAMES = ["HTTP_PROXY", "http_proxy", "HTTPS_PROXY", "https_proxy"];
-/** This machine, and the metadata services that give it credentials. No proxy can reach them. */
+/**
+ * The hosts that no proxy can reach: this machine, and the metadata services with its credentials.
+ */
 const DIRECT = [
   "localhost",
   "127.0.0.1",
@@ -12,24 +14,27 @@ const DIRECT = [
   "metadata.google.internal",
   "metadata.google.internal.",
 ];
-/** Node can't abort a request that waits for a tunnel, so the tunnel needs its own time limit. */
+/** The time limit for a tunnel through the proxy. Node can't abort a request that waits for one. */
 const TUNNEL_MS = 30_000;
 
-/** Options of Node's agents. */
+/** The options that make Node's HTTP agents use a proxy. */
 export interface ProxyOptions {
   readonly proxyEnv?: NodeJS.ProcessEnv;
   readonly timeout?: number;
 }
 
 /**
- * Makes connections to a store obey `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. Extends `NO_PROXY`
- * in `environment`, because the libraries of Google and Azure read it themselves when they get a
- * token.
+ * Returns the agent options that make connections to a store obey `HTTP_PROXY`, `HTTPS_PROXY` and
+ * `NO_PROXY`. They are empty if no proxy is set. Throws `ConfigInvalid` if a proxy can't be used.
+ *
+ * With a proxy, it also adds localhost and the metadata services to `NO_PROXY` in `environment`
+ * itself, because the libraries of Google and Azure read that variable when they get a token.
  */
 export function useProxy(environment: NodeJS.ProcessEnv): ProxyOptions {
   const names = PROXY_NAMES.filter((name) => (environment[name] ?? "") !== "");
   if (names.length === 0) return {};
   for (const name of names) checkProxy(name, environment[name] ?? "");
+
   const given = `${environment["NO_PROXY"] ?? ""},${environment["no_proxy"] ?? ""}`;
   const hosts = given.split(/[,\s]+/).filter((host) => host !== "");
   const direct = hosts.includes("*") ? "*" : [...new Set([...hosts, ...DIRECT])].join(",");
@@ -37,14 +42,20 @@ export function useProxy(environment: NodeJS.ProcessEnv): ProxyOptions {
   return { proxyEnv: environment, timeout: TUNNEL_MS };
 }
 
-/** Node would ignore the proxy without a word. Errors don't quote the URL, which has a password. */
+/**
+ * Throws `ConfigInvalid` if `url` is not an HTTP(S) URL, or if this version of Node has no proxy
+ * support. Node would silently ignore the proxy. The error doesn't quote the URL, which may contain
+ * a password.
+ */
 function checkProxy(name: string, url: string): void {
-  if (!/^https?:\/\/\S+$/.test(url) || !URL.canParse(url))
+  if (!/^https?:\/\/\S+$/.test(url) || !URL.canParse(url)) {
     throw new MetaMasterError("ConfigInvalid", `${name} is not the URL of an HTTP proxy.`, {
       hint: "Use http://host:port or http://user:password@host:port.",
     });
-  if (!process.allowedNodeEnvironmentFlags.has("--use-env-proxy"))
+  }
+  if (!process.allowedNodeEnvironmentFlags.has("--use-env-proxy")) {
     throw new MetaMasterError("ConfigInvalid", `Node.js ${process.version} can't use ${name}.`, {
       hint: "Use Node.js 24.5 or later, or remove the variable.",
     });
+  }
 }

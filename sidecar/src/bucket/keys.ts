@@ -1,21 +1,26 @@
 import { MetaMasterError } from "../base/errors.ts";
 
-/** The limit of S3 and GCS, including the prefix. */
+/** The longest key that S3 and GCS allow, including the prefix. */
 const maxKeyLength = 1024;
-/** Linux file names have at most 255 bytes, and some stores append to them (fake-gcs-server: 20). */
+/**
+ * The longest text between two slashes of a key. Linux file names have at most 255 bytes, and some
+ * stores append to them (fake-gcs-server appends 20).
+ */
 const maxSegmentLength = 220;
 
 /**
- * The first character excludes `.`, `..`, `.nfs1234` and `-option`. `~` is reserved for the
- * drivers' own files. `%`, `\`, `:` and others have a meaning in URLs, shells or other systems.
+ * The characters of a key's segment. The rule for the first one excludes `.`, `..`, `.nfs1234` and
+ * `-option`. `~` is reserved for a bucket implementation's own files. `%`, `\`, `:` and others are
+ * excluded because they have a meaning in URLs, shells or other systems.
  */
 const segmentPattern = /^[A-Za-z0-9_][A-Za-z0-9!_.*'()=+,@-]*$/;
 
-/** Whether the text is allowed between two slashes of an object's key. */
+/** Returns whether the text is allowed between two slashes of an object's key. */
 export function isKeySegment(segment: string): boolean {
   return segment.length <= maxSegmentLength && segmentPattern.test(segment);
 }
 
+/** Builds a `BucketKeyInvalid` error, with a hint that lists the allowed characters. */
 function badKey(what: string, key: string, why: string): MetaMasterError {
   return new MetaMasterError(
     "BucketKeyInvalid",
@@ -37,8 +42,9 @@ export function checkKey(key: string): void {
     );
   }
   for (const segment of key.split("/")) {
-    if (!isKeySegment(segment))
+    if (!isKeySegment(segment)) {
       throw badKey("key", key, `the segment ${JSON.stringify(segment)} is not allowed`);
+    }
   }
 }
 
@@ -52,8 +58,8 @@ export function checkKeyPrefix(prefix: string): void {
 }
 
 /**
- * Brings a bucket's prefix into the form to which keys are appended. Returns "", or the folder with
- * one slash at its end. Accepts `/a/b` and `a/b/`.
+ * Returns a bucket's prefix in the form to which keys are appended: "" or a folder with one slash
+ * at its end. Both `/a/b` and `a/b/` become `a/b/`. Throws `BucketKeyInvalid`.
  */
 export function normalizePrefix(prefix: string): string {
   const trimmed = prefix.replace(/^\/+/, "").replace(/\/+$/, "");

@@ -1,10 +1,11 @@
 import type { Bucket, ListedObject } from "./bucket.ts";
 
 /**
- * Lists all objects with a prefix, in byte order. Requests a page only when the caller needs it.
- * The caller may delete objects between two pages.
+ * Yields the objects with a prefix page by page, in byte order, starting after the key `from` if it
+ * is given. A page is requested only when the caller needs it, and the caller may delete objects
+ * between two pages.
  */
-export async function* pagesOf(
+export async function* listPages(
   bucket: Bucket,
   prefix: string,
   signal: AbortSignal,

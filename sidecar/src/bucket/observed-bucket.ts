@@ -4,6 +4,7 @@ import type { Bucket } from "./bucket.ts";
 import type { Operation } from "./bucket-errors.ts";
 import { WrappedBucket } from "./wrapped-bucket.ts";
 
+/** The report about one finished call of a bucket. */
 export interface ObservedCall {
   readonly operation: Operation;
   /**
@@ -12,20 +13,23 @@ export interface ObservedCall {
    */
   readonly outcome: string;
   readonly durationMs: number;
-  /** Bytes of the body; 0 if the call failed. */
+  /** The size of the object that was written, or 0 if the call wrote none. */
   readonly bytesSent: number;
   readonly bytesReceived: number;
 }
 
+/** Receives the reports of an `observed` bucket. */
 export interface BucketObserver {
+  /** Called when a call has succeeded or failed. */
   onCall(call: ObservedCall): void;
-  /** A piece of a body has arrived. */
+  /** Called whenever some bytes of a download arrive. */
   readonly onReceived?: () => void;
 }
 
 /**
- * A bucket that reports every call. Below `retrying` it reports single attempts; above it, the time
- * that the caller waits.
+ * Wraps a bucket so that the outcome, duration and bytes of every call are reported to `observer`.
+ * Inside `retrying` it reports single attempts. Around `retrying` it reports the whole time that
+ * the caller waits.
  */
 export function observed(bucket: Bucket, deps: { clock: Clock; observer: BucketObserver }): Bucket {
   const { clock, observer } = deps;
@@ -44,6 +48,7 @@ export function observed(bucket: Bucket, deps: { clock: Clock; observer: BucketO
       call.onReceived?.(bytes);
       observer.onReceived?.();
     };
+
     try {
       const answer = await work({ ...call, onReceived });
       const sent = operation === "put" || answer === "created" ? info.bytes : 0;
@@ -56,6 +61,7 @@ export function observed(bucket: Bucket, deps: { clock: Clock; observer: BucketO
   });
 }
 
+/** Returns the outcome to report for a call that did not throw: `exists`, `absent` or `ok`. */
 function outcomeOf(operation: Operation, answer: unknown): string {
   if (answer === "exists") return "exists";
   return (operation === "get" || operation === "head") && answer === undefined ? "absent" : "ok";

@@ -19,8 +19,9 @@ const components = {
 
 async function problem(config: BucketConfig): Promise<MetaMasterError> {
   const error: unknown = await openBucket(config, components).catch((thrown: unknown) => thrown);
-  if (!(error instanceof MetaMasterError))
+  if (!(error instanceof MetaMasterError)) {
     throw new Error(`not a MetaMasterError: ${String(error)}`);
+  }
   return error;
 }
 
@@ -130,8 +131,9 @@ describe("file buckets of several processes", () => {
     for (const [i, { stdout, killed }] of (await Promise.all(runs)).entries()) {
       const lines = stdout.split("\n").filter((line) => line !== "");
       expect([i, killed, lines.at(-1) === "done"]).toEqual([i, i < 2, i >= 2]);
-      for (const key of lines)
+      for (const key of lines) {
         if (key !== "done") won.set(key, [...(won.get(key) ?? []), String(i)]);
+      }
     }
     const bucket = await openBucket({ url: pathToFileURL(root).href }, components);
     const { objects } = await bucket.list("log/", {});

@@ -28,8 +28,8 @@ import type { RetryDeps } from "./retrying-bucket.ts";
 import { PART_BYTES, transferDefaults } from "./transfer.ts";
 
 /**
- * Never contains credentials: they come from the SDK's default chain, or from the files in
- * `credentialsDirectory`.
+ * Where a bucket is and how to connect to it. It never contains credentials, which come from the
+ * SDK's default chain or from the files in `credentialsDirectory`.
  */
 export interface BucketConfig {
   /**
@@ -37,7 +37,7 @@ export interface BucketConfig {
    * `file:///absolute/folder`.
    */
   readonly url: string;
-  /** Appended to the URL's prefix. */
+  /** A folder that is appended to the URL's prefix. */
   readonly prefix?: string | undefined;
   readonly region?: string | undefined;
   /** `http(s)://host:port` of a store outside the cloud. */
@@ -56,57 +56,69 @@ export interface BucketConfig {
   readonly encryptionKeysDirectory?: string | undefined;
   /** GCS: send credentials to a custom endpoint. Default false, because emulators need none. */
   readonly authenticateCustomEndpoint?: boolean | undefined;
-  /** Default 64. */
+  /** The limit on connections to the store. The default is 64. */
   readonly maxSockets?: number | undefined;
 }
 
+/** What `openBucket` needs, and the callbacks through which the bucket reports trouble. */
 export interface OpenDeps {
   readonly clock: Clock;
   readonly random: Random;
   /** Called when a part of a large put is retried. `retrying` retries whole calls. */
   readonly onRetry: RetryDeps["onRetry"];
-  /** An object is not encrypted, or was changed. */
+  /** Called with the key of an object that should be encrypted but is not, or that was altered. */
   readonly onRejected: EncryptedBucketDeps["onRejected"];
-  /** Called with each source that can become unusable later: credentials, CA, keys. */
+  /**
+   * Called with the source of the credentials, of the CA and of the encryption keys. Each can
+   * become unusable later, and then has a `warning`.
+   */
   readonly onFiles?: (files: { readonly warning: string | undefined }) => void;
 }
 
 const temporaryMaxAgeMs = 3_600_000;
 const MAX_SOCKETS = 64;
-/** `parallelParts` are in memory. */
+/** How large objects are uploaded. Up to `parallelParts` parts are in memory at once. */
 const parts = { partBytes: PART_BYTES, parallelParts: 4 };
 
-/** Opens a bucket that makes one attempt per call. Sends nothing to the store yet. */
+/**
+ * Opens the bucket at `config.url`, with encryption if keys are configured. The bucket doesn't
+ * retry transient errors of whole calls, for which there is `retrying`. Nothing is sent to the
+ * store yet.
+ */
 export async function openBucket(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
   const { encryptionKeysDirectory: directory } = config;
-  if (directory === undefined) return await openPlain(config, deps);
+  if (directory === undefined) return await openUnencrypted(config, deps);
   const keys = await EncryptionKeys.open(directory, deps.clock);
   deps.onFiles?.(keys);
-  return new EncryptedBucket(await openPlain(config, deps), { ...deps, keys });
+  return new EncryptedBucket(await openUnencrypted(config, deps), { ...deps, keys });
 }
 
-async function openPlain(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
+/** Opens the bucket without encryption, with the implementation for the scheme of its URL. */
+async function openUnencrypted(config: BucketConfig, deps: OpenDeps): Promise<Bucket> {
   const url = parseBucketUrl(config.url);
   if (url.protocol === "file:") return openFile(config, url, deps);
   if (url.protocol === "az:") return openAzure(config, url, deps);
   return url.protocol === "s3:" ? openS3(config, url, deps) : openGcs(config, url, deps);
 }
 
+/** Opens the existing folder of a `file://` URL as a bucket. */
 async function openFile(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
   const root = fileURLToPath(url).replace(/(?<=.)\/+$/, "");
   const prefix = normalizePrefix(config.prefix ?? "");
   return FileBucket.open({ root, prefix, temporaryMaxAgeMs, ...transferDefaults }, deps);
 }
 
+/** Loads the AWS SDK, and opens the bucket of an `s3://` URL. Sends no request yet. */
 async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
-  const { bucket, prefix } = storePlace(config, url);
+  const { bucket, prefix } = bucketAndPrefixOf(config, url);
   const endpoint = checkedEndpoint(config);
   const [{ openS3Sdk }, { multipartStore }] = await Promise.all([
     import("./s3/s3-sdk.ts"),
     import("./cloud/multipart-store.ts"),
   ]);
-  const credentials = credentialsOf(config, S3_CREDENTIAL_FILES, s3CredentialsOf, deps);
-  const ca = await caOf(config, deps);
+
+  const credentials = openCredentials(config, S3_CREDENTIAL_FILES, s3CredentialsOf, deps);
+  const ca = await openCaFile(config, deps);
   const api = await openS3Sdk({
     bucket,
     region:
@@ -119,36 +131,45 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
     connectMs: 10_000,
     credentials: credentials instanceof FileCredentials ? () => credentials.get() : credentials,
   });
+
   const place = { url: `s3://${bucket}/${prefix}`, prefix };
-  return guarded(await cloudBucket(place, deps, multipartStore(api)), ca, credentials);
+  return withCredentialAndCaReload(
+    await cloudBucket(place, deps, multipartStore(api)),
+    ca,
+    credentials,
+  );
 }
 
+/** Loads Google's libraries, and opens the bucket of a `gs://` URL. Sends no request yet. */
 async function openGcs(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
-  const { bucket, prefix } = storePlace(config, url);
+  const { bucket, prefix } = bucketAndPrefixOf(config, url);
   const endpoint = checkedEndpoint(config);
   const [{ openGcsAuth }, { GcsApi }, { gcsStore }] = await Promise.all([
     import("./gcs/gcs-auth.ts"),
     import("./gcs/gcs-api.ts"),
     import("./gcs/gcs-store.ts"),
   ]);
-  const credentials = credentialsOf(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);
+
+  const credentials = openCredentials(config, GCS_CREDENTIAL_FILES, gcsCredentialsOf, deps);
   const { authenticateCustomEndpoint = false } = config;
   const { clock } = deps;
-  // The files have only a key, for which Google issues tokens.
+  // The files hold only a key. Google issues tokens for that key, which must be renewed, too.
   const files = credentials instanceof FileCredentials ? credentials : undefined;
   const tokens =
     credentials instanceof FileCredentials ? new RenewingCredentials(clock) : credentials;
   if (tokens !== credentials) deps.onFiles?.(tokens);
   const auth = await openGcsAuth({ endpoint, authenticateCustomEndpoint, files, tokens, clock });
-  const ca = await caOf(config, deps);
-  const transport = await transportOf(config, ca);
+
+  const ca = await openCaFile(config, deps);
+  const transport = await createTransport(config, ca);
   const place = { url: `gs://${bucket}/${prefix}`, prefix };
   const store = gcsStore(new GcsApi(bucket, auth, transport));
-  return guarded(await cloudBucket(place, deps, store), ca, credentials);
+  return withCredentialAndCaReload(await cloudBucket(place, deps, store), ca, credentials);
 }
 
+/** Loads Azure's SDK, and opens the container of an `az://` URL. Sends no request yet. */
 async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promise<Bucket> {
-  const { bucket: host, prefix: path } = storePlace(config, url);
+  const { bucket: host, prefix: path } = bucketAndPrefixOf(config, url);
   const [account = ""] = host.split(".");
   const [container = ""] = path.split("/");
   const endpoint = checkedEndpoint(config);
@@ -159,9 +180,10 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
     import("./azure/azure-api.ts"),
     import("./cloud/multipart-store.ts"),
   ]);
-  const credentials = credentialsOf(config, AZURE_CREDENTIAL_FILES, azureSecretOf, deps);
-  const ca = await caOf(config, deps);
-  const transport = await transportOf(config, ca);
+
+  const credentials = openCredentials(config, AZURE_CREDENTIAL_FILES, azureSecretOf, deps);
+  const ca = await openCaFile(config, deps);
+  const transport = await createTransport(config, ca);
   const api = new AzureApi(
     { account, containerUrl: `${accountUrl}/${container}` },
     {
@@ -169,11 +191,17 @@ async function openAzure(config: BucketConfig, url: URL, deps: OpenDeps): Promis
       transport,
     },
   );
+
   const prefix = path.slice(container.length + 1);
   const place = { url: `az://${host}/${path}`, prefix };
-  return guarded(await cloudBucket(place, deps, multipartStore(api)), ca, credentials);
+  return withCredentialAndCaReload(
+    await cloudBucket(place, deps, multipartStore(api)),
+    ca,
+    credentials,
+  );
 }
 
+/** Creates a `CloudBucket` for the store, with the default deadlines and part sizes. */
 async function cloudBucket(
   place: { readonly url: string; readonly prefix: string },
   deps: OpenDeps,
@@ -183,7 +211,14 @@ async function cloudBucket(
   return new CloudBucket({ ...place, ...transferDefaults, ...parts }, deps, store);
 }
 
-async function transportOf(config: BucketConfig, ca: CaFile | undefined): Promise<HttpTransport> {
+/**
+ * Creates the HTTP client for a store. It obeys the proxy variables and follows changes of `ca`.
+ * With a proxy, this also extends `NO_PROXY` in `process.env` (see `useProxy`).
+ */
+async function createTransport(
+  config: BucketConfig,
+  ca: CaFile | undefined,
+): Promise<HttpTransport> {
   const http = await import("../base/http-transport.ts");
   const maxSockets = config.maxSockets ?? MAX_SOCKETS;
   const transport = new http.HttpTransport({
@@ -195,7 +230,11 @@ async function transportOf(config: BucketConfig, ca: CaFile | undefined): Promis
   return transport;
 }
 
-function credentialsOf<T>(
+/**
+ * Creates the source of a bucket's credentials, and reports it to `onFiles`. With a
+ * `credentialsDirectory` it reads the files `names` there. Otherwise it caches what the SDK finds.
+ */
+function openCredentials<T>(
   { credentialsDirectory: path }: BucketConfig,
   names: readonly string[],
   parse: (directory: CredentialsDirectory, files: CredentialFiles) => T,
@@ -209,7 +248,10 @@ function credentialsOf<T>(
   return credentials;
 }
 
-function storePlace(config: BucketConfig, url: URL): { bucket: string; prefix: string } {
+/**
+ * Returns the bucket name (the URL's host) and the prefix (the URL's path plus `config.prefix`).
+ */
+function bucketAndPrefixOf(config: BucketConfig, url: URL): { bucket: string; prefix: string } {
   const path = decodeURIComponent(url.pathname);
   return {
     bucket: url.hostname,
@@ -217,6 +259,10 @@ function storePlace(config: BucketConfig, url: URL): { bucket: string; prefix: s
   };
 }
 
+/**
+ * Returns the custom endpoint without trailing slashes, or undefined if there is none. Throws
+ * `BucketUrlInvalid` unless it is an HTTP(S) URL without credentials and query.
+ */
 function checkedEndpoint({ endpoint }: BucketConfig): string | undefined {
   if (endpoint === undefined) return undefined;
   const url = URL.canParse(endpoint) ? new URL(endpoint) : undefined;
@@ -239,13 +285,22 @@ function checkedEndpoint({ endpoint }: BucketConfig): string | undefined {
   return endpoint.replace(/\/+$/, "");
 }
 
-async function caOf({ caFile }: BucketConfig, deps: OpenDeps): Promise<CaFile | undefined> {
+/** Opens the configured CA file and reports it to `onFiles`. Returns undefined if there is none. */
+async function openCaFile({ caFile }: BucketConfig, deps: OpenDeps): Promise<CaFile | undefined> {
   if (caFile === undefined) return undefined;
   const ca = await CaFile.open(caFile, deps.clock);
   deps.onFiles?.(ca);
   return ca;
 }
 
-function guarded(bucket: Bucket, ca: CaFile | undefined, credentials: Reloadable<unknown>): Bucket {
+/**
+ * Wraps a bucket so that a call that fails because of the credentials or the CA reloads them, and
+ * is repeated if there are others to try.
+ */
+function withCredentialAndCaReload(
+  bucket: Bucket,
+  ca: CaFile | undefined,
+  credentials: Reloadable<unknown>,
+): Bucket {
   return withReload(credentials, ca === undefined ? bucket : withReload(ca, bucket));
 }

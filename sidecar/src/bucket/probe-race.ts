@@ -1,21 +1,30 @@
+/**
+ * The part of the bucket probe that tests whether `putIfAbsent` is atomic. In a race, several
+ * requests (the racers) create the same key at once, each with different bytes. Exactly one must
+ * win, and the object must keep the winner's bytes.
+ */
 import { isKind } from "../base/errors.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket, CallOptions } from "./bucket.ts";
 
+/** How many races to run (`rounds`), and how many concurrent requests each has (`racers`). */
 export interface RaceConfig {
   readonly rounds: number;
   readonly racers: number;
-  /** The rounds use these sizes in turn: some races need large bodies, others small ones. */
+  /**
+   * The object sizes that the races use in turn. Some faults show only with large or small bodies.
+   */
   readonly bodyBytes: readonly number[];
 }
 
+/** Gives the races their random bodies, their call options and an unused key each. */
 export interface RaceDeps {
   readonly random: Random;
   readonly call: CallOptions;
   readonly keyOf: (round: number) => string;
 }
 
-/** `unknown`: the response was lost, so the racer may have won. */
+/** The result of one racer. With `unknown` the response was lost, so the racer may have won. */
 type Outcome = "created" | "exists" | "unknown";
 
 interface Racer {
@@ -32,10 +41,13 @@ interface Race {
 }
 
 /**
- * Returns undefined, or the first evidence that creates are not atomic. Throws the store's error if
- * a race got no response at all.
+ * Tests that `putIfAbsent` is atomic, by creating each of several keys with many concurrent
+ * requests. Returns a description of the first violation, or undefined if there is none. Throws the
+ * store's error if a race got no response at all. The caller deletes the objects.
+ *
+ * `bucket` sends the creates and must not retry. `retrying` is used to read the objects back.
  */
-export async function raceRounds(
+export async function runRaces(
   bucket: Bucket,
   retrying: Bucket,
   config: RaceConfig,
@@ -47,15 +59,22 @@ export async function raceRounds(
     if (typeof raced === "string") return raced;
     races.push(raced);
   }
-  // Finds a loser's write that took effect late.
+
+  // Read all objects again, to find a loser's write that took effect late.
   for (const { round, key, held } of races) {
     const now = await readBody(retrying, key, deps.call);
-    if (now?.equals(held) !== true)
+    if (now?.equals(held) !== true) {
       return `race ${round + 1}: the object changed after the race was over`;
+    }
   }
   return undefined;
 }
 
+/**
+ * Creates one key with many concurrent requests, and reads the object back. Returns its key and
+ * content if the store behaved correctly, and otherwise a description of the violation. Throws the
+ * store's error if no request got a response.
+ */
 async function race(
   round: number,
   bucket: Bucket,
@@ -67,25 +86,33 @@ async function race(
   const size = config.bodyBytes[round % config.bodyBytes.length] ?? 64;
   const bodies = Array.from({ length: config.racers }, () => Buffer.from(random.bytes(size)));
   const racers = await Promise.all(bodies.map((body) => runRacer(bucket, key, body, call)));
+
   const count = (outcome: Outcome): number =>
     racers.filter((racer) => racer.outcome === outcome).length;
   const winners = racers.filter(({ outcome }) => outcome === "created");
   const name = `race ${round + 1} of ${config.rounds}`;
-  if (winners.length > 1)
+  if (winners.length > 1) {
     return `${name}: ${winners.length} of ${config.racers} concurrent creates of one key succeeded`;
+  }
   if (count("unknown") === config.racers) throw racers[0]?.error;
+
   const held = await readBody(retrying, key, call);
-  if (held === undefined)
+  if (held === undefined) {
     return `${name}: the object was missing after ${count("created")} successful and ${count("exists")} rejected creates`;
+  }
   const candidates =
     winners.length === 1 ? winners : racers.filter(({ outcome }) => outcome === "unknown");
   if (!candidates.some(({ body }) => body.equals(held))) {
     const loser = racers.some(({ body, outcome }) => outcome === "exists" && body.equals(held));
-    return `${name}: the object contained ${loser ? "the bytes of a rejected create" : "bytes that no successful create wrote"}`;
+    const content = loser
+      ? "the bytes of a rejected create"
+      : "bytes that no successful create wrote";
+    return `${name}: the object contained ${content}`;
   }
   return { round, key, held };
 }
 
+/** Calls `putIfAbsent` once and returns its outcome, which is `unknown` after a transient error. */
 async function runRacer(
   bucket: Bucket,
   key: string,
@@ -100,6 +127,7 @@ async function runRacer(
   }
 }
 
+/** Reads an object of at most 1 MiB. Returns undefined if it doesn't exist. */
 async function readBody(
   retrying: Bucket,
   key: string,

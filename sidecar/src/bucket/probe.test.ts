@@ -43,8 +43,9 @@ async function failedSteps(bucket: Bucket): Promise<string[]> {
     (thrown: unknown) => thrown,
   );
   if (!(error instanceof BucketUnsafe)) return [];
-  for (const { name, ok, saw } of error.report.steps)
+  for (const { name, ok, saw } of error.report.steps) {
     if (!ok) expect(error.message).toContain(`${name}: ${saw}`);
+  }
   return error.report.steps.filter(({ ok }) => !ok).map(({ name }) => name);
 }
 
@@ -62,7 +63,9 @@ describe("the bucket probe", () => {
   });
 
   test("runs its steps in parallel", async () => {
-    let [under, most, waits] = [0, 0, 0];
+    let under = 0;
+    let most = 0;
+    let waits = 0;
     class Far extends Flawed {
       readonly #away = async <T>(work: () => Promise<T>): Promise<T> => {
         if (under++ === 0) waits += 1;
@@ -173,8 +176,9 @@ describe("the bucket probe", () => {
     class Late extends Flawed {
       override async get(key: string, call: GetOptions): Promise<Uint8Array | undefined> {
         const got = await super.get(key, call);
-        if (key.endsWith("/race/7"))
+        if (key.endsWith("/race/7")) {
           this.poke(key.replace("/race/7", "/race/0"), new Uint8Array(3));
+        }
         return got;
       }
     }

@@ -3,17 +3,19 @@ import { MetaMasterError, hasCode, isKind, messageOf } from "../base/errors.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "./bucket.ts";
 import { bytesSource } from "./byte-source.ts";
-import { raceRounds, type RaceConfig } from "./probe-race.ts";
+import { runRaces, type RaceConfig } from "./probe-race.ts";
 import { retrying, type RetryDeps } from "./retrying-bucket.ts";
 
+/** How thoroughly and how patiently `probeBucket` tests a store. */
 export interface ProbeConfig extends RaceConfig {
-  /** The deadline of every step, milliseconds. */
+  /** The deadline of each bucket call within a step, in milliseconds. */
   readonly stepMs: number;
 }
 
 /**
- * An unsafe store does not fail every race. If one race in three has two winners, eight rounds miss
- * it in one probe of 25. With twelve racers, an unsafe store should fail more often than that.
+ * The defaults have several races, because an unsafe store does not fail every one. If one race in
+ * three has two winners, eight races miss that in one probe of 25. With twelve racers, an unsafe
+ * store should fail more often than that.
  */
 const probeDefaults: ProbeConfig = {
   rounds: 8,
@@ -32,10 +34,11 @@ interface ProbeStep {
 
 interface Check {
   readonly step: ProbeStep;
-  /** Why the step could not be made. */
+  /** The error that kept the step from finishing, or undefined if the step reached a verdict. */
   readonly error: unknown;
 }
 
+/** The result of `probeBucket`, with one step for each guarantee that it tested. */
 export interface ProbeReport {
   readonly url: string;
   readonly safe: boolean;
@@ -58,22 +61,28 @@ export class BucketUnsafe extends MetaMasterError {
   }
 }
 
+/** What `probeBucket` needs to time its steps, make up objects and report retries. */
 export interface ProbeDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly onRetry: RetryDeps["onRetry"];
 }
 
+/** Ends a step of the probe in which the store broke a guarantee. */
 class StepFailed extends Error {}
 
+/**
+ * Fails the current step, by throwing `StepFailed` with the text `saw`, unless `condition` holds.
+ */
 function expectThat(condition: boolean, saw: string): void {
   if (!condition) throw new StepFailed(saw);
 }
 
 /**
- * Checks the guarantees that MetaMaster needs from a store. `bucket` must make one attempt per
- * call, so it can't be `retrying`. Throws `BucketUnsafe` with the report if a check fails, and the
- * store's own error if it is not available.
+ * Tests the guarantees that MetaMaster needs from a store, by writing, reading and deleting objects
+ * under `probe/`, and returns the report. `bucket` must make one attempt per call, so it can't be
+ * `retrying`. Throws `BucketUnsafe` with the report if a check fails, and the store's own error if
+ * it is unavailable.
  */
 export async function probeBucket(
   bucket: Bucket,
@@ -93,6 +102,10 @@ async function allSettled<T>(work: readonly Promise<T>[]): Promise<T[]> {
   return await Promise.all(work);
 }
 
+/**
+ * One run of `probeBucket`, in a folder with a random name. Each step returns a text for the
+ * report, or throws `StepFailed` if the store breaks its guarantee.
+ */
 class Probe {
   readonly #bucket: Bucket;
   readonly #retrying: Bucket;
@@ -111,6 +124,11 @@ class Probe {
     this.#folder = `probe/${Buffer.from(deps.random.bytes(12)).toString("hex")}`;
   }
 
+  /**
+   * Runs the steps, deletes their objects, and returns the report, also for an unsafe store. The
+   * races are skipped if another step could not finish. Throws the store's error if a step could
+   * not finish and no other step found a violation.
+   */
   async run(): Promise<ProbeReport> {
     const checks: Check[] = [];
     let leftovers: string[] = [];
@@ -118,39 +136,46 @@ class Probe {
       // The steps share no key, so they run in parallel to save time with a distant store. The races
       // run alone, so that their requests collide with each other.
       const others = await Promise.all(
-        this.#steps().map(([name, step]) => this.#timed(name, step)),
+        this.#parallelSteps().map(([name, step]) => this.#runStep(name, step)),
       );
       const isAvailable = others.every(({ error }) => error === undefined);
-      const races = isAvailable ? [await this.#timed(...this.#races())] : [];
+      const races = isAvailable ? [await this.#runStep(...this.#raceStep())] : [];
       checks.push(...others.slice(0, -1), ...races, ...others.slice(-1));
     } finally {
       leftovers = await this.#cleanUp();
     }
+
     this.#signal.throwIfAborted();
     const steps = checks.map(({ step }) => step);
     const failed = checks.find(({ error }) => error !== undefined);
-    // What was found stays true, even if the store can't be reached for another step.
+    // A violation counts even if the store was unavailable for another step.
     const isUnsafe = checks.some(({ step, error }) => !step.ok && error === undefined);
     if (failed !== undefined && !isUnsafe) throw failed.error;
     return { url: this.#bucket.url, safe: !isUnsafe, steps, leftovers };
   }
 
-  #races(): [string, () => Promise<string>] {
-    return ["exactly one of several concurrent creates succeeds", () => this.#race()];
-  }
-
-  #steps(): [string, () => Promise<string>][] {
+  /** Returns the name and the function of the step that tests concurrent creates. */
+  #raceStep(): [string, () => Promise<string>] {
     return [
-      ["a missing object is reported as missing", () => this.#absent()],
-      ["a create of an existing key is rejected", () => this.#createTwice()],
-      ["a read returns the latest write", () => this.#readAfterWrite()],
-      ["a range request returns the range", () => this.#range()],
-      ["a listing is complete and sorted", () => this.#listAfterWrite()],
-      ["a deleted object is gone", () => this.#deleteAtOnce()],
+      "exactly one of several concurrent creates succeeds",
+      () => this.#testConcurrentCreates(),
     ];
   }
 
-  async #timed(name: string, step: () => Promise<string>): Promise<Check> {
+  /** Returns the name and the function of each step that can run in parallel with the others. */
+  #parallelSteps(): [string, () => Promise<string>][] {
+    return [
+      ["a missing object is reported as missing", () => this.#testMissingObject()],
+      ["a create of an existing key is rejected", () => this.#testCreateTwice()],
+      ["a read returns the latest write", () => this.#testReadAfterWrite()],
+      ["a range request returns the range", () => this.#testRangeRead()],
+      ["a listing is complete and sorted", () => this.#testListAfterWrite()],
+      ["a deleted object is gone", () => this.#testDelete()],
+    ];
+  }
+
+  /** Runs one step, and returns its result and duration. An error becomes part of the result. */
+  async #runStep(name: string, step: () => Promise<string>): Promise<Check> {
     const { clock } = this.#deps;
     const startMs = clock.monotonicMs();
     const done = (ok: boolean, saw: string, error?: unknown): Check => ({
@@ -167,61 +192,74 @@ class Probe {
     }
   }
 
-  get #call(): { signal: AbortSignal; deadlineMs: number } {
+  /** Returns the abort signal and the deadline for a bucket call of the probe. */
+  get #callOptions(): { signal: AbortSignal; deadlineMs: number } {
     return { signal: this.#signal, deadlineMs: this.#config.stepMs };
   }
 
-  #key(name: string): string {
+  /** Returns the key for `name` in the probe's folder, and remembers it for the cleanup. */
+  #registerKey(name: string): string {
     const key = `${this.#folder}/${name}`;
     this.#keys.add(key);
     return key;
   }
 
+  /** Reads an object or a range of it, with retries. Returns undefined if it doesn't exist. */
   async #read(
     key: string,
     range?: { offset: number; length: number },
   ): Promise<Buffer | undefined> {
-    const got = await this.#retrying.get(key, { ...this.#call, maxBytes: 1 << 20, range });
+    const got = await this.#retrying.get(key, { ...this.#callOptions, maxBytes: 1 << 20, range });
     return got === undefined ? undefined : Buffer.from(got);
   }
 
-  async #absent(): Promise<string> {
-    const key = this.#key("absent");
+  /** Tests that `get` and `head` report an unused key as missing. Returns a text for the report. */
+  async #testMissingObject(): Promise<string> {
+    const key = this.#registerKey("absent");
     expectThat((await this.#read(key)) === undefined, "a new random key already had an object");
     expectThat(
-      (await this.#retrying.head(key, this.#call)) === undefined,
+      (await this.#retrying.head(key, this.#callOptions)) === undefined,
       "the store returned a size for a new random key",
     );
     return "no object under a new key";
   }
 
-  async #createTwice(): Promise<string> {
-    const key = this.#key("twice");
+  /**
+   * Creates a key twice, and tests that the second create is rejected and changes nothing. Returns
+   * a text for the report.
+   */
+  async #testCreateTwice(): Promise<string> {
+    const key = this.#registerKey("twice");
     const first = this.#deps.random.bytes(100);
     const second = this.#deps.random.bytes(100);
     // `exists` may mean our own earlier attempt, so only the content counts.
-    await this.#retrying.putIfAbsent(key, first, this.#call);
+    await this.#retrying.putIfAbsent(key, first, this.#callOptions);
     expectThat(
       (await this.#read(key))?.equals(first) === true,
       "the object did not have the content of the first create",
     );
-    const again = await this.#retrying.putIfAbsent(key, second, this.#call);
+
+    const again = await this.#retrying.putIfAbsent(key, second, this.#callOptions);
     const kept = (await this.#read(key))?.equals(first) === true;
     expectThat(kept, "a second create replaced the object: the store ignores If-None-Match");
     expectThat(again === "exists", "a second create succeeded: the store ignores If-None-Match");
     return "the second create was rejected, and the object did not change";
   }
 
-  async #readAfterWrite(): Promise<string> {
-    const key = this.#key("written");
+  /**
+   * Writes one key five times, and tests that `get` and `head` see each write at once. Returns a
+   * text for the report.
+   */
+  async #testReadAfterWrite(): Promise<string> {
+    const key = this.#registerKey("written");
     for (let i = 0; i < 5; i++) {
       const bytes = this.#deps.random.bytes(1000 + i);
-      await this.#retrying.put(key, bytesSource(bytes), this.#call);
+      await this.#retrying.put(key, bytesSource(bytes), this.#callOptions);
       expectThat(
         (await this.#read(key))?.equals(bytes) === true,
         `a read did not return write ${i + 1} of 5`,
       );
-      const size = await this.#retrying.head(key, this.#call);
+      const size = await this.#retrying.head(key, this.#callOptions);
       expectThat(
         size === bytes.length,
         `the size was ${size} after a write of ${bytes.length} bytes`,
@@ -230,10 +268,11 @@ class Probe {
     return "reads returned all 5 writes";
   }
 
-  async #range(): Promise<string> {
-    const key = this.#key("range");
+  /** Writes an object, and tests that a range of it can be read. Returns a text for the report. */
+  async #testRangeRead(): Promise<string> {
+    const key = this.#registerKey("range");
     const bytes = Buffer.from(this.#deps.random.bytes(5_000));
-    await this.#retrying.put(key, bytesSource(bytes), this.#call);
+    await this.#retrying.put(key, bytesSource(bytes), this.#callOptions);
     const got = await this.#read(key, { offset: 1_234, length: 2_000 });
     expectThat(
       got?.equals(bytes.subarray(1_234, 3_234)) === true,
@@ -242,16 +281,22 @@ class Probe {
     return "2000 bytes from the middle of 5000";
   }
 
-  async #listAfterWrite(): Promise<string> {
-    const names = ["l/0", "l/1-/0", "l/1/0", "l/2", "l/3"].map((name) => this.#key(name));
+  /**
+   * Writes five objects, and tests that each is listed at once and that a listing in pages is
+   * complete and sorted. It accepts the folders `1` and `1-` in either order. Returns a text for
+   * the report.
+   */
+  async #testListAfterWrite(): Promise<string> {
+    const names = ["l/0", "l/1-/0", "l/1/0", "l/2", "l/3"].map((name) => this.#registerKey(name));
     for (const key of names.toReversed()) {
-      await this.#retrying.put(key, bytesSource(Buffer.from(key)), this.#call);
-      const page = await this.#retrying.list(key, this.#call);
+      await this.#retrying.put(key, bytesSource(Buffer.from(key)), this.#callOptions);
+      const page = await this.#retrying.list(key, this.#callOptions);
       expectThat(
         page.objects.length === 1 && page.objects[0]?.key === key,
         "a new object was not listed",
       );
     }
+
     const seen: string[] = [];
     for (
       let startAfter: string | undefined;
@@ -259,13 +304,14 @@ class Probe {
       startAfter = seen.at(-1)
     ) {
       const page = await this.#retrying.list(`${this.#folder}/l/`, {
-        ...this.#call,
+        ...this.#callOptions,
         startAfter,
         limit: 2,
       });
       seen.push(...page.objects.map(({ key }) => key));
       if (!page.more) break;
     }
+
     // Some stores sort a folder by its name alone. That does no harm if no page skips a key.
     expectThat(
       [seen[0], ...seen.slice(1, 3).toSorted(), ...seen.slice(3)].join() === names.join(),
@@ -274,27 +320,35 @@ class Probe {
     return "5 objects in pages of 2";
   }
 
-  async #race(): Promise<string> {
+  /**
+   * Tests that only one of many concurrent creates of a key wins. Returns a text for the report.
+   */
+  async #testConcurrentCreates(): Promise<string> {
     const { rounds, racers } = this.#config;
-    const broken = await raceRounds(this.#bucket, this.#retrying, this.#config, {
+    const broken = await runRaces(this.#bucket, this.#retrying, this.#config, {
       random: this.#deps.random,
-      call: this.#call,
-      keyOf: (round) => this.#key(`race/${round}`),
+      call: this.#callOptions,
+      keyOf: (round) => this.#registerKey(`race/${round}`),
     });
     expectThat(broken === undefined, broken ?? "");
     return `${rounds} races of ${racers}`;
   }
 
-  async #deleteAtOnce(): Promise<string> {
-    const key = this.#key("deleted");
-    await this.#retrying.put(key, bytesSource(Buffer.from("x")), this.#call);
-    await this.#retrying.delete(key, this.#call);
+  /**
+   * Writes and deletes an object, and tests that reads and listings no longer find it. Returns a
+   * text for the report.
+   */
+  async #testDelete(): Promise<string> {
+    const key = this.#registerKey("deleted");
+    await this.#retrying.put(key, bytesSource(Buffer.from("x")), this.#callOptions);
+    await this.#retrying.delete(key, this.#callOptions);
     expectThat((await this.#read(key)) === undefined, "a read returned a deleted object");
-    const page = await this.#retrying.list(key, this.#call);
+    const page = await this.#retrying.list(key, this.#callOptions);
     expectThat(page.objects.length === 0, "a listing contained a deleted object");
     return "missing in reads and listings";
   }
 
+  /** Deletes the probe's objects, and returns the sorted keys that could not be deleted. */
   async #cleanUp(): Promise<string[]> {
     const left: string[] = [];
     const remove = async (key: string): Promise<void> => {
@@ -302,8 +356,9 @@ class Probe {
         .delete(key, { signal: this.#signal, deadlineMs: 5_000 })
         .catch((error: unknown) => {
           // Leftovers are harmless, because their names are random.
-          if (!this.#signal.aborted && !isKind(error, "transient") && !isKind(error, "invalid"))
+          if (!this.#signal.aborted && !isKind(error, "transient") && !isKind(error, "invalid")) {
             throw error;
+          }
           left.push(key);
         });
     };

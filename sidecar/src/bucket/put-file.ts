@@ -5,11 +5,14 @@ interface FileUpload {
   readonly key: string;
   readonly path: string;
   readonly size: number;
-  /** The put has read the file up to this offset. A repeated attempt begins again. */
+  /** Called with the offset up to which the upload has read the file. A retry starts over. */
   readonly onRead?: (end: number) => void;
 }
 
-/** Uploads a local file to the bucket. Throws the errors of `FileSystem.open` and `Bucket.put`. */
+/**
+ * Uploads the first `size` bytes of a local file, replacing any object at `key`. Throws the errors
+ * of `FileSystem` and `Bucket.put`, such as `SourceChanged` if the file is shorter.
+ */
 export async function putFile(
   { fs, bucket }: { readonly fs: FileSystem; readonly bucket: Pick<Bucket, "put"> },
   { key, path, size, onRead }: FileUpload,

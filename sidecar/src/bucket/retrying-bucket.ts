@@ -7,38 +7,50 @@ import type { Bucket } from "./bucket.ts";
 import { transferDefaults, transferMs, type TransferConfig } from "./transfer.ts";
 import { WrappedBucket, type CallInfo } from "./wrapped-bucket.ts";
 
+/** The time limits and pauses with which `retrying` repeats a call. */
 export interface RetryPolicy {
   /** The deadline of one attempt: it grows with the bytes that move. */
   readonly attempt: TransferConfig;
   /**
-   * The deadline of all attempts and pauses together, milliseconds, plus the time of two slowest
-   * transfers. A call's own deadline replaces it.
+   * The deadline of all attempts and pauses together, in milliseconds. The time to transfer the
+   * call's bytes twice at the slowest allowed speed is added. A call's own deadline replaces the
+   * sum.
    */
   readonly totalMs: number;
-  /** For the time after which no attempt begins, a transfer counts as so many times faster. */
+  /**
+   * Makes a large call that keeps failing give up sooner. No attempt begins after `totalMs` plus
+   * the added transfer time divided by this number.
+   */
   readonly speedup: number;
   readonly backoff: BackoffPolicy;
 }
 
+/** The default policy, which retries a small call for one minute. */
 export const retryDefaults: RetryPolicy = {
   attempt: transferDefaults,
   totalMs: 60_000,
-  // A call that only fails doesn't share the link.
+  // The slowest allowed speed assumes that eight transfers share the link, which a call that only
+  // fails doesn't do.
   speedup: 8,
   backoff: { minMs: 50, maxMs: 5_000, jitter: 1 },
 };
 
-/** While a policy is replaced, a store can deny all requests for a moment. */
+/**
+ * How long `BucketAccessDenied` is retried. A store can deny all requests for a moment while an
+ * access policy is replaced.
+ */
 const DENIED_MS = 2000;
 
+/** A failed attempt that will be retried after `pauseMs`. */
 export interface Retry extends CallInfo {
   readonly url: string;
-  /** 1 for the first failure. */
+  /** The number of the attempt that failed, from 1. */
   readonly attempt: number;
   readonly pauseMs: number;
   readonly error: MetaMasterError;
 }
 
+/** What `retrying` and `retryCall` need to time and report their retries. */
 export interface RetryDeps {
   readonly clock: Clock;
   readonly random: Random;
@@ -49,18 +61,20 @@ export interface RetryDeps {
 }
 
 /**
- * A bucket that retries calls after transient errors, within their deadline (`deadlineMs` covers
- * all attempts together). Every attempt puts the same bytes, so `putIfAbsent` is safe to repeat.
- * Its `exists` may then mean our own earlier attempt: the caller compares the bytes.
+ * Wraps a bucket so that calls are retried after transient errors. Once any call has succeeded,
+ * denied access is retried too, for 2 s. A call's `deadlineMs` covers all attempts together.
+ *
+ * Every attempt sends the same bytes, so `putIfAbsent` is safe to repeat. But it may then return
+ * `exists` for our own earlier attempt, so the caller must compare the bytes.
  */
 export function retrying(bucket: Bucket, deps: RetryDeps): Bucket {
   const { policy = retryDefaults, isFinal = () => false } = deps;
   let hasWorked = false;
   return new WrappedBucket(bucket, async (info, call, work) => {
     const attemptMs = transferMs(policy.attempt, info.bytes);
-    const twoMs = 2 * (attemptMs - policy.attempt.callMs);
-    const totalMs = call.deadlineMs ?? policy.totalMs + twoMs;
-    const retryMs = call.deadlineMs ?? policy.totalMs + twoMs / policy.speedup;
+    const twoTransfersMs = 2 * (attemptMs - policy.attempt.callMs);
+    const totalMs = call.deadlineMs ?? policy.totalMs + twoTransfersMs;
+    const retryMs = call.deadlineMs ?? policy.totalMs + twoTransfersMs / policy.speedup;
     const limits = { signal: call.signal, attemptMs, totalMs, retryMs, isFinal, hasWorked };
     const result = await retryCall({ ...info, url: bucket.url }, limits, deps, (deadlineMs) =>
       work({ signal: call.signal, deadlineMs }),
@@ -70,19 +84,30 @@ export function retrying(bucket: Bucket, deps: RetryDeps): Bucket {
   });
 }
 
+/** The limits within which `retryCall` retries one call. */
 export interface CallLimits {
   readonly signal: AbortSignal | undefined;
+  /** The deadline of one attempt. */
   readonly attemptMs: number;
+  /** The deadline of all attempts and pauses together. */
   readonly totalMs: number;
-  /** No attempt begins later. */
+  /** The time from the start of the call after which no new attempt begins. */
   readonly retryMs: number;
-  /** The store has accepted an earlier call, so a denial is retried for a moment. */
+  /** Whether the store has accepted an earlier call. If so, denied access is retried briefly. */
   readonly hasWorked?: boolean;
-  /** True for a transient error that only the caller can repair. */
+  /**
+   * Returns true for a transient error that is not retried because only the caller can repair it.
+   */
   readonly isFinal?: (error: MetaMasterError) => boolean;
 }
 
-/** Retries `work` after transient errors. It gets the deadline of each attempt, milliseconds. */
+/**
+ * Runs `work`, and retries it with exponential backoff after transient errors, calling `onRetry`
+ * each time. With `hasWorked`, denied access is retried too, for 2 s. An error that the limits'
+ * `isFinal` accepts is never retried. `work` gets the deadline of the attempt in milliseconds, and
+ * its number from 1. When the time is up, the last error is thrown with the number of attempts
+ * added.
+ */
 export async function retryCall<T>(
   info: CallInfo & { readonly url: string },
   { signal, attemptMs, totalMs, retryMs, isFinal = () => false, hasWorked = false }: CallLimits,
@@ -91,19 +116,22 @@ export async function retryCall<T>(
 ): Promise<T> {
   const startMs = clock.monotonicMs();
   const spentMs = (): number => clock.monotonicMs() - startMs;
-  let deniedMs: number | undefined;
-  const mayPass = (error: unknown): error is MetaMasterError =>
-    hasCode(error, "BucketAccessDenied") && hasWorked
-      ? spentMs() - (deniedMs ??= spentMs()) < DENIED_MS
-      : isKind(error, "transient");
+  let firstDenialMs: number | undefined;
+  const isRetryable = (error: unknown): error is MetaMasterError => {
+    if (!hasCode(error, "BucketAccessDenied") || !hasWorked) return isKind(error, "transient");
+    const elapsedMs = spentMs();
+    firstDenialMs ??= spentMs();
+    return elapsedMs - firstDenialMs < DENIED_MS;
+  };
+
   return await retry(
     {
       clock,
       signal,
       pauseMs: exponentialBackoff(policy.backoff, random),
       onError: (error, { attempt, pauseMs }) => {
-        if (!mayPass(error) || isFinal(error)) throw error;
-        if (spentMs() + pauseMs >= retryMs) throw givenUp(error, attempt, spentMs());
+        if (!isRetryable(error) || isFinal(error)) throw error;
+        if (spentMs() + pauseMs >= retryMs) throw retriesExhausted(error, attempt, spentMs());
         onRetry({ ...info, attempt, pauseMs, error });
       },
     },
@@ -111,7 +139,12 @@ export async function retryCall<T>(
   );
 }
 
-function givenUp(error: MetaMasterError, attempts: number, spentMs: number): MetaMasterError {
+/** Returns a copy of `error` that also says after how many attempts and how long we gave up. */
+function retriesExhausted(
+  error: MetaMasterError,
+  attempts: number,
+  spentMs: number,
+): MetaMasterError {
   const tried = attempts === 1 ? "one attempt" : `${attempts} attempts`;
   return new MetaMasterError(
     error.code,

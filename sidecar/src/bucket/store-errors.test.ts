@@ -79,8 +79,9 @@ describe("storeError", () => {
     const text = redact(
       'GET http://u:pw1@h/?X-Amz-Signature=sig2&X-Amz-Security-Token=tok3 Bearer tok4 {"access_token":"tok5"} secret=six',
     );
-    for (const secret of ["pw1", "sig2", "tok3", "tok4", "tok5", "six"])
+    for (const secret of ["pw1", "sig2", "tok3", "tok4", "tok5", "six"]) {
       expect(text).not.toContain(secret);
+    }
     expect(redact("x".repeat(2_000))).toHaveLength(500);
     const verify = "UNABLE_TO_VERIFY_LEAF_SIGNATURE: unable to verify\n    at a line of a stack";
     expect(redact(verify)).toBe(verify);

@@ -1,7 +1,12 @@
+/**
+ * Translates the failures of all object stores into MetaMaster's errors. `failureOf` reduces the
+ * error of a client or of Node to a status, a code and a message. `storeError` then chooses our
+ * error code, which decides whether the call is retried, and a hint for the user.
+ */
 import { MetaMasterError, messageOf, type ErrorCode } from "../base/errors.ts";
 import { bucketError, type ErrorContext, type Operation } from "./bucket-errors.ts";
 
-/** A failed request, independent of the client. */
+/** The description of a failed request, in the same form for all stores and clients. */
 export interface StoreFailure {
   /** The HTTP status, or undefined without a response. */
   readonly status: number | undefined;
@@ -11,7 +16,7 @@ export interface StoreFailure {
   readonly requestId?: string | undefined;
 }
 
-/** A failed request, before `storeError` adds what the request was for. */
+/** The error with which our clients throw a `StoreFailure`. `storeError` later adds the context. */
 export class StoreRejection extends Error {
   readonly failure: StoreFailure;
 
@@ -34,22 +39,29 @@ export class UnexpectedResponse extends Error {
 }
 
 const textMax = 500;
-/** Matches a code such as UNABLE_TO_VERIFY_LEAF_SIGNATURE, which no secret follows. */
+/**
+ * Matches an error code such as "UNABLE_TO_VERIFY_LEAF_SIGNATURE: ", which only looks like the
+ * label of a secret.
+ */
 const errorCodePattern = /^[A-Z]+_[A-Z_]+: $/;
 
-/** Some clients quote whole responses in their messages. */
+/** Collapses all whitespace to single spaces, because some clients quote whole responses. */
 function oneLine(text: string): string {
   return text.trim().replaceAll(/\s+/g, " ");
 }
 
-/** Makes a text safe for messages: removes secrets, and shortens long text. */
+/**
+ * Returns the text with the secrets that `withoutSecrets` recognizes replaced by `***`, shortened
+ * to at most 500 characters.
+ */
 export function redact(text: string): string {
   return withoutSecrets(text).slice(0, textMax);
 }
 
 /**
- * Replaces the secrets in a text with `***`. Clients put tokens and signatures into messages and
- * URLs.
+ * Replaces the secrets that it recognizes in a text with `***`: values after a label such as
+ * `Bearer`, `sig=` or `password:`, and the user and password of a URL. A secret without a label
+ * stays. Clients put tokens and signatures into messages and URLs.
  */
 export function withoutSecrets(text: string): string {
   return text
@@ -62,8 +74,11 @@ export function withoutSecrets(text: string): string {
     .replaceAll(/\/\/[^\s/@]+@/g, "//***@");
 }
 
-/** A `cause` with the text only: the clients' errors contain requests with signatures and tokens. */
-function cleaned({ code, message }: StoreFailure): Error {
+/**
+ * Builds an error with only the code and the redacted message of a failure, for use as a `cause`.
+ * The clients' own errors can't be used, because they contain requests with signatures and tokens.
+ */
+function redactedCause({ code, message }: StoreFailure): Error {
   const error = new Error(redact(oneLine(message)));
   error.name = code;
   error.stack = `${code}: ${error.message}`;
@@ -73,6 +88,7 @@ function cleaned({ code, message }: StoreFailure): Error {
 const AZURE_READER = "in a SAS, or the role Storage Blob Data Reader";
 const AZURE_WRITER = "in a SAS, or the role Storage Blob Data Contributor";
 
+/** The permissions that each operation needs in each store, for the hint after denied access. */
 const permissions: Readonly<Record<"s3" | "gs" | "az", Readonly<Record<Operation, string>>>> = {
   s3: {
     putIfAbsent: "s3:PutObject",
@@ -120,7 +136,7 @@ const transientCodes = new Set([
   "InvalidBlockList",
 ]);
 
-/** Azure's codes whose status would lead to the wrong remedy. */
+/** The Azure codes that are classified by name, because their status suggests the wrong remedy. */
 const azureCodes = new Map<string, Classification>([
   ["BlobArchived", ["ObjectArchived"]],
   ["BlobBeingRehydrated", ["ObjectArchived"]],
@@ -152,11 +168,17 @@ const credentialCodes = new Set([
   "ProviderError",
 ]);
 
-/** Google's client finds none, a key that is not a key, or a line break in a header. */
+/**
+ * Matches three errors: Google's client finds no credentials, a private key is malformed, or the
+ * authorization header contains a line break.
+ */
 const unusableCredentials =
   /^Error: Could not (load|refresh) .*credentials|^ERR_OSSL_|^ERR_INVALID_CHAR: .*authorization/i;
 
-/** Some stores answer 404 for an unknown access key. The object may well exist. */
+/**
+ * Matches the codes for an unknown access key. Some stores send them with status 404, although the
+ * object may exist.
+ */
 const unknownUser = /(User|AccessKey)\w*NotFound|NoSuchUser/i;
 
 const tlsPattern =
@@ -173,22 +195,24 @@ const retried = "MetaMaster retries.";
  */
 export function storeError(failure: StoreFailure, context: ErrorContext): MetaMasterError {
   const { status, code, message, requestId } = failure;
-  const why = `${status === undefined ? "" : `${status} `}${code}: ${redact(oneLine(message))}`;
+  const statusAndCode = status === undefined ? code : `${status} ${code}`;
+  const why = `${statusAndCode}: ${redact(oneLine(message))}`;
   const [ourCode, hint] =
     status === undefined
-      ? withoutAnswer(code, message)
-      : (azureCodes.get(code) ?? withAnswer(status, code, message, context));
+      ? classifyWithoutResponse(code, message)
+      : (azureCodes.get(code) ?? classifyResponse(status, code, message, context));
   return bucketError(ourCode, context, why, {
-    cause: cleaned(failure),
+    cause: redactedCause(failure),
     hint,
     details: { status, storeCode: code, ...(requestId === undefined ? {} : { requestId }) },
   });
 }
 
-/** The hint is for a cause that is more specific than the code. */
+/** Our error code for a failure, and a hint if we know the cause better than the code says. */
 type Classification = readonly [code: ErrorCode, hint?: string];
 
-function withoutAnswer(code: string, message: string): Classification {
+/** Chooses our error code and hint for a request that failed without a usable HTTP response. */
+function classifyWithoutResponse(code: string, message: string): Classification {
   // The client refused to send the request.
   if (code === "Error" && message.startsWith("Region ")) {
     return [
@@ -235,16 +259,14 @@ function withoutAnswer(code: string, message: string): Classification {
   return ["BucketUnavailable", `${retried} If this persists, check the network to the store.`];
 }
 
-function withAnswer(
+/** Chooses our error code and hint for a request that the store answered with an error status. */
+function classifyResponse(
   status: number,
   code: string,
   message: string,
   context: ErrorContext,
 ): Classification {
-  if (
-    status === 507 ||
-    /^(XMinioStorageFull|(XMinioAdminBucket)?QuotaExceeded)$/.test(code ?? "")
-  ) {
+  if (isStoreFull(status, code)) {
     return ["BucketFull"];
   }
   if (expiredCodes.has(code)) {
@@ -260,31 +282,18 @@ function withAnswer(
       `${retried} Correct this machine's clock (NTP): it differs from the store's by minutes.`,
     ];
   }
-  if (code === "NotImplemented" || status === 501)
+  if (code === "NotImplemented" || status === 501) {
     return [
       "BucketRequestInvalid",
       "Use another store: this one lacks a feature that MetaMaster needs (conditional create).",
     ];
-  if (
-    transientCodes.has(code) ||
-    status >= 500 ||
-    status === 429 ||
-    status === 408 ||
-    status === 409
-  ) {
+  }
+  if (isTransient(status, code)) {
     return ["BucketUnavailable"];
   }
   if (code === "InvalidObjectState") return ["ObjectArchived"];
   if (status === 401 || status === 403 || isUserUnknown || code === "InvalidToken") {
-    const scheme = (["gs", "az"] as const).find((each) => context.url.startsWith(each)) ?? "s3";
-    const needs = `The operation needs the permission ${permissions[scheme][context.operation]}.`;
-    // S3 has other codes for an unknown key or a wrong secret.
-    if (code === "AccessDenied" && context.operation.startsWith("put"))
-      return [
-        "BucketAccessDenied",
-        `Check the policies of the credentials and of the bucket. ${needs} No policy may require the header x-amz-server-side-encryption: use the bucket's default encryption instead.`,
-      ];
-    return ["BucketAccessDenied", `Check the credentials. ${needs}`];
+    return classifyDenial(code, context);
   }
   if ((status >= 300 && status < 400) || /region/i.test(message)) {
     return [
@@ -298,16 +307,46 @@ function withAnswer(
   ];
 }
 
-/** Whether the store no longer has the upload, so the whole put must be repeated. */
+/** Returns whether an error response says that the store has no space left, or is over its quota. */
+function isStoreFull(status: number, code: string): boolean {
+  return status === 507 || /^(XMinioStorageFull|(XMinioAdminBucket)?QuotaExceeded)$/.test(code);
+}
+
+/** Returns whether a retry may succeed after an error response with this status and code. */
+function isTransient(status: number, code: string): boolean {
+  return (
+    transientCodes.has(code) || status >= 500 || status === 429 || status === 408 || status === 409
+  );
+}
+
+/** Returns `BucketAccessDenied` with a hint that lists the permissions that the operation needs. */
+function classifyDenial(code: string, context: ErrorContext): Classification {
+  const scheme = (["gs", "az"] as const).find((each) => context.url.startsWith(each)) ?? "s3";
+  const needs = `The operation needs the permission ${permissions[scheme][context.operation]}.`;
+  // This code points to a policy, because S3 has other codes for an unknown key or a wrong secret.
+  if (code === "AccessDenied" && context.operation.startsWith("put")) {
+    return [
+      "BucketAccessDenied",
+      `Check the policies of the credentials and of the bucket. ${needs} No policy may require the header x-amz-server-side-encryption: use the bucket's default encryption instead.`,
+    ];
+  }
+  return ["BucketAccessDenied", `Check the credentials. ${needs}`];
+}
+
+/**
+ * Returns whether the store has lost an upload in parts, so that the whole upload must be repeated.
+ */
 export function isUploadLost(error: MetaMasterError): boolean {
   return error.details["storeCode"] === "NoSuchUpload";
 }
 
-/** Extracts the failure from an error of a client or of Node. */
+/** Extracts the HTTP status, code, message and request ID from an error of a client or of Node. */
 export function failureOf(error: unknown): StoreFailure {
   if (error instanceof StoreRejection) return error.failure;
-  if (typeof error !== "object" || error === null)
+  if (typeof error !== "object" || error === null) {
     return { status: undefined, code: "Error", message: String(error) };
+  }
+
   const status = numberAt(error, "$metadata", "httpStatusCode");
   const name = textAt(error, "name");
   const nodeCode = textAt(error, "code");
@@ -316,19 +355,23 @@ export function failureOf(error: unknown): StoreFailure {
     status === undefined ? (nodeCode ?? name) : (textAt(error, "Code") ?? name ?? nodeCode);
   const message = textAt(error, "message") ?? messageOf(error);
   const requestId = textAt(Reflect.get(error, "$metadata"), "requestId");
-  if (code !== undefined && code !== "" && code !== "Error")
+  if (code !== undefined && code !== "" && code !== "Error") {
     return { status, code, message, requestId };
+  }
+
   // Under jest the AWS SDK wraps Node's errors and drops their code, but not the text.
   const nodeCodeInText = status === undefined ? nodeCodePattern.exec(message)?.[0] : undefined;
   return { status, code: nodeCodeInText ?? "Error", message, requestId };
 }
 
+/** Returns `object[key]` if that is a string, and otherwise undefined. */
 function textAt(object: unknown, key: string): string | undefined {
   if (typeof object !== "object" || object === null) return undefined;
   const value: unknown = Reflect.get(object, key);
   return typeof value === "string" ? value : undefined;
 }
 
+/** Returns `object[outer][inner]` if that is a number, and otherwise undefined. */
 function numberAt(object: object, outer: string, inner: string): number | undefined {
   const found: unknown = Reflect.get(object, outer);
   if (typeof found !== "object" || found === null) return undefined;

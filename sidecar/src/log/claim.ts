@@ -1,25 +1,31 @@
 import { encodeEntry, type EncodedEntry } from "./format/entry-codec.ts";
 import type { Position, PrimarySettings, WriterId } from "./format/entry.ts";
 import type { Claim, RecoveryWriter } from "./log-types.ts";
-import { BucketLogWriter, settingsNow, type LogWriterDeps } from "./log-writer.ts";
+import { BucketLogWriter, headerSettings, type LogWriterDeps } from "./log-writer.ts";
 import { putDefaults, putIntoSlot, type PutConfig, type PutDeps } from "./slot-put.ts";
 
+/** An encoded claim, which is kept so that a retry sends the same bytes. */
 interface Attempt {
   readonly end: Position;
   readonly epoch: number;
   readonly entry: EncodedEntry;
-  /** Monotonic ms before the first try. */
+  /** The monotonic time just before the first PUT request. */
   readonly sentMs: number;
 }
 
+/** What this process writes about itself into the headers of its entries. */
 export interface ClaimConfig {
-  /** uid. */
+  /** The cluster's uid. */
   readonly cluster: string;
   readonly writer: WriterId;
   readonly settings?: PrimarySettings | undefined;
 }
 
 /**
+ * Creates the function with which this member starts an epoch. That function puts a claim into the
+ * next slot, and returns the epoch's writer if the claim wins. It also checks, before and after,
+ * that the cluster was not deleted.
+ *
  * An aborted claim may still take effect. So the next claim of the same slot and epoch sends the
  * same bytes, and its lease counts from the first time that they were sent.
  */
@@ -35,6 +41,7 @@ export function makeClaim(
     const settings = own && namespace ? { ...own, namespace } : own;
     const { clock, compression, deletionCheck } = deps;
     await deletionCheck?.beforeClaim(signal);
+
     if (last?.end.slot !== end.slot || last.end.chain !== end.chain || last.epoch !== epoch) {
       const header = {
         version: 1 as const,
@@ -47,12 +54,13 @@ export function makeClaim(
         wallTimeMs: Math.max(0, Math.trunc(clock.wallMs())),
         more: false,
         sequences: [],
-        settings: settingsNow(settings, leaseRenewedWallMs?.()),
+        settings: headerSettings(settings, leaseRenewedWallMs?.()),
         acceptedLoss,
       };
       const entry = await encodeEntry({ header, operations: [] }, compression);
       last = { end, epoch, entry, sentMs: clock.monotonicMs() };
     }
+
     const { entry, sentMs } = last;
     const slot = end.slot + 1;
     const reporting: PutDeps = {
@@ -64,6 +72,7 @@ export function makeClaim(
     };
     const { outcome } = await putIntoSlot({ slot, ...entry }, reporting, config, signal);
     if (outcome === "taken") return { outcome: "lost" };
+
     const position = { slot, chain: entry.chain };
     await deletionCheck?.afterClaim(position, sentMs, signal);
     const start = { cluster, writer, settings, leaseRenewedWallMs, epoch, position, sentMs };
@@ -71,14 +80,19 @@ export function makeClaim(
   };
 }
 
-/** The put of its first entry fences the primary, as a claim does. */
+/**
+ * Creates the function that opens a writer for the epoch of a lost primary, so that this member can
+ * finish and release that epoch. The writer's first entry fences the primary, as a claim does. That
+ * function first checks in the bucket that the cluster was not deleted, and throws otherwise.
+ */
 export function makeRecoveryWriter(
   self: ClaimConfig,
   { deletionCheck, ...deps }: LogWriterDeps,
   config: PutConfig = putDefaults,
 ): RecoveryWriter {
   return async ({ writer, settings, epoch }, position, signal) => {
-    // The claim that follows checks again, and nothing is acknowledged before it.
+    // The writer needs no deletion check of its own: the claim that follows checks again, and
+    // nothing is acknowledged before that claim.
     await deletionCheck?.beforeClaim(signal);
     const { cluster, writer: by } = self;
     const start = { cluster, writer, by, settings, epoch, position, sentMs: -Infinity };

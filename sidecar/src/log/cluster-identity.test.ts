@@ -117,8 +117,9 @@ test("refuses every flipped bit, every truncation and other content", () => {
   for (let length = 0; length < bytes.length - 1; length++) {
     expect(() => decodeCluster(bytes.subarray(0, length), "x")).toThrow(corrupt);
   }
-  for (const text of ["null", "[]", "{}", "hello", ""])
+  for (const text of ["null", "[]", "{}", "hello", ""]) {
     expect(() => decodeCluster(Buffer.from(text), "x")).toThrow(corrupt);
+  }
 });
 
 test("fetches a corrupt identity again, and refuses an object that is too large", async () => {

@@ -13,38 +13,52 @@ import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-loc
 import type { ClusterIdentity, Continuation, LogReader } from "./log-types.ts";
 import { isOurs } from "./own-objects.ts";
 
-/** A larger object counts as damaged, so no later version can raise this. */
+/**
+ * The size limit of `cluster.json`. No later version can raise it, because this version treats a
+ * larger object as damaged.
+ */
 const CLUSTER_BYTES_MAX = 65_536;
 const NAME_PATTERN = /^[A-Za-z0-9._-]{1,63}$/;
 const URL_PATTERN = /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/;
 
 /** Where the first data of a new cluster comes from. */
-export type Origin = Pick<ClusterIdentity, "hasFounder" | "restorer" | "continues">;
+export type ClusterOrigin = Pick<ClusterIdentity, "hasFounder" | "restorer" | "continues">;
 
 export interface ClusterDeps {
   readonly bucket: Bucket;
   readonly clock: Clock;
   readonly random: Random;
-  /** Awaited before the first put. Throws if the caller may not found a cluster. */
-  readonly beforeCreation?: (signal: AbortSignal) => Promise<Origin | void>;
-  /** Marks a data directory as the founder. Comes before the put, so that a crash leaves one. */
+  /**
+   * Runs before anything is stored, and may return where the first data comes from. Throws if the
+   * caller may not initialize a cluster.
+   */
+  readonly beforeCreation?: (signal: AbortSignal) => Promise<ClusterOrigin | void>;
+  /**
+   * Marks a data directory as the one that the new cluster starts from. It runs before
+   * `cluster.json` is stored, so that a crash can't leave a cluster without that directory.
+   */
   readonly saveFounder?: (uid: string) => Promise<void>;
 }
 
+/** Which cluster a member expects to find in its prefix. */
 export interface ClusterExpectation {
   /** The setting `cluster`. */
   readonly name: string;
   /** The uid of the cluster that this member's disk belongs to, if any. */
   readonly uid: string | undefined;
-  /** Only with encryption. */
+  /** The URL at which the cluster must have been created. It is set only with encryption. */
   readonly location?: ClusterLocation | undefined;
 }
 
 /**
- * Reads the cluster's identity from the bucket, or creates it. Throws `ForeignCluster` (invalid) if
- * the uid is not the expected one, `ClusterMissing` (invalid) if one is expected or the bucket has
- * a log, and there is none, `ClusterCopied` and `ClusterNameDiffers` (invalid),
- * `ClusterFileCorrupt`, `FormatTooNew`, and the bucket's own errors.
+ * Reads the cluster's identity from `cluster.json`, and checks that it is the expected cluster. In
+ * an empty prefix it initializes a new cluster (see `createCluster`). It throws:
+ *
+ * - `ForeignCluster`, `ClusterNameDiffers` or `ClusterCopied` (invalid) if the uid, the name or the
+ *   URL is not the expected one.
+ * - `ClusterMissing` (invalid) if `cluster.json` is missing, although a uid is expected or the bucket
+ *   has a log.
+ * - `ClusterFileCorrupt`, `FormatTooNew`, and the bucket's own errors.
  */
 export async function openCluster(
   deps: ClusterDeps,
@@ -54,6 +68,7 @@ export async function openCluster(
   const found =
     (await readCluster(deps.bucket, signal, expected.uid)) ??
     (await createCluster(deps, expected, signal)).cluster;
+
   checkLocation(found, expected.location);
   if (found.name !== expected.name) {
     throw new MetaMasterError(
@@ -65,7 +80,7 @@ export async function openCluster(
   return found;
 }
 
-function foreign(url: string, found: string, expected: string): MetaMasterError {
+function foreignClusterError(url: string, found: string, expected: string): MetaMasterError {
   return new MetaMasterError(
     "ForeignCluster",
     `${url} belongs to the cluster ${found}, but this member's data belongs to ${expected}.`,
@@ -93,14 +108,15 @@ export async function readCluster(
       },
     );
   }
-  if (found !== undefined && uid !== undefined && found.uid !== uid)
-    throw foreign(bucket.url, found.uid, uid);
+  if (found !== undefined && uid !== undefined && found.uid !== uid) {
+    throw foreignClusterError(bucket.url, found.uid, uid);
+  }
   return found;
 }
 
 /**
  * Reads `cluster.json` from the prefix of a cluster or of its backups. Undefined if it is missing.
- * A corrupt file is fetched a second time.
+ * A corrupt or oversized file is fetched a second time, and this throws if it is still unusable.
  */
 export async function readIdentity(
   bucket: Bucket,
@@ -111,18 +127,18 @@ export async function readIdentity(
       const bytes = await bucket.get(CLUSTER_KEY, { maxBytes: CLUSTER_BYTES_MAX, signal });
       return bytes === undefined ? undefined : decodeCluster(bytes, bucket.url);
     } catch (error) {
-      if (
-        attempt === 2 ||
-        !(hasCode(error, "ClusterFileCorrupt") || hasCode(error, "ObjectTooLarge"))
-      )
-        throw error;
+      const isDamaged = hasCode(error, "ClusterFileCorrupt", "ObjectTooLarge");
+      if (attempt === 2 || !isDamaged) throw error;
     }
   }
 }
 
 /**
- * Founds a cluster in an empty prefix, by storing a new identity as `cluster.json`. `isNew`: false
- * if another process was faster.
+ * Initializes a cluster in an empty prefix by storing a new identity as `cluster.json`. Before that
+ * it calls `beforeCreation`, which may refuse, and `saveFounder`. Returns the stored identity, with
+ * `isNew: false` if another process was faster. Throws `ClusterMissing` (invalid) if this member's
+ * data already belongs to a cluster, or if the prefix has entries or snapshots but no
+ * `cluster.json`.
  */
 export async function createCluster(
   { bucket, clock, random, beforeCreation, saveFounder }: ClusterDeps,
@@ -136,14 +152,16 @@ export async function createCluster(
       { details: { expected } },
     );
   }
+
   const origin = await beforeCreation?.(signal);
-  // Another uid would stop a healthy primary.
-  const known = await findHistory(bucket, signal);
+  // If only `cluster.json` was lost, storing one with a new uid would stop a healthy primary.
+  const known = await findEntryOrSnapshot(bucket, signal);
   if (known !== undefined) {
     const found = await readCluster(bucket, signal);
     if (found !== undefined) return { cluster: found, isNew: false };
-    throw identityLost(bucket, known);
+    throw identityLostError(bucket, known);
   }
+
   const mine: ClusterIdentity = {
     formatVersion: FORMAT_VERSIONS.cluster,
     name,
@@ -153,6 +171,7 @@ export async function createCluster(
     ...(saveFounder === undefined ? {} : { hasFounder: true }),
     ...origin,
   };
+
   await saveFounder?.(mine.uid);
   // Another member may have been faster, so the stored identity counts.
   await bucket.putIfAbsent(CLUSTER_KEY, encodeCluster(mine), { signal });
@@ -165,20 +184,26 @@ export async function createCluster(
 }
 
 /**
- * The key of a log entry or a snapshot, if there is any. The first claim is never trimmed, but a
- * bucket that was emptied may have got later entries.
+ * Returns the key of any log entry or snapshot in the prefix, or undefined if there is none. The
+ * first claim is never trimmed, but checking slot 0 is not enough: later entries may have been
+ * written after the prefix was emptied.
  */
-async function findHistory(bucket: Bucket, signal: AbortSignal): Promise<string | undefined> {
+async function findEntryOrSnapshot(
+  bucket: Bucket,
+  signal: AbortSignal,
+): Promise<string | undefined> {
   if ((await bucket.head(logKey(0), { signal })) !== undefined) return logKey(0);
   for (const prefix of [LOG_PREFIX, SNAPSHOT_PREFIX]) {
     const { objects } = await bucket.list(prefix, { signal });
-    for (const { key } of objects)
+    for (const { key } of objects) {
       if (isOurs(key) && (await bucket.head(key, { signal })) !== undefined) return key;
+    }
   }
   return undefined;
 }
 
-function identityLost({ url }: Bucket, key: string): MetaMasterError {
+/** Builds the error for a prefix that has the entry or snapshot `key`, but no `cluster.json`. */
+function identityLostError({ url }: Bucket, key: string): MetaMasterError {
   return new MetaMasterError(
     "ClusterMissing",
     `${CLUSTER_KEY} is missing in ${url}, but ${key} exists.`,
@@ -189,10 +214,11 @@ function identityLost({ url }: Bucket, key: string): MetaMasterError {
 }
 
 /**
- * Stores `cluster.json` again if it is lost or damaged, and returns true then. Only for a primary,
- * with its own claim, which proves that the prefix was not emptied. If the claim is missing too,
- * this throws `ClusterMissing` (invalid) and stores nothing. Throws `ForeignCluster` (invalid) if
- * another cluster has started in the prefix.
+ * Stores `cluster.json` again if it is lost or damaged, and returns whether that was necessary.
+ *
+ * Only a primary may call this. It passes its own claim, whose presence proves that the prefix was
+ * not emptied. If the claim is missing too, this throws `ClusterMissing` (invalid) and stores
+ * nothing. Throws `ForeignCluster` (invalid) if another cluster has started in the prefix.
  */
 export async function restoreIdentity(
   bucket: Bucket,
@@ -203,12 +229,13 @@ export async function restoreIdentity(
   const { cluster } = reader;
   let isDamaged = false;
   const found = await readCluster(bucket, signal, cluster.uid).catch((error: unknown) => {
-    // This member has read it before, so it can't need another key.
+    // This member has decrypted the object before, so an unknown encryption key means damage.
     isDamaged = isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing");
     if (!isDamaged) throw error;
     return undefined;
   });
   if (found !== undefined) return false;
+
   const header = (await reader.read(claim.slot, signal))?.header;
   // In an emptied prefix, another member that slept may have written to the same slot.
   if (header?.kind !== "claim" || header.writer.nonce !== claim.writer.nonce) {
@@ -220,6 +247,7 @@ export async function restoreIdentity(
       },
     );
   }
+
   const bytes = encodeCluster(cluster);
   if (isDamaged) await bucket.put(CLUSTER_KEY, bytesSource(bytes), { signal });
   else await bucket.putIfAbsent(CLUSTER_KEY, bytes, { signal });
@@ -227,24 +255,30 @@ export async function restoreIdentity(
 }
 
 /**
- * Checks that the prefix still belongs to this member's cluster, which may have been deleted while
- * the member slept. Throws `ClusterDeleted` and `ForeignCluster` (invalid).
+ * Reads `cluster.json` to check that this member's cluster was not deleted while the member slept.
+ * Throws `ClusterDeleted` if that object is missing, even if the log still exists, and
+ * `ForeignCluster` (invalid) if it belongs to another cluster.
  */
 export async function checkNotDeleted(
   bucket: Bucket,
   { uid }: ClusterIdentity,
   signal: AbortSignal,
 ): Promise<void> {
-  if ((await readCluster(bucket, signal, uid)) === undefined)
-    throw await clusterGone(bucket, signal);
+  if ((await readCluster(bucket, signal, uid)) === undefined) {
+    throw await clusterDeletedError(bucket, signal);
+  }
 }
 
 /**
- * Builds the error `ClusterDeleted`: `cluster.json` is missing, although this cluster has used the
- * prefix. A member can't tell a deletion from a store that lost everything. `details.hasLog`: the
- * first claim is still there, so the prefix is not emptied yet.
+ * Builds the error `ClusterDeleted` for a cluster whose `cluster.json` has disappeared. A member
+ * can't tell a deletion from a store that lost everything. This asks the bucket whether the first
+ * claim still exists, and reports that as `details.hasLog`. If it does, the prefix is not emptied
+ * yet.
  */
-export async function clusterGone(bucket: Bucket, signal: AbortSignal): Promise<MetaMasterError> {
+export async function clusterDeletedError(
+  bucket: Bucket,
+  signal: AbortSignal,
+): Promise<MetaMasterError> {
   const hasLog = (await bucket.head(logKey(0), { signal })) !== undefined;
   const remedy = hasLog
     ? `A running primary stores ${CLUSTER_KEY} again, and this member then continues by itself. Without one, restore it from the bucket's versions.`
@@ -277,8 +311,8 @@ export function encodeCluster(identity: ClusterIdentity): Uint8Array {
 }
 
 /**
- * Parses and verifies the content of `cluster.json`. Refuses unknown formats. `url` names the
- * bucket in errors.
+ * Parses and verifies the content of `cluster.json`. Throws `ClusterFileCorrupt`, `FormatTooNew` or
+ * `BucketEncryptionKeyMissing`. `url` is only used in these errors.
  */
 export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   const fail = (reason: string): MetaMasterError =>
@@ -290,6 +324,7 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
   if (!isSealed(bytes)) throw fail("its sha256 doesn't match");
   const formatVersion = check.count(raw["formatVersion"], "formatVersion", 1);
   checkVersion("cluster", formatVersion, `${CLUSTER_KEY} in ${url}`);
+
   return {
     formatVersion,
     name: check.text(raw["name"], "name", NAME_PATTERN),
@@ -303,11 +338,12 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     ...(raw["hasBackups"] === true ? { hasBackups: true } : {}),
     ...(raw["continues"] === undefined
       ? {}
-      : { continues: continuationOf(raw["continues"], check) }),
+      : { continues: parseContinuation(raw["continues"], check) }),
   };
 }
 
-function continuationOf(value: unknown, check: Check): Continuation {
+/** Validates and returns the field `continues` of `cluster.json`. */
+function parseContinuation(value: unknown, check: Check): Continuation {
   const { backups, timeline, after } = check.object(value, "continues");
   return {
     backups: check.text(backups, "continues.backups", /^[\x21-\x7e]{1,128}$/),
@@ -316,7 +352,10 @@ function continuationOf(value: unknown, check: Check): Continuation {
   };
 }
 
-/** The setting for encryption must be that of the first start. */
+/**
+ * Throws if the bytes of `cluster.json` show that the cluster is encrypted while this process
+ * doesn't use encryption, or the reverse. That setting can't change after the first start.
+ */
 function checkEncryption(bytes: Uint8Array, url: string): void {
   if (keyIdOf(bytes, `${CLUSTER_KEY} in ${url}`) !== undefined) {
     throw new MetaMasterError(

@@ -6,26 +6,29 @@ import type { ClusterIdentity } from "./log-types.ts";
  * only the configuration can say which cluster is the right one (docs/decisions/0022).
  */
 export interface ClusterLocation {
-  /** `bucket.url`. A new cluster records it. */
+  /** The setting `bucket.url`. A new cluster records it. */
   readonly url: string;
-  /** `bucket.originalUrl`. */
+  /** The setting `bucket.originalUrl`: where a cluster that was moved had been created. */
   readonly originalUrl?: string | undefined;
 }
 
 /**
- * Normalizes a bucket's URL for comparisons. The result is the same for all spellings of a prefix.
+ * Normalizes a bucket's URL for comparisons. It removes repeated and trailing slashes and the
+ * query, and makes the percent-encoding of the path uniform.
  */
 export function canonicalUrl(text: string): string {
   const { protocol, host, pathname } = new URL(text);
   const segments = pathname.split("/").filter((segment) => segment !== "");
   const path = segments.map((segment) => `/${encodeURI(decodeURIComponent(segment))}`).join("");
-  return `${protocol}//${host}${path === "" ? "/" : path}`;
+  const absolutePath = path === "" ? "/" : path;
+  return `${protocol}//${host}${absolutePath}`;
 }
 
 /**
- * Refuses an encrypted cluster whose objects were copied from another prefix. Throws
- * `ClusterCopied` (invalid) if the cluster was created at another URL. `location`: undefined
- * without encryption, because anyone who can copy the objects can then change them too.
+ * Throws `ClusterCopied` (invalid) if an encrypted cluster was created neither at `location.url`
+ * nor at `location.originalUrl`, which means that its objects were copied here. Without encryption,
+ * `location` is undefined and nothing is checked, because anyone who can copy the objects can then
+ * change them too.
  */
 export function checkLocation(
   { url: created }: ClusterIdentity,

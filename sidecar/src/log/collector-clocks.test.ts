@@ -29,7 +29,7 @@ describe("a retention window of a day, with a clock that jumps two days ahead", 
     clock.stepWall(48 * hour);
     for (let round = 0; round < 3; round++) {
       await grow(primary, 1);
-      expect((await collector.round(never)).deleted).toBe(0);
+      expect((await collector.runRound(never)).deleted).toBe(0);
       clock.spend(hour);
     }
     expect(keys(store, "snapshots/")).toHaveLength(23);
@@ -39,29 +39,29 @@ describe("a retention window of a day, with a clock that jumps two days ahead", 
   test("deletes nothing from the window if the store has the same clock", async () => {
     const { clock, primary } = await history(false);
     const collector = primary.collector({ retention });
-    await collector.round(never);
+    await collector.runRound(never);
     await grow(primary, 1);
-    await collector.round(never);
+    await collector.runRound(never);
     clock.stepWall(48 * hour);
     await grow(primary, 1);
-    expect(await collector.round(never)).toEqual({ trimmed: false, deleted: 0 });
+    expect(await collector.runRound(never)).toEqual({ trimmed: false, deleted: 0 });
   });
 
   test("keeps marked snapshots while the window needs them, once the clock is right", async () => {
     const { store, clock, primary } = await history(false);
     clock.stepWall(48 * hour);
     await grow(primary, 1);
-    expect(await primary.collector({ retention }).round(never)).toMatchObject({ trimmed: true });
+    expect(await primary.collector({ retention }).runRound(never)).toMatchObject({ trimmed: true });
     clock.stepWall(-48 * hour);
     const collector = primary.collector({ retention });
     for (let hours = 0; hours < 20; hours++) {
-      expect((await collector.round(never)).deleted).toBe(0);
+      expect((await collector.runRound(never)).deleted).toBe(0);
       clock.spend(hour);
     }
     expect(keys(store, "snapshots/")).toHaveLength(21);
     expect(primary.warnings).toEqual([expect.stringContaining("is postponed")]);
     for (let hours = 0; hours < 60; hours++) {
-      await collector.round(never);
+      await collector.runRound(never);
       clock.spend(hour);
     }
     await expectWhole(store, primary, 1);

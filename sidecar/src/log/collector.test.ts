@@ -24,20 +24,20 @@ describe("a round", () => {
     const collector = primary.collector();
     const before = keys(store, "");
     expect(collector.oldestKeptWallMs).toBeUndefined();
-    expect(await collector.round(never)).toEqual({ trimmed: true, deleted: 0 });
+    expect(await collector.runRound(never)).toEqual({ trimmed: true, deleted: 0 });
     expect(collector.oldestKeptWallMs).toBeLessThanOrEqual(clock.wallMs());
     for (const key of before) expect(keys(store, "")).toContain(key);
     clock.spend(graceMs - 1);
-    expect((await collector.round(never)).deleted).toBe(0);
+    expect((await collector.runRound(never)).deleted).toBe(0);
     clock.spend(1);
-    const { deleted } = await collector.round(never);
+    const { deleted } = await collector.runRound(never);
     expect(deleted).toBeGreaterThan(5);
     await expectWhole(store, primary, 2);
     expect(keys(store, "log/")[0]).toBe(logKey(0));
     expect(keys(store, "log/")[1]).toBe(logKey(10));
     expect(keys(store, "snapshots/")).toEqual([snapshotKey(9), snapshotKey(12)]);
     expect(keys(store, "tables/")).toHaveLength(2);
-    expect(await primary.collector().round(never)).toEqual({ trimmed: false, deleted: 0 });
+    expect(await primary.collector().runRound(never)).toEqual({ trimmed: false, deleted: 0 });
   });
 
   test("does nothing if there is no new garbage, and reports executed trims with the next one", async () => {
@@ -45,13 +45,13 @@ describe("a round", () => {
     await primary.claim();
     await grow(primary);
     const collector = primary.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(primary.image.state().trims).toHaveLength(1);
-    expect(await collector.round(never)).toEqual({ trimmed: false, deleted: 0 });
+    expect(await collector.runRound(never)).toEqual({ trimmed: false, deleted: 0 });
     await grow(primary, 2);
-    await collector.round(never);
+    await collector.runRound(never);
     const { trims } = primary.image.state();
     expect(trims).toHaveLength(1);
     expect(trims[0]?.slot).toBeGreaterThan(15);
@@ -61,7 +61,7 @@ describe("a round", () => {
     const { primary } = setUp();
     await primary.claim();
     await primary.checkpoint(primary.wal());
-    expect(await primary.collector().round(never)).toEqual({ trimmed: false, deleted: 0 });
+    expect(await primary.collector().runRound(never)).toEqual({ trimmed: false, deleted: 0 });
   });
 
   test("keeps all claims, even if everything around them is deleted", async () => {
@@ -74,9 +74,9 @@ describe("a round", () => {
     }
     await grow(last, 3);
     const collector = last.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     const { claims, trimmedThrough } = last.image.state();
     expect(claims).toHaveLength(6);
     expect(trimmedThrough).toBeGreaterThan(claims[5] ?? Infinity);
@@ -88,13 +88,13 @@ describe("a round", () => {
     const { store, clock, primary } = setUp();
     await primary.claim();
     await grow(primary);
-    await primary.collector().round(never);
+    await primary.collector().runRound(never);
     clock.spend(graceMs);
     const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
     const collector = next.collector();
-    expect((await collector.round(never)).deleted).toBe(0);
+    expect((await collector.runRound(never)).deleted).toBe(0);
     clock.spend(graceMs);
-    expect((await collector.round(never)).deleted).toBeGreaterThan(5);
+    expect((await collector.runRound(never)).deleted).toBeGreaterThan(5);
     await expectWhole(store, next, 2);
   });
 
@@ -103,19 +103,20 @@ describe("a round", () => {
     await primary.claim();
     await grow(primary, 6);
     const collector = primary.collector({ deletesPerRound: 3, parallelDeletes: 2 });
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    expect((await collector.round(never)).deleted).toBe(3);
+    expect((await collector.runRound(never)).deleted).toBe(3);
     let calls = 0;
     primary.side.bucket.fate = (call) => (call === "delete" && ++calls === 2 ? "failed" : "right");
-    await expect(collector.round(never)).rejects.toMatchObject({ kind: "transient" });
+    await expect(collector.runRound(never)).rejects.toMatchObject({ kind: "transient" });
     primary.side.bucket.fate = () => "right";
-    for (let round = 0; round < 20; round++)
-      expect((await collector.round(never)).deleted).toBeLessThanOrEqual(3);
+    for (let round = 0; round < 20; round++) {
+      expect((await collector.runRound(never)).deleted).toBeLessThanOrEqual(3);
+    }
     expect(keys(store, "snapshots/")).toHaveLength(2);
     await expectWhole(store, primary, 2);
     await grow(primary, 1);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(primary.image.state().trims.at(-1)?.slot).toBe(primary.image.position.slot);
   });
 
@@ -126,10 +127,10 @@ describe("a round", () => {
     const collector = primary.collector({ deletesPerRound: 20 });
     for (let trim = 0; trim < 2; trim++) {
       await grow(primary, 3);
-      expect((await collector.round(never)).trimmed).toBe(true);
+      expect((await collector.runRound(never)).trimmed).toBe(true);
     }
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(keys(store, "snapshots/")).toHaveLength(2);
     // Each `grow` leaves its last table.
     expect(keys(store, "tables/")).toHaveLength(3);
@@ -142,16 +143,16 @@ describe("a round", () => {
     await primary.claim();
     await grow(primary);
     const collector = primary.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     const state = primary.image.state();
     const { trimmedThrough, position } = state;
     const wrong = { slot: position.slot + 1, throughSlot: 0, keys: [...objectKeysOf(state)] };
     const later = { slot: position.slot + 2, throughSlot: 0, keys: ["tables/1/later"] };
     store.poke("tables/1/later", Buffer.from("table"));
     primary.image.state = () => ({ ...state, trims: [...state.trims, wrong, later] });
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await expect(collector.round(never)).rejects.toMatchObject({ code: "TrimRefused" });
+    await expect(collector.runRound(never)).rejects.toMatchObject({ code: "TrimRefused" });
     expect(keys(store, "log/")[1]).toBe(logKey(trimmedThrough + 1));
     expect(keys(store, "tables/")).toEqual(expect.arrayContaining([...wrong.keys, ...later.keys]));
   });
@@ -162,17 +163,17 @@ describe("a round", () => {
     const collector = primary.collector();
     for (let trim = 0; trim < 2; trim++) {
       await grow(primary, 3);
-      await collector.round(never);
+      await collector.runRound(never);
     }
     clock.spend(graceMs);
     primary.side.bucket.fate = (call) => (call === "delete" ? "denied" : "right");
-    await expect(collector.round(never)).rejects.toMatchObject({ code: "BucketAccessDenied" });
+    await expect(collector.runRound(never)).rejects.toMatchObject({ code: "BucketAccessDenied" });
     primary.side.bucket.fate = () => "right";
     const state = primary.image.state();
     const [first, second] = state.trims;
     const trims = [first!, { ...second!, keys: [...objectKeysOf(state)] }];
     primary.image.state = () => ({ ...state, trims });
-    await expect(collector.round(never)).rejects.toMatchObject({ code: "TrimRefused" });
+    await expect(collector.runRound(never)).rejects.toMatchObject({ code: "TrimRefused" });
     expect(keys(store, "log/")[1]).toBe(logKey(first!.throughSlot + 1));
   });
 
@@ -181,18 +182,18 @@ describe("a round", () => {
     await primary.claim();
     await grow(primary, 6);
     const collector = primary.collector({ parallelDeletes: 2 });
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
     const [, held] = keys(store, "log/");
     primary.side.bucket.fate = (call, key) =>
       call === "delete" && key === held ? "denied" : "right";
-    await expect(collector.round(never)).rejects.toMatchObject({ code: "BucketAccessDenied" });
+    await expect(collector.runRound(never)).rejects.toMatchObject({ code: "BucketAccessDenied" });
     expect(keys(store, "log/").slice(0, 2)).toEqual([logKey(0), held]);
     expect(keys(store, "snapshots/")).toHaveLength(2);
     await expectWhole(store, primary, 2);
     // Each repeated delete would add a marker to a versioned bucket.
     primary.side.bucket.fate = () => "right";
-    expect((await collector.round(never)).deleted).toBe(1);
+    expect((await collector.runRound(never)).deleted).toBe(1);
     expect(keys(store, "log/")).not.toContain(held);
   });
 
@@ -202,9 +203,9 @@ describe("a round", () => {
     await grow(primary, 3);
     store.poke(snapshotKey(9), Buffer.from("damaged"));
     const collector = primary.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(primary.warnings.some((message) => message.includes("can't be restored"))).toBe(true);
     for (const slot of [3, 6]) expect(await primary.snapshots.read(slot, never)).toBeDefined();
     const oldest = await primary.snapshots.read(3, never);
@@ -222,11 +223,11 @@ describe("a round", () => {
       return await get(key, call);
     };
     const collector = primary.collector();
-    await expect(collector.round(never)).rejects.toThrow(snapshotKey(9));
+    await expect(collector.runRound(never)).rejects.toThrow(snapshotKey(9));
     await grow(primary, 2);
-    expect(await collector.round(never)).toMatchObject({ trimmed: true });
+    expect(await collector.runRound(never)).toMatchObject({ trimmed: true });
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(keys(store, "snapshots/")).toEqual([snapshotKey(12), snapshotKey(15)]);
   });
 
@@ -236,9 +237,9 @@ describe("a round", () => {
     await grow(primary, 3);
     await primary.snapshots.put({ ...EMPTY_IMAGE, position: { slot: 99, chain: digest } }, never);
     const collector = primary.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(keys(store, "snapshots/")).toEqual([6, 9, 99].map((slot) => snapshotKey(slot)));
   });
 
@@ -249,15 +250,15 @@ describe("a round", () => {
     const old = primary.image.state();
     await grow(primary, 4);
     const collector = primary.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     await primary.snapshots.put(old, never);
     expect(keys(store, "snapshots/")).toHaveLength(3);
     await grow(primary, 1);
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(keys(store, "snapshots/")).toHaveLength(2);
     await expectWhole(store, primary, 2);
   });
@@ -267,15 +268,15 @@ describe("a round", () => {
     await primary.claim();
     await grow(primary, 4);
     const collector = primary.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     const sleeper = testMember(store, clock, "sleeper", 9);
     expect((await sleeper.claim({ slot: 1, chain: digest }, 2, never)).outcome).toBe("won");
     await grow(primary, 1);
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(await sleeper.reader.findGap(3, never)).toBe("trimmed");
     await expectWhole(store, primary, 2);
   });
@@ -289,15 +290,15 @@ describe("a round", () => {
       await grow(primary);
       const collector = primary.collector({ deletesPerRound: 5 });
       const run = async (which: typeof collector, count: number): Promise<void> => {
-        await which.round(never);
+        await which.runRound(never);
         clock.spend(graceMs);
-        for (let round = 0; round < count; round++) await which.round(never);
+        for (let round = 0; round < count; round++) await which.runRound(never);
       };
       await run(collector, 20);
       const longGone = logKey(primary.image.state().trimmedThrough);
       for (let trim = 0; trim < trims; trim++) {
         await grow(primary, 3);
-        await collector.round(never);
+        await collector.runRound(never);
       }
       await run(collector, rounds);
       const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
@@ -307,8 +308,9 @@ describe("a round", () => {
       const { trimmedThrough } = next.image.state();
       expect(keys(store, "log/").slice(0, 2)).toEqual([logKey(0), logKey(trimmedThrough + 1)]);
       expect(calls).toContain("list snapshots/");
-      for (const needless of ["list log/", "list segments/", `delete ${longGone}`])
+      for (const needless of ["list log/", "list segments/", `delete ${longGone}`]) {
         expect(calls).not.toContain(needless);
+      }
       await expectWhole(store, next, 2);
     },
   );
@@ -325,16 +327,16 @@ describe("a round", () => {
     const wal = { ...state.files.get("db/1.log"), base } as ImageFile;
     const next = await new Primary(store, clock, "b", 2).claim(state);
     const collector = next.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     await primary.snapshots.put(
       { ...state, files: new Map(state.files).set("db/1.log", wal) },
       never,
     );
     clock.spend(graceMs);
-    await expect(collector.round(never)).rejects.toMatchObject({ code: "TrimRefused" });
+    await expect(collector.runRound(never)).rejects.toMatchObject({ code: "TrimRefused" });
     expect(keys(store, "tables/")).toContain(key);
     await grow(next, 2);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(keys(store, "tables/")).not.toContain(key);
     await expectWhole(store, next, 2);
   });
@@ -348,9 +350,9 @@ describe("a round", () => {
     await next.upload("fresh.sst");
     await grow(next, 3);
     const collector = next.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     const left = keys(store, "tables/");
     expect(left.some((key) => key.includes("orphan"))).toBe(false);
     expect(left.some((key) => key.includes("fresh"))).toBe(true);
@@ -369,9 +371,9 @@ describe("a round", () => {
     const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
     await grow(next, 3);
     const collector = next.collector();
-    await collector.round(never);
+    await collector.runRound(never);
     clock.spend(graceMs);
-    await collector.round(never);
+    await collector.runRound(never);
     expect(keys(store, STAGED_PREFIX)).toEqual(["slow/a", "slow/b"].map((k) => STAGED_PREFIX + k));
   });
 });
@@ -434,30 +436,34 @@ test("with random writes and failovers kept snapshots stay complete, and only tr
     for (let step = 0; step < 60; step++) {
       const dice = random.between(0, 11);
       const tables = [...current.image.files].filter(([, file]) => file.kind === "table");
-      if (dice <= 2) await current.append(draft("heartbeat"));
-      else if (dice <= 4)
+      if (dice <= 2) {
+        await current.append(draft("heartbeat"));
+      } else if (dice <= 4) {
         await current.checkpoint(current.wal(), await current.upload(`${step}.sst`));
-      else if (dice === 5) {
+      } else if (dice === 5) {
         const [known] = tables;
         const reuse = known?.[1] as Extract<ImageFile, { kind: "table" }> | undefined;
-        if (reuse !== undefined)
+        if (reuse !== undefined) {
           await current.checkpoint({ ...reuse, type: "table", file: `@extra/${step}` });
+        }
       } else if (dice === 6 && tables.length > 0) {
         await current.checkpoint({
           type: "remove",
           file: tables[random.between(0, tables.length - 1)]?.[0] ?? "",
         });
-      } else if (dice === 7 && current.image.files.has("db/1.log"))
+      } else if (dice === 7 && current.image.files.has("db/1.log")) {
         await current.checkpoint({ type: "remove", file: "db/1.log" });
-      else if (dice <= 9) await current.snapshot();
-      else if (dice === 10) clock.spend(random.between(0, graceMs));
-      else {
+      } else if (dice <= 9) {
+        await current.snapshot();
+      } else if (dice === 10) {
+        clock.spend(random.between(0, graceMs));
+      } else {
         current = await new Primary(store, clock, `m${step}`, seed * 100 + step).claim(
           current.image.state(),
         );
         collector = current.collector(changes);
       }
-      await collector.round(never);
+      await collector.runRound(never);
       const { trims, trimmedThrough, claims } = current.image.state();
       for (const trim of trims) for (const key of trim.keys) everTrimmed.add(key);
       const now = new Set(keys(store, ""));

@@ -5,7 +5,7 @@ import type { Logger } from "../base/logger.ts";
 import { runTask, type Task } from "../base/concurrency/run-task.ts";
 import type { Problems } from "../base/problems.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
-import { pagesOf } from "../bucket/list-pages.ts";
+import { listPages } from "../bucket/list-pages.ts";
 import { SNAPSHOT_PREFIX, TABLE_PREFIX, logKey, segmentKey, snapshotKey } from "./format/entry.ts";
 import { objectKeysOf, oldestSlotNeeded, partsOf } from "./format/image.ts";
 import type { ImageState, PendingTrim } from "./format/image-state.ts";
@@ -19,9 +19,9 @@ import { isUnusableObject } from "./strays.ts";
 import {
   keptSnapshots,
   planTrim,
-  slotsNeededFrom,
+  firstSlotNeededBy,
   snapshotsOfWindow,
-  type Now,
+  type ClockReadings,
   type Retention,
   type SnapshotSummary,
 } from "./trim.ts";
@@ -34,8 +34,12 @@ export interface CollectorConfig {
   readonly sweepIntervalMs: number;
   /** The most objects that one round deletes. The next round continues at once. */
   readonly deletesPerRound: number;
-  /** The log has one put in flight, so deleting is about this many times faster than writing. */
+  /**
+   * How many DELETE requests run at once. The log has only one PUT request in flight, so deleting
+   * is about this many times faster than writing.
+   */
   readonly parallelDeletes: number;
+  /** The number of entries per segment. The default is `SEGMENT_SLOTS`. */
   readonly segmentSlots?: number;
 }
 
@@ -49,6 +53,15 @@ export const collectorDefaults: Omit<CollectorConfig, "retention"> = {
 /** A larger difference between this machine's clock and the store's is reported. */
 const CLOCK_TOLERANCE_MS = 600_000;
 
+/** The most unreadable entries that are kept before a claim, in case the store refuses all reads. */
+const UNREADABLE_MAX = 8;
+
+/** The slots from `first` through `claim`, which fence a replaced primary. */
+interface Fence {
+  readonly first: number;
+  readonly claim: number;
+}
+
 export interface CollectorDeps {
   readonly bucket: Bucket;
   readonly clock: Clock;
@@ -57,7 +70,7 @@ export interface CollectorDeps {
   readonly snapshots: Pick<Snapshots, "listTimes" | "read">;
   readonly reader: Pick<LogReader, "read">;
   readonly writer: Pick<LogWriter, "append">;
-  /** The image at the last durable entry. */
+  /** Returns the state of all files at the last durable entry. */
   readonly image: () => ImageState;
   /** Uploaded objects that an entry will refer to soon. */
   readonly pinnedKeys: () => readonly string[];
@@ -65,24 +78,30 @@ export interface CollectorDeps {
   readonly abandonedKeys?: () => readonly string[];
 }
 
-export interface Round {
+/** What one round of garbage collection has done. */
+export interface CollectionResult {
   /** A `trim` entry was written. */
   readonly trimmed: boolean;
+  /** The number of deleted objects. */
   readonly deleted: number;
 }
 
 /**
- * Deletes what no restore needs any more. Only the primary does this.
+ * The bucket's garbage collector: deletes the entries, snapshots and tables that no restore needs
+ * any more. Only the primary runs it.
  *
- * A `trim` entry in the log marks slots and objects first. They are deleted after the grace period,
- * which counts by this process's monotonic clock from the moment it saw the entry. So a clock that
- * jumps shortens nothing, and a failover starts the period again. A trim whose snapshots are in the
- * retention window then, because a clock was wrong when it was written, waits until they are not.
+ * Deleting takes two steps. First a `trim` entry in the log marks slots and objects. After the
+ * grace period the trim is executed, which deletes them. That period counts by this process's
+ * monotonic clock from the moment it saw the entry. So a clock that jumps shortens nothing, and a
+ * failover starts the period again.
+ *
+ * A wrong clock may have marked snapshots that are still in the retention window. Such a trim is
+ * postponed until they have left the window.
  */
 export class Collector {
   readonly #config: CollectorConfig;
   readonly #deps: CollectorDeps;
-  /** By slot; undefined for snapshots that can't be read. */
+  /** The snapshots in the bucket, by slot. The value is undefined if a snapshot can't be read. */
   readonly #summaries = new Map<number, SnapshotSummary | undefined>();
   /** Why the store has refused to return a snapshot in this round, by slot. */
   readonly #refused = new Map<number, MetaMasterError>();
@@ -92,12 +111,17 @@ export class Collector {
   #clocksDiffer = false;
   /** The slot of the trim that is postponed. */
   #postponed: number | undefined;
+  /** The slot of the last trim that this collector has executed completely, or -1. */
   #executedThrough = -1;
-  /** Entries and segments before `#nextSlot` that are not deleted yet, with their slots. */
-  readonly #counted = new Map<string, number>();
+  /** The keys of the entries and segments that are queued for deletion, with their slots. */
+  readonly #deletionQueue = new Map<string, number>();
+  /** The first slot that has not been queued for deletion yet. */
   #nextSlot: number | undefined;
-  /** The keys that unfinished trims name, and that are deleted already. */
+  /** The last result of `#findFence` that had a claim. */
+  #fence: Fence | undefined;
+  /** The keys from unfinished trims that are deleted already. */
   readonly #deleted = new Set<string>();
+  /** The monotonic time of the last listing of `tables/`. */
   #listedMs: number | undefined;
 
   constructor(config: CollectorConfig, deps: CollectorDeps) {
@@ -106,7 +130,7 @@ export class Collector {
     this.#storeClock = new StoreClock(deps.clock);
   }
 
-  /** Runs until `signal` aborts. Rejects if the writer is fenced. */
+  /** Collects garbage periodically until `signal` aborts. Rejects if the writer is fenced. */
   run(signal: AbortSignal): Promise<void> {
     let isBehind = false;
     const task: Task = {
@@ -114,7 +138,7 @@ export class Collector {
       name: "delete old history",
       work: async () => {
         isBehind = false;
-        isBehind = (await this.round(signal)).deleted >= this.#config.deletesPerRound;
+        isBehind = (await this.runRound(signal)).deleted >= this.#config.deletesPerRound;
       },
       pause: () => this.#deps.clock.sleep(isBehind ? 0 : this.#config.intervalMs, signal),
       beginsWithPause: true,
@@ -124,30 +148,43 @@ export class Collector {
     return runTask(task, this.#deps, signal);
   }
 
-  /** The time of the oldest snapshot that is kept. Undefined before the first round. */
+  /**
+   * Returns when the oldest retained snapshot was written, in ms since 1970. Undefined before the
+   * first round, or if there is no snapshot.
+   */
   get oldestKeptWallMs(): number | undefined {
     return this.#oldestKept()?.wallTimeMs;
   }
 
+  /** Returns the oldest known snapshot that the retention settings keep. */
   #oldestKept(): SnapshotSummary | undefined {
     const { snapshots } = this.#snapshotLists();
     const facts = { image: this.#deps.image(), snapshots, now: this.#now() };
     return keptSnapshots(facts, this.#config.retention)[0];
   }
 
-  async round(signal: AbortSignal): Promise<Round> {
+  /**
+   * Runs one round of garbage collection. It deletes the objects of the trims whose grace period is
+   * over, at most `deletesPerRound`, and then appends a new `trim` entry if more has expired. A
+   * postponed trim holds up all later ones, and no new one is appended. Throws `TrimRefused`
+   * (conflict) if deleting would not be safe.
+   */
+  async runRound(signal: AbortSignal): Promise<CollectionResult> {
     await this.#readNewSnapshots(signal);
-    this.#compareClocks();
+    this.#warnIfClocksDiffer();
     this.#checkRefused();
+
     const deleted = await this.#executeTrims(signal);
     const trimmed = await this.#appendTrim(signal);
-    this.#pendingTrims();
+    // This starts the grace period of the new trim.
+    this.#trackPendingTrims();
     return { trimmed, deleted };
   }
 
   /**
-   * A snapshot that the store refuses may be ours, and what it needs is unknown. So nothing is
-   * deleted until it can be read, or has left the retention. Throws `TrimRefused` (conflict).
+   * Throws `TrimRefused` (conflict) if the store has refused to return a snapshot that may still be
+   * retained. The snapshot may be ours, and what it needs is unknown. So nothing is deleted until
+   * it can be read or has expired.
    */
   #checkRefused(): void {
     const oldest = this.#oldestKept();
@@ -156,14 +193,17 @@ export class Collector {
       const key = snapshotKey(slot);
       throw new MetaMasterError(
         "TrimRefused",
-        `The store refuses to return ${key} (${cause.code}), so nothing is deleted until it has left the retention. Make it readable, or remove it if this cluster did not write it.`,
+        `The store refuses to return ${key} (${cause.code}), so nothing is deleted until that snapshot has expired. Make it readable, or remove it if this cluster did not write it.`,
         { cause, details: { key } },
       );
     }
   }
 
-  /** The trims that are not executed yet. Records when each was first seen. */
-  #pendingTrims(): readonly PendingTrim[] {
+  /**
+   * Returns the trims that the log doesn't record as executed yet. It also notes when each was
+   * first seen, which starts its grace period.
+   */
+  #trackPendingTrims(): readonly PendingTrim[] {
     const { trims } = this.#deps.image();
     const slots = new Set(trims.map(({ slot }) => slot));
     for (const slot of this.#seenMs.keys()) if (!slots.has(slot)) this.#seenMs.delete(slot);
@@ -173,26 +213,35 @@ export class Collector {
     return trims;
   }
 
-  #now(): Now {
+  /** Returns the current time by this machine's clock and by the store's. */
+  #now(): ClockReadings {
     return { wallMs: this.#deps.clock.wallMs(), storeMs: this.#storeClock.nowMs() };
   }
 
-  #compareClocks(): void {
+  /**
+   * Logs a warning when this machine's clock and the store's begin to differ by more than 10
+   * minutes.
+   */
+  #warnIfClocksDiffer(): void {
     const { differenceMs } = this.#storeClock;
     const differ = Math.abs(differenceMs) > CLOCK_TOLERANCE_MS;
-    if (differ && !this.#clocksDiffer)
+    if (differ && !this.#clocksDiffer) {
+      const minutes = Math.round(Math.abs(differenceMs) / 60_000);
+      const direction = differenceMs > 0 ? "ahead of" : "behind";
       this.#deps.logger.warn(
         { differenceMs },
-        `This machine's clock is ${Math.round(Math.abs(differenceMs) / 60_000)} minutes ${differenceMs > 0 ? "ahead of" : "behind"} the bucket's. Garbage collection keeps what is in the retention window by either clock. Set the clock.`,
+        `This machine's clock is ${minutes} minutes ${direction} the bucket's. Garbage collection keeps what is in the retention window by either clock. Set the clock.`,
       );
+    }
     this.#clocksDiffer = differ;
   }
 
   /**
-   * Whether the retention window needs a snapshot that the trim deletes: a clock was wrong when it
-   * was written, or `retention.window` was raised since.
+   * Returns true, and logs a warning once, if the trim must wait because it deletes a snapshot that
+   * the retention window needs. That happens if a clock was wrong when the trim was written, or if
+   * `retention.window` was raised since.
    */
-  #isPostponed({ slot, keys }: PendingTrim): boolean {
+  #postponeIfRetained({ slot, keys }: PendingTrim): boolean {
     const needed = snapshotsOfWindow(
       this.#snapshotLists().snapshots,
       this.#now(),
@@ -200,29 +249,41 @@ export class Collector {
     );
     const trimmed = new Set(keys);
     if (!needed.some((snapshot) => trimmed.has(snapshotKey(snapshot.slot)))) return false;
-    if (this.#postponed !== slot)
+    if (this.#postponed !== slot) {
       this.#deps.logger.warn(
         { slot },
-        `Deletion of the objects named in slot ${slot} is postponed: the retention window needs them. Check the clocks of the members if you have not raised \`retention.window\`.`,
+        `Deletion of the objects listed in slot ${slot} is postponed: the retention window needs them. Check the clocks of the members if you have not raised \`retention.window\`.`,
       );
+    }
     this.#postponed = slot;
     return true;
   }
 
-  /** Reads the snapshots that are new since the last round. */
+  /**
+   * Updates the summaries of the bucket's snapshots: reads the new ones, and forgets the deleted
+   * ones. It also passes the newest snapshot's timestamp to the estimate of the store's time.
+   */
   async #readNewSnapshots(signal: AbortSignal): Promise<void> {
     const { snapshots, image } = this.#deps;
     const times = await snapshots.listTimes(signal, image().position.slot);
     this.#refused.clear();
     this.#storeClock.observe([...times.values()].at(-1) ?? -Infinity);
     for (const slot of this.#summaries.keys()) if (!times.has(slot)) this.#summaries.delete(slot);
-    // One ahead of the log is not this primary's, and only the log's entries can show that.
+
+    // Skip snapshots beyond the end of the log. This primary did not write them, but reading them
+    // shows that only once the log has entries in their slots.
     const end = image().position.slot;
-    for (const [slot, storedMs] of times)
-      if (slot <= end && !this.#summaries.has(slot))
+    for (const [slot, storedMs] of times) {
+      if (slot <= end && !this.#summaries.has(slot)) {
         await this.#readSnapshot(slot, storedMs, signal);
+      }
+    }
   }
 
+  /**
+   * Reads a snapshot and remembers its summary. An unusable snapshot is recorded as refused by the
+   * store, or is logged and recorded as damaged. Other errors are thrown.
+   */
   async #readSnapshot(slot: number, storedMs: number, signal: AbortSignal): Promise<void> {
     const { logger, snapshots } = this.#deps;
     try {
@@ -251,6 +312,7 @@ export class Collector {
     }
   }
 
+  /** Returns the known readable snapshots in slot order, and the slots of the unreadable ones. */
   #snapshotLists(): { snapshots: SnapshotSummary[]; damaged: number[] } {
     const snapshots: SnapshotSummary[] = [];
     const damaged = [...this.#refused.keys()];
@@ -261,12 +323,17 @@ export class Collector {
     return { snapshots: snapshots.toSorted((a, b) => a.slot - b.slot), damaged };
   }
 
+  /**
+   * Appends a `trim` entry that marks what has expired. Returns false if there is nothing to mark,
+   * or if an earlier trim is postponed.
+   */
   async #appendTrim(signal: AbortSignal): Promise<boolean> {
     const { writer, image, pinnedKeys, logger } = this.#deps;
-    // More marks would only pile up behind a postponed one.
-    const waiting = this.#pendingTrims().filter(({ slot }) => slot > this.#executedThrough);
-    if (waiting.some((trim) => this.#isPostponed(trim))) return false;
+    // More trims would only pile up behind a postponed one.
+    const waiting = this.#trackPendingTrims().filter(({ slot }) => slot > this.#executedThrough);
+    if (waiting.some((trim) => this.#postponeIfRetained(trim))) return false;
     const listed = await this.#listOldUploads(signal);
+
     // No await between reading the image and appending, so no entry in between can refer to a
     // trimmed object.
     const facts = {
@@ -280,6 +347,7 @@ export class Collector {
     };
     const trim = planTrim(facts, this.#config.retention);
     if (trim === undefined) return false;
+
     const appended = await writer.append(
       { kind: "trim", operations: [trim], sequences: [], more: false },
       signal,
@@ -294,35 +362,45 @@ export class Collector {
   }
 
   /**
-   * Uploads of earlier epochs. Some were never referred to, because their epoch ended first. Also
-   * the expired copies of backups. Returns [] if the last listing is recent.
+   * Lists the keys under `tables/` that may be orphans: the uploads of other epochs, and expired
+   * copies of backups. An upload is orphaned if its epoch ended before an entry referred to it.
+   * Returns [] without a request if the last listing is more recent than `sweepIntervalMs`.
    */
   async #listOldUploads(signal: AbortSignal): Promise<readonly string[]> {
     const nowMs = this.#deps.clock.monotonicMs();
-    if (this.#listedMs !== undefined && nowMs - this.#listedMs < this.#config.sweepIntervalMs)
+    if (this.#listedMs !== undefined && nowMs - this.#listedMs < this.#config.sweepIntervalMs) {
       return [];
+    }
+
     const { epoch } = this.#deps.image();
     const keys: string[] = [];
     const staged: ListedObject[] = [];
-    for await (const page of pagesOf(this.#deps.bucket, TABLE_PREFIX, signal))
-      for (const object of page)
+    for await (const page of listPages(this.#deps.bucket, TABLE_PREFIX, signal)) {
+      for (const object of page) {
         if (isStaged(object.key)) staged.push(object);
         else if (!object.key.startsWith(`${TABLE_PREFIX}${epoch}/`)) keys.push(object.key);
+      }
+    }
     this.#listedMs = nowMs;
+
     const { wallMs, storeMs } = this.#now();
     return [...keys, ...expiredStaged(staged, Math.min(wallMs, storeMs))];
   }
 
   /**
-   * Executes the trims whose grace period is over. Returns the number of deleted objects. Throws
-   * `TrimRefused` (conflict) after those before a refused one.
+   * Deletes the objects of the trims whose grace period is over, at most `deletesPerRound`, and
+   * returns their number. It records each trim that is now complete as executed. If a trim lists
+   * something that is still needed, this finishes the trims before it and then throws `TrimRefused`
+   * (conflict).
    */
   async #executeTrims(signal: AbortSignal): Promise<number> {
-    const { trims, refusal } = this.#allowedTrims(this.#dueTrims());
-    const keys = await this.#keysLeft(trims, signal);
+    const { trims, refusal } = this.#allowedTrims(this.#collectDueTrims());
+    const keys = await this.#prepareDeletions(trims, signal);
     await this.#delete(keys, signal);
-    // One by one, because the next primary repeats the deletes of each unfinished trim.
-    const leftFrom = Math.min(this.#nextSlot ?? 0, ...this.#counted.values());
+
+    // Record progress trim by trim, because the next primary repeats the deletes of each unfinished
+    // trim.
+    const leftFrom = Math.min(this.#nextSlot ?? 0, ...this.#deletionQueue.values());
     for (const trim of trims) {
       if (trim.throughSlot >= leftFrom || this.#namedKeysLeft(trim).length > 0) return keys.length;
       this.#executedThrough = trim.slot;
@@ -332,23 +410,27 @@ export class Collector {
     return keys.length;
   }
 
-  /** In order, up to the first one that has to wait. */
-  #dueTrims(): readonly PendingTrim[] {
+  /**
+   * Returns the unexecuted trims in order, stopping at the first one that is in its grace period or
+   * is postponed. It also starts the grace period of new trims, and warns of a postponed one.
+   */
+  #collectDueTrims(): readonly PendingTrim[] {
     const { clock } = this.#deps;
     const due: PendingTrim[] = [];
-    for (const trim of this.#pendingTrims()) {
+    for (const trim of this.#trackPendingTrims()) {
       const seenMs = this.#seenMs.get(trim.slot) ?? clock.monotonicMs();
       if (trim.slot <= this.#executedThrough) continue;
       if (clock.monotonicMs() - seenMs < this.#config.retention.gracePeriodMs) break;
-      if (this.#isPostponed(trim)) break;
+      if (this.#postponeIfRetained(trim)) break;
       due.push(trim);
     }
     return due;
   }
 
   /**
-   * Deletes what it can, then throws the first error: an object that can't be deleted, like one
-   * under a legal hold, must not keep all others. Gives up early if the store refuses everything.
+   * Deletes the objects in parallel, and records which are gone. It continues after an error and
+   * throws the first one at the end, so that one object under a legal hold doesn't block all
+   * others. It gives up after `parallelDeletes` errors, because the store may refuse everything.
    */
   async #delete(keys: readonly string[], signal: AbortSignal): Promise<void> {
     const { parallelDeletes } = this.#config;
@@ -356,21 +438,28 @@ export class Collector {
     await eachParallel(keys, parallelDeletes, signal, async (key, inner) => {
       try {
         await this.#deps.bucket.delete(key, { signal: inner });
-        if (!this.#counted.delete(key)) this.#deleted.add(key);
+        const wasQueued = this.#deletionQueue.delete(key);
+        if (!wasQueued) this.#deleted.add(key);
       } catch (error) {
         inner.throwIfAborted();
-        if (errors.push(error) >= parallelDeletes) throw errors[0];
+        errors.push(error);
+        if (errors.length >= parallelDeletes) throw errors[0];
       }
     });
     if (errors.length > 0) throw errors[0];
   }
 
-  /** The trims before the first one that names a slot or an object which is in use now. */
+  /**
+   * Returns the due trims that are safe to execute. It stops at the first trim that lists a slot or
+   * an object which is still needed, and returns the error for that trim as `refusal`. If no
+   * snapshot is kept, no trim is safe.
+   */
   #allowedTrims(due: readonly PendingTrim[]): {
     trims: readonly PendingTrim[];
     refusal?: MetaMasterError;
   } {
     if (due.length === 0) return { trims: due };
+
     const now = this.#deps.image();
     const known = this.#snapshotLists();
     const kept = keptSnapshots(
@@ -380,47 +469,91 @@ export class Collector {
     const inUse = objectKeysOf(now);
     for (const { bases } of kept) for (const key of bases) inUse.add(key);
     for (const { slot } of kept) inUse.add(snapshotKey(slot));
+
     for (const [index, trim] of due.entries()) {
       const used = trim.keys.find((key) => inUse.has(key));
-      const isNeeded = kept.length === 0 || slotsNeededFrom(kept) <= trim.throughSlot;
+      const isNeeded = kept.length === 0 || firstSlotNeededBy(kept) <= trim.throughSlot;
       if (!isNeeded && used === undefined) continue;
       const why = isNeeded
         ? `a snapshot needs slots up to ${trim.throughSlot}`
         : `${used} is in use`;
-      return { trims: due.slice(0, index), refusal: refused(trim, why) };
+      return { trims: due.slice(0, index), refusal: trimRefusedError(trim, why) };
     }
     return { trims: due };
   }
 
   /**
-   * What the trims still have to delete, up to the limit of a round. Entries come last, because
-   * they are many and small: a million of them must not keep the tables. Nothing is listed, because
-   * a listing crosses all delete markers of a versioned bucket (docs/decisions/0082).
+   * Returns the next keys that the trims must delete, at most `deletesPerRound`. On the way it adds
+   * more of their entries and segments to the deletion queue.
+   *
+   * Entries come last, because a million small entries must not delay the deletion of tables. Their
+   * keys are computed and not listed, because a listing crosses all delete markers of a versioned
+   * bucket (docs/decisions/0082).
    */
-  async #keysLeft(trims: readonly PendingTrim[], signal: AbortSignal): Promise<readonly string[]> {
+  async #prepareDeletions(
+    trims: readonly PendingTrim[],
+    signal: AbortSignal,
+  ): Promise<readonly string[]> {
     if (trims[0] === undefined) return [];
     const { deletesPerRound: room, segmentSlots = SEGMENT_SLOTS } = this.#config;
     const throughSlot = Math.max(...trims.map((trim) => trim.throughSlot));
-    const claims = new Set(this.#deps.image().claims);
+
     this.#nextSlot ??= await this.#firstSlotOf(trims[0], signal);
-    for (; this.#nextSlot <= throughSlot && this.#counted.size < room; this.#nextSlot++) {
-      const [slot, first] = [this.#nextSlot, this.#nextSlot - (this.#nextSlot % segmentSlots)];
-      this.#counted.set(segmentKey(first), first);
-      if (!claims.has(slot)) this.#counted.set(logKey(slot), slot);
+    let fence: Fence = { first: -1, claim: -1 };
+    for (; this.#nextSlot <= throughSlot && this.#deletionQueue.size < room; this.#nextSlot++) {
+      const slot: number = this.#nextSlot;
+      if (slot > fence.claim) fence = await this.#findFence(slot, signal);
+      const first = slot - (slot % segmentSlots);
+      this.#deletionQueue.set(segmentKey(first), first);
+      if (slot < fence.first) this.#deletionQueue.set(logKey(slot), slot);
     }
+
     const named = trims.flatMap((trim) => this.#namedKeysLeft(trim));
-    // A trim may have been postponed since its slots were counted.
-    const counted = [...this.#counted].flatMap(([key, slot]) => (slot <= throughSlot ? key : []));
+    // A trim may have been postponed since its slots were queued.
+    const counted = [...this.#deletionQueue].flatMap(([key, slot]) =>
+      slot <= throughSlot ? key : [],
+    );
     return [...named, ...counted].slice(0, room);
   }
 
+  /**
+   * Finds the next range of slots, at or after `slot`, that is never deleted: a claim, and the
+   * entries just before it with which another process ended the previous epoch. The range begins at
+   * the slot that the replaced primary would write next. If that slot were free again, a primary
+   * that was paused together with its clock could acknowledge a write that no one reads.
+   *
+   * Nothing shows who wrote a lost or unreadable entry, so the range includes a few of those too.
+   * Both slots are Infinity if no claim follows. It reads the bucket only once for each claim.
+   */
+  async #findFence(slot: number, signal: AbortSignal): Promise<Fence> {
+    const claim = this.#deps.image().claims.find((each) => each >= slot);
+    if (claim === undefined) return { first: Infinity, claim: Infinity };
+    if (this.#fence?.claim === claim) return this.#fence;
+
+    let first = claim;
+    for (let unreadable = 0; first > slot && unreadable < UNREADABLE_MAX; first--) {
+      try {
+        const entry = await this.#deps.reader.read(first - 1, signal);
+        if (entry === undefined) unreadable++;
+        else if (entry.header.by === undefined) break;
+      } catch (error) {
+        if (!isUnusableObject(error)) throw error;
+        unreadable++;
+      }
+    }
+    this.#fence = { first, claim };
+    return this.#fence;
+  }
+
+  /** Returns the keys of the trim's tables and snapshots that are not deleted yet. */
   #namedKeysLeft({ keys }: PendingTrim): readonly string[] {
     return keys.filter((key) => isDeletable(key) && !this.#deleted.has(key));
   }
 
   /**
-   * The image doesn't say where a trim begins, but its entry does. If that is gone, an earlier
-   * primary has usually deleted the slots before it, too.
+   * Reads the trim's entry to find the first slot that it deletes, which the image doesn't record.
+   * If the entry is gone or damaged, this returns the slot after the trim's range, because an
+   * earlier primary has then usually deleted that range too.
    */
   async #firstSlotOf({ slot, throughSlot }: PendingTrim, signal: AbortSignal): Promise<number> {
     const entry = await readUnlessDamaged(this.#deps.reader, slot, signal);
@@ -429,15 +562,18 @@ export class Collector {
   }
 }
 
-/** No other key in a trim is obeyed, whichever version has written it. */
+/**
+ * Whether the key is under `snapshots/` or `tables/`. Any other key in a trim is ignored, whichever
+ * version has written it.
+ */
 function isDeletable(key: string): boolean {
   return key.startsWith(SNAPSHOT_PREFIX) || key.startsWith(TABLE_PREFIX);
 }
 
-function refused(trim: PendingTrim, why: string): MetaMasterError {
+function trimRefusedError(trim: PendingTrim, why: string): MetaMasterError {
   return new MetaMasterError(
     "TrimRefused",
-    `The trim in slot ${trim.slot} was not executed: ${why}. Nothing was deleted.`,
+    `The trim in slot ${trim.slot} was not executed: ${why}.`,
     { details: { slot: trim.slot } },
   );
 }

@@ -1,6 +1,6 @@
 import type { Clock } from "../base/clock.ts";
 import { Mutex } from "../base/concurrency/mutex.ts";
-import { isLasting, retry, type FailedAttempt } from "../base/concurrency/retry.ts";
+import { isWorthReporting, retry, type FailedAttempt } from "../base/concurrency/retry.ts";
 import { MetaMasterError } from "../base/errors.ts";
 import { sha256Hex } from "../base/sha256.ts";
 import type { Bucket } from "../bucket/bucket.ts";
@@ -10,9 +10,8 @@ import type { ClusterIdentity } from "./log-types.ts";
 import { putDefaults, readSlot } from "./slot-put.ts";
 
 /**
- * A writer that had nothing durable for this long may have slept while its prefix was emptied.
- * Users wait a minute before they empty a prefix (docs/reference/storage.md), which is twice as
- * long.
+ * After this long without a durable entry, a writer may have been paused while its prefix was
+ * emptied. Users wait twice as long before they empty a prefix (docs/reference/storage.md).
  */
 const SILENCE_MS = 30_000;
 const PAUSE_MS = 500;
@@ -28,7 +27,7 @@ export interface DeletionCheckDeps {
   readonly bucket: Bucket;
   readonly clock: Clock;
   readonly cluster: ClusterIdentity;
-  /** For tests. */
+  /** Overrides `SILENCE_MS` in tests. */
   readonly silenceMs?: number;
 }
 
@@ -42,12 +41,13 @@ export interface DeletionCheckDeps {
 export class DeletionCheck {
   readonly #deps: DeletionCheckDeps;
   readonly #silenceMs: number;
-  /** Monotonic ms at which the last entry was sent that is durable in the log of a live cluster. */
+  /** When the last entry was sent that is known to be in an undeleted log, in monotonic ms. */
   #confirmedMs = -Infinity;
+  /** When the last successful `#checkClusterOrClaim` began, in monotonic ms. */
   #checkedMs = -Infinity;
   #lastError: Error | undefined;
   #claim: Position | undefined;
-  /** Entries are acknowledged in the order of their slots. */
+  /** Ensures that entries are acknowledged in the order of their slots. */
   readonly #acknowledging = new Mutex();
 
   constructor(deps: DeletionCheckDeps) {
@@ -55,20 +55,28 @@ export class DeletionCheck {
     this.#silenceMs = deps.silenceMs ?? SILENCE_MS;
   }
 
-  /** Why an entry that is in the log can't be acknowledged yet. */
+  /**
+   * Returns the error of a check that keeps failing, and so delays the acknowledgement of a stored
+   * entry. Undefined if there is none.
+   */
   get lastError(): Error | undefined {
     return this.#lastError;
   }
 
-  /** Keeps claims out of a prefix that was emptied. */
+  /**
+   * Reads `cluster.json` and throws if the cluster is gone, so that no claim goes into an emptied
+   * prefix.
+   */
   async beforeClaim(signal: AbortSignal): Promise<void> {
     await this.#checkNotDeleted(signal);
   }
 
   /**
-   * The put of the claim may have taken long enough for the prefix to be emptied. A failed read is
-   * retried for a while: the other members take a lost claim for a live primary and wait a whole
-   * lease.
+   * Checks that the cluster still exists after a claim was won, and remembers the claim for later
+   * checks. The PUT request may have taken long enough for the prefix to be emptied.
+   *
+   * A failed read is retried for 5 s, because the other members would take an abandoned claim for a
+   * live primary and wait a whole lease.
    */
   async afterClaim(claim: Position, sentMs: number, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps;
@@ -83,40 +91,60 @@ export class DeletionCheck {
     this.#confirm(sentMs);
   }
 
-  /** Resolves once the entry may be acknowledged. Reads the bucket only after a long silence. */
+  /**
+   * Resolves once an appended entry may be acknowledged. After 30 s without a durable entry, it
+   * first checks in the bucket that the cluster still exists, and throws if it is gone. It retries
+   * that check until the bucket answers or `signal` aborts. `sentMs` is the monotonic time at which
+   * the entry was sent.
+   */
   afterAppend(sentMs: number, signal: AbortSignal): Promise<void> {
     return this.#acknowledging.runExclusive(() => this.#acknowledge(sentMs, signal));
   }
 
+  /**
+   * After a long silence, checks that the cluster still exists, and retries until the bucket
+   * answers. Then records the entry as confirmed.
+   */
   async #acknowledge(sentMs: number, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps;
     const onError = (error: unknown, { attempt }: FailedAttempt): void => {
       if (!isRetryable(error)) throw error;
-      if (isLasting(error, attempt)) this.#lastError = error;
+      if (isWorthReporting(error, attempt)) this.#lastError = error;
     };
     await retry({ clock, signal, pauseMs: () => PAUSE_MS, onError }, async () => {
-      if (this.#isSilent()) await this.#check(signal);
+      if (this.#isSilent()) await this.#checkClusterOrClaim(signal);
     });
     this.#confirm(sentMs);
   }
 
-  /** For a primary that writes nothing: an empty next slot proves nothing either. */
-  async whileIdle(signal: AbortSignal): Promise<void> {
-    if (this.#isSilent() && this.#deps.clock.monotonicMs() - this.#checkedMs > this.#silenceMs)
-      await this.#check(signal);
+  /**
+   * Checks that the cluster of an idle primary still exists, and throws if it is gone. It does
+   * nothing within 30 s of a durable entry or of the last check. An empty next slot is not enough,
+   * because an emptied log has one too.
+   */
+  async checkWhileIdle(signal: AbortSignal): Promise<void> {
+    if (this.#isSilent() && this.#deps.clock.monotonicMs() - this.#checkedMs > this.#silenceMs) {
+      await this.#checkClusterOrClaim(signal);
+    }
   }
 
+  /** Records that the entry sent at `sentMs` is in an undeleted log, and clears `lastError`. */
   #confirm(sentMs: number): void {
     // An earlier epoch may have ended during a check that failed.
     this.#lastError = undefined;
     this.#confirmedMs = Math.max(this.#confirmedMs, sentMs);
   }
 
+  /** Whether the last confirmed entry is so old that the prefix could have been emptied since. */
   #isSilent(): boolean {
     return this.#deps.clock.monotonicMs() - this.#confirmedMs > this.#silenceMs;
   }
 
-  async #check(signal: AbortSignal): Promise<void> {
+  /**
+   * Throws if the prefix has another cluster, or if both `cluster.json` and this member's claim are
+   * gone. Otherwise it records the time of the check and clears `lastError`.
+   */
+  async #checkClusterOrClaim(signal: AbortSignal): Promise<void> {
     const startedMs = this.#deps.clock.monotonicMs();
     // If the claim is still there, the bucket has only lost `cluster.json`, and the primary stores
     // it again.
@@ -127,6 +155,7 @@ export class DeletionCheck {
     this.#checkedMs = startedMs;
   }
 
+  /** Reads the bucket to tell whether this member's last claim is still in its slot. */
   async #hasClaim(signal: AbortSignal): Promise<boolean> {
     if (this.#claim === undefined) return false;
     const { slot, chain } = this.#claim;
@@ -147,6 +176,9 @@ export function isClusterGone(error: unknown): error is MetaMasterError {
   return error instanceof MetaMasterError && GONE.includes(error.code);
 }
 
+/**
+ * Whether a failed check may be repeated: true for a `MetaMasterError` unless the cluster is gone.
+ */
 function isRetryable(error: unknown): error is MetaMasterError {
   return error instanceof MetaMasterError && !isClusterGone(error);
 }

@@ -47,8 +47,9 @@ test.each(cases)("a writer finds a hole of %d slots if the hint is %s", async (h
   for (const count of entriesAfter) {
     while (end < lastLost + count) await append(store, ++end);
     await updateEndHint(store, end, never);
-    for (const empty of [FIRST_LOST, FIRST_LOST + Math.floor(hole / 2), lastLost])
+    for (const empty of [FIRST_LOST, FIRST_LOST + Math.floor(hole / 2), lastLost]) {
       expect(await codeOf(reader.findGap(empty, never, true))).toBe("LogGap");
+    }
     expect(await reader.findGap(end + 1, never, true)).toBeUndefined();
   }
 });

@@ -5,13 +5,17 @@ import { END_HINT_KEY, logKey } from "./format/entry.ts";
 import type { LogWriter } from "./log-types.ts";
 import { isUnusableObject } from "./strays.ts";
 
-// A store may list new entries late, and no number of reads crosses a hole of any length. So the
-// primary stores where the log ends. The hint only says where to read: it is never evidence itself
-// (docs/decisions/0052).
+// An empty slot may be the end of the log, or a gap with entries after it. A listing can't always
+// tell, because a store may list new entries late. Nor can reading the next slots, because a gap
+// can have any length. So the primary stores a recent slot in the object `end-hint`. The hint only
+// says where to look for entries, and is never evidence itself (docs/decisions/0052).
 
 /** The primary keeps the hint less than this many slots before the end of the log. */
 export const HINT_SLOTS = 16;
-/** A standby waits a lease. In that time the primary appends, and then checks the hint. */
+/**
+ * How often the hint is checked per lease. A standby waits a whole lease, which leaves the primary
+ * time to append an entry and then check the hint.
+ */
 const CHECKS_PER_LEASE = 4;
 const HINT_BYTES_MAX = 64;
 
@@ -20,7 +24,10 @@ export interface EndHintDeps extends TaskDeps {
   readonly writer: Pick<LogWriter, "position">;
 }
 
-/** A task of the primary. A log that doesn't grow costs no request. */
+/**
+ * Keeps the object `end-hint` close to the end of the log until `signal` aborts. The primary runs
+ * this task. It sends no requests while the log doesn't grow.
+ */
 export function keepEndHint(
   leaseMs: number,
   deps: EndHintDeps,
@@ -41,7 +48,11 @@ export function keepEndHint(
   return runTask(task, deps, signal);
 }
 
-/** Reads it each time, because a store that loses entries may lose the hint with them. */
+/**
+ * Stores `slot` in the object `end-hint`, unless the hint is already less than `HINT_SLOTS` before
+ * it. A shorter log needs no hint. The hint is read each time, because a store that loses entries
+ * may lose the hint with them.
+ */
 export async function updateEndHint(
   bucket: Bucket,
   slot: number,
@@ -53,7 +64,11 @@ export async function updateEndHint(
   await bucket.put(END_HINT_KEY, bytesSource(Buffer.from(`${slot}\n`)), { signal });
 }
 
-/** The objects right after an empty slot and at the hint, found without a listing. */
+/**
+ * Looks for log objects after an empty slot with HEAD requests instead of a listing. It tries the
+ * next `HINT_SLOTS` slots, and as many from the end hint on if the hint is further ahead. Returns
+ * the objects that exist, with NaN as their time.
+ */
 export async function probeLaterSlots(
   bucket: Bucket,
   empty: number,
@@ -71,11 +86,13 @@ export async function probeLaterSlots(
   return hint > empty + 1 ? [...near, ...(await probe(hint))] : near;
 }
 
-/** 0 if there is none that can be read. */
+/** Reads the slot from the object `end-hint`. Returns 0 if it is missing or unreadable. */
 async function readEndHint(bucket: Bucket, signal: AbortSignal): Promise<number> {
   try {
     const bytes = await bucket.get(END_HINT_KEY, { maxBytes: HINT_BYTES_MAX, signal });
-    return Number(/^([0-9]{1,15})\n$/.exec(Buffer.from(bytes ?? []).toString())?.[1] ?? 0);
+    const text = Buffer.from(bytes ?? []).toString();
+    const digits = /^([0-9]{1,15})\n$/.exec(text)?.[1];
+    return Number(digits ?? 0);
   } catch (error) {
     if (isUnusableObject(error)) return 0;
     throw error;

@@ -8,7 +8,7 @@ const LEASE_MS = 15_000;
 function backlog(sizer: EntrySizer, puts: number, latencyMs: number, bytesPerMs: number): number[] {
   return Array.from({ length: puts }, () => {
     const ms = latencyMs + sizer.bodyBytes / bytesPerMs;
-    sizer.putTook(sizer.bodyBytes, ms, true);
+    sizer.recordPutLatency(sizer.bodyBytes, ms, true);
     return ms;
   });
 }
@@ -34,24 +34,24 @@ test.each([1200, 3500])("a latency of %i ms doesn't keep entries small", (latenc
 test("one stall of a small put lowers the size by only one step", () => {
   const sizer = new EntrySizer(LEASE_MS);
   backlog(sizer, 2, 20, 50_000);
-  sizer.putTook(20_000, 1100, true);
+  sizer.recordPutLatency(20_000, 1100, true);
   expect(sizer.bodyBytes).toBe(ENTRY_BODY_BYTES_MAX / 8);
 });
 
 test("one stalled heartbeat doesn't allow longer puts", () => {
   const sizer = new EntrySizer(LEASE_MS);
-  sizer.putTook(0, 50, true);
-  sizer.putTook(0, 4000, true);
+  sizer.recordPutLatency(0, 50, true);
+  sizer.recordPutLatency(0, 4000, true);
   expect(Math.max(...backlog(sizer, 10, 50, 1000))).toBeLessThan(LEASE_MS / 8);
 });
 
 test("a put that was given up only lowers the size, and a heartbeat doesn't change it", () => {
   const sizer = new EntrySizer(LEASE_MS);
   const first = sizer.bodyBytes;
-  sizer.putTook(first, 1, false);
-  sizer.putTook(0, 5000, false);
-  sizer.putTook(0, 1, true);
+  sizer.recordPutLatency(first, 1, false);
+  sizer.recordPutLatency(0, 5000, false);
+  sizer.recordPutLatency(0, 1, true);
   expect(sizer.bodyBytes).toBe(first);
-  sizer.putTook(first, LEASE_MS / 2, false);
+  sizer.recordPutLatency(first, LEASE_MS / 2, false);
   expect(sizer.bodyBytes).toBeCloseTo(first / 8, -3);
 });

@@ -31,15 +31,19 @@ export class EntryStream {
     this.#position = after;
   }
 
-  /** The position of the last returned entry. */
+  /**
+   * Returns the position of the entry that `next` returned last, or at first the start position.
+   */
   get position(): Position {
     return this.#position;
   }
 
   /**
-   * The next entry, or undefined at the end. Throws what `LogReader.next` does, `LogGap` (corrupt),
-   * and `TrimmedAway` (conflict) if the next entries were trimmed. After an error the next call
-   * reads the same entry.
+   * Reads the next entry and advances, or returns undefined at the end of the log. At an empty slot
+   * it occasionally lists the bucket to rule out a gap.
+   *
+   * Throws what `LogReader.next` does, `LogGap` (corrupt), and `TrimmedAway` (conflict) if the next
+   * entries were trimmed. After an error the next call reads the same entry.
    */
   async next(signal: AbortSignal): Promise<ReadEntry | undefined> {
     const nowMs = this.#clock.monotonicMs();
@@ -49,12 +53,15 @@ export class EntryStream {
       this.#completeMs = nowMs;
       return entry;
     }
-    // What was written since then can't be deleted yet, so the slot was never written.
+
+    // If we saw the end recently, no later entry can be trimmed yet, so the slot was never written.
     const isEnd = nowMs - this.#endSeenMs < END_VALID_MS;
     if (isEnd) this.#endSeenMs = nowMs;
     if (isEnd && nowMs - this.#completeMs < GAP_CHECK_MS) return undefined;
-    if ((await this.#reader.findGap(this.#position.slot + 1, signal)) === "trimmed")
+
+    if ((await this.#reader.findGap(this.#position.slot + 1, signal)) === "trimmed") {
       throw trimmedAway(this.#position);
+    }
     this.#endSeenMs = nowMs;
     this.#completeMs = nowMs;
     return undefined;

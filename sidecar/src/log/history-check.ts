@@ -6,7 +6,10 @@ import { readIdentity } from "./cluster-identity.ts";
 import { readUnlessDamaged } from "./log-positions.ts";
 import type { ClusterIdentity, LogReader } from "./log-types.ts";
 
-/** A check is two requests. A reader that waits at the end polls twenty times in this time. */
+/**
+ * How long `next` may find nothing before it checks the log. A check costs two requests, while a
+ * reader that waits at the end polls twenty times in this period.
+ */
 const SILENCE_MS = 10_000;
 
 export interface HistoryCheckDeps {
@@ -16,10 +19,10 @@ export interface HistoryCheckDeps {
 }
 
 /**
- * Reads the log for all commands, and notices if it is deleted or replaced. An empty slot looks the
- * same at the end of the log and in a prefix that was emptied, so it counts as the end only while
- * the bucket still has this log. Otherwise every method throws `HistoryReplaced` (invalid). Members
- * have `DeletionCheck` instead.
+ * The log reader of the command-line tools, which notices if the log is deleted or replaced. An
+ * empty slot looks the same at the end of the log and in a prefix that was emptied, so it counts as
+ * the end only while the bucket still has this log. Otherwise the methods throw `HistoryReplaced`
+ * (invalid). Members use `DeletionCheck` instead.
  */
 export class HistoryCheck implements LogReader {
   readonly cluster: ClusterIdentity;
@@ -35,34 +38,56 @@ export class HistoryCheck implements LogReader {
     this.#seenMs = deps.clock.monotonicMs();
   }
 
+  /**
+   * Reads the entry after `position`, or returns undefined if that slot is empty. After 10 s
+   * without a new entry it also runs `check`, which throws if the log was replaced.
+   */
   async next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
     const { reader, clock } = this.#deps;
-    const entry = this.#remember(await this.#explained(reader.next(position, signal)));
-    if (entry === undefined && clock.monotonicMs() - this.#seenMs >= SILENCE_MS)
+    const entry = this.#remember(await this.#translateErrors(reader.next(position, signal)));
+    if (entry === undefined && clock.monotonicMs() - this.#seenMs >= SILENCE_MS) {
       await this.check(signal);
+    }
     return entry;
   }
 
+  /**
+   * Reads the entry in `slot`, or returns undefined if it is empty. Remembers the newest entry for
+   * later checks.
+   */
   async read(slot: number, signal: AbortSignal): Promise<ReadEntry | undefined> {
-    return this.#remember(await this.#explained(this.#deps.reader.read(slot, signal)));
+    return this.#remember(await this.#translateErrors(this.#deps.reader.read(slot, signal)));
   }
 
-  /** The check comes last, so that it covers the listing. It also explains a seeming gap. */
+  /**
+   * Tells whether an empty slot was trimmed or is the end of the log (undefined), and then runs
+   * `check`. The check comes last, so that it covers the listing. If the log was replaced,
+   * `HistoryReplaced` takes the place of any error about a gap.
+   */
   async findGap(slot: number, signal: AbortSignal): Promise<"trimmed" | undefined> {
     try {
-      return await this.#explained(this.#deps.reader.findGap(slot, signal));
+      return await this.#translateErrors(this.#deps.reader.findGap(slot, signal));
     } finally {
       await this.check(signal);
     }
   }
 
+  /**
+   * Checks that the bucket still has the log that was read so far, and records the time. Throws
+   * `HistoryReplaced` (invalid) if the prefix was emptied, rolled back or taken by another
+   * cluster.
+   */
   async check(signal: AbortSignal): Promise<void> {
     const startedMs = this.#deps.clock.monotonicMs();
-    const found = await this.#identity(signal);
-    if (found !== undefined && (found.uid !== this.cluster.uid || found.hasBackups === true))
-      throw this.#replaced(`it belongs to a cluster that was founded at ${found.createdAt}`);
-    if (!(await this.#explained(this.#hasLog(found !== undefined, signal)))) {
-      throw this.#replaced(
+    const found = await this.#readIdentity(signal);
+    if (found !== undefined && (found.uid !== this.cluster.uid || found.hasBackups === true)) {
+      throw this.#replacedError(
+        `it belongs to a cluster that was initialized at ${found.createdAt}`,
+      );
+    }
+
+    if (!(await this.#translateErrors(this.#hasLog(found !== undefined, signal)))) {
+      throw this.#replacedError(
         found === undefined
           ? "it was emptied"
           : `it was rolled back to before slot ${this.#last?.position.slot}`,
@@ -71,24 +96,36 @@ export class HistoryCheck implements LogReader {
     this.#seenMs = startedMs;
   }
 
-  /** A primary stores a lost or damaged `cluster.json` again, so that alone is no other log. */
-  async #identity(signal: AbortSignal): Promise<ClusterIdentity | undefined> {
+  /**
+   * Reads `cluster.json`, or returns undefined if it is missing or damaged. That alone doesn't mean
+   * that the log was replaced, because a primary stores the object again.
+   */
+  async #readIdentity(signal: AbortSignal): Promise<ClusterIdentity | undefined> {
     try {
       return await readIdentity(this.#deps.bucket, signal);
     } catch (error) {
-      if (isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing"))
+      if (isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing")) {
         return undefined;
+      }
       throw error;
     }
   }
 
-  /** The size stands for the entry, which may have 8 MiB. The next entry proves the chain. */
+  /**
+   * Asks the bucket whether it still has the newest entry that was read, or a log that continues
+   * after it. Only the entry's size is compared, because it may have 8 MiB. The next entry verifies
+   * the chain of digests anyway. A log that continues counts only with `hasIdentity`, which says
+   * that `cluster.json` was found. If no entry was read yet, `hasIdentity` or an object in slot 0
+   * is enough.
+   */
   async #hasLog(hasIdentity: boolean, signal: AbortSignal): Promise<boolean> {
     const { reader, bucket } = this.#deps;
     const last = this.#last;
     // The first claim is never trimmed.
-    if (last === undefined)
+    if (last === undefined) {
       return hasIdentity || (await readUnlessDamaged(reader, 0, signal)) !== undefined;
+    }
+
     const { slot } = last.position;
     if ((await bucket.head(logKey(slot), { signal })) === last.size) return true;
     if (!hasIdentity) return false;
@@ -97,6 +134,7 @@ export class HistoryCheck implements LogReader {
     return (await reader.next(last.position, signal)) !== undefined;
   }
 
+  /** Records the entry and the current time if it is the newest entry so far. Returns `entry`. */
   #remember(entry: ReadEntry | undefined): ReadEntry | undefined {
     if (entry !== undefined && entry.position.slot > (this.#last?.position.slot ?? -1)) {
       this.#last = { position: entry.position, size: entry.size };
@@ -105,17 +143,20 @@ export class HistoryCheck implements LogReader {
     return entry;
   }
 
-  /** The reader's own errors give advice for a member. */
-  async #explained<T>(reading: Promise<T>): Promise<T> {
+  /**
+   * Awaits a read, and turns `ForeignCluster` into `HistoryReplaced`. The original error has advice
+   * for a member, which doesn't fit a command.
+   */
+  async #translateErrors<T>(reading: Promise<T>): Promise<T> {
     try {
       return await reading;
     } catch (error) {
       if (!hasCode(error, "ForeignCluster")) throw error;
-      throw this.#replaced("it belongs to another cluster", error);
+      throw this.#replacedError("it belongs to another cluster", error);
     }
   }
 
-  #replaced(why: string, cause?: unknown): MetaMasterError {
+  #replacedError(why: string, cause?: unknown): MetaMasterError {
     const { url } = this.#deps.bucket;
     return new MetaMasterError(
       "HistoryReplaced",

@@ -5,16 +5,19 @@ import type { LogReader, SnapshotReader } from "./log-types.ts";
 /** `in`: the log contains the position. `trimmed`: a snapshot covers it. */
 export type PositionFound = "in" | "trimmed";
 
-/** True if the log has, or had, any entry. */
+/**
+ * Asks the bucket whether the log has any entry, or had one that is trimmed by now. Throws `LogGap`
+ * (corrupt) if the first entries were lost and no snapshot covers them.
+ */
 export async function hasEntries(reader: LogReader, signal: AbortSignal): Promise<boolean> {
   if ((await readUnlessDamaged(reader, 0, signal)) !== undefined) return true;
   return (await reader.findGap(0, signal)) !== undefined;
 }
 
 /**
- * Finds a position that this disk was at. Throws `HistoryMismatch` (corrupt) if the bucket holds
- * another log: it was emptied, rolled back or replaced. Then the disk must stay as it is, because
- * it may have the only copy of what is missing.
+ * Checks that the position of this member's disk is in the log, or was trimmed from it. Throws
+ * `HistoryMismatch` (corrupt) if the log was emptied, rolled back or replaced. Then the disk must
+ * stay as it is, because it may have the only copy of what is missing.
  */
 export async function findPosition(
   reader: LogReader,
@@ -27,8 +30,10 @@ export async function findPosition(
 }
 
 /**
- * Checks whether the log still has a position, like `findPosition` but without its error. `lost`:
- * the slot is empty or holds another entry.
+ * Reads the bucket to tell whether a position is `in` the log, was `trimmed`, or is `lost`. It is
+ * lost if the log ends before its slot, or the slot holds another entry. A damaged entry counts as
+ * `in`. Throws `LogGap` (corrupt) if the slot is empty, later entries exist, and no snapshot covers
+ * it.
  */
 export async function comparePosition(
   reader: LogReader,
@@ -37,7 +42,7 @@ export async function comparePosition(
 ): Promise<PositionFound | "lost"> {
   if (slot < 0) return "in";
   const entry = await readUnlessDamaged(reader, slot, signal);
-  // This disk needs only the entries after it, and the next one names its digest.
+  // This disk needs only the later entries, and reading the next one verifies the digest.
   if (entry === "damaged") return "in";
   if (entry !== undefined) return entry.position.chain === chain ? "in" : "lost";
   return (await reader.findGap(slot, signal)) ?? "lost";
@@ -60,7 +65,10 @@ export async function readUnlessDamaged(
   }
 }
 
-/** When the slot was written, in ms since 1970. The entry at a snapshot's slot may be trimmed. */
+/**
+ * Reads when a slot was written, in ms since 1970. If the entry is trimmed or damaged, this takes
+ * the time of the snapshot at that slot. Undefined if there is neither.
+ */
 export async function wallTimeOf(
   reader: LogReader,
   snapshots: SnapshotReader,
@@ -90,10 +98,13 @@ export interface Fork {
 }
 
 /**
- * Finds where the log has left this disk's history: the first claim of another member after this
- * member's own, if any. An image lists all claims, and they are never deleted. If the bucket has
- * lost one, the next entry names its writer. Without that entry it counts as another member's, so
- * that this disk's own data goes to quarantine.
+ * Finds where another member took over from this one, by reading the claims after `own.claim`.
+ * Returns undefined if this member wrote them all. `claims` has the slots of all claims, and
+ * `own.runs` the nonces of this member's processes.
+ *
+ * Claims are never deleted, but if the bucket has lost one, the next entry shows its writer.
+ * Without that entry the claim counts as another member's, so that this disk's own data goes to
+ * quarantine.
  */
 export async function findFork(
   reader: LogReader,
@@ -105,6 +116,7 @@ export async function findFork(
     const entry = await readUnlessDamaged(reader, slot, signal);
     return entry === "damaged" ? undefined : entry;
   };
+
   for (const slot of claims) {
     if (slot <= own.claim.slot) continue;
     const claim = await read(slot);
@@ -116,7 +128,10 @@ export async function findFork(
   return undefined;
 }
 
-/** The members that wrote these claims, without duplicates. */
+/**
+ * Reads the claims in these slots, and returns the names of their members without duplicates.
+ * Throws `HistoryMismatch` (corrupt) if a claim is missing.
+ */
 export async function membersThatClaimed(
   reader: LogReader,
   claims: readonly number[],

@@ -162,8 +162,9 @@ describe("reading on", () => {
   test("prefetches for a caller that reads slot after slot by number", async () => {
     const log = await setUp(40);
     const most = mostInFlight(log);
-    for (let slot = 0; slot < 40; slot++)
+    for (let slot = 0; slot < 40; slot++) {
       expect((await log.reader.read(slot, never))?.position).toEqual(log.positions[slot]);
+    }
     expect(most()).toBeGreaterThan(4);
     log.bucket.calls.length = 0;
     for (const slot of [7, 20, 3]) await log.reader.read(slot, never);

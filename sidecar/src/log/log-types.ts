@@ -13,14 +13,16 @@ import type {
 } from "./format/entry.ts";
 import type { Snapshot } from "./format/snapshot.ts";
 
-/** `cluster.json`, created once with put-if-absent. */
+/** The content of `cluster.json`, which is created once with put-if-absent. */
 export interface ClusterIdentity {
   readonly formatVersion: number;
-  /** The setting `cluster` of its founder. */
+  /** The setting `cluster` of the process that initialized the cluster. */
   readonly name: string;
   readonly uid: string;
   readonly createdAt: string;
-  /** The history begins with one data directory, so `bootstrap.type: New` has no effect. */
+  /**
+   * The cluster starts from one specific data directory, so `bootstrap.type: New` has no effect.
+   */
   readonly hasFounder?: boolean;
   /** The member that restores `bootstrap.from` as that directory. */
   readonly restorer?: string | undefined;
@@ -37,7 +39,7 @@ export interface Continuation {
   /** The uid of the prefix. */
   readonly backups: string;
   readonly timeline: number;
-  /** The ID of the newest backup when the cluster was founded, if there was one. */
+  /** The ID of the newest backup when the cluster was initialized, if there was one. */
   readonly after?: string | undefined;
 }
 
@@ -48,23 +50,30 @@ export interface Continuation {
 export interface LogReader {
   readonly cluster: ClusterIdentity;
   /**
-   * The entry after `position`, or undefined if that slot is not written yet. An empty slot is no
-   * proof that the log ends there: see `findGap`.
+   * Reads the entry after `position`, or returns undefined if that slot is empty. An empty slot is
+   * no proof that the log ends there: see `findGap`. It throws:
    *
-   * A corrupt object is fetched a second time, then throws `EntryCorrupt`, as does an entry of
-   * another cluster or slot. Also throws `ChainBroken` (corrupt), `TrimmedAway` in its place at a
-   * trimmed slot, `FormatTooNew`, and `ForeignCluster` (invalid) if the whole prefix belongs to
-   * another cluster.
+   * - `EntryCorrupt` if the object is still corrupt when fetched again, or is an entry of another
+   *   cluster or slot.
+   * - `ChainBroken` (corrupt) if the entry doesn't follow `position`, or `TrimmedAway` if that
+   *   happens at a trimmed slot.
+   * - `ForeignCluster` (invalid) if the whole prefix belongs to another cluster.
+   * - `FormatTooNew`.
    */
   next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined>;
-  /** The entry in `slot`, verified except for its `previous` digest. */
+  /**
+   * Reads the entry in `slot`, and verifies all but its `previous` digest. Undefined if the slot is
+   * empty.
+   */
   read(slot: number, signal: AbortSignal): Promise<ReadEntry | undefined>;
   /**
    * Tells whether an empty slot is the end of the log (undefined) or was trimmed. In the second
    * case a snapshot at or after the slot exists, from which the member can restore. Throws `LogGap`
-   * (corrupt) if entries follow, or may follow, and no snapshot covers the gap. Strays don't count.
-   * `isWriter`: the caller will put an entry into the slot, so this must also find entries that the
-   * store doesn't list yet. That costs more requests.
+   * (corrupt) if entries follow, or may follow, and no snapshot covers the gap. Objects that are
+   * not part of this log are ignored.
+   *
+   * A caller that will write to the slot sets `isWriter`. This then also finds entries that the
+   * store doesn't list yet, which costs more requests.
    */
   findGap(slot: number, signal: AbortSignal, isWriter?: boolean): Promise<"trimmed" | undefined>;
 }
@@ -72,15 +81,17 @@ export interface LogReader {
 /** Reads the bucket's snapshots. */
 export interface SnapshotReader {
   /**
-   * Slots, ascending. Includes snapshots that a trim marked for deletion but that still exist. The
-   * last one is never a stray, so the log has reached its slot. That costs a read, unless the
-   * caller knows that the log has reached `knownSlot`, and no snapshot is newer.
+   * Lists the slots of the snapshots in ascending order, including those that are marked for
+   * deletion but still exist. The last one is verified to belong to this log, so the log has
+   * reached its slot. If it is unreadable, it is listed only if the log may have reached its slot.
+   * That costs a read, unless no snapshot is newer than `knownSlot`, a slot that the caller knows
+   * the log has reached.
    */
   list(signal: AbortSignal, knownSlot?: number): Promise<readonly number[]>;
   /**
-   * Undefined if there is none. A corrupt snapshot is fetched a second time, then throws
-   * `SnapshotCorrupt` (corrupt), as does one of another cluster, slot or log. Also throws
-   * `FormatTooNew`.
+   * Reads and verifies the snapshot at `slot`, or returns undefined if there is none. Throws
+   * `SnapshotCorrupt` (corrupt) if it is still corrupt when fetched again, or belongs to another
+   * cluster, slot or log. Also throws `FormatTooNew`.
    */
   read(slot: number, signal: AbortSignal): Promise<Snapshot | undefined>;
 }
@@ -89,10 +100,11 @@ export interface SnapshotReader {
 export interface NewestSnapshot {
   readonly slot: number;
   readonly oldestSlotNeeded: number;
-  /** The objects that hold the bases of the snapshot's files. */
+  /** The objects that hold the first bytes of the snapshot's WALs and MANIFESTs. */
   readonly parts: readonly StoredPart[];
 }
 
+/** The content of an entry that is to be appended. The writer adds the rest of the header. */
 export interface Draft {
   readonly kind: EntryKind;
   readonly operations: readonly Operation[];
@@ -100,7 +112,10 @@ export interface Draft {
   readonly more: boolean;
   readonly successor?: Successor | undefined;
   readonly acceptedLoss?: AcceptedLoss | undefined;
-  /** Its writes may have been acknowledged already. If it is given up, no entry may follow. */
+  /**
+   * The draft's writes may have been acknowledged already. So if the append is given up, no other
+   * entry may follow in its place.
+   */
   readonly isAcknowledged?: boolean;
   /** Called once the entry is encoded: the memory of the operations' bytes may be used again. */
   readonly release?: () => void;
@@ -118,15 +133,17 @@ export interface Appended {
   readonly size: number;
 }
 
+/** A draft and the durable entry that it became. */
 export interface StoredDraft {
   readonly draft: Draft;
   readonly appended: Appended;
 }
 
+/** The progress of a piece, which is a draft that goes to the tails before it goes to the log. */
 export interface SentPiece {
   /** Resolves when both tails have the piece, with the milliseconds that took. May never settle. */
   readonly synced: Promise<number>;
-  /** The same object for all pieces of one entry. */
+  /** Resolves when the piece is in the log. All pieces of one entry share the same object. */
   readonly entry: Promise<StoredDraft>;
 }
 
@@ -134,7 +151,10 @@ export interface SentPiece {
 export interface PieceWriter {
   /** Whether `offer` would take the draft now, if all earlier data were durable or in pieces. */
   accepts(draft: Draft): boolean;
-  /** Undefined: append it instead. */
+  /**
+   * Sends the draft to both tails as a piece. Returns undefined if that is not possible now, and
+   * the caller must then append the draft to the log itself.
+   */
   offer(draft: Draft): SentPiece | undefined;
   /** Appends the pieces that the log lacks without further delay. */
   flush(): void;
@@ -152,25 +172,29 @@ export interface LogWriter {
   readonly position: Position;
   /** Monotonic ms at which the put of the last durable entry was first sent. */
   readonly lastSentMs: number;
-  /** Why this writer can never write again. */
+  /** Why this writer can never write again. Undefined while it still can. */
   readonly fenced: Error | undefined;
   /** Why the current entry is not durable yet. */
   readonly lastError: Error | undefined;
-  /** The size of a body that the link carries in time now. Larger entries are still accepted. */
+  /**
+   * The size of a body that can currently be uploaded in time. Larger entries are still accepted.
+   */
   readonly bodyBytesTarget?: number | undefined;
-  /** Only in a term that may have a successor. */
+  /** Writes to the tails. It is set only if this primary may have a successor. */
   readonly pieces?: PieceWriter | undefined;
+  /** Appends the draft after all earlier ones, and resolves once it is durable. */
   append(draft: Draft, signal: AbortSignal): Promise<Appended>;
   /**
-   * Reads the next slot. For an idle primary, which would not notice a claim otherwise. Throws
-   * `Fenced`.
+   * Reads the next slot, and throws `Fenced` if another writer has taken it. An idle primary would
+   * not notice a claim otherwise.
    */
   checkFence(signal: AbortSignal): Promise<void>;
 }
 
 /**
- * Puts a claim into the slot after `end`. `lost`: another entry took the slot. Read on from there,
- * then try again. `onError` gets each error after which the put is repeated.
+ * Puts a claim for `epoch` into the slot after `end`, and returns the epoch's writer if it wins.
+ * The outcome is `lost` if another entry took the slot: read on from there, then try again.
+ * `onError` gets each error after which the request is repeated.
  */
 export type Claim = (
   end: Position,
@@ -178,9 +202,12 @@ export type Claim = (
   signal: AbortSignal,
   options?: {
     readonly acceptedLoss?: AcceptedLoss | undefined;
-    /** For `settings`. A member may connect to the bucket before it knows its namespace. */
+    /**
+     * The namespace for the headers' `settings`. It is passed here because a member may connect to
+     * the bucket before it knows its namespace.
+     */
     readonly namespace?: Namespace | undefined;
-    /** For `settings`, in each later entry of the epoch. */
+    /** Returns the current value of this field of `settings`. It is called for each entry. */
     readonly leaseRenewedWallMs?: () => number | undefined;
     readonly onError?: (error: Error) => void;
   },
@@ -189,7 +216,10 @@ export type Claim = (
   | { readonly outcome: "lost" }
 >;
 
-/** Continues the epoch of `last`, the entry at `end`, in place of its primary. */
+/**
+ * Opens a writer that continues an epoch in place of its primary. `last` is the header of the entry
+ * at `end`.
+ */
 export type RecoveryWriter = (
   last: EntryHeader,
   end: Position,

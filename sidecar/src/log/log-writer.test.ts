@@ -223,8 +223,9 @@ describe("fencing", () => {
       writer.append(wal("x"), never),
       writer.append(wal("y", 1), never),
     ]);
-    for (const result of results)
+    for (const result of results) {
       expect(result).toMatchObject({ reason: { code: "Fenced", kind: "fenced" } });
+    }
     expect(writer.fenced).toMatchObject({ details: { byMember: "b", byEpoch: 2 } });
     await expect(writer.append(wal("z"), never)).rejects.toBe(writer.fenced);
     await expect(writer.checkFence(never)).rejects.toBe(writer.fenced);
@@ -437,8 +438,9 @@ test("with random faults, aborts and rival claims there is one chain, and every 
         reason: undefined,
         ...each,
       }))) {
-        if (status === "rejected")
+        if (status === "rejected") {
           expect(String(reason)).toMatch(/enough|Epoch 1 of this member is over/);
+        }
       }
     };
     const rival = async (): Promise<void> => {

@@ -1,6 +1,6 @@
 import type { BufferPool } from "../base/buffer-pool.ts";
 import type { Compression } from "../base/compression.ts";
-import { isLasting } from "../base/concurrency/retry.ts";
+import { isWorthReporting } from "../base/concurrency/retry.ts";
 import { messageOf, MetaMasterError } from "../base/errors.ts";
 import { encodeEntry, entryBuffers, type EncodedEntry } from "./format/entry-codec.ts";
 import {
@@ -23,8 +23,9 @@ import {
 } from "./slot-put.ts";
 
 /**
- * A large entry is usually followed by another, whose hash blocks the thread for up to 7 ms. So the
- * put gets this long to reach its socket first, and the store works in the meantime.
+ * How long encoding the next entry waits after a large one is sent. The next one is usually large
+ * too, and hashing it blocks the thread for up to 7 ms. The pause lets the PUT request reach its
+ * socket first, so that the store works in the meantime.
  */
 const SEND_MS = 1;
 const LARGE_ENTRY_BYTES = 1024 * 1024;
@@ -40,13 +41,13 @@ export interface LogWriterDeps extends PutDeps {
 }
 
 /**
- * An epoch begins with a claim that is durable at `position`. `sentMs` is the monotonic time before
- * its first put.
+ * Where a writer starts, and what it puts into each header. `position` is the last durable entry,
+ * usually the epoch's claim. `sentMs` is the monotonic time before that claim was first sent.
  */
 export interface EpochStart {
   readonly cluster: string;
   readonly writer: WriterId;
-  /** See `EntryHeader`. */
+  /** This process, if it writes in place of the epoch's primary `writer`. */
   readonly by?: WriterId;
   readonly settings?: PrimarySettings | undefined;
   readonly leaseRenewedWallMs?: (() => number | undefined) | undefined;
@@ -63,24 +64,33 @@ interface Encoded extends EncodedEntry {
  * One append. It can be withdrawn until its first put. After that its bytes own the slot, even if
  * the caller no longer waits.
  */
-interface Pending {
+interface PendingAppend {
   readonly draft: Draft;
   readonly resolve: (appended: Appended) => void;
   readonly reject: (error: unknown) => void;
+  /** Stops listening to the caller's abort signal. */
   readonly detach: () => void;
+  /** Whether the caller still waits for the result. */
   waiting: boolean;
   encoding: Promise<Encoded> | undefined;
-  /** Monotonic ms before the first put. */
+  /** The monotonic time just before the first PUT request. Undefined until then. */
   sentMs: number | undefined;
 }
 
+/**
+ * Appends the entries of one epoch to the log in the bucket.
+ *
+ * Appends wait in a queue, and only its head is in flight. A request that failed or was aborted may
+ * still take effect. So an entry that was sent once stays at the head, and the same bytes are sent
+ * again before any later entry. If its slot holds other bytes, the writer is fenced forever.
+ */
 export class BucketLogWriter implements LogWriter {
   readonly epoch: number;
   readonly writer: WriterId;
   readonly #start: EpochStart;
   readonly #config: PutConfig;
   readonly #deps: LogWriterDeps;
-  readonly #queue: Pending[] = [];
+  readonly #queue: PendingAppend[] = [];
   readonly #buffers: BufferPool;
   #position: Position;
   #lastSentMs: number;
@@ -99,7 +109,7 @@ export class BucketLogWriter implements LogWriter {
     this.#deps = {
       ...deps,
       onError: (failure) => {
-        const isShown = failure !== undefined && isLasting(failure.error, failure.tries);
+        const isShown = failure !== undefined && isWorthReporting(failure.error, failure.tries);
         if (isShown || failure === undefined) this.#lastError = failure?.error;
         deps.onError(failure);
       },
@@ -108,44 +118,65 @@ export class BucketLogWriter implements LogWriter {
     this.#buffers = deps.buffers ?? entryBuffers();
   }
 
+  /** Returns the position of the last durable entry. */
   get position(): Position {
     return this.#position;
   }
 
+  /** Returns the monotonic time at which the last durable entry was first sent. */
   get lastSentMs(): number {
     return this.#lastSentMs;
   }
 
+  /** Returns the persistent error that delays the current append, or undefined. */
   get lastError(): Error | undefined {
     return this.#deps.deletionCheck?.lastError ?? this.#lastError;
   }
 
+  /** Returns why this writer can never write again, or undefined while it still can. */
   get fenced(): Error | undefined {
     return this.#fenced;
   }
 
+  /** Returns the body size that can currently be uploaded in time. Undefined without a sizer. */
   get bodyBytesTarget(): number | undefined {
     return this.#deps.sizer?.bodyBytes;
   }
 
+  /**
+   * Appends the draft after all earlier ones, and resolves once it is durable and may be
+   * acknowledged. Failed requests are retried until `signal` aborts, and an aborted entry may still
+   * reach the log. Rejects, now and in all later calls, if the writer is fenced or the cluster is
+   * gone.
+   */
   async append(draft: Draft, signal: AbortSignal): Promise<Appended> {
     const appended = await this.#enqueue(draft, signal);
-    await this.#endIfDeleted(this.#deps.deletionCheck?.afterAppend(appended.sentMs, signal));
+    await this.#fenceIfDeleted(this.#deps.deletionCheck?.afterAppend(appended.sentMs, signal));
     return appended;
   }
 
+  /**
+   * Checks without writing that this writer may still write. If another writer has taken the next
+   * slot (`Fenced`) or the cluster is gone, it stops the writer for good and throws. It looks for a
+   * deleted cluster only after 30 s without a durable entry or such a check.
+   */
   async checkFence(signal: AbortSignal): Promise<void> {
     await this.#checkNextSlot(signal);
-    await this.#endIfDeleted(this.#deps.deletionCheck?.whileIdle(signal));
+    await this.#fenceIfDeleted(this.#deps.deletionCheck?.checkWhileIdle(signal));
   }
 
+  /**
+   * Queues a draft, and starts the loop that sends the queue. Resolves once the entry is stored.
+   * Rejects if the writer is fenced or `signal` aborts.
+   */
   #enqueue(draft: Draft, signal: AbortSignal): Promise<Appended> {
     if (this.#fenced !== undefined) return Promise.reject(this.#fenced);
     if (signal.aborted) return Promise.reject(signal.reason);
+
     const { promise, resolve, reject } = Promise.withResolvers<Appended>();
     const onAbort = (): void => this.#abandon(pending, signal.reason);
     const detach = (): void => signal.removeEventListener("abort", onAbort);
-    const pending: Pending = {
+    const pending: PendingAppend = {
       draft,
       resolve,
       reject,
@@ -155,57 +186,70 @@ export class BucketLogWriter implements LogWriter {
       sentMs: undefined,
     };
     signal.addEventListener("abort", onAbort, { once: true });
+
     this.#queue.push(pending);
     this.#encodeAhead();
     if (!this.#running) void this.#run();
     return promise;
   }
 
+  /**
+   * Reads the next slot. If it holds an object that this writer did not send, this fences the
+   * writer and throws `Fenced`.
+   */
   async #checkNextSlot(signal: AbortSignal): Promise<void> {
     if (this.#fenced !== undefined) throw this.#fenced;
     const slot = this.#position.slot + 1;
     const found = await readSlot(this.#deps.bucket, slot, this.#config.tryMs, signal);
     // The entry may be our own append, made durable or sent during the read.
     if (found === undefined || this.#position.slot >= slot) return;
+
     const head = this.#queue[0];
     if (head?.sentMs !== undefined && head.encoding !== undefined) {
       const { bytes } = await head.encoding;
       if (this.#position.slot >= slot || Buffer.compare(bytes, found.bytes) === 0) return;
     }
-    throw this.#end(fencedError(slot, this.epoch, found.header));
+
+    throw this.#fence(fencedError(slot, this.epoch, found.header));
   }
 
-  /** A deleted cluster ends the epoch, as a foreign entry in the next slot does. */
-  async #endIfDeleted(check: Promise<void> | undefined): Promise<void> {
+  /**
+   * Awaits a deletion check and rethrows its error. If the cluster is gone, it first fences the
+   * writer, as a foreign entry in the next slot does.
+   */
+  async #fenceIfDeleted(check: Promise<void> | undefined): Promise<void> {
     try {
       await check;
     } catch (error) {
-      if (isClusterGone(error)) this.#end(error);
+      if (isClusterGone(error)) this.#fence(error);
       throw error;
     }
   }
 
   /**
-   * The caller no longer waits. An append that was never put is dropped. Otherwise it keeps its
-   * slot until a later append settles it.
+   * Rejects an append with `reason`, and aborts the running request if no other caller waits. An
+   * entry that was already sent keeps its slot until a later append settles it. An unsent one
+   * leaves the queue, or fences the writer if its writes may have been acknowledged.
    */
-  #abandon(pending: Pending, reason: unknown): void {
+  #abandon(pending: PendingAppend, reason: unknown): void {
     if (!pending.waiting) return;
     pending.waiting = false;
     pending.reject(reason);
+
     if (pending.sentMs === undefined && pending.draft.isAcknowledged === true) {
-      const message = `Epoch ${this.epoch} can't continue without an entry that was given up: ${messageOf(reason)}`;
-      this.#end(new MetaMasterError("Fenced", message, { cause: reason }));
+      const message = `Epoch ${this.epoch} can't continue, because an entry whose writes may have been acknowledged was abandoned: ${messageOf(reason)}`;
+      this.#fence(new MetaMasterError("Fenced", message, { cause: reason }));
     } else if (pending.sentMs === undefined) {
       // Later appends are not encoded yet: only the one after the head ever is.
       const index = this.#queue.indexOf(pending);
       if (index >= 0) this.#queue.splice(index, 1);
       this.#encodeAhead();
     }
+
     if (!this.#queue.some(({ waiting }) => waiting)) this.#noCallers.abort(reason);
   }
 
-  /** Never rejects. Returns when no caller waits any more. */
+  /** Stores the queued entries one by one, until no caller waits any more. Never rejects. */
   async #run(): Promise<void> {
     this.#running = true;
     for (let head = this.#queue[0]; head !== undefined; head = this.#queue[0]) {
@@ -220,12 +264,17 @@ export class BucketLogWriter implements LogWriter {
     this.#running = false;
   }
 
-  /** Puts the head of the queue until it is durable or its slot is taken. */
-  async #settle(head: Pending, signal: AbortSignal): Promise<void> {
+  /**
+   * Encodes the head of the queue, and sends it until the outcome is known. If the entry is
+   * durable, this advances the position, resolves the append and calls `onDurable`. If its slot is
+   * taken, this fences the writer.
+   */
+  async #settle(head: PendingAppend, signal: AbortSignal): Promise<void> {
     const slot = this.#position.slot + 1;
     const { header, bytes, bodyBytes, chain, release } = await this.#encode(head, this.#position);
     // It was dropped, or the epoch ended, during the encoding.
     if (this.#queue[0] !== head || signal.aborted) return;
+
     const isFirst = head.sentMs === undefined;
     const { clock, sizer } = this.#deps;
     const startMs = clock.monotonicMs();
@@ -235,15 +284,23 @@ export class BucketLogWriter implements LogWriter {
     try {
       result = await putIntoSlot({ slot, bytes, chain }, this.#deps, this.#config, signal);
     } finally {
-      // A repeated put may find its entry in the slot without sending it.
-      if (isFirst)
-        sizer?.putTook(bodyBytes, clock.monotonicMs() - startMs, result?.outcome === "durable");
+      // Only the first `putIntoSlot` of an entry is measured, including its retries. A later one
+      // may find the entry already in its slot.
+      if (isFirst) {
+        sizer?.recordPutLatency(
+          bodyBytes,
+          clock.monotonicMs() - startMs,
+          result?.outcome === "durable",
+        );
+      }
     }
+
     if (this.#fenced !== undefined) return;
     if (result.outcome === "taken") {
-      this.#end(fencedError(slot, this.epoch, result.header));
+      this.#fence(fencedError(slot, this.epoch, result.header));
       return;
     }
+
     this.#queue.shift();
     this.#position = { slot, chain };
     this.#lastSentMs = head.sentMs;
@@ -252,15 +309,17 @@ export class BucketLogWriter implements LogWriter {
     const appended = { header, position: this.#position, sentMs: head.sentMs, size: bytes.length };
     head.resolve(appended);
     this.#deps.onDurable?.(appended, bytes);
-    // Another put may still be reading the bytes.
+
+    // Reuse the buffer only if no other request can still be reading it.
     if (isFirst && result.finished) release();
   }
 
   /**
-   * One append failed because it is too large or because of a defect. If it was put already it
-   * stays at the head, because its slot may be taken.
+   * Rejects an append that failed because it is too large or because of a defect. If it was already
+   * sent, it stays at the head, because it may be in its slot. All appends behind it are then
+   * rejected too.
    */
-  #fail(pending: Pending, error: unknown): void {
+  #fail(pending: PendingAppend, error: unknown): void {
     if (pending.sentMs === undefined) return this.#drop(pending, error);
     for (const each of this.#queue.slice(1)) this.#drop(each, error);
     if (!pending.waiting) return;
@@ -269,16 +328,19 @@ export class BucketLogWriter implements LogWriter {
     pending.reject(error);
   }
 
-  #drop(pending: Pending, error: unknown): void {
+  /** Stops listening to an append's abort signal, and rejects it through `#abandon`. */
+  #drop(pending: PendingAppend, error: unknown): void {
     pending.detach();
     this.#abandon(pending, error);
   }
 
-  #encode(pending: Pending, after: Position): Promise<Encoded> {
+  /** Encodes an append as the entry that follows `after`. Later calls return the same bytes. */
+  #encode(pending: PendingAppend, after: Position): Promise<Encoded> {
     pending.encoding ??= this.#encodeDraft(pending.draft, after);
     return pending.encoding;
   }
 
+  /** Encodes a draft as the entry that follows `after`, and then releases the draft's memory. */
   async #encodeDraft(draft: Draft, after: Position): Promise<Encoded> {
     try {
       const entry = { header: this.#header(draft, after), operations: draft.operations };
@@ -292,8 +354,9 @@ export class BucketLogWriter implements LogWriter {
   }
 
   /**
-   * Encodes the next append while the head is in flight. Not more than one, because an aborted
-   * append must leave no trace in the chain.
+   * Starts to encode the second append of the queue while the head is in flight. It goes no further
+   * ahead, because each entry contains the digest of the previous one, and an unsent append may
+   * still be withdrawn.
    */
   #encodeAhead(): void {
     const [head, next] = this.#queue;
@@ -308,6 +371,7 @@ export class BucketLogWriter implements LogWriter {
     next.encoding.catch(() => undefined);
   }
 
+  /** Builds the header for a draft in the slot that follows `after`. */
   #header(draft: Draft, after: Position): EntryHeader {
     const { cluster, by, settings } = this.#start;
     const { successor, acceptedLoss } = draft;
@@ -322,14 +386,18 @@ export class BucketLogWriter implements LogWriter {
       wallTimeMs: Math.max(0, Math.trunc(this.#deps.clock.wallMs())),
       more: draft.more,
       sequences: draft.sequences,
-      settings: settingsNow(settings, this.#start.leaseRenewedWallMs?.()),
+      settings: headerSettings(settings, this.#start.leaseRenewedWallMs?.()),
       ...(by && { by }),
       ...(successor && { successor }),
       ...(acceptedLoss && { acceptedLoss }),
     };
   }
 
-  #end(error: MetaMasterError): MetaMasterError {
+  /**
+   * Fences this writer for good: rejects all queued appends and aborts the running request. Returns
+   * the first error that fenced it.
+   */
+  #fence(error: MetaMasterError): MetaMasterError {
     this.#fenced ??= error;
     for (const pending of this.#queue.splice(0)) {
       pending.detach();
@@ -341,8 +409,8 @@ export class BucketLogWriter implements LogWriter {
   }
 }
 
-/** For the header of an entry that is encoded now. */
-export function settingsNow(
+/** Returns the settings for an entry's header, with `leaseRenewedWallMs` added if it is defined. */
+export function headerSettings(
   settings: PrimarySettings | undefined,
   leaseRenewedWallMs: number | undefined,
 ): PrimarySettings | undefined {
@@ -351,6 +419,9 @@ export function settingsNow(
     : settings;
 }
 
+/**
+ * Builds the error `Fenced`. `by` is the header of the entry that took the slot, if it is readable.
+ */
 function fencedError(slot: number, epoch: number, by: EntryHeader | undefined): MetaMasterError {
   const who =
     by === undefined

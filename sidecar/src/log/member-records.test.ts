@@ -44,7 +44,7 @@ test("ages are those of the store's clock, and old or damaged records are left o
     utimesSync(join(folder, `members/${member}.status`), seconds, seconds);
   }
   writeFileSync(join(folder, "members/damaged.status"), "{");
-  expect(await self.others(never)).toMatchObject([
+  expect(await self.readOthers(never)).toMatchObject([
     { name: "fresh", canTakeOver: true, isSilent: false },
     { name: "late", isSilent: true },
   ]);

@@ -3,7 +3,7 @@ import { statusSchema, type ClusterMember } from "../../../api/src/status.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
-import { pagesOf } from "../bucket/list-pages.ts";
+import { listPages } from "../bucket/list-pages.ts";
 import { readCluster } from "./cluster-identity.ts";
 import { MEMBER_PREFIX } from "./format/entry.ts";
 import { isUnusableObject } from "./strays.ts";
@@ -23,19 +23,21 @@ const recordSchema = z.object({
   validForMs: z.number(),
 });
 
+/** The status that a member publishes in the bucket. */
 export type MemberRecord = z.output<typeof recordSchema>;
 
 export interface MemberRecordsDeps {
   readonly bucket: Bucket;
   readonly clock: Clock;
-  /** uid. */
+  /** The cluster's uid. */
   readonly cluster: string;
   readonly member: string;
 }
 
 /**
- * What each member last said about itself, in `members/<name>.status`. Only `metamaster status`
- * reads it: no decision depends on it (docs/decisions/0059).
+ * Stores this member's status in the bucket as `members/<name>.status`, and reads those of the
+ * others. Only `metamaster status` uses them, and no decision depends on them
+ * (docs/decisions/0059).
  */
 export class MemberRecords {
   readonly #deps: MemberRecordsDeps;
@@ -48,7 +50,10 @@ export class MemberRecords {
     this.#key = `${MEMBER_PREFIX}${deps.member}${SUFFIX}`;
   }
 
-  /** Stores nothing in a prefix that was emptied, or that has another cluster now. */
+  /**
+   * Overwrites this member's status in the bucket. It does nothing if the prefix was emptied, or
+   * has another cluster now.
+   */
   async store(record: MemberRecord, signal: AbortSignal): Promise<void> {
     const { bucket, clock, cluster } = this.#deps;
     if ((await readCluster(bucket, signal))?.uid !== cluster) return;
@@ -56,19 +61,25 @@ export class MemberRecords {
     this.#storedMs = clock.monotonicMs();
   }
 
-  /** Without this member, in order of name. */
-  async others(signal: AbortSignal): Promise<ClusterMember[]> {
+  /**
+   * Reads the statuses of the other members from the bucket, in order of name, and adds the age of
+   * each. It leaves out records that are damaged or older than a day.
+   */
+  async readOthers(signal: AbortSignal): Promise<ClusterMember[]> {
     const { bucket, clock } = this.#deps;
     const storedMs = this.#storedMs;
     const objects = [];
-    for await (const page of pagesOf(bucket, MEMBER_PREFIX, signal))
+    for await (const page of listPages(bucket, MEMBER_PREFIX, signal)) {
       objects.push(...page.filter(({ key }) => key.endsWith(SUFFIX)));
-    // By the store's clock, so that the clocks of the machines don't matter.
+    }
+
+    // Measure ages by the store's clock, so that the clocks of the machines don't matter.
     const own = objects.find(({ key }) => key === this.#key);
     const nowMs =
       own === undefined || storedMs === undefined
         ? clock.wallMs()
         : own.modifiedMs + clock.monotonicMs() - storedMs;
+
     const members = objects.map(async ({ key, modifiedMs }) => {
       const ageMs = Math.max(0, nowMs - modifiedMs);
       const isListed = key !== this.#key && ageMs < LISTED_MS_MAX;
@@ -83,7 +94,10 @@ export class MemberRecords {
     return (await Promise.all(members)).flat();
   }
 
-  /** Undefined if it is damaged. A member that runs replaces it soon. */
+  /**
+   * Reads one member's record. Returns undefined if it is missing or damaged, because a running
+   * member replaces it soon.
+   */
   async #read(key: string, signal: AbortSignal): Promise<MemberRecord | undefined> {
     try {
       const bytes = await this.#deps.bucket.get(key, { maxBytes: RECORD_BYTES_MAX, signal });

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
-import { pagesOf } from "../bucket/list-pages.ts";
+import { listPages } from "../bucket/list-pages.ts";
 import { LOG_PREFIX, logKey, snapshotKey } from "./format/entry.ts";
 import { isOurs, OwnObjects } from "./own-objects.ts";
 import {
@@ -52,7 +52,7 @@ test("listings skip foreign objects in every folder, and report each of them onc
   for (const key of ours) store.poke(key, Buffer.from("ours"));
   for (let pass = 0; pass < 2; pass++) {
     const keys: string[] = [];
-    for await (const page of pagesOf(own, "", never)) keys.push(...page.map(({ key }) => key));
+    for await (const page of listPages(own, "", never)) keys.push(...page.map(({ key }) => key));
     expect(keys.toSorted()).toEqual(ours.toSorted());
   }
   expect(reported.toSorted()).toEqual(FOREIGN.toSorted());
@@ -107,7 +107,9 @@ test.each([LOG_PREFIX, "snapshots/", ""])(
     let requests = 0;
     store.list = (folder, call) => (requests++, list(folder, call));
     const keys: string[] = [];
-    for await (const page of pagesOf(own, prefix, never)) keys.push(...page.map(({ key }) => key));
+    for await (const page of listPages(own, prefix, never)) {
+      keys.push(...page.map(({ key }) => key));
+    }
     expect(keys).toEqual(ours.filter((key) => key.startsWith(prefix)));
     expect(requests).toBeLessThanOrEqual(prefix === "" ? 7 : 2);
     expect(reported).not.toEqual([]);

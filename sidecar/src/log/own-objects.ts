@@ -35,21 +35,27 @@ const NAMES: Readonly<Record<string, RegExp>> = {
 /** Whether MetaMaster could have created an object with this key below a cluster's prefix. */
 export function isOurs(key: string): boolean {
   if (key === CLUSTER_KEY || key === END_HINT_KEY) return true;
-  if (key.startsWith(LOG_PREFIX) || key.startsWith(SNAPSHOT_PREFIX))
+  if (key.startsWith(LOG_PREFIX) || key.startsWith(SNAPSHOT_PREFIX)) {
     return slotIn(key) !== undefined;
-  // No call accepts other characters, so such an object could never be deleted.
+  }
+  // The bucket's methods reject keys with other characters, so we could never delete such an
+  // object.
   return Object.values(NAMES).some((name) => name.test(key)) && key.split("/").every(isKeySegment);
 }
 
-/** The slot in the key of an entry or a snapshot. Undefined for other keys, and above 2^53 - 1. */
+/**
+ * Parses the slot from the key of an entry or a snapshot. Undefined for other keys, and for slots
+ * above 2^53 - 1.
+ */
 export function slotIn(key: string): number | undefined {
   const slot = Number((ENTRY_NAME.exec(key) ?? SNAPSHOT_NAME.exec(key))?.[1]);
   return Number.isSafeInteger(slot) ? slot : undefined;
 }
 
 /**
- * Where a listing continues after `key`. Foreign names before the first and after the last possible
- * slot are skipped: there may be millions, and a failover waits for these listings.
+ * Returns the `startAfter` with which a listing continues after `key`. In `log/` and `snapshots/`
+ * it skips the foreign names before the first and after the last possible slot, because there may
+ * be millions, and a failover waits for these listings.
  */
 function continueAfter(key: string): string {
   const folder = [LOG_PREFIX, SNAPSHOT_PREFIX].find((prefix) => key.startsWith(prefix));
@@ -72,15 +78,22 @@ export class OwnObjects extends WrappedBucket {
     this.#strays = strays;
   }
 
-  /** Skips pages without own objects, so an empty page means that no own object follows. */
+  /**
+   * Lists a page of the objects with names that MetaMaster uses, and reports the others as strays.
+   * It skips pages that have only foreign objects, so an empty page means that none of ours
+   * follows.
+   */
   override async list(prefix: string, call: ListOptions): Promise<ListPage> {
     let { startAfter, limit } = call;
     for (;;) {
       const page = await super.list(prefix, { ...call, startAfter, limit });
       const own = page.objects.filter(({ key }) => isOurs(key));
-      if (own.length < page.objects.length)
-        for (const { key } of page.objects)
+      if (own.length < page.objects.length) {
+        for (const { key } of page.objects) {
           if (!isOurs(key)) this.#strays.report(key, "MetaMaster creates no object of this name.");
+        }
+      }
+
       const last = page.objects.at(-1)?.key;
       startAfter = last === undefined ? undefined : continueAfter(last);
       const more = page.more && startAfter?.startsWith(prefix) !== false;

@@ -66,7 +66,8 @@ class SegmentedLog {
     { end = START, epoch = 1, text = "row" } = {},
     append = (writer: LogWriter): Promise<unknown> => writer.append(wal(text), never),
   ): Promise<Position> {
-    const [bucket, clock] = [this.#bucket, this.clock];
+    const bucket = this.#bucket;
+    const clock = this.clock;
     const claim = makeClaim(
       { cluster: CLUSTER, writer: header().writer },
       {
@@ -213,10 +214,10 @@ test("a trim deletes each segment that has a copy of one of its slots", async ()
   await grow(primary);
   for (const first of [3, 9, 12]) store.poke(segmentKey(first), Buffer.from("copies"));
   const collector = primary.collector({ segmentSlots: 3 });
-  await collector.round(never);
+  await collector.runRound(never);
   expect(keys(store, "segments/")).toHaveLength(3);
   clock.spend(graceMs);
-  await collector.round(never);
+  await collector.runRound(never);
   expect(keys(store, "log/")[1]).toBe(logKey(10));
   expect(keys(store, "segments/")).toEqual([segmentKey(12)]);
 });

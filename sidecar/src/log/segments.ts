@@ -23,17 +23,23 @@ import { isUnusableObject } from "./strays.ts";
 
 /** A segment has this many entries, and begins at a multiple of it. */
 export const SEGMENT_SLOTS = 256;
-/** Larger entries are worth a request each. */
+/** The size limit of a segment. Entries that exceed it together are worth a request each. */
 const SEGMENT_BYTES_MAX = 8 * MIB;
-/** Older segments are given up if the store doesn't take them. */
+/** How many segments may wait for their upload. Older ones are dropped. */
 const QUEUED_MAX = 2;
 const RETRY = { minMs: 1000, maxMs: 60_000 };
-/** A reader at the end of the log finds fewer entries in a row, and asks for no segment. */
+/**
+ * How many entries a reader must find in a row before it asks for segments. A reader at the end of
+ * the log finds fewer.
+ */
 const IN_A_ROW_MIN = 4;
+/** How many segments are prefetched. */
 const READ_AHEAD = 3;
 /** A larger segment is fetched only when it is needed. */
 const AHEAD_BYTES_MAX = MIB;
-/** After a longer pause the store may have lost what was fetched. */
+/**
+ * After a longer pause a reader drops its segments, because the store may have lost the entries.
+ */
 const PAUSE_MS_MAX = 5000;
 
 interface Segment {
@@ -55,25 +61,34 @@ export class SegmentWriter {
     this.#slots = slots;
   }
 
-  /** Takes a durable entry, and copies `bytes`. */
+  /**
+   * Copies a durable entry into the current segment, and queues the segment for upload once it is
+   * full. A segment is dropped if it misses an entry or grows too large. Only the newest
+   * `QUEUED_MAX` segments stay in the queue.
+   */
   add({ header, position }: Pick<Appended, "header" | "position">, bytes: Uint8Array): void {
     const { slot, previous } = header;
     if (slot % this.#slots === 0) this.#open = { entries: [], bytes: 0, chain: previous };
     const open = this.#open;
     this.#open = undefined;
     if (open?.chain !== previous || open.bytes + bytes.length > SEGMENT_BYTES_MAX) return;
+
     open.entries.push(new Uint8Array(bytes));
     open.bytes += bytes.length;
     open.chain = position.chain;
-    if (open.entries.length < this.#slots) this.#open = open;
-    else {
+    if (open.entries.length < this.#slots) {
+      this.#open = open;
+    } else {
       const segment = { key: segmentKey(slot + 1 - this.#slots), entries: open.entries };
       this.#queue = [...this.#queue, segment].slice(-QUEUED_MAX);
       this.#completed.notify();
     }
   }
 
-  /** A task of the primary. */
+  /**
+   * Uploads full segments, with retries, until `signal` aborts, and then drops those still queued.
+   * The primary runs this task.
+   */
   async run(deps: TaskDeps & { readonly bucket: Bucket }, signal: AbortSignal): Promise<void> {
     const task: Task = {
       source: "Retention",
@@ -81,7 +96,7 @@ export class SegmentWriter {
       work: async () => {
         const [segment] = this.#queue;
         if (segment === undefined) return;
-        // It replaces the segment of a log that the store has lost.
+        // Overwrite any existing segment, which would be from a log that the store has lost.
         await deps.bucket.put(segment.key, bytesSource(Buffer.concat(segment.entries)), { signal });
         this.#queue = this.#queue.filter((each) => each !== segment);
       },
@@ -107,15 +122,18 @@ export interface SegmentReaderDeps {
 }
 
 /**
- * Reads the log with fewer requests: it takes the entries of `next` from segments while it catches
- * up. Only the log itself decides on an error or on its end, and answers `read`. So a check of the
- * bucket sees no copy.
+ * Reads the log with fewer requests: while `next` catches up, it takes the entries from segments.
+ * Errors and the end of the log are always decided by the original entries. `read` also uses only
+ * those, so that a copy can't hide damage from a check of the bucket.
  */
 export class SegmentReader implements LogReader {
   readonly cluster: ClusterIdentity;
   readonly #deps: SegmentReaderDeps;
   readonly #slots: number;
-  /** The entries by first slot. Empty: no usable segment. Undefined: reading ahead has failed. */
+  /**
+   * The entries of each fetched segment, by its first slot. The list is empty if the segment is
+   * missing or unusable, and undefined if prefetching it has failed.
+   */
   readonly #fetched = new Map<number, Promise<readonly Uint8Array[] | undefined>>();
   /** The chain digest of the entry that `next` has returned last. */
   #chain: string | undefined;
@@ -130,15 +148,21 @@ export class SegmentReader implements LogReader {
     this.#slots = slots;
   }
 
+  /**
+   * Reads the entry after `position`, or returns undefined if that slot is empty. After several
+   * entries in a row it uses segments, and falls back to the log where there is none.
+   */
   async next(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
     const { clock } = this.#deps;
     if (position.chain !== this.#chain || clock.monotonicMs() - this.#returnedMs > PAUSE_MS_MAX) {
-      // The log may have changed since they were fetched.
+      // The log may have changed since the segments were fetched.
       this.#fetched.clear();
       this.#inARow = 0;
     }
+
     this.#chain = undefined;
-    const copy = this.#inARow < IN_A_ROW_MIN ? undefined : await this.#copyAfter(position, signal);
+    const copy =
+      this.#inARow < IN_A_ROW_MIN ? undefined : await this.#readFromSegment(position, signal);
     const entry = copy ?? (await this.#deps.reader.next(position, signal));
     this.#chain = entry?.position.chain;
     this.#returnedMs = clock.monotonicMs();
@@ -146,15 +170,25 @@ export class SegmentReader implements LogReader {
     return entry;
   }
 
+  /**
+   * Reads the entry in `slot` from the log itself, never from a segment. Undefined if it is empty.
+   */
   read(slot: number, signal: AbortSignal): Promise<ReadEntry | undefined> {
     return this.#deps.reader.read(slot, signal);
   }
 
+  /**
+   * Asks the wrapped reader whether an empty slot was trimmed or is the end of the log (undefined).
+   */
   findGap(...given: Parameters<LogReader["findGap"]>): Promise<"trimmed" | undefined> {
     return this.#deps.reader.findGap(...given);
   }
 
-  /** The entries of a segment, if the log has the last of them. That one names all others. */
+  /**
+   * Downloads the segment that begins at slot `first`, and returns its encoded entries. Returns []
+   * if it is missing, or if the log doesn't have the same last entry. That one comparison covers
+   * all entries, because they are chained by their digests. Throws if the segment is damaged.
+   */
   async #fetch(
     first: number,
     maxBytes: number,
@@ -171,18 +205,24 @@ export class SegmentReader implements LogReader {
     return original !== undefined && Buffer.compare(original, last) === 0 ? entries : [];
   }
 
-  async #copyAfter(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
+  /**
+   * Returns the entry after `position` from its segment, and prefetches the next segments. If the
+   * segment is missing or unusable, this remembers that and returns undefined.
+   */
+  async #readFromSegment(position: Position, signal: AbortSignal): Promise<ReadEntry | undefined> {
     signal.throwIfAborted();
     const slot = position.slot + 1;
     const first = slot - (slot % this.#slots);
     this.#fetched.delete(first - this.#slots);
     if (first === this.#missing) return undefined;
-    const bytes = (await this.#entriesOf(first, signal))[slot - first];
+
+    const bytes = (await this.#loadSegment(first, signal))[slot - first];
     const entry = bytes && (await this.#decode(bytes, position, first));
     if (entry === undefined) {
       this.#missing = first;
       return undefined;
     }
+
     for (let ahead = 1; ahead <= READ_AHEAD; ahead++) {
       const later = first + ahead * this.#slots;
       if (this.#fetched.has(later)) continue;
@@ -194,34 +234,47 @@ export class SegmentReader implements LogReader {
     return entry;
   }
 
+  /**
+   * Decodes an entry of the segment that begins at `first`. Returns undefined if it doesn't follow
+   * `after` in this cluster's log, or can't be decoded. Damage is logged.
+   */
   async #decode(bytes: Uint8Array, after: Position, first: number): Promise<ReadEntry | undefined> {
     const slot = after.slot + 1;
     try {
       const { compression } = this.#deps;
       const { header, operations, chain } = await decodeEntry(bytes, SEGMENT_PREFIX, compression);
       const isOurs = header.cluster === this.cluster.uid && header.slot === slot;
-      if (isOurs && header.previous === after.chain)
+      if (isOurs && header.previous === after.chain) {
         return { header, operations, position: { slot, chain }, size: bytes.length };
+      }
     } catch (error) {
       if (!isKind(error, "corrupt") && !hasCode(error, "FormatTooNew")) throw error;
-      this.#report(first, error);
+      this.#warnIfUnusable(first, error);
     }
     return undefined;
   }
 
-  /** Never rejects. If the store fails, the reader of single entries reports that. */
-  async #entriesOf(first: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
+  /**
+   * Returns the encoded entries of the segment that begins at `first`, and downloads and caches
+   * them if needed. Any failure gives []. If the store is unavailable, the reader of single entries
+   * reports that.
+   */
+  async #loadSegment(first: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
     const known = await this.#fetched.get(first);
     if (known !== undefined) return known;
     const fetched = this.#fetch(first, SEGMENT_BYTES_MAX, signal).catch((error: unknown) => {
-      this.#report(first, error);
+      this.#warnIfUnusable(first, error);
       return [];
     });
     this.#fetched.set(first, fetched);
     return await fetched;
   }
 
-  #report(first: number, error: unknown): void {
+  /**
+   * Logs a warning if the error means that the segment is damaged or inaccessible. Ignores other
+   * errors.
+   */
+  #warnIfUnusable(first: number, error: unknown): void {
     if (!isUnusableObject(error)) return;
     const key = segmentKey(first);
     const message = `Can't use ${key} (${error.code}), reading its entries one by one`;

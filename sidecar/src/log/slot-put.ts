@@ -43,7 +43,10 @@ export interface PutDeps {
   readonly onError: (failure: PutFailure | undefined) => void;
 }
 
-/** Once these bytes were put into the slot, no other bytes may ever be put there. */
+/**
+ * An encoded entry and its slot. Once a writer has sent these bytes, it must never send other bytes
+ * to that slot.
+ */
 export interface SlotBytes {
   readonly slot: number;
   readonly bytes: Uint8Array;
@@ -65,8 +68,12 @@ const NOT_RETRYABLE: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Puts the same bytes until they are known to be in the slot, or until other bytes are. Rejects
- * only if `signal` aborts (the put may still take effect) and for defects.
+ * Writes an entry to its slot with put-if-absent, and retries with the same bytes until the outcome
+ * is known. If the slot is occupied, it reads and compares the content, because an earlier attempt
+ * may have succeeded. The same bytes mean `durable`, and any others `taken`.
+ *
+ * Failed attempts are reported to `deps.onError`. Rejects only if `signal` aborts (the entry may
+ * still be stored), if the bucket is closed, and for defects.
  */
 export async function putIntoSlot(
   entry: SlotBytes,
@@ -78,16 +85,17 @@ export async function putIntoSlot(
   const { slot, bytes, chain } = entry;
   const key = logKey(slot);
   /**
-   * Then only the read is repeated. Another put would send all bytes again, and some stores close
-   * the connection after they have refused one.
+   * Whether the slot is known to be occupied. Then only the read is repeated, because another PUT
+   * request would send all bytes again, and some stores close the connection after refusing one.
    */
   let exists = false;
   const deadlineMs = config.tryMs + Math.ceil((bytes.length * 1000) / config.minBytesPerSecond);
+
   const outcome = await retry<PutOutcome>(
     {
       clock,
       signal,
-      // Also after a denial, which may last only while a policy is replaced.
+      // Denied access is retried too, because it may last only while a policy is replaced.
       pauseMs: exponentialBackoff(config.backoff, random),
       onError: (error, { attempt: tries, pauseMs }) => {
         if (!(error instanceof MetaMasterError) || NOT_RETRYABLE.has(error.code)) throw error;
@@ -97,23 +105,28 @@ export async function putIntoSlot(
     async (attempt) => {
       if (!exists) {
         let isRepeated = false;
-        const onRepeat = (): void => void (isRepeated = true);
+        const onRepeat = (): void => {
+          isRepeated = true;
+        };
         const call = { deadlineMs, signal, sha256: chain, onRepeat };
         exists = (await bucket.putIfAbsent(key, bytes, call)) === "exists";
         if (!exists) return { outcome: "durable", finished: !isRepeated && attempt === 1 };
       }
+
       const found = await readSlot(bucket, slot, deadlineMs, signal);
       exists = found !== undefined;
-      if (found === undefined) throw vanished(key, bucket.url);
+      if (found === undefined) throw slotVanishedError(key, bucket.url);
       if (Buffer.compare(found.bytes, bytes) === 0) return { outcome: "durable", finished: false };
       return { outcome: "taken", header: found.header };
     },
   );
+
   onError(undefined);
   return outcome;
 }
 
-function vanished(key: string, url: string): MetaMasterError {
+/** Builds the error for a slot that refused a write as occupied, but was empty when read. */
+function slotVanishedError(key: string, url: string): MetaMasterError {
   return new MetaMasterError(
     "SlotVanished",
     `${key} in ${url} existed, and was gone a moment later.`,
@@ -127,8 +140,11 @@ interface SlotContent {
 }
 
 /**
- * An object that doesn't verify is read twice. One bit that flipped in transit must not make our
- * own entry look foreign.
+ * Reads the raw bytes in a slot, with their header if they are a valid entry. Returns undefined if
+ * the slot is empty, and no bytes if the object is too large or can't be decrypted.
+ *
+ * An object that doesn't verify is read twice, because a bit that flipped in transit must not make
+ * our own entry look foreign.
  */
 export async function readSlot(
   bucket: Bucket,
@@ -145,13 +161,18 @@ export async function readSlot(
       if (header !== undefined || attempt === 2) return { bytes, header };
     } catch (error) {
       // Larger than any entry, or encrypted in a way that this member can't write: it isn't ours.
-      if (isKind(error, "corrupt") || hasCode(error, "BucketEncryptionKeyMissing", "FormatTooNew"))
+      if (
+        isKind(error, "corrupt") ||
+        hasCode(error, "BucketEncryptionKeyMissing", "FormatTooNew")
+      ) {
         return { bytes: new Uint8Array(0), header: undefined };
+      }
       throw error;
     }
   }
 }
 
+/** Decodes an entry's header, or returns undefined if the bytes don't verify. */
 function headerOf(bytes: Uint8Array, key: string): EntryHeader | undefined {
   try {
     return decodeEntryHeader(bytes, key);

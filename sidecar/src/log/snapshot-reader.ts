@@ -1,7 +1,7 @@
 import type { Compression } from "../base/compression.ts";
 import { MetaMasterError, isKind } from "../base/errors.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
-import { pagesOf } from "../bucket/list-pages.ts";
+import { listPages } from "../bucket/list-pages.ts";
 import { ENTRY_OBJECT_BYTES_MAX, decodeEntryLinks } from "./format/entry-codec.ts";
 import { SNAPSHOT_PREFIX, logKey, snapshotKey, type Position } from "./format/entry.ts";
 import { SNAPSHOT_BYTES_MAX, decodeSnapshot, type Snapshot } from "./format/snapshot.ts";
@@ -11,50 +11,61 @@ import { putDefaults, readSlot } from "./slot-put.ts";
 import { isMisplaced, isUnusableObject, Strays } from "./strays.ts";
 
 export interface SnapshotReaderDeps {
-  /** uid. */
+  /** The cluster's uid. */
   readonly cluster: string;
   readonly bucket: Bucket;
   readonly compression: Compression;
   readonly strays?: Strays | undefined;
 }
 
-/** The caller retries transient errors. */
+/** Lists, reads and verifies the snapshots in the bucket. The caller retries transient errors. */
 export class BucketSnapshotReader implements SnapshotReader {
   readonly #deps: SnapshotReaderDeps;
   readonly #strays: Strays;
   /** The slot of the last snapshot that was read. The log has reached it. */
-  #readSlot = -1;
+  #lastVerifiedSlot = -1;
 
   constructor(deps: SnapshotReaderDeps) {
     this.#deps = deps;
     this.#strays = deps.strays ?? new Strays();
   }
 
+  /**
+   * Lists the slots of the snapshots in ascending order. Objects at the end that don't belong to
+   * this log ("strays") are reported and left out. Slots up to `knownSlot` are trusted without a
+   * read.
+   */
   async list(signal: AbortSignal, knownSlot?: number): Promise<readonly number[]> {
     return [...(await this.listTimes(signal, knownSlot)).keys()];
   }
 
-  /** Like `list`, with the time at which the store received each snapshot. */
+  /**
+   * Lists the snapshots like `list`, as a map from each slot to the time at which the store
+   * received the snapshot, in ms since 1970.
+   */
   async listTimes(signal: AbortSignal, knownSlot = -1): Promise<ReadonlyMap<number, number>> {
     const listed: (readonly [number, ListedObject])[] = [];
-    for await (const page of pagesOf(this.#deps.bucket, SNAPSHOT_PREFIX, signal)) {
+    for await (const page of listPages(this.#deps.bucket, SNAPSHOT_PREFIX, signal)) {
       for (const object of page) {
         const slot = slotIn(object.key);
         if (slot !== undefined) listed.push([slot, object]);
       }
     }
+
+    // Drop strays from the end, until the newest snapshot belongs to this log.
     for (let last = listed.at(-1); last !== undefined; last = listed.at(-1)) {
-      if (
-        last[0] <= knownSlot ||
-        last[0] === this.#readSlot ||
-        (await this.#isInHistory(...last, signal))
-      )
-        break;
+      const [slot, object] = last;
+      const isKnown = slot <= knownSlot || slot === this.#lastVerifiedSlot;
+      if (isKnown || (await this.#acceptOrReportStray(slot, object, signal))) break;
       listed.pop();
     }
     return new Map(listed.map(([slot, { modifiedMs }]) => [slot, modifiedMs]));
   }
 
+  /**
+   * Reads and verifies the snapshot at `slot`, or returns undefined if there is none. A corrupt
+   * object is fetched a second time before this throws `SnapshotCorrupt`.
+   */
   async read(slot: number, signal: AbortSignal): Promise<Snapshot | undefined> {
     for (let attempt = 1; ; attempt++) {
       try {
@@ -65,9 +76,17 @@ export class BucketSnapshotReader implements SnapshotReader {
     }
   }
 
-  async #isInHistory(slot: number, object: ListedObject, signal: AbortSignal): Promise<boolean> {
+  /**
+   * Reads a listed snapshot, and returns true if it belongs, or may belong, to this log. Otherwise
+   * it reports the object as a stray and returns false.
+   */
+  async #acceptOrReportStray(
+    slot: number,
+    object: ListedObject,
+    signal: AbortSignal,
+  ): Promise<boolean> {
     const found = await this.#strays.inspect(object, () => this.read(slot, signal));
-    // One that was trimmed since the listing has a successor.
+    // If the snapshot was trimmed since the listing, a newer one exists.
     if (found === "ours" || found === "gone") return true;
     if (!isMisplaced(found) && (await this.#mayBeInLog(slot, signal))) return true;
     this.#strays.add(object, found);
@@ -75,8 +94,12 @@ export class BucketSnapshotReader implements SnapshotReader {
   }
 
   /**
-   * A trimmed log always has the entry after its newest snapshot. A member that lacks the newest
-   * key can read neither of them, and must not take the trimmed slots for the end of the log.
+   * Whether the log may have reached the slot of an unreadable snapshot, judging by the objects in
+   * that slot and the next.
+   *
+   * A trimmed log always has the entry after its newest snapshot. That entry counts even if it is
+   * unreadable too, because a member that lacks the newest encryption key must not take the trimmed
+   * slots for the end of the log.
    */
   async #mayBeInLog(slot: number, signal: AbortSignal): Promise<boolean> {
     const { bucket, cluster } = this.#deps;
@@ -86,38 +109,59 @@ export class BucketSnapshotReader implements SnapshotReader {
     return header?.cluster === cluster && header.slot === (next === undefined ? slot : slot + 1);
   }
 
+  /**
+   * Downloads and decodes a snapshot once, and remembers its slot as verified. Throws
+   * `SnapshotCorrupt` unless it belongs to this cluster, slot and log. Undefined if it is missing.
+   */
   async #read(slot: number, signal: AbortSignal): Promise<Snapshot | undefined> {
     const { bucket, compression, cluster } = this.#deps;
     const key = snapshotKey(slot);
     const bytes = await bucket.get(key, { maxBytes: SNAPSHOT_BYTES_MAX, signal });
     if (bytes === undefined) return undefined;
     const snapshot = await decodeSnapshot(bytes, key, compression);
-    if (snapshot.cluster !== cluster)
-      throw misplaced(key, `a snapshot of the cluster ${snapshot.cluster}, not ${cluster}`);
-    if (snapshot.position.slot !== slot)
-      throw misplaced(key, `the snapshot of slot ${snapshot.position.slot}`);
-    if (await this.#isOfAnotherLog(snapshot.position, signal))
-      throw misplaced(key, "a snapshot of another log, for example of a copy of this cluster");
-    this.#readSlot = slot;
+
+    if (snapshot.cluster !== cluster) {
+      throw misplacedSnapshotError(
+        key,
+        `a snapshot of the cluster ${snapshot.cluster}, not ${cluster}`,
+      );
+    }
+    if (snapshot.position.slot !== slot) {
+      throw misplacedSnapshotError(key, `the snapshot of slot ${snapshot.position.slot}`);
+    }
+    if (await this.#isOfAnotherLog(snapshot.position, signal)) {
+      throw misplacedSnapshotError(
+        key,
+        "a snapshot of another log, for example of a copy of this cluster",
+      );
+    }
+
+    this.#lastVerifiedSlot = slot;
     return snapshot;
   }
 
   /**
-   * The entry in the slot and the next one both name the position's digest. One that agrees is
-   * enough: the other may be a void claim in a slot that was trimmed or lost.
+   * Reads the log to tell whether it contradicts a snapshot's position. Both the entry in that slot
+   * and the next entry can confirm the position's digest. One that agrees is enough, because the
+   * other may be a void claim in a slot that was trimmed or lost. Returns false if neither exists,
+   * or if the next entry is unreadable.
    */
   async #isOfAnotherLog({ slot, chain }: Position, signal: AbortSignal): Promise<boolean> {
-    const own = await this.#linksOf(slot, signal);
+    const own = await this.#readLinks(slot, signal);
     const ownChain = own === "unreadable" ? undefined : own?.chain;
     if (ownChain === chain) return false;
-    const next = await this.#linksOf(slot + 1, signal);
+    const next = await this.#readLinks(slot + 1, signal);
     if (next === "unreadable") return false;
     const named = next?.previous ?? ownChain;
     return named !== undefined && named !== chain;
   }
 
-  /** Undefined if the slot holds no entry of this cluster. An unreadable one might agree. */
-  async #linksOf(
+  /**
+   * Reads the entry in `slot`, and returns its own digest (`chain`) and that of the entry before
+   * it. Returns undefined if the slot holds no entry of this cluster, and `unreadable` if that
+   * can't be told.
+   */
+  async #readLinks(
     slot: number,
     signal: AbortSignal,
   ): Promise<{ readonly previous: string; readonly chain: string } | "unreadable" | undefined> {
@@ -137,7 +181,8 @@ export class BucketSnapshotReader implements SnapshotReader {
   }
 }
 
-function misplaced(key: string, what: string): MetaMasterError {
+/** Builds the error for an intact snapshot that belongs to another cluster, slot or log. */
+function misplacedSnapshotError(key: string, what: string): MetaMasterError {
   return new MetaMasterError("SnapshotCorrupt", `${key} holds ${what}.`, {
     details: { key, isMisplaced: true },
     hint: "Objects were copied into snapshots/. If one of this cluster was replaced, restore it from the bucket's versions.",

@@ -21,52 +21,64 @@ export class Snapshots extends BucketSnapshotReader {
   }
 
   /**
-   * Only the primary may call this, with an image whose last entry is durable. Throws
-   * `SnapshotIncomplete` (conflict) if the image could not be restored because something that it
-   * needs is trimmed or missing, or if a stray object has its name. An existing snapshot of the
-   * same slot is kept: it has the same content.
+   * Stores `image`, the state of all files, as the snapshot of its slot. Only the primary may call
+   * this, once the entry in that slot is durable. An existing snapshot of the slot is kept, because
+   * it has the same content.
+   *
+   * Throws `SnapshotIncomplete` (conflict) if something that a restore would need is trimmed, if a
+   * stored part of a WAL or MANIFEST is missing, or if an unusable object already has the
+   * snapshot's key. It doesn't check that the tables and entries exist in the bucket.
    */
   async put(image: ImageState, signal: AbortSignal): Promise<void> {
     const { bucket, cluster, clock, compression } = this.#deps;
     await this.#checkRestorable(image, signal);
+
     const wallTimeMs = Math.max(0, Math.trunc(clock.wallMs()));
     const bytes = await encodeSnapshot({ ...image, cluster, wallTimeMs }, compression);
     const { slot } = image.position;
     if ((await bucket.putIfAbsent(snapshotKey(slot), bytes, { signal })) === "created") return;
+
     try {
       await this.read(slot, signal);
     } catch (error) {
       if (!isUnusableObject(error)) throw error;
-      throw incomplete(slot, `another object has the name ${snapshotKey(slot)}`);
+      throw snapshotIncompleteError(slot, `another object has the name ${snapshotKey(slot)}`);
     }
   }
 
   /**
-   * The log entries and objects that a snapshot refers to must exist and must not be trimmed.
-   * Otherwise the error would only show during a restore.
+   * Throws `SnapshotIncomplete` if the image needs entries or objects that are marked for deletion,
+   * or if a stored part of a WAL or MANIFEST is missing. Otherwise the error would only show during
+   * a restore.
    */
   async #checkRestorable(image: ImageState, signal: AbortSignal): Promise<void> {
     const { slot } = image.position;
     const oldest = oldestSlotNeeded(image);
     if (oldest <= image.trimmedThrough) {
-      throw incomplete(
+      throw snapshotIncompleteError(
         slot,
         `it needs the slots from ${oldest} on, and those up to ${image.trimmedThrough} are trimmed`,
       );
     }
+
     const trimmed = new Set(image.trims.flatMap(({ keys }) => keys));
     for (const [path, file] of image.files) {
       for (const object of objectsOf(file)) {
-        if (trimmed.has(object.key))
-          throw incomplete(slot, `${path} needs ${object.key}, which is marked for deletion`);
+        if (trimmed.has(object.key)) {
+          throw snapshotIncompleteError(
+            slot,
+            `${path} needs ${object.key}, which is marked for deletion`,
+          );
+        }
         if (file.kind === "append") await this.#checkPart(slot, path, object, signal);
       }
     }
   }
 
   /**
-   * The log does not track base objects. They were uploaded for an earlier snapshot, perhaps by
-   * another member.
+   * Throws `SnapshotIncomplete` unless the bucket has this part of a WAL or MANIFEST with the right
+   * size. The log does not track these objects. They were uploaded for an earlier snapshot, perhaps
+   * by another member.
    */
   async #checkPart(
     slot: number,
@@ -75,15 +87,14 @@ export class Snapshots extends BucketSnapshotReader {
     signal: AbortSignal,
   ): Promise<void> {
     const found = await this.#deps.bucket.head(key, { signal });
-    if (found !== size)
-      throw incomplete(
-        slot,
-        `${path} needs ${key} with ${size} bytes, but ${found === undefined ? "it is missing" : `it has ${found}`}`,
-      );
+    if (found !== size) {
+      const actual = found === undefined ? "it is missing" : `it has ${found}`;
+      throw snapshotIncompleteError(slot, `${path} needs ${key} with ${size} bytes, but ${actual}`);
+    }
   }
 }
 
-function incomplete(slot: number, why: string): MetaMasterError {
+function snapshotIncompleteError(slot: number, why: string): MetaMasterError {
   return new MetaMasterError(
     "SnapshotIncomplete",
     `The snapshot at slot ${slot} was not written, because it could not be restored: ${why}.`,

@@ -1,13 +1,16 @@
 import type { ListedObject } from "../bucket/bucket.ts";
 import { TABLE_PREFIX } from "./format/entry.ts";
 
-// A command copies a backup into the cluster's bucket before a restore in place
-// (docs/decisions/0067). The copy belongs to no epoch, because it may take longer than a term.
+// Before an undo to a backup, a command copies ("stages") that backup into the cluster's bucket
+// (docs/decisions/0067). The copy belongs to no epoch, because the primary may change while it is
+// made.
 
-/** It has one folder for each backup. */
+/** The prefix of the staged copies, with one folder for each backup. */
 export const STAGED_PREFIX = `${TABLE_PREFIX}staged/`;
 
-/** Counts from the newest object of a folder, so a copy may take any time. */
+/**
+ * How long a staged copy is kept after its newest object was written. So copying may take any time.
+ */
 export const STAGED_KEPT_MS = 7 * 86_400_000;
 
 /** Whether the key is in the folder to which backups are copied for an undo. */

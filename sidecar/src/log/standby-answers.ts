@@ -1,6 +1,7 @@
 import type { Bucket } from "../bucket/bucket.ts";
 import { STANDBY_PREFIX, standbyFolder } from "./format/entry.ts";
 
+/** A standby's answer that it can't take over. */
 export interface Refusal {
   readonly member: string;
   /** The code of the error that says why the member can't take over. */
@@ -14,27 +15,41 @@ export interface Refusal {
 export interface StandbyAnswers {
   /** Records that `member` has read the handover entry in `slot` and could take over. */
   answer(slot: number, member: string, signal: AbortSignal): Promise<void>;
-  /** The members that answered the entry in `slot`, in order of name. */
+  /** Lists the members that answered the entry in `slot`, in order of name. */
   present(slot: number, signal: AbortSignal): Promise<readonly string[]>;
-  /** Records that a member can't take over. That also withdraws its answer. */
+  /**
+   * Records that a member can't take over. An earlier answer stays in `present`, so a caller that
+   * wants to know whether it was withdrawn must also read `refusals`.
+   */
   refuse(slot: number, refusal: Refusal, signal: AbortSignal): Promise<void>;
   /**
    * Lists the refusals of the entry in `slot`, or of the newest entry that any member has answered.
    */
   refusals(slot: number | "Newest", signal: AbortSignal): Promise<readonly Refusal[]>;
-  /** Removes the answers to entries before `slot`. */
+  /** Deletes the answers, refusals and markers from `prove` for all slots before `slot`. */
   clearBefore(slot: number, signal: AbortSignal): Promise<void>;
-  /** Shows the primary with the claim in `slot` that a member is at the end of this connection. */
+  /**
+   * Stores a marker which proves to the primary that this connection comes from a member of the
+   * cluster. `slot` is that of the primary's claim.
+   */
   prove(slot: number, connection: string, signal: AbortSignal): Promise<void>;
-  /** Whether a member has called `prove`. Removes the proof. */
+  /**
+   * Deletes the marker that `prove` has stored for a connection, and returns whether it existed.
+   */
   takeProof(slot: number, connection: string, signal: AbortSignal): Promise<boolean>;
-  /** Rejects unless the bucket would take a claim after the one in `slot`. Leaves no object. */
+  /**
+   * Writes and deletes a test object, and so rejects if the bucket would not accept a claim. `slot`
+   * is that of the last claim.
+   */
   tryPut(slot: number, nonce: string, signal: AbortSignal): Promise<void>;
 }
 
-/** No member's name starts with it. */
+/** Begins the names of all objects that are not plain answers. No member's name starts with it. */
 const PROOF = "_";
-/** More than a claim has. A full store may still take an empty object. */
+/**
+ * The size of the test object. It is larger than a claim, because a full store may still accept an
+ * empty object.
+ */
 const TRIAL_BYTES = 2048;
 const REFUSAL = /^_no\.(\w+)\.(.+)$/;
 const ANSWER_KEY = /^\d{20}\/[^/]+$/;
@@ -50,12 +65,20 @@ export class BucketStandbyAnswers implements StandbyAnswers {
     this.#bucket = bucket;
   }
 
+  /**
+   * Stores an empty object which says that `member` has read the handover entry in `slot` and could
+   * take over.
+   */
   async answer(slot: number, member: string, signal: AbortSignal): Promise<void> {
     await this.#bucket.putIfAbsent(`${standbyFolder(slot)}${member}`, new Uint8Array(0), {
       signal,
     });
   }
 
+  /**
+   * Lists the members that answered the handover entry in `slot`, in order of name. That includes
+   * members that have refused since.
+   */
   async present(slot: number, signal: AbortSignal): Promise<readonly string[]> {
     const folder = standbyFolder(slot);
     const { objects } = await this.#bucket.list(folder, { signal });
@@ -65,25 +88,39 @@ export class BucketStandbyAnswers implements StandbyAnswers {
       .filter((name) => !name.startsWith(PROOF));
   }
 
+  /**
+   * Stores an empty object which says that a member can't take over after the handover entry in
+   * `slot`, and why.
+   */
   refuse(slot: number, { member, code }: Refusal, signal: AbortSignal): Promise<void> {
     return this.answer(slot, `_no.${code}.${member}`, signal);
   }
 
+  /**
+   * Lists the refusals of the handover entry in `slot`, or of the newest entry that has any answer.
+   */
   async refusals(slot: number | "Newest", signal: AbortSignal): Promise<readonly Refusal[]> {
     const keys = await this.#keys(signal);
     const folder =
       slot === "Newest" ? (keys.at(-1) ?? "").replace(/[^/]+$/, "") : standbyFolder(slot);
     return keys.flatMap((key) => {
-      const [, code, member] =
-        (key.startsWith(folder) && REFUSAL.exec(key.slice(folder.length))) || [];
+      if (!key.startsWith(folder)) return [];
+      const [, code, member] = REFUSAL.exec(key.slice(folder.length)) ?? [];
       return code === undefined || member === undefined ? [] : [{ member, code }];
     });
   }
 
+  /**
+   * Stores an empty object which proves to the primary that this connection comes from a member of
+   * the cluster. `slot` is that of the primary's claim.
+   */
   prove(slot: number, connection: string, signal: AbortSignal): Promise<void> {
     return this.answer(slot, `${PROOF}${connection}`, signal);
   }
 
+  /**
+   * Deletes the object that `prove` has stored for a connection, and returns whether it existed.
+   */
   async takeProof(slot: number, connection: string, signal: AbortSignal): Promise<boolean> {
     const key = `${standbyFolder(slot)}${PROOF}${connection}`;
     if ((await this.#bucket.head(key, { signal })) === undefined) return false;
@@ -91,18 +128,27 @@ export class BucketStandbyAnswers implements StandbyAnswers {
     return true;
   }
 
+  /** Writes and deletes a test object, and so rejects if the bucket would not accept a claim. */
   async tryPut(slot: number, nonce: string, signal: AbortSignal): Promise<void> {
     const key = `${standbyFolder(slot)}${PROOF}${nonce}`;
     await this.#bucket.putIfAbsent(key, new Uint8Array(TRIAL_BYTES), { signal });
     await this.#bucket.delete(key, { signal });
   }
 
+  /**
+   * Deletes the standbys' answers and refusals, and the objects from `prove`, for all slots before
+   * `slot`.
+   */
   async clearBefore(slot: number, signal: AbortSignal): Promise<void> {
-    for (const key of await this.#keys(signal))
+    for (const key of await this.#keys(signal)) {
       if (key < standbyFolder(slot)) await this.#bucket.delete(key, { signal });
+    }
   }
 
-  /** In order, and without the objects of other programs. */
+  /**
+   * Lists the keys of the answers, refusals and proofs in order, without the objects of other
+   * programs.
+   */
   async #keys(signal: AbortSignal): Promise<readonly string[]> {
     const { objects } = await this.#bucket.list(STANDBY_PREFIX, { signal });
     return objects

@@ -1,9 +1,9 @@
 import type { Clock } from "../base/clock.ts";
 
 /**
- * The store's time, carried forward by this process's monotonic clock. It is set by the newest
- * snapshot, once more by the first new one, and then never again: a later jump of the store's clock
- * changes nothing.
+ * Estimates the object store's time from the timestamps of snapshots, and advances it with this
+ * process's monotonic clock. It is set by the newest existing snapshot, once more by the first new
+ * one, and then never again. So a later jump of the store's clock changes nothing.
  */
 export class StoreClock {
   readonly #clock: Clock;
@@ -15,7 +15,10 @@ export class StoreClock {
     this.#clock = clock;
   }
 
-  /** `newestMs`: when the store received the newest snapshot; -Infinity if there is none. */
+  /**
+   * Sets the clock to `newestMs`, the time at which the store received the newest snapshot, or
+   * -Infinity if there is none. Only the first two different values have an effect.
+   */
   observe(newestMs: number): void {
     if (this.#settled || newestMs === this.#newestMs) return;
     this.#settled = this.#newestMs !== undefined;
@@ -23,12 +26,15 @@ export class StoreClock {
     this.#offsetMs = newestMs - this.#clock.monotonicMs();
   }
 
-  /** Since 1970. Earlier than the real time if there was no new snapshot yet. */
+  /**
+   * Returns the store's estimated time in ms since 1970. It lags until a new snapshot was observed,
+   * is NaN before the first `observe`, and is -Infinity if `observe` has seen no snapshot.
+   */
   nowMs(): number {
     return this.#clock.monotonicMs() + this.#offsetMs;
   }
 
-  /** How far this machine's clock is ahead. 0 as long as it is not known. */
+  /** Returns how far this machine's clock is ahead of the store's, or 0 while that is not known. */
   get differenceMs(): number {
     return this.#settled ? this.#clock.wallMs() - this.nowMs() : 0;
   }

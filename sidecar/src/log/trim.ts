@@ -1,3 +1,8 @@
+/**
+ * Decides what garbage collection may delete. The result is a trim: a log entry that marks slots
+ * and objects for deletion. These functions do no I/O. `Collector` appends the trim, and deletes
+ * the objects after a grace period.
+ */
 import { TABLE_PREFIX, snapshotKey, type Operation } from "./format/entry.ts";
 import { objectKeysOf } from "./format/image.ts";
 import type { ImageState } from "./format/image-state.ts";
@@ -19,11 +24,14 @@ export const retentionDefaults: Retention = { snapshots: 3, windowMs: 0, gracePe
 export interface SnapshotSummary {
   readonly slot: number;
   readonly oldestSlotNeeded: number;
-  /** Base objects of its WALs and MANIFESTs. The log does not track them. */
+  /**
+   * The keys of the objects with the first bytes of its WALs and MANIFESTs. The log does not track
+   * them.
+   */
   readonly bases: readonly string[];
-  /** By the clock of the primary that wrote it. */
+  /** When it was written, by the primary's clock. */
   readonly wallTimeMs: number;
-  /** By the store's clock. */
+  /** When it was written, by the store's clock. */
   readonly storedMs: number;
 }
 
@@ -38,29 +46,34 @@ export interface TrimInput {
   readonly pinned: ReadonlySet<string>;
   /** Uploaded objects of this epoch that no entry will ever refer to. */
   readonly abandoned?: readonly string[];
-  /** Keys below tables/, staged ones only if expired. Empty if they were not listed this time. */
+  /**
+   * The keys under `tables/` that may be orphans. Staged copies of backups are included only once
+   * they have expired. Empty if the bucket was not listed this time.
+   */
   readonly listed: readonly string[];
-  readonly now: Now;
+  readonly now: ClockReadings;
+  /** The slot of the last trim whose deletions are known to be done, or -1. */
   readonly executedThrough: number;
 }
 
 /** The time by two independent clocks, milliseconds since 1970. */
-export interface Now {
+export interface ClockReadings {
   /** This member's clock. */
   readonly wallMs: number;
   readonly storeMs: number;
 }
 
+/** The operation that marks slots and objects for deletion. */
 export type Trim = Extract<Operation, { readonly type: "trim" }>;
 
 /**
- * The snapshots in the retention window, and the last one before it, from which the start of the
- * window is restored. A snapshot is outside only if both clocks say so, so one wrong clock deletes
- * nothing.
+ * Returns the snapshots in the retention window, and the last one before it, from which the start
+ * of the window is restored. Returns [] if the window is 0. A snapshot is outside only if both
+ * clocks say so, so one wrong clock deletes nothing.
  */
 export function snapshotsOfWindow(
   snapshots: readonly SnapshotSummary[],
-  now: Now,
+  now: ClockReadings,
   { windowMs }: Retention,
 ): readonly SnapshotSummary[] {
   if (windowMs === 0) return [];
@@ -68,18 +81,19 @@ export function snapshotsOfWindow(
   return first < 0 ? snapshots.slice(-1) : snapshots.slice(Math.max(0, first - 1));
 }
 
+/** Whether the snapshot is at most `windowMs` old by this machine's clock or by the store's. */
 function isInWindow(
   { wallTimeMs, storedMs }: SnapshotSummary,
-  now: Now,
+  now: ClockReadings,
   windowMs: number,
 ): boolean {
   return wallTimeMs >= now.wallMs - windowMs || storedMs >= now.storeMs - windowMs;
 }
 
 /**
- * The snapshots to keep: the newest ones and those that the retention window needs. The result is
- * always the end of the list. Snapshots that are marked for deletion or can't be restored are left
- * out.
+ * Returns the snapshots to keep, oldest first: the newest `retention.snapshots`, and those that the
+ * retention window needs. Snapshots that are marked for deletion or can't be restored are left out.
+ * The result is always the end of the remaining list.
  */
 export function keptSnapshots(
   { image, snapshots, now }: Pick<TrimInput, "image" | "snapshots" | "now">,
@@ -96,19 +110,22 @@ export function keptSnapshots(
   return alive.slice(-Math.max(1, retention.snapshots, inWindow));
 }
 
-/** The first slot that a kept snapshot needs. */
-export function slotsNeededFrom(kept: readonly SnapshotSummary[]): number {
+/** Returns the first slot that any of the snapshots needs for a restore. */
+export function firstSlotNeededBy(kept: readonly SnapshotSummary[]): number {
   return Math.min(...kept.map(({ oldestSlotNeeded }) => oldestSlotNeeded));
 }
 
 /**
- * The next trim, or undefined if there is nothing to delete. It never names a slot or an object
- * that the image or a kept snapshot needs. Claims may lie in its range of slots, but are not
- * deleted.
+ * Computes which slots and objects the next `trim` entry marks for deletion, or returns undefined
+ * if there are none. It marks nothing while no snapshot is kept, or while the oldest kept one is
+ * inside the retention window. It lists at most `TRIM_KEYS_MAX` objects, and never what the current
+ * files or a kept snapshot need. Claims and entries with `by` may lie in its range of slots, but
+ * are not deleted.
  *
- * - An object that the image dropped is garbage once the oldest kept snapshot is newer than that.
- * - An upload that no file ever referred to is garbage once its epoch is over, unless the image lists
- *   it. A group on its way to the log may use that one.
+ * - An object that files have used is garbage once its last use ended at or before the oldest kept
+ *   snapshot.
+ * - An upload that no file ever used is garbage once its epoch is over. Those in `image.uploads`
+ *   stay, because entries on their way to the log may use them.
  */
 export function planTrim(facts: TrimInput, retention: Retention): Trim | undefined {
   const { image, snapshots, damaged, executedThrough } = facts;
@@ -117,6 +134,7 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
   if (oldest === undefined) return undefined;
   // The window began before the first snapshot: its start is restored from the log alone.
   if (retention.windowMs > 0 && isInWindow(oldest, facts.now, retention.windowMs)) return undefined;
+
   const trimmed = new Set(image.trims.flatMap(({ keys }) => keys));
   const inUse = objectKeysOf(image);
   for (const { bases } of kept) for (const key of bases) inUse.add(key);
@@ -142,7 +160,7 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
   );
 
   const fromSlot = image.trimmedThrough + 1;
-  const throughSlot = Math.max(image.trimmedThrough, slotsNeededFrom(kept) - 1);
+  const throughSlot = Math.max(image.trimmedThrough, firstSlotNeededBy(kept) - 1);
   if (keys.size === 0 && throughSlot < fromSlot) return undefined;
   return {
     type: "trim",
@@ -154,8 +172,8 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
 }
 
 /**
- * The epoch that uploaded the object. NaN for keys of another form, which compares as "not
- * earlier".
+ * Parses the epoch that uploaded an object from its key. Returns NaN for keys of another form, so
+ * that they never count as being from an earlier epoch.
  */
 function epochOf(key: string): number {
   return Number(/^[0-9]+(?=\/)/.exec(key.slice(TABLE_PREFIX.length))?.[0]);

@@ -1,10 +1,12 @@
 import type { ChangingFile } from "../replica/ship/source/cut.ts";
 
-/** What a successful barrier says about the time after it. */
+/**
+ * The conditions under which a caller may reuse a successful barrier instead of calling it again.
+ */
 export interface CachedBarrier {
   /**
-   * While none of these files and directories has changed since before the barrier, the next one
-   * has nothing to wait for. Empty if that isn't certain.
+   * The files and directories to watch. While none of them has changed since before the barrier,
+   * the next barrier has nothing to wait for. Empty if the result must not be reused.
    */
   readonly files: readonly ChangingFile[];
   /** How long this member can still prove that it is the primary. */

@@ -1,17 +1,19 @@
 /**
- * The check that the bucket keeps its promises (bucket/probe.ts). It takes about as long as a small
- * restore, so it runs while the member only reads. Until it has passed, the member claims nothing
- * and leaves data on its disk alone that no other member may have.
+ * The check that the bucket gives the guarantees that the log needs (bucket/probe.ts). It takes
+ * about as long as a small restore, so it runs in the background while the member only reads. Until
+ * it has passed, the member claims nothing, and doesn't touch data of which its disk may have the
+ * only copy.
  */
 export interface BucketConformance {
   /**
-   * True once the check has passed, false after `ms`. The first call starts it. Rejects with the
-   * signal's reason. A bucket that fails the check ends the whole run instead.
+   * Waits up to `ms` for the check, and returns whether it has passed. The first call starts the
+   * check. Rejects with the signal's reason. If the bucket fails the check, the whole sidecar
+   * stops.
    */
   within(ms: number, signal: AbortSignal): Promise<boolean>;
 }
 
-/** Waits until the check has passed. */
+/** Waits until the bucket has passed its conformance check, and starts the check if necessary. */
 export async function untilConformant(
   conformance: BucketConformance,
   signal: AbortSignal,

@@ -53,8 +53,9 @@ test.each(["resume", "restart"])("a halt before the connection ends with a %s", 
   const repair = startFailing(new MetaMasterError("ForeignCluster", "It holds another cluster."));
   await world.until(() => a.role === "Halted");
   repair();
-  if (how === "resume") a.member.resume("ForeignCluster");
-  else {
+  if (how === "resume") {
+    a.member.resume("ForeignCluster");
+  } else {
     a.crash();
     a.start();
   }

@@ -8,18 +8,20 @@ import { isHaltReason, type Halt } from "./failures/halt-reasons.ts";
 import type { MemberRecords } from "./records.ts";
 
 const bytesMax = 1024 * 1024;
-/** A late put of an old run must still be recognized as this member's own. */
+/** How many nonces of earlier runs are kept, to recognize their late PUTs as this member's own. */
 const runsMax = 100;
 const failoversMax = 20;
 
+/** The content of `member.json`. */
 interface History {
   readonly runs: readonly string[];
   readonly failovers: readonly FailoverRecord[];
 }
 
 /**
- * Keeps records in the folder `.metamaster`: `halted.json` while the member is halted, and
- * `member.json`. An unreadable halt still halts the member; an unreadable history is replaced.
+ * Keeps a member's records as files in the folder `.metamaster`. `halted.json` exists while the
+ * member is halted, and `member.json` lists its earlier runs and failovers. A damaged `halted.json`
+ * still halts the member, while a damaged `member.json` is replaced.
  */
 export class FileRecords implements MemberRecords {
   readonly #fs: FileSystem;
@@ -33,6 +35,7 @@ export class FileRecords implements MemberRecords {
     this.#logger = logger;
   }
 
+  /** Returns the stored halt, or undefined if there is none. A damaged file counts as a halt. */
   async readHalt(): Promise<Halt | undefined> {
     const path = `${this.#folder}/halted.json`;
     try {
@@ -40,46 +43,59 @@ export class FileRecords implements MemberRecords {
       return value === undefined ? undefined : haltOf(value, path);
     } catch (error) {
       if (!(error instanceof SyntaxError) && !hasCode(error, "FileTooLarge")) throw error;
-      return unreadable(path, messageOf(error));
+      return unreadableHalt(path, messageOf(error));
     }
   }
 
+  /** Stores the halt atomically in `halted.json`, so that it survives a restart. */
   async writeHalt(halt: Halt): Promise<void> {
     await this.#write(`${this.#folder}/halted.json`, halt);
   }
 
+  /** Deletes `halted.json`, and syncs the folder. */
   async clearHalt(): Promise<void> {
     await this.#fs.unlink(`${this.#folder}/halted.json`);
     await this.#fs.syncDirectory(this.#folder);
   }
 
+  /** Stores the nonce of this process, and returns the nonces of earlier ones, newest first. */
   async beginRun(nonce: string): Promise<readonly string[]> {
-    const { runs } = await this.#history();
-    await this.#change((history) => ({
+    const { runs } = await this.#readHistory();
+    await this.#updateHistory((history) => ({
       ...history,
       runs: [nonce, ...history.runs].slice(0, runsMax),
     }));
     return runs;
   }
 
+  /** Returns the stored failovers, oldest first. */
   async readFailovers(): Promise<readonly FailoverRecord[]> {
-    return (await this.#history()).failovers;
+    return (await this.#readHistory()).failovers;
   }
 
+  /** Replaces the stored failovers with the last 20 of the list. */
   async writeFailovers(failovers: readonly FailoverRecord[]): Promise<void> {
-    await this.#change((history) => ({ ...history, failovers: failovers.slice(-failoversMax) }));
+    await this.#updateHistory((history) => ({
+      ...history,
+      failovers: failovers.slice(-failoversMax),
+    }));
   }
 
-  /** Changes run one after the other. */
-  async #change(change: (history: History) => History): Promise<void> {
+  /**
+   * Reads `member.json`, applies `change`, and writes the result. Concurrent calls run in order.
+   */
+  async #updateHistory(change: (history: History) => History): Promise<void> {
     const done = this.#writing.then(async () =>
-      this.#write(`${this.#folder}/member.json`, change(await this.#history())),
+      this.#write(`${this.#folder}/member.json`, change(await this.#readHistory())),
     );
     this.#writing = done.catch(() => undefined);
     await done;
   }
 
-  async #history(): Promise<History> {
+  /**
+   * Reads `member.json`. A missing file counts as empty, and so does a damaged one, with a warning.
+   */
+  async #readHistory(): Promise<History> {
     const path = `${this.#folder}/member.json`;
     try {
       return historyOf(await this.#read(path));
@@ -87,13 +103,15 @@ export class FileRecords implements MemberRecords {
       if (!(error instanceof SyntaxError) && !hasCode(error, "FileTooLarge")) throw error;
       this.#logger.warn(
         { path },
-        `Can't read ${path}, starting a new history: ${messageOf(error)}`,
+        `Can't read ${path}, so earlier runs and failovers are forgotten: ${messageOf(error)}`,
       );
       return historyOf(undefined);
     }
   }
 
-  /** Throws SyntaxError for invalid JSON. */
+  /**
+   * Parses a JSON file, or returns undefined if it is missing. Throws SyntaxError for invalid JSON.
+   */
   async #read(path: string): Promise<unknown> {
     try {
       return JSON.parse(new TextDecoder().decode(await this.#fs.readFile(path, bytesMax)));
@@ -103,6 +121,7 @@ export class FileRecords implements MemberRecords {
     }
   }
 
+  /** Writes `value` atomically as a JSON file, and creates the folder if necessary. */
   async #write(path: string, value: object): Promise<void> {
     await this.#fs.makeDirectory(this.#folder);
     await this.#fs.writeFileAtomic(
@@ -112,7 +131,8 @@ export class FileRecords implements MemberRecords {
   }
 }
 
-function unreadable(path: string, why: string): Halt {
+/** Builds the halt that is reported when the file of the real halt can't be understood. */
+function unreadableHalt(path: string, why: string): Halt {
   return {
     reason: "LocalUnusable",
     message: `This member was halted, but ${path} no longer says why: ${why}`,
@@ -125,10 +145,13 @@ function unreadable(path: string, why: string): Halt {
 
 type Fields = Readonly<Record<string, unknown>>;
 
+/** Converts the JSON of `halted.json` to a halt. An unknown reason becomes `LocalUnusable`. */
 function haltOf(value: unknown, path: string): Halt {
   const { reason, message, code, hint, details, atWallMs } = fieldsOf(value);
-  if (typeof reason !== "string" || !isHaltReason(reason))
-    return unreadable(path, "its reason is unknown to this version");
+  if (typeof reason !== "string" || !isHaltReason(reason)) {
+    return unreadableHalt(path, "its reason is unknown to this version");
+  }
+
   const facts = Object.entries(fieldsOf(details)).filter(
     (fact): fact is [string, string | number | boolean] =>
       ["string", "number", "boolean"].includes(typeof fact[1]),
@@ -143,6 +166,7 @@ function haltOf(value: unknown, path: string): Halt {
   };
 }
 
+/** Converts the JSON of `member.json` to a history, and skips invalid items. */
 function historyOf(value: unknown): History {
   const { runs, failovers } = fieldsOf(value);
   return {
@@ -163,7 +187,10 @@ const causes = [
   "PrimarySilent",
 ] as const;
 
-/** Undefined for records of another version. */
+/**
+ * Validates a stored failover. Returns undefined if a required field is missing or has an unknown
+ * value, as in records of another version.
+ */
 function failoverOf(raw: Fields): FailoverRecord | undefined {
   const kind = kinds.find((each) => each === raw["kind"]);
   const cause = causes.find((each) => each === raw["cause"]);
@@ -172,6 +199,7 @@ function failoverOf(raw: Fields): FailoverRecord | undefined {
     (name) => numberOf(raw[name]),
   );
   const [epoch, slot, atWallMs, detectMs, leaseMs, drainMs, claimMs] = numbers;
+
   if (kind === undefined || cause === undefined || to === undefined) return undefined;
   if (epoch === undefined || slot === undefined || atWallMs === undefined) return undefined;
   if (
@@ -179,8 +207,10 @@ function failoverOf(raw: Fields): FailoverRecord | undefined {
     leaseMs === undefined ||
     drainMs === undefined ||
     claimMs === undefined
-  )
+  ) {
     return undefined;
+  }
+
   return {
     kind,
     cause,

@@ -1,4 +1,4 @@
-/** `None`: the master is healthy while its process runs. */
+/** How the master's health is checked. With `None`, it is healthy while its process runs. */
 export type HealthCheck =
   | { readonly type: "None" }
   /** Healthy: exit code 0 within the time-out. */
@@ -21,6 +21,7 @@ export type HealthCheck =
       readonly reactionMs?: number;
     };
 
+/** The result of one health check. */
 export interface Health {
   readonly ok: boolean;
   readonly reason: string;

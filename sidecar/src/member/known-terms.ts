@@ -5,7 +5,10 @@ import { FailedTerms, type FailedMember } from "./rules/failed-terms.ts";
 import { switchedOverBy, type Switchovers } from "./switchover/switchover.ts";
 import type { UndoRequests } from "./undo/undo-requests.ts";
 
-/** The release says so, which outlives the member's pod (docs/decisions/0035). */
+/**
+ * A term in which the master failed with the new pod template of a rollout. The release in the log
+ * records this, so that the fact outlives the member's pod (docs/decisions/0035).
+ */
 export interface FailedRollout extends Pick<FailedMember, "member" | "cause" | "reason"> {
   readonly epoch: number;
 }
@@ -16,12 +19,15 @@ interface KnownTermsDeps {
   readonly undos: UndoRequests;
 }
 
-/** What this member has read in the log about the terms of all members. */
+/**
+ * What this member has read in the log about the terms of all members. A term is one member's time
+ * as primary in one epoch.
+ */
 export class KnownTerms {
   readonly failed: FailedTerms;
   /** The member that wrote the newest claim. */
   lastPrimary: { readonly member: string; readonly epoch: number } | undefined;
-  /** The newest term that has failed on the probation of a rollout. */
+  /** The newest term in which the master failed during a rollout. */
   failedRollout: FailedRollout | undefined;
   readonly #member: string;
   readonly #deps: KnownTermsDeps;
@@ -40,33 +46,49 @@ export class KnownTerms {
     });
   }
 
-  /** Entries come in order; the last one may come again. */
+  /**
+   * Records what a log entry says about failed terms, the current primary and switchovers. Pass the
+   * entries in order. The last one may be passed again.
+   */
   observe(entry: ReadEntry): void {
     this.failed.observe(entry, this.#deps.clock.monotonicMs());
     this.#switchedOverBy = switchedOverBy(entry, this.#member);
     this.observeAhead(entry);
   }
 
-  /** The part of `observe` that completes a switchover, for entries that the disk gets later. */
+  /**
+   * Records the primary and any failed rollout that an entry shows, and passes the entry to the
+   * pending switchover. This part of `observe` may run before the entry is applied to the disk.
+   */
   observeAhead(entry: ReadEntry): void {
     const { kind, epoch, writer } = entry.header;
-    this.claimed(writer.member, epoch);
+    // In every entry, `writer` is the member that claimed the epoch, even if a successor wrote the
+    // entry.
+    this.recordClaim(writer.member, epoch);
     this.#deps.switchovers.observe(entry);
+
     if (kind !== "release") return;
     const last = entry.operations.findLast((operation) => operation.type === "failure");
-    if (last?.member === writer.member && last.isRollout)
+    if (last?.member === writer.member && last.isRollout) {
       this.failedRollout = { member: last.member, epoch, cause: last.cause, reason: last.reason };
+    }
   }
 
-  /** Every entry shows that, because only the member that claimed an epoch writes in it. */
-  claimed(member: string, epoch: number): void {
+  /**
+   * Records that `member` has claimed `epoch`, and tells the pending switchover and undo. Does
+   * nothing if this epoch or a newer one is already known.
+   */
+  recordClaim(member: string, epoch: number): void {
     if (this.lastPrimary !== undefined && this.lastPrimary.epoch >= epoch) return;
     this.lastPrimary = { member, epoch };
-    this.#deps.switchovers.claimed(member, epoch);
-    if (member !== this.#member) this.#deps.undos.claimed(member, epoch);
+    this.#deps.switchovers.recordClaim(member, epoch);
+    if (member !== this.#member) this.#deps.undos.refuseIfSuperseded(member, epoch);
   }
 
-  /** For this member's claim: the primary that has switched over to it in the newest entry. */
+  /**
+   * Returns the name of the primary that switched over to this member in the newest entry, and
+   * forgets it. Returns undefined if that entry was no such release. Call it after a claim.
+   */
   takeSwitchover(): string | undefined {
     const from = this.#switchedOverBy;
     this.#switchedOverBy = undefined;

@@ -5,8 +5,9 @@ import type { LocalFolders } from "../replica/disk/files/local-folders.ts";
 import { StateStore } from "../replica/disk/local-state.ts";
 
 /**
- * Throws `FormatTooNew` (invalid) if a later release has used the data directory. It comes before
- * the member's first change, so the versions of these two files protect all others there.
+ * Checks the format versions of the state file and the tail, and throws `FormatTooNew` (invalid) if
+ * a newer MetaMaster has used the data directory. Other errors are ignored. The check runs before
+ * the member changes anything, so these two versions also protect all other files there.
  */
 export async function checkLocalFormats(folders: LocalFolders, deps: FileTailDeps): Promise<void> {
   const tail = new FileTail(folders, ENTRY_BODY_BYTES_MAX, deps);

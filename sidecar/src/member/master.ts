@@ -1,8 +1,10 @@
 import type { Health } from "./health.ts";
 
 /**
- * Where the master keeps its databases. `Inside`: this run was seen with one open in the data
- * directory. `Outside`: it was not, and the master was last seen with one open elsewhere.
+ * Where the master keeps its databases.
+ *
+ * - `Inside`: since its last start, it was seen with an open database in the data directory.
+ * - `Outside`: that has not happened, and it was last seen with an open database elsewhere.
  */
 export type Placement =
   | { readonly place: "Inside" | "Unknown" }
@@ -14,54 +16,68 @@ export type Placement =
  */
 export interface Master {
   /**
-   * Starts the master (in a pod: opens the gate) for this epoch. Resolves once it runs, not once it
-   * is healthy; rejects with `MasterStartFailed` or `WatchdogUnavailable` if it can't run. The
-   * watchdog kills it after `leaseMs` unless `extend` comes first, even if this process is frozen
-   * or dead; with Infinity only if this process is dead.
+   * Starts the master for this epoch. In a pod, it opens the gate that holds the master back.
+   * Resolves once the master runs, which may be before it is healthy. Rejects with
+   * `MasterStartFailed` or `WatchdogUnavailable`.
+   *
+   * The watchdog kills the master after `leaseMs` unless `extend` is called first, even if the
+   * sidecar is frozen or dead. With Infinity, it kills the master only if the sidecar dies.
    */
   start(epoch: number, leaseMs: number): Promise<void>;
   /**
-   * The watchdog lets a starting or running master live until `fromMs` (monotonic) plus `leaseMs`.
-   * The last call counts, also if its deadline is earlier. Called many times a second.
+   * Sets the time at which the watchdog kills a starting or running master to `fromMs` (monotonic)
+   * plus `leaseMs`. The last call wins, even with an earlier deadline. Called many times per
+   * second.
    */
   extend(fromMs: number, leaseMs: number): void;
   /** Runs the configured health check once, like a `HealthProbe`. Never rejects. */
   healthy(signal: AbortSignal, ownMs?: () => number): Promise<Health>;
-  /** What its processes have used so far. Counters that can't be read are 0. Never throws. */
+  /** Returns the master's CPU time and disk I/O so far. Unreadable counters are 0. Never throws. */
   usage(): MasterUsage;
-  /** It reads a file for each thread of the master, so ask rarely. Never throws. */
+  /**
+   * Returns the activity of RocksDB's background threads. It reads a file for each thread of the
+   * master, so call it rarely. Never throws.
+   */
   rocksDbThreads?(): RocksDbThreads;
-  /** Whether it listens for clients on a port or a Unix socket. Undefined: that can't be seen. */
+  /** Returns whether the master listens on a port or a Unix socket, or undefined if unknown. */
   isListening?(): boolean | undefined;
-  /** Whether it has accepted a connection that is still open. Undefined: that can't be seen. */
+  /** Returns whether the master has an open incoming connection, or undefined if unknown. */
   hasClient?(): boolean | undefined;
-  /** Absent in a pod, where a master is not healthy before it is `Inside`. Never throws. */
+  /**
+   * Finds out whether the master keeps its databases in the data directory. Never throws. It is not
+   * implemented in a pod, where a master is not healthy before it is `Inside`.
+   */
   placement?(): Placement;
-  /** The reason of the last `Outside`, until the master is `Inside`. It reads nothing. */
+  /** The cached reason of the last `Outside` from `placement`, until the master is `Inside`. */
   readonly outsideReason?: string | undefined;
-  /** Resolves when the master has ended for any reason; at once if it is not running. */
+  /** Resolves when the master has exited for any reason, or at once if it is not running. */
   exited(): Promise<MasterExit>;
   readonly running: boolean;
   /** Why a start would fail now, as far as this process knows. */
   readonly ineligibleReason: Error | undefined;
   /**
-   * Sends SIGTERM, and SIGKILL after `graceMs` or once `forceStop` aborts. Resolves when all its
-   * processes have ended and none holds a `LOCK`. Rejects with `MasterWillNotDie` if one is left
-   * `killWithinMs` after the SIGKILL.
+   * Sends SIGTERM, and then SIGKILL after `graceMs` or once `forceStop` aborts. Resolves when all
+   * processes of the master have exited and no `LOCK` file is held. Rejects with `MasterWillNotDie`
+   * if a process is left `killWithinMs` after the SIGKILL.
    */
   stop(how: StopOptions): Promise<MasterExit>;
-  /** Sends SIGKILL at once; then like `stop`. */
+  /**
+   * Sends SIGKILL at once, and waits for the exit. Rejects with `MasterWillNotDie` after
+   * `withinMs`.
+   */
   kill(withinMs: number): Promise<void>;
 }
 
+/** The time limits for `Master.stop`. */
 export interface StopOptions {
   readonly graceMs: number;
   readonly killWithinMs: number;
   readonly forceStop?: AbortSignal;
-  /** Then the stop may resolve once SIGKILL is sent, and a `kill` must follow. */
+  /** If true, `stop` may resolve as soon as SIGKILL is sent, and a call of `kill` must follow. */
   readonly isDiskHanging?: boolean | undefined;
 }
 
+/** How the master exited. In a pod, both `code` and `signal` may be unknown. */
 export interface MasterExit {
   readonly code: number | undefined;
   readonly signal: string | undefined;
@@ -69,7 +85,7 @@ export interface MasterExit {
   readonly output?: string | undefined;
 }
 
-/** The threads that flush and compact. Without a job they sleep, and never wake up. */
+/** The activity of RocksDB's flush and compaction threads, which never wake up without a job. */
 export interface RocksDbThreads {
   /** The sum of their context switches. */
   readonly switches: number;
@@ -77,7 +93,9 @@ export interface RocksDbThreads {
   readonly isActive: boolean;
 }
 
-/** Counters that only grow, except when a process ends. */
+/**
+ * The resources that the master's processes have used. The counters drop only if a process exits.
+ */
 export interface MasterUsage {
   readonly cpuMs: number;
   /** Read from and written to storage. */

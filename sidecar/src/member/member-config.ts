@@ -20,20 +20,20 @@ export interface MemberConfig {
   readonly successor: SuccessorConfig;
   readonly health: HealthConfig;
   readonly failover: {
-    /** For this long after a failure, another start in place may begin. */
+    /** For how long after its first failure a master is still restarted on the same member. */
     readonly restartGraceMs: number;
     /** How long the opening of an epoch, and then the master's start, may make no progress. */
     readonly openTimeoutMs: number;
     /**
-     * A new process tries again at once after its master had failed, because a person has restarted
-     * it. Not in a pod, which is replaced after each failed term.
+     * Whether a restarted sidecar skips the pause after its master's earlier failures, because a
+     * person has restarted it. False in a pod, which is replaced after each failed term.
      */
     readonly triesAfterRestart?: boolean;
   };
   readonly stop: {
     /** From SIGTERM to SIGKILL for the master. */
     readonly graceMs: number;
-    /** For shipping the last writes, and again for the release. */
+    /** The time limit for uploading the last writes. The release gets the same time again. */
     readonly shipTimeoutMs: number;
   };
   readonly switchover: {
@@ -45,16 +45,18 @@ export interface MemberConfig {
      */
     readonly answerMs: number;
   };
-  /** For one attempt to kill the master. After it `MasterWillNotDie` is logged. */
+  /**
+   * The time limit for one attempt to kill the master, after which `MasterWillNotDie` is logged.
+   */
   readonly killWithinMs: number;
   /** How often the member checks that its disk takes writes. */
   readonly diskCheckMs: number;
   /** How often a standby saves what it has applied. */
   readonly saveIntervalMs: number;
-  /** For the backoff after errors. */
+  /** The shortest and the longest pause between retries after errors. */
   readonly retry: { readonly minMs: number; readonly maxMs: number };
   /**
-   * The pauses after the second and later failures of one kind. They are forgotten after
+   * The pauses after the second and later failures of one kind. The failures are forgotten after
    * `forgetAfterMs` as standby or primary, which must be longer than the wait for a lease.
    */
   readonly repeatedFailures: {
@@ -68,7 +70,7 @@ export interface MemberConfig {
 
 interface HealthConfig {
   readonly intervalMs: number;
-  /** For one check. */
+  /** The time limit for one check. */
   readonly timeoutMs: number;
   /** Consecutive failures after which the master counts as unhealthy. */
   readonly failureThreshold: number;

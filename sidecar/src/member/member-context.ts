@@ -13,7 +13,10 @@ import type { MasterSupervisor } from "./term/master-supervisor.ts";
 import type { Probation, Term } from "./term/term.ts";
 import type { UndoRequests } from "./undo/undo-requests.ts";
 
-/** Only the six roles take it. All other code names the parts that it uses. */
+/**
+ * All parts of a running member. It is meant for the six roles, while other code declares only the
+ * parts that it uses.
+ */
 export interface MemberContext {
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
@@ -27,27 +30,32 @@ export interface MemberContext {
   readonly undos: UndoRequests;
   /** See `Member.setProbation`. */
   readonly probation: () => Probation | undefined;
-  /** Stop gracefully. */
+  /** Aborts when the member should stop gracefully. */
   readonly stop: AbortSignal;
-  /** Stop now. */
+  /** Aborts when the member should stop at once. */
   readonly forceStop: AbortSignal;
   readonly memory: MemberMemory;
   readonly status: StatusRecord;
-  /** Every role but Syncing and Halted may rely on it. */
+  /**
+   * Throws before the first connection to the bucket, which only Syncing and Halted can precede.
+   */
   readonly replication: Replication;
 }
 
-/** What one role leaves to the next. Only the roles change it. */
+/** The state that one role passes on to the next. Only the roles change it. */
 export interface MemberMemory {
-  /** From the first connection to the bucket on. */
+  /** Set from the first connection to the bucket on. */
   replication?: Replication | undefined;
-  /** From the end of Syncing to its next beginning. */
+  /** Set when the member becomes a standby, and kept until Syncing begins again. */
   standby?: Standby | undefined;
-  /** From the claim until no work of the term is left. */
+  /** Set from the claim until all work of the term has finished. */
   term?: Term | undefined;
   halt?: Halt | undefined;
-  /** This run gave up leadership, so it lets other members go first. */
+  /** This process has given up leadership, so it lets other members claim first. */
   steppedDown: boolean;
-  /** The master has ignored the replicated data. It would again, so this run claims no more. */
+  /**
+   * Set if the master has ignored the replicated data. It would do so again, so this process makes
+   * no further claim.
+   */
   wrongDatabase?: Error | undefined;
 }

@@ -25,36 +25,38 @@ import type { PrimaryTask } from "./term/primary-task.ts";
 import type { MemberRecords } from "./records.ts";
 import type { PrepareAhead } from "./standby/log-tracker.ts";
 
-/** Everything a member uses; the simulator passes simulated ones. */
+/** Everything outside itself that a member uses. The simulator passes simulated versions. */
 export interface MemberDeps {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
   readonly problems: Problems;
   readonly records: MemberRecords;
-  /** `probeDisk` for the data directory. */
+  /** Makes a test write to the disk of the data directory, and returns its size and free space. */
   readonly probeDisk: () => Promise<DiskSpace>;
   readonly election: Election;
   readonly master: Master;
   /** Undefined without `peer.address`. */
   readonly peers: PeerNetwork | undefined;
   readonly tail: Tail;
-  /** `FileTail.quarantine`. */
+  /**
+   * Moves the tail to quarantine if it has writes that were given up. See `FileTail.quarantine`.
+   */
   readonly quarantineTail: (claimAfter: ClaimAfter) => Promise<string | undefined>;
   /**
-   * One attempt to open this member's cluster in the bucket, or to create it. After a success it is
-   * not called again.
+   * Tries once to open or create this member's cluster in the bucket. It is not called again after
+   * a success.
    */
   readonly connect: (signal: AbortSignal) => Promise<Replication>;
   /** Whether `connect` may succeed later without a restart of this process. */
   readonly isRetryable: (error: unknown) => boolean;
   readonly damage: Pick<KnownDamage, "error" | "isOnlyTables" | "wait">;
-  /** A sentence with figures of the databases on this disk. Never rejects. */
+  /** Returns a sentence with statistics of the databases on this disk. Never rejects. */
   readonly describeData?: (() => Promise<string>) | undefined;
   readonly hooks?: MemberHooks | undefined;
 }
 
-/** The parts that need the cluster's identity from the bucket. */
+/** The parts that exist only once the member has read the cluster's identity from the bucket. */
 export interface Replication {
   readonly reader: LogReader;
   readonly claim: Claim;
@@ -62,19 +64,24 @@ export interface Replication {
   readonly beginning: Beginning;
   /** The machine has restarted since the last run in this data directory. */
   readonly hasRebooted?: boolean;
-  /** `Store.onAnswer` */
+  /**
+   * Sets the one listener that is called when a request to the bucket succeeds or makes progress.
+   */
   readonly onAnswer: (listener: () => void) => void;
   /** Must pass before this member claims. */
   readonly conformance: BucketConformance;
   readonly standbyAnswers: StandbyAnswers;
+  /** Compares the files on the disk with the log, and restores or repairs them. */
   readonly reconcile: (signal: AbortSignal) => Promise<Reconciled>;
-  /** Whether the log ends at this position: `LocalReplica.findEnd`. */
+  /** Checks whether the log really ends at this position. See `LocalReplica.findEnd`. */
   readonly findEnd: (
     end: Position,
     signal: AbortSignal,
     willWrite?: boolean,
   ) => Promise<PositionFound>;
-  /** Throws `ClusterDeleted` and `ForeignCluster` (invalid). */
+  /**
+   * Checks that the cluster still exists. Throws `ClusterDeleted` or `ForeignCluster` (invalid).
+   */
   readonly checkNotDeleted: (signal: AbortSignal) => Promise<void>;
   readonly makeFollower: (image: ImageState) => Follower | Promise<Follower>;
   /**
@@ -82,15 +89,21 @@ export interface Replication {
    * master appends to, and records the claim.
    */
   readonly prepareAhead: PrepareAhead;
-  /** `LocalReplica.checkBeforeRestart`. */
+  /**
+   * Checks the disk for damage before the master restarts. See `LocalReplica.checkBeforeRestart`.
+   */
   readonly checkBeforeRestart: (
     image: ImageState,
     isShipped: boolean,
     signal: AbortSignal,
   ) => Promise<void>;
-  /** `DiskVerifier.masterFailed`. */
+  /**
+   * Schedules a search for damage after the master has failed. See
+   * `DiskVerifier.verifyAfterMasterFailure`.
+   */
   readonly suspectDamage: (reason: string) => void;
   readonly makeShipper: (input: ShipperInput) => Shipping | Promise<Shipping>;
+  /** Downloads and verifies the target of an undo, without changing the cluster. */
   readonly prepareUndo: (
     request: UndoRequest,
     input: Omit<UndoInput, "target">,
@@ -100,6 +113,7 @@ export interface Replication {
   readonly discardUndo: () => Promise<void>;
 }
 
+/** What a term gives to its shipper, which uploads the master's changes to the log. */
 export interface ShipperInput {
   readonly writer: LogWriter;
   /** The state of the log at the claim. */
@@ -108,31 +122,40 @@ export interface ShipperInput {
   readonly ahead: boolean;
   /** Aborts at the end of the term. */
   readonly signal: AbortSignal;
-  /** They end with the term. */
+  /** A registry whose problems are cleared when the term ends. */
   readonly problems: Problems;
   readonly untilDownloaded: UntilDownloaded;
-  /** `SubstituteCheck.untilWritesCount` */
+  /**
+   * Waits while the master may be using a wrong database. See `SubstituteCheck.untilWritesCount`.
+   */
   readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
-  /** `SubstituteCheck.mayHaveClient` */
+  /** Returns whether a client may be waiting for a barrier. See `SubstituteCheck.mayHaveClient`. */
   readonly mayHaveClient: (signal: AbortSignal) => Promise<boolean>;
 }
 
+/** The shipper of a term, and the background tasks that run for as long as it does. */
 export interface Shipping {
   readonly shipper: Shipper;
   readonly tasks: readonly PrimaryTask[];
 }
 
-/** They must be fast and must not throw. */
+/** Callbacks into the process around the member. They must be fast and must not throw. */
 export interface MemberHooks {
+  /** Called when the master of a new term is healthy, and again after its first durable write. */
   readonly failover?: (record: FailoverRecord) => void;
+  /** Called after each successful barrier. */
   readonly acknowledged?: (waitedMs: number) => void;
   readonly quarantined?: (directory: string) => void;
+  /** Reports the age of the last ping that the successor has answered. */
   readonly grantAged?: (ageMs: number) => void;
   readonly successorDropped?: () => void;
-  /** `isShipped`: everything that an earlier run in this term wrote is in the log. */
+  /**
+   * Called before the master opens its databases. `isShipped` is true if the log has everything
+   * that the master wrote earlier in this term.
+   */
   readonly masterStarting?: (isShipped: boolean) => void;
-  /** The master leaves its clients waiting, whatever its health check says. */
+  /** Returns whether the master leaves its clients waiting, whatever its health check says. */
   readonly isMasterHung?: () => boolean;
-  /** Before the master is stopped at the planned end of a term, which waits for it. */
+  /** Called and awaited before the master is stopped at the planned end of a term. */
   readonly masterStopping?: () => Promise<void>;
 }

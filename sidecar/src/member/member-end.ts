@@ -1,5 +1,6 @@
 import type { MasterExit } from "./master.ts";
 
+/** How `Member.run` has ended. */
 export type MemberEnd =
   /**
    * `unshipped`: the last writes could not be made durable in time. They stay on the disk, and the

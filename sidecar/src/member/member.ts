@@ -46,8 +46,13 @@ import { requestUndo } from "./undo/request-undo.ts";
 import { UndoRequests, type UndoResult } from "./undo/undo-requests.ts";
 
 /**
- * One member of a cluster. `run` moves it from role to role; each role has its own file:
- * syncing.ts, standby.ts, promoting.ts, primary.ts, fencing.ts, halted.ts.
+ * One member of a cluster, as a state machine. `run` moves it from role to role. Each role is a
+ * function in roles/ that runs until the role is over, and returns the next state. The usual cycle
+ * is Syncing, Standby, Promoting, Primary, Fencing, and Syncing again. A member that needs a
+ * person's help is Halted.
+ *
+ * The other public methods serve requests from outside while `run` is active. Many of them go to
+ * the current term, which is this member's time as primary in one epoch.
  */
 export class Member {
   readonly #config: MemberConfig;
@@ -74,6 +79,7 @@ export class Member {
       assertRoleChange(from, to, this.#memory.term?.facts),
     );
     this.#board = board;
+
     this.#disk = new DiskCheck(clock, config.diskCheckMs);
     this.#switchovers = new Switchovers(clock);
     this.#undos = new UndoRequests(clock);
@@ -84,6 +90,7 @@ export class Member {
     });
     const { failed: failedTerms } = this.#terms;
     this.#failures = new RepeatedFailures(config, clock, failedTerms);
+
     const forceStop = this.#forceStop.signal;
     this.#supervisor = new MasterSupervisor({
       ...this.#shared,
@@ -91,40 +98,51 @@ export class Member {
       failedTerms,
       forceStop,
     });
+
     board.onRole((state, previous) => {
-      this.#failures.entered(state.role);
+      this.#failures.recordRole(state.role);
       logger.info(
         { role: state.role, from: previous.role, epoch: state.epoch, version: state.version },
         roleText(state, previous),
       );
     });
-    const derived = deps.problems.until();
+
+    const derived = deps.problems.childUntil();
     const diskFault = (): DiskFault | undefined => {
-      const [disk, { term }] = [this.#disk, this.#memory];
+      const disk = this.#disk;
+      const { term } = this.#memory;
       return disk.fault && (term ? diskFailure({ ...this.#shared, disk }, term) : disk.fault);
     };
     derived.watch("Disk", () => deps.damage.error ?? diskFault()?.error);
-    // The primary's master works in spite of it.
+    // A disk fault in spite of which the primary's master works is reported under this source.
     derived.watch("Verification", () => (diskFault() ? undefined : this.#disk.fault?.error));
-    // A primary that serves has overcome it, for now.
+    // A primary that serves has overcome its repeated failures, at least for now.
     derived.watch("Resync", () =>
       board.state.role === "Primary" ? undefined : this.#failures.problem,
     );
-    // A restarted master that opens its databases on request is healthy, but its barriers still fail.
+    // A restarted master that opens its databases only on request passes its health check. If it
+    // last kept them outside the data directory, its barriers still fail.
     derived.watch("Master", () => {
       const reason = board.state.role === "Primary" ? master.outsideReason : undefined;
       return reason === undefined ? undefined : masterFailed(reason);
     });
   }
 
+  /**
+   * Returns the board with the current role and its history, on which callers can watch changes.
+   */
   get roles(): RoleBoard {
     return this.#board;
   }
 
   /**
-   * Set while the databases have only durable rows, so that a RocksDB secondary instance may read
-   * them. The master opens that instance again whenever the value changes. A resync and a restart
-   * replace files, so the value also names the role's version and this run.
+   * Returns a token for the current set of database files on a standby. A master that reads them
+   * through a RocksDB secondary instance reopens that instance whenever the token changes. Returns
+   * undefined if it must not read them: in other roles, or if they may have rows that are not
+   * durable.
+   *
+   * A resync or a restart replaces files, so the token includes the role's version and the nonce of
+   * this process.
    */
   get generation(): string | undefined {
     const { role, version } = this.#board.state;
@@ -132,29 +150,39 @@ export class Member {
     return count === undefined ? undefined : `${this.#config.nonce}-${version}-${count}`;
   }
 
+  /** Returns a snapshot of this member's status. */
   get status(): MemberStatus {
     return statusOf(this.#shared);
   }
 
-  /** The problems of all parts that share this member's registry. */
+  /** Returns the current problems of all parts that share this member's registry. */
   get problems(): readonly Problem[] {
     return this.#deps.problems.list();
   }
 
   /**
-   * Runs once, until the master has ended. `signal` stops it gracefully in any role; `forceStop`
-   * shortens that. Rejects if no retry can connect it to the bucket.
+   * Runs the member until it is told to stop, and stops its master before it resolves, unless the
+   * result is `MasterWillNotDie`. `signal` stops it gracefully in any role, and `forceStop`
+   * shortens that. Rejects on a second call, or if connecting to the bucket fails in a way that no
+   * retry can fix.
    */
   async run(signal: AbortSignal): Promise<MemberEnd> {
-    if (this.#hasStarted)
+    if (this.#hasStarted) {
       throw new MetaMasterError("AlreadyRunning", "A member can run only once.");
+    }
     this.#hasStarted = true;
+
     const context = await this.#readRecords(signal);
     const life = new Scope();
     void this.#disk.run(this.#deps.probeDisk, life.signal);
     return await this.#runRoles(context).finally(() => life.abort(CANCELLED));
   }
 
+  /**
+   * Runs one role after the other until the member stops, and then fails any pending switchover.
+   * Before each state other than Standby, Promoting and Primary, it leaves the election and rejects
+   * any undo that waits for a term. A halt or a stop also aborts the download of an undo.
+   */
   async #runRoles(context: MemberContext): Promise<MemberEnd> {
     let next = this.#firstState(context);
     while (next.to !== "End") {
@@ -162,19 +190,27 @@ export class Member {
       try {
         next = await this.#runState(context, next);
       } catch (error) {
-        next = await this.#unexpected(context, error);
+        next = await this.#handleUnexpectedError(context, error);
       }
-      next = this.#withoutLoop(next);
+
+      next = this.#throttleFailures(next);
       if (electionStates.has(next.to)) continue;
-      if (next.to === "Fencing" || next.to === "Syncing") this.#undos.refuse(roleChanged(next.to));
-      else this.#undos.abort(roleChanged(next.to));
+      if (next.to === "Fencing" || next.to === "Syncing") {
+        this.#undos.refuse(roleChangedError(next.to));
+      } else {
+        this.#undos.abort(roleChangedError(next.to));
+      }
       await this.#memory.standby?.leave();
     }
+
     this.#switchovers.fail(new MetaMasterError("MemberStopped", "This member is stopping."));
     return next.end;
   }
 
-  /** A second request to stop: the master gets no more grace, and shipping little. */
+  /**
+   * Speeds up a stop that has already been requested. The master is killed without a grace period,
+   * and its last writes get only a short time to be uploaded.
+   */
   forceStop(): void {
     this.#forceStop.abort(
       new MetaMasterError("MemberStopped", "This member was told to stop at once."),
@@ -183,38 +219,54 @@ export class Member {
 
   /**
    * Resolves when everything that the master wrote before the call is durable. Rejects with
-   * `NotPrimary` if this member is not the primary.
+   * `NotPrimary` if this member is not the primary or can't prove it. It also rejects with
+   * `BarrierFailed`, or with the reason if the term ends first.
    */
   async barrier(signal: AbortSignal, scope: BarrierScope = "Configured"): Promise<Barrier> {
     return await this.#writingTerm().barrier(signal, scope);
   }
 
   /**
-   * Resolves unless the master writes to a new database instead of the adopted one. It waits for no
-   * upload, and makes nothing durable. Rejects with `DatabaseIgnored` and `NotPrimary`.
+   * Checks that the master doesn't write to a new database instead of the adopted one, and waits
+   * while that is undecided. Unlike a barrier, it waits for no upload and makes nothing durable.
+   * Rejects with `DatabaseIgnored` or `NotPrimary`.
    */
   async checkDatabases(signal: AbortSignal): Promise<void> {
     await this.#writingTerm().checkDatabases(signal);
   }
 
-  /** Counts all of `wait` as time that we took, such as the pauses between failed barriers. */
+  /**
+   * Awaits `wait`, and records its duration as time that the master spent waiting for a barrier, so
+   * that health checks don't hold it against the master. This covers, for example, the pauses
+   * between failed barriers.
+   */
   whileMasterWaits(wait: Promise<void>): Promise<void> {
     return this.#memory.term?.whileMasterWaits(wait) ?? wait;
   }
 
-  /** Throws `NotPrimary` if another member may have claimed. The role shows that only later. */
+  /**
+   * Throws `NotPrimary` unless this member can prove right now that it is the only primary. The
+   * role is not enough for that, because it changes only some time after leadership is lost.
+   */
   checkLeads(): void {
     const { term } = this.#memory;
-    if (term === undefined || term.writer.released || !leads(term.facts))
+    if (term === undefined || term.writer.released || !leads(term.facts)) {
       throw new MetaMasterError("NotPrimary", "Another member may have taken over.");
+    }
   }
 
-  /** Whether the master has waited for the bucket since `sinceMs`, monotonic: `Term.isHeld`. */
+  /**
+   * Returns whether the master may be blocked by an unavailable bucket, or was blocked by a slow
+   * barrier since `sinceMs` (monotonic). False without a term. See `Term.isHeld`.
+   */
   isHeld(sinceMs: number): boolean {
     return this.#memory.term?.isHeld(sinceMs) === true;
   }
 
-  /** When the master last passed a health check that barriers had delayed, monotonic. */
+  /**
+   * Returns when the master last passed a health check that barriers had delayed (monotonic), or
+   * -Infinity if that has not happened in the current term.
+   */
   get lateAnswerMs(): number {
     return this.#memory.term?.lateAnswerMs ?? -Infinity;
   }
@@ -224,21 +276,34 @@ export class Member {
     return new Stopwatch(this.#deps.clock, this.#memory.term);
   }
 
-  /** Undefined unless databases from before the cluster are being uploaded for the first time. */
+  /**
+   * Returns the phase of the first upload of adopted databases, or undefined if none is tracked.
+   */
   get adoption(): AdoptionPhase | undefined {
     return this.#memory.term?.adoption?.phase;
   }
 
-  /** Call it before the barrier of a sync. See `Shipper.fileSynced`. */
-  fileSynced(inode: bigint | "All", isMapping: boolean): void {
-    this.#memory.term?.fileSynced(inode, isMapping);
+  /**
+   * Tells the shipper that the master has synced a file, whose modification time may not show
+   * writes through a memory mapping. Call it before the barrier for that sync. Does nothing without
+   * a term.
+   */
+  recordFileSync(inode: bigint | "All", isMapping: boolean): void {
+    this.#memory.term?.recordFileSync(inode, isMapping);
   }
 
-  /** Call it after a successful barrier. Throws `NotPrimary`. */
+  /**
+   * Returns the conditions under which the last barrier may be reused: which files must stay
+   * unchanged, and for how long. Call it after a successful barrier. Throws `NotPrimary`.
+   */
   cachedBarrier(): CachedBarrier {
     return this.#writingTerm().cachedBarrier;
   }
 
+  /**
+   * Makes a checkpoint, and returns its position in the log. Rejects with `NotPrimary` on any other
+   * member, or with the reason if the term ends first.
+   */
   async checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position> {
     const term = this.#writingTerm();
     // The next role waits for tracked work, so the wait must end with the term.
@@ -247,7 +312,8 @@ export class Member {
   }
 
   /**
-   * Resolves when the new master serves. Aborting ends only the wait, not the switchover.
+   * Hands the primary role to a standby, and resolves when the new master serves. Rejects if the
+   * switchover is refused or fails. Aborting ends only the wait, not the switchover.
    */
   async switchover(request: SwitchoverRequest, signal: AbortSignal): Promise<SwitchoverResult> {
     const refusal = switchoverRefusal({
@@ -261,57 +327,79 @@ export class Member {
   }
 
   /**
-   * Restores the cluster in place, and resolves when that is in the log. Only after
-   * `UndoUnconfirmed` and after an abort may it have taken effect although this rejects.
+   * Restores the cluster in place, and resolves when the undo is in the log. A rejection means that
+   * the undo has not taken effect, except after `UndoUnconfirmed` or an abort, when that is
+   * unknown.
    */
   async undo(request: UndoRequest, signal: AbortSignal): Promise<UndoResult> {
     return await requestUndo({ ...this.#shared, switchovers: this.#switchovers }, request, signal);
   }
 
   /**
-   * What `acceptLoss` would give up. Throws `AcceptLossRefused` unless this standby waits for
-   * tails.
+   * Describes what `acceptLoss` would give up, and changes nothing. Throws `AcceptLossRefused`
+   * unless this standby is waiting for a member with a tail.
    */
   planLoss(): LossPlan {
     return planLoss(this.#shared);
   }
 
   /**
-   * Continues without the tails, if the log still ends at `slot`. Resolves when that is in the log.
-   * Aborting withdraws the request, but a put may be on its way.
+   * Gives up the writes that only the tails of lost members have, so that the cluster can continue.
+   * The log must still end at `slot`. Resolves when the decision is in the log. Aborting withdraws
+   * the request, but its PUT may already be in flight.
    */
   acceptLoss(slot: number, signal: AbortSignal): Promise<LossAccepted> {
     return acceptLoss(this.#shared, slot, signal);
   }
 
-  /** The master asks for its role. Call the result when the request has ended. */
-  roleAsked(isLoading: boolean): () => void {
-    this.#status.roleAsked(isLoading && this.#board.state.writable, this.#deps.clock.monotonicMs());
-    return this.#memory.standby?.roleAware.asked(isLoading) ?? (() => {});
+  /**
+   * Records that the master is asking for its role, and whether it says that it is still loading.
+   * Returns a function to call when that request has ended.
+   */
+  recordRoleRequest(isLoading: boolean): () => void {
+    this.#status.recordRoleRequest(
+      isLoading && this.#board.state.writable,
+      this.#deps.clock.monotonicMs(),
+    );
+    return this.#memory.standby?.roleAware.recordRoleRequest(isLoading) ?? (() => {});
   }
 
-  /** The kubelet backs off from the master's container, which has ended so. Undefined: it doesn't. */
-  containerBackOff(how: Failure | undefined): void {
-    this.#supervisor.containerBackOff(how);
+  /**
+   * Records that the kubelet delays the restart of the master's container, and `how` the container
+   * exited. Pass undefined when the kubelet is not backing off.
+   */
+  setContainerBackOff(how: Failure | undefined): void {
+    this.#supervisor.setContainerBackOff(how);
   }
 
-  /** Each term asks `probation` again and again, so it may begin and end at any time. */
+  /**
+   * Sets the function that says whether the master is on probation, in which case a failure hands
+   * the role back to another member. Each term calls it repeatedly, so a probation may begin and
+   * end at any time.
+   */
   setProbation(probation: () => Probation | undefined): void {
     this.#probation = probation;
   }
 
-  /** The primary steps down, so that another member takes over. Does nothing without a term. */
+  /**
+   * Makes this primary step down, so that another member takes over. Does nothing without a term.
+   */
   failTerm(failure: Failure): void {
     this.#memory.term?.fail(failure);
   }
 
-  /** Ends a halt. `reason` must be the halt's reason, to confirm that its cause is fixed. */
+  /**
+   * Ends a halt. `reason` must be the halt's reason, to confirm that its cause is fixed. Throws if
+   * it differs, if the member is not halted, or if the master still runs.
+   */
   resume(reason: string): void {
-    const refusal = resumeRefusal(this.#memory.halt, reason, this.#deps.master.running);
+    const { halt } = this.#memory;
+    const refusal = resumeRefusal(halt, reason, this.#deps.master.running);
     if (refusal !== undefined) throw refusal;
-    this.#resumption.resume();
+    if (halt !== undefined) this.#resumption.resume(halt);
   }
 
+  /** Returns the parts of the member's context that already exist before `run` is called. */
   get #shared(): Pick<
     MemberContext,
     "config" | "deps" | "board" | "terms" | "memory" | "status" | "undos"
@@ -327,13 +415,21 @@ export class Member {
     };
   }
 
-  /** Every cycle of roles that a failure causes passes through Syncing. */
-  #withoutLoop(next: Next): Next {
+  /**
+   * Counts an unplanned return to Syncing as a failure, and returns the state to enter: a halt,
+   * `next` with a pause, or `next` unchanged, as `RepeatedFailures.add` decides. With a pause,
+   * `FailureRepeated` replaces the problems that the failure has left. This slows down every loop
+   * of failures, because each one passes through Syncing.
+   */
+  #throttleFailures(next: Next): Next {
     if (next.to !== "Syncing" || next.isPlanned === true) return next;
     const { clock, problems } = this.#deps;
     const decided = this.#failures.add(next);
-    if (decided.action === "Halt")
+
+    if (decided.action === "Halt") {
       return { to: "Halted", halt: haltFor(next.cause, decided.reason, clock.wallMs()) };
+    }
+
     if (decided.pauseMs === 0) return next;
     // The problem of `RepeatedFailures` says more than the error alone.
     problems.clear("Sync", "Follow", "Master");
@@ -341,16 +437,19 @@ export class Member {
     return { ...next, pauseMs: decided.pauseMs };
   }
 
+  /** Returns the current term if its master may write, and throws `NotPrimary` otherwise. */
   #writingTerm(): Term {
     const { term } = this.#memory;
     const { state } = this.#board;
-    if (term === undefined || !state.writable || term.signal.aborted)
+    if (term === undefined || !state.writable || term.signal.aborted) {
       throw notPrimary(this.#config.member, state);
+    }
     return term;
   }
 
   /**
-   * Reads the records of earlier runs. Retries until they are readable, because a halt must not be
+   * Loads the halt and the failovers of earlier runs, stores this run's nonce, and builds the
+   * context for the roles. Retries until it succeeds or `stop` aborts, because a halt must not be
    * missed.
    */
   async #readRecords(stop: AbortSignal): Promise<MemberContext> {
@@ -358,10 +457,11 @@ export class Member {
     const { records, clock, problems } = this.#deps;
     const { member, nonce } = this.#config;
     const memory = this.#memory;
+
     let earlier: readonly string[] = [];
     while (!stop.aborted) {
       try {
-        this.#memory.halt = await this.#lastingHalt();
+        this.#memory.halt = await this.#loadHalt();
         this.#status.failovers = [...(await records.readFailovers())];
         earlier = await records.beginRun(nonce);
         problems.clear("Sync");
@@ -371,6 +471,7 @@ export class Member {
         await pause(clock, backoff.nextMs(), stop);
       }
     }
+
     return {
       ...this.#shared,
       identity: new DuplicateIdentityDetector({ member, nonce }, earlier, clock.wallMs()),
@@ -391,11 +492,15 @@ export class Member {
     };
   }
 
-  /** The halt of an earlier run, unless this start checks its cause again anyway. */
-  async #lastingHalt(): Promise<Halt | undefined> {
+  /**
+   * Returns the stored halt of an earlier run, if there is one. If every start checks the cause of
+   * that halt anyway, it deletes the halt and returns undefined.
+   */
+  async #loadHalt(): Promise<Halt | undefined> {
     const { records, logger } = this.#deps;
     const halt = await records.readHalt();
     if (halt === undefined || !isClearedByRestart(halt)) return halt;
+
     logger.warn(
       { halt },
       `An earlier run was halted because of ${halt.reason}, checking the cause again: ${halt.message}`,
@@ -404,12 +509,16 @@ export class Member {
     return undefined;
   }
 
+  /**
+   * Returns the state to start in: Syncing, unless the member is halted or already told to stop.
+   */
   #firstState(context: MemberContext): Next {
     if (context.stop.aborted) return stopped(this.#status);
     const { halt } = this.#memory;
     return halt === undefined ? { to: "Syncing", reason: "starting" } : { to: "Halted", halt };
   }
 
+  /** Runs the role that `next` specifies until it is over, and returns the state after it. */
   async #runState(
     context: MemberContext,
     next: Exclude<Next, { to: "End" | "Failed" }>,
@@ -432,13 +541,17 @@ export class Member {
   }
 
   /**
-   * A bug in this member or in a component: stop the master and start again, which is always safe.
+   * Reports an error that a role did not handle, which means a bug, and returns the next state.
+   * That is Fencing and then Syncing, because it is always safe to stop the master and start again.
+   * A halted member pauses and stays halted, unless a forced stop finds that its master can't be
+   * killed, which ends the member.
    */
-  async #unexpected(context: MemberContext, error: unknown): Promise<Next> {
+  async #handleUnexpectedError(context: MemberContext, error: unknown): Promise<Next> {
     const reason = `unexpected error: ${messageOf(error)}`;
     const what = `Unexpected error as ${this.#board.state.role}, stopping the master and starting again`;
     this.#deps.logger.error({ err: error }, `${what}: ${messageOf(error)}`);
     this.#deps.problems.set("Sync", error, what);
+
     if (this.#memory.halt !== undefined) {
       await pause(this.#deps.clock, this.#config.retry.maxMs, context.forceStop);
       if (context.forceStop.aborted && (await killMaster(context, 1)) !== undefined) {
@@ -449,15 +562,17 @@ export class Member {
       }
       return { to: "Halted", halt: this.#memory.halt };
     }
+
     const pauseMs = this.#config.retry.minMs;
     return { to: "Fencing", reason, after: { to: "Syncing", reason, cause: error, pauseMs } };
   }
 }
 
-/** The election lasts from Standby to Primary. All other states end it. */
+/** The states in which a member takes part in the election. */
 const electionStates: ReadonlySet<Next["to"]> = new Set(["Standby", "Promoting", "Primary"]);
 
-function roleChanged(to: Next["to"]): MetaMasterError {
+/** Builds the `NotPrimary` error for an undo request that a change of role has interrupted. */
+function roleChangedError(to: Next["to"]): MetaMasterError {
   const role = to === "End" ? "stopping" : to;
   return new MetaMasterError("NotPrimary", `This member is ${role} now. Nothing was changed.`);
 }

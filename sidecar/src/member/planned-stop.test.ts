@@ -66,7 +66,9 @@ describe("switchover", () => {
 
   test("waits for the next poll of an idle standby, which is late if the lease is long", async () => {
     world = new World(600_000);
-    [a, b, c] = [world.machine("a"), world.machine("b"), world.machine("c")];
+    a = world.machine("a");
+    b = world.machine("b");
+    c = world.machine("c");
     await cluster();
     await world.pass(5000);
     const { primary } = await world.settle(a.member.switchover({ to: "b" }, never), 130_000);
@@ -86,7 +88,7 @@ describe("switchover", () => {
 
   test.each([
     ["an unknown member", "unknown", "b, c"],
-    ["a member that has ended", "c", "do: b."],
+    ["a member that has ended", "c", "could take over: b."],
   ])(
     "to %s is refused with the names of the standbys, and the master keeps running",
     async (_what, to, named) => {

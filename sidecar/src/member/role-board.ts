@@ -1,6 +1,7 @@
 import type { Clock } from "../base/clock.ts";
 import { Notify } from "../base/concurrency/notify.ts";
 
+/** The states of a member, as `metamaster status` shows them. */
 export type Role =
   /** Compares the disk with the log, restores and repairs it. */
   | "Syncing"
@@ -15,11 +16,12 @@ export type Role =
   /** Waits for `metamaster resume`; the halt reason says why. */
   | "Halted";
 
+/** A member's role at one moment. */
 export interface RoleState {
   /** Grows by one with each change, for long polls. */
   readonly version: number;
   readonly role: Role;
-  /** One sentence. */
+  /** Why the member has this role, in one sentence. */
   readonly reason: string;
   /** The epoch that this member claimed; undefined without one. */
   readonly epoch: number | undefined;
@@ -38,7 +40,7 @@ export class RoleBoard {
   #state: RoleState;
   #onRole: ((state: RoleState, previous: RoleState) => void)[] = [];
 
-  /** `check` throws if a change is not allowed. */
+  /** Starts in the role Syncing. `check` runs before each change, and throws to forbid it. */
   constructor(clock: Clock, check?: (from: RoleState, to: RoleState) => void) {
     this.#clock = clock;
     this.#check = check;
@@ -57,12 +59,15 @@ export class RoleBoard {
     return this.#state;
   }
 
-  /** Oldest first, at most 50. */
+  /** Returns the last 50 states including the current one, oldest first. */
   get history(): readonly RoleState[] {
     return this.#history;
   }
 
-  /** `listener` is called synchronously: it must be fast and must not throw. */
+  /**
+   * Registers a listener for each change of state, and returns a function that removes it. The
+   * listener is called synchronously, so it must be fast and must not throw.
+   */
   onRole(listener: (state: RoleState, previous: RoleState) => void): () => void {
     this.#onRole.push(listener);
     return () => {
@@ -70,6 +75,10 @@ export class RoleBoard {
     };
   }
 
+  /**
+   * Sets the role and its reason, adds the new state to the history, and notifies listeners and
+   * waiters. `epoch` and `writable` are reset unless given. Throws if the change is not allowed.
+   */
   enter(role: Role, reason: string, more: { epoch?: number; writable?: boolean } = {}): void {
     const previous = this.#state;
     const next = {
@@ -81,9 +90,11 @@ export class RoleBoard {
       sinceWallMs: this.#clock.wallMs(),
     };
     this.#check?.(previous, next);
+
     this.#state = next;
     this.#history.push(this.#state);
     if (this.#history.length > RoleBoard.#historyLength) this.#history.shift();
+
     for (const listener of this.#onRole) listener(this.#state, previous);
     this.#changes.notify();
   }

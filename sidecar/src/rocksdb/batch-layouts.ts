@@ -1,6 +1,7 @@
-/** The header of a WriteBatch: sequence fixed64, count fixed32 (db/write_batch.cc). */
+/** The size of a WriteBatch's header: sequence fixed64, count fixed32 (db/write_batch.cc). */
 export const BATCH_HEADER_BYTES = 12;
 
+/** The operations and markers that a WriteBatch can contain. */
 export type BatchRecordKind =
   | "put"
   | "delete"
@@ -20,6 +21,7 @@ export type BatchRecordKind =
   | "commitWithTimestamp"
   | "rollback";
 
+/** What follows the tag byte of a record in a WriteBatch. */
 export interface BatchLayout {
   readonly kind: BatchRecordKind;
   /** The record starts with a column family id. */
@@ -30,7 +32,10 @@ export interface BatchLayout {
   readonly counted: boolean;
 }
 
-/** db/dbformat.h, enum ValueType, and db/write_batch.cc, ReadRecordFromWriteBatch. */
+/**
+ * The layout of each record in a WriteBatch, by its tag. See `ValueType` in db/dbformat.h and
+ * `ReadRecordFromWriteBatch` in db/write_batch.cc.
+ */
 export const batchLayouts: ReadonlyMap<number, BatchLayout> = new Map([
   ...keyed("delete", 0x00, 0x04, 1),
   ...keyed("put", 0x01, 0x05, 2),
@@ -51,6 +56,10 @@ export const batchLayouts: ReadonlyMap<number, BatchLayout> = new Map([
   marker("commitWithTimestamp", 0x15, 2),
 ]);
 
+/**
+ * Returns the two layouts of an operation on keys: `tag` for the default column family, and
+ * `familyTag` for the form that has a column family id.
+ */
 function keyed(
   kind: BatchRecordKind,
   tag: number,
@@ -63,6 +72,7 @@ function keyed(
   ];
 }
 
+/** Returns the layout of a record that changes no key, and that the header doesn't count. */
 function marker(kind: BatchRecordKind, tag: number, strings: number): [number, BatchLayout] {
   return [tag, { kind, family: false, strings, counted: false }];
 }

@@ -50,8 +50,9 @@ describe("BatchScanner", () => {
     const scanner = new BatchScanner();
     for (let round = 0; round < 25; round++) {
       const batch = anyBatch(random);
-      for (const most of [1_000_000, 5_000, 3, 1])
+      for (const most of [1_000_000, 5_000, 3, 1]) {
         expect(scan(batch, random, most, scanner)).toBe("ok");
+      }
       expect(scan(batch.subarray(0, batch.length - 1), random, 100, scanner)).toBe("malformed");
     }
   });
@@ -65,8 +66,9 @@ describe("BatchScanner", () => {
           { type: "blobIndex", key: "k", value: "v", columnFamily },
         ]);
         const batch = Buffer.concat([anyBatch(random), reference.subarray(12)]);
-        for (const most of [1_000_000, 3, 1])
+        for (const most of [1_000_000, 3, 1]) {
           expect(scan(batch, random, most)).toBe("blobReference");
+        }
       }
     },
   );

@@ -37,6 +37,7 @@ export type Classification =
   | { readonly kind: "deferrable" }
   | { readonly kind: "dependent"; readonly reason: string };
 
+/** What `classify` needs to know about the database. */
 export interface ClassifyContext {
   /** The MANIFEST before the unit. */
   readonly state: ManifestState;
@@ -50,8 +51,10 @@ export interface ClassifyContext {
 const DEFERRABLE: Classification = { kind: "deferrable" };
 
 /**
- * Decides whether later WAL data can be shipped before a MANIFEST unit. `Classification` has the
- * rules and their sources.
+ * Decides whether later WAL data can be shipped before a MANIFEST edit or atomic group of edits.
+ * Returns `deferrable` if recovery gives the same data without these edits, as after an ordinary
+ * flush or compaction, and otherwise `dependent` with a reason. `Classification` has the rules and
+ * their sources.
  */
 export function classify(unit: ManifestUnit, context: ClassifyContext): Classification {
   for (const edit of unit.edits) {
@@ -61,15 +64,21 @@ export function classify(unit: ManifestUnit, context: ClassifyContext): Classifi
   return DEFERRABLE;
 }
 
+/**
+ * Returns why an edit must commit together with later WAL data whatever its files are, for example
+ * because it adds a column family. Undefined if there is no such reason.
+ */
 function alwaysDependent(edit: VersionEdit, { state }: ClassifyContext): string | undefined {
-  if (edit.addedColumnFamily !== undefined)
+  if (edit.addedColumnFamily !== undefined) {
     return `column family ${edit.addedColumnFamily} is added`;
+  }
   if (edit.droppedColumnFamily) return `column family ${edit.columnFamily} is dropped`;
   if (edit.comparator !== undefined) return "a comparator is set";
   if (edit.databaseId !== undefined) return "the database's id is set";
   // RocksDB repeats it after the copy that a new MANIFEST begins with.
-  if ((edit.maxColumnFamily ?? 0) > state.largestColumnFamily)
+  if ((edit.maxColumnFamily ?? 0) > state.largestColumnFamily) {
     return "the largest column family number grows";
+  }
   if ((edit.previousLogNumber ?? 0) !== 0) return "a previous log number is set";
   if (edit.fullHistoryTimestampLow) return "the history's low timestamp is set";
   if (edit.persistTimestamps !== undefined) return "the persistence of timestamps is set";
@@ -78,18 +87,25 @@ function alwaysDependent(edit: VersionEdit, { state }: ClassifyContext): string 
   return undefined;
 }
 
-/** Why the files of an edit may have other rows than the WALs and the older files. */
+/**
+ * Returns why the files that an edit adds or deletes may change the data in a way that the WALs
+ * don't show. Undefined if they can't, as after an ordinary flush or compaction.
+ */
 export function dependentFiles(edit: VersionEdit, context: ClassifyContext): string | undefined {
   const family = context.state.columnFamilies.get(edit.columnFamily);
   if (family === undefined) return `an edit of the unknown column family ${edit.columnFamily}`;
+
   if (edit.addedTables.length === 0) {
     if (edit.deletedTables.length > 0) return "tables are deleted, and none is added";
     if (edit.addedBlobs.length > 0) return "blob files are added without a table";
     return undefined;
   }
   if (edit.deletedTables.length === 0) return dependentFlush(edit, family.logNumber, context);
-  if (edit.logNumber !== undefined)
+
+  // The edit adds and deletes tables, so check that it is a compaction.
+  if (edit.logNumber !== undefined) {
     return "tables are added and deleted, and the log number is set";
+  }
   const inputs: AddedTable[] = [];
   for (const { number } of edit.deletedTables) {
     const input = family.tables.get(number);
@@ -102,15 +118,21 @@ export function dependentFiles(edit: VersionEdit, context: ClassifyContext): str
     : `table ${foreign.number} does not come from the tables it replaces`;
 }
 
+/**
+ * Returns why the tables that an edit adds may have rows that are in no WAL, or undefined if the
+ * WALs have them all. `logNumber` is that of the column family before the edit.
+ */
 function dependentFlush(
   edit: VersionEdit,
   logNumber: number,
   context: ClassifyContext,
 ): string | undefined {
-  if (edit.logNumber === undefined)
+  if (edit.logNumber === undefined) {
     return "tables are added without a log number (an ingestion or import)";
-  if (edit.logNumber <= logNumber)
+  }
+  if (edit.logNumber <= logNumber) {
     return "a flush with the same log number: no WAL contains its rows";
+  }
   for (const table of edit.addedTables) {
     if (!context.walCovers(logNumber, table.smallestSequence, table.largestSequence)) {
       return `table ${table.number} has sequence numbers up to ${table.largestSequence}, and not all are in WALs`;
@@ -119,7 +141,9 @@ function dependentFlush(
   return undefined;
 }
 
-/** Can a compaction of `inputs` have written the table? */
+/**
+ * Whether a compaction of `inputs` can have produced `output`, by their sequence and epoch numbers.
+ */
 export function comesFrom(output: AddedTable, inputs: readonly AddedTable[]): boolean {
   if (inputs.some((input) => input.number === output.number)) return true;
   if (!inputs.some((input) => output.largestSequence <= input.largestSequence)) return false;

@@ -16,8 +16,9 @@ test("native and JavaScript code return the same, around the switch and at any o
     let crc = 0xffffffff;
     for (let at = start; at < end; at++) {
       crc ^= bytes[at]!;
-      for (let bit = 0; bit < 8; bit++)
+      for (let bit = 0; bit < 8; bit++) {
         crc = (crc & 1) === 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1;
+      }
     }
     return ~crc >>> 0;
   };

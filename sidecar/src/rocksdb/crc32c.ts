@@ -11,13 +11,14 @@ const X_TO_THE_8 = 0x00800000;
 
 const tables = buildTables();
 
-/** Slicing-by-8: eight tables of 256 in one array. */
+/** Builds the lookup tables of the slicing-by-8 algorithm: eight of 256 entries in one array. */
 function buildTables(): Int32Array {
   const table = new Int32Array(8 * 256);
   for (let byte = 0; byte < 256; byte++) {
     let crc = byte;
-    for (let bit = 0; bit < 8; bit++)
+    for (let bit = 0; bit < 8; bit++) {
       crc = (crc & 1) === 1 ? (crc >>> 1) ^ CASTAGNOLI_REFLECTED : crc >>> 1;
+    }
     table[byte] = crc;
   }
   for (let index = 256; index < table.length; index++) {
@@ -27,6 +28,7 @@ function buildTables(): Int32Array {
   return table;
 }
 
+/** Computes `crc32c` in JavaScript, eight bytes at a time. */
 function sliced(bytes: Uint8Array, start: number, end: number, before: number): number {
   const t = tables;
   let crc = ~before;
@@ -48,7 +50,10 @@ function sliced(bytes: Uint8Array, start: number, end: number, before: number): 
   return ~crc >>> 0;
 }
 
-/** CRC32C (Castagnoli) of bytes[start, end), unsigned. `before` is the CRC of the preceding bytes. */
+/**
+ * Computes the unsigned CRC32C (Castagnoli) of bytes[start, end). `before` is the CRC of the
+ * preceding bytes.
+ */
 export function crc32c(
   bytes: Uint8Array,
   start: number = 0,
@@ -80,7 +85,7 @@ export function combineCrc(first: number, second: number, secondBytes: number): 
   return (product ^ second) >>> 0;
 }
 
-/** Polynomials over GF(2), reflected: the highest bit is x^0. */
+/** Multiplies two polynomials over GF(2), modulo that of CRC32C. The highest bit is x^0. */
 function multiply(left: number, right: number): number {
   let product = 0;
   let shifted = right;

@@ -16,7 +16,7 @@ export type FileName =
   | { readonly type: "infoLog" }
   | { readonly type: "table"; readonly number: number }
   | { readonly type: "blob"; readonly number: number }
-  /** `.dbtmp`: a file that is being written, never part of an image. */
+  /** `.dbtmp`: a file that is being written, which is never replicated. */
   | { readonly type: "temporary" }
   /** METADB-N and COMPACTION_PROGRESS-N, which RocksDB can rebuild. */
   | { readonly type: "auxiliary" };
@@ -37,14 +37,17 @@ const fixedNames: Readonly<Record<string, FileName>> = {
  * database's directory. Undefined if RocksDB does not use such names.
  */
 export function parseFileName(name: string): FileName | undefined {
-  // Nearly all files are tables.
+  // Try tables first, because nearly all files are tables.
   const table = /^\d{1,15}\.sst$/.test(name) ? Number.parseInt(name, 10) : undefined;
   if (table !== undefined) return { type: "table", number: table };
+
   if (Object.hasOwn(fixedNames, name)) return fixedNames[name];
   if (/^LOG\.old(\.\d+)?$/.test(name)) return { type: "infoLog" };
-  if (/^(OPTIONS-\d+|COMPACTION_PROGRESS-\d+|CURRENT|IDENTITY)\.dbtmp$/.test(name))
+  if (/^(OPTIONS-\d+|COMPACTION_PROGRESS-\d+|CURRENT|IDENTITY)\.dbtmp$/.test(name)) {
     return { type: "temporary" };
+  }
   if (/^(METADB|COMPACTION_PROGRESS)-\d+$/.test(name)) return { type: "auxiliary" };
+
   const dashed = /^(MANIFEST|OPTIONS)-(\d{1,20})$/.exec(name);
   if (dashed !== null) {
     const number = parseNumber(dashed[2]!);
@@ -52,6 +55,12 @@ export function parseFileName(name: string): FileName | undefined {
       ? undefined
       : { type: dashed[1] === "MANIFEST" ? "manifest" : "options", number };
   }
+
+  return parseNumberedName(name);
+}
+
+/** Recognizes a name of the form `<number>.<extension>`, or an archived WAL. Otherwise undefined. */
+function parseNumberedName(name: string): FileName | undefined {
   const archived = archivedWal.exec(name);
   const match = archived ?? numbered.exec(name);
   const number = match === null ? undefined : parseNumber(match[1]!);
@@ -69,6 +78,7 @@ export function parseFileName(name: string): FileName | undefined {
   }
 }
 
+/** Parses the digits of a file number. Undefined if it is above 2^53 - 1. */
 function parseNumber(digits: string): number | undefined {
   const number = Number(digits);
   return number <= FILE_NUMBER_MAX ? number : undefined;
@@ -82,41 +92,46 @@ export function safeFileNumber(value: bigint): number | undefined {
   return value <= BigInt(FILE_NUMBER_MAX) ? Number(value) : undefined;
 }
 
+/** Formats a file number with at least six digits. */
 function padded(number: number): string {
   return String(number).padStart(6, "0");
 }
 
-/** RocksDB's name for the WAL with this number, such as `000012.log`. */
+/** Returns RocksDB's name for the WAL with this number, such as `000012.log`. */
 export function walFileName(number: number): string {
   return `${padded(number)}.log`;
 }
 
-/** RocksDB's name for the table with this number, such as `000012.sst`. */
+/** Returns RocksDB's name for the table with this number, such as `000012.sst`. */
 export function tableFileName(number: number): string {
   return `${padded(number)}.sst`;
 }
 
-/** The name of a table from LevelDB, or RocksDB before 2.7. RocksDB tries it second. */
+/**
+ * Returns the name that LevelDB and RocksDB before 2.7 gave a table, such as `000012.ldb`. RocksDB
+ * tries this name second.
+ */
 export function oldTableFileName(number: number): string {
   return `${padded(number)}.ldb`;
 }
 
-/** RocksDB's name for the blob file with this number, such as `000012.blob`. */
+/** Returns RocksDB's name for the blob file with this number, such as `000012.blob`. */
 export function blobFileName(number: number): string {
   return `${padded(number)}.blob`;
 }
 
-/** RocksDB's name for the MANIFEST with this number, such as `MANIFEST-000012`. */
+/** Returns RocksDB's name for the MANIFEST with this number, such as `MANIFEST-000012`. */
 export function manifestFileName(number: number): string {
   return `MANIFEST-${padded(number)}`;
 }
 
-/** CURRENT has one short line. */
+/** The largest valid CURRENT file, which has one short line. */
 export const CURRENT_BYTES_MAX = 64;
 
 /**
- * Returns the MANIFEST in a CURRENT file. Like RocksDB (db/version_set.cc,
- * `GetCurrentManifestPath`), it requires the newline: without it only a part was written.
+ * Returns the name and number of the MANIFEST that a CURRENT file points to, or throws
+ * `CurrentFileInvalid`. Like RocksDB (db/version_set.cc, `GetCurrentManifestPath`), it requires the
+ * final newline, because without it the file is incomplete.
  */
 export function parseCurrent(
   bytes: Uint8Array,
@@ -134,14 +149,15 @@ export function parseCurrent(
   return { name, number: parsed.number };
 }
 
-/** The OPTIONS file in a listing that RocksDB wrote last. */
+/** Returns the name of the OPTIONS file with the highest number in a directory listing, if any. */
 export function newestOptions(entries: Iterable<{ readonly name: string }>): string | undefined {
   let newest: { readonly name: string; readonly number: number } | undefined;
   for (const { name } of entries) {
     if (!name.startsWith("OPTIONS-")) continue;
     const parsed = parseFileName(name);
-    if (parsed?.type === "options" && (newest === undefined || parsed.number > newest.number))
+    if (parsed?.type === "options" && (newest === undefined || parsed.number > newest.number)) {
       newest = { name, number: parsed.number };
+    }
   }
   return newest?.name;
 }

@@ -157,8 +157,9 @@ describe("ManifestCursor", () => {
     expect(whole.units.map((unit) => unit.edits.length)).toEqual([1, 1, 1, 2, 1, 1, 1, 1]);
     expect([whole.cursor.wholeEnd, whole.cursor.state.kind]).toEqual([bytes.length, "clean"]);
     const random = new Seeded(3);
-    for (const most of [1, 7, 300, 40_000])
+    for (const most of [1, 7, 300, 40_000]) {
       expect(read(bytes, () => 1 + random.below(most)).units).toEqual(whole.units);
+    }
     for (let round = 0; round < 100; round++) {
       const cut = random.below(1000);
       const { cursor, units } = read(bytes.subarray(0, cut));

@@ -1,6 +1,6 @@
 import { MetaMasterError } from "../base/errors.ts";
 
-/** An OPTIONS file with ten thousand column families has about 60 MB. */
+/** The largest OPTIONS file that is read. One with ten thousand column families has about 60 MB. */
 export const OPTIONS_BYTES_MAX = 64 * 1024 * 1024;
 
 /** Options that name directories, with the values that mean the database's own directory. */
@@ -12,21 +12,22 @@ const directoryOptions: ReadonlyMap<string, string> = new Map([
 ]);
 
 interface OptionsChange {
-  /** 1-based. */
+  /** The line number, from 1. */
   readonly line: number;
   readonly option: string;
   readonly was: string;
 }
 
+/** An OPTIONS file after `rewriteOptions`, and the lines that were changed. */
 export interface RewrittenOptions {
   readonly bytes: Uint8Array;
   readonly changes: readonly OptionsChange[];
 }
 
 /**
- * Removes all directories from an OPTIONS file: with the original's `wal_dir`, a copy of the
- * database would read and delete the original's WALs. `walDirectory` is the copy's separate WAL
- * directory, if it has one. Returns the same bytes if nothing changes.
+ * Returns an OPTIONS file for a copy of the database, with all directory options reset. With the
+ * original's `wal_dir`, the copy would read and delete the original's WALs. `walDirectory` is the
+ * copy's separate WAL directory, if it has one. Returns the same bytes if nothing changes.
  */
 export function rewriteOptions(bytes: Uint8Array, walDirectory: string = ""): RewrittenOptions {
   const changes: OptionsChange[] = [];
@@ -37,9 +38,11 @@ export function rewriteOptions(bytes: Uint8Array, walDirectory: string = ""): Re
     const option = match?.[2];
     const ownDirectory = option === undefined ? undefined : directoryOptions.get(option);
     if (match === null || option === undefined || ownDirectory === undefined) return line;
+
     const wanted = option === "wal_dir" ? escapeValue(walDirectory) : ownDirectory;
     const was = match[4]!;
     if (was === wanted || isDefault(was, ownDirectory, wanted)) return line;
+
     changes.push({ line: index + 1, option, was });
     return `${match[1]}${option}${match[3]}${wanted}${match[5]}`;
   });
@@ -49,6 +52,7 @@ export function rewriteOptions(bytes: Uint8Array, walDirectory: string = ""): Re
   };
 }
 
+/** Whether both the old and the wanted value of an option mean the database's own directory. */
 function isDefault(was: string, ownDirectory: string, wanted: string): boolean {
   return wanted === ownDirectory && (was === "" || was === "{}");
 }
@@ -66,9 +70,10 @@ function escapeValue(value: string): string {
 }
 
 /**
- * Throws if the options prevent replication. With blob direct write (RocksDB 11.2), a WAL refers to
- * blob files that are not in the MANIFEST yet. These references may be inside wide-column values,
- * where a reader of the WAL can't see them.
+ * Throws `BlobReferencesInWal` if an OPTIONS file turns on `enable_blob_direct_write`, and checks
+ * no other option. With blob direct write (RocksDB 11.2), a WAL refers to blob files that are not
+ * in the MANIFEST yet. These references may be inside wide-column values, where a reader of the WAL
+ * can't see them.
  */
 export function checkOptions(bytes: Uint8Array, path: string): void {
   if (!isOn(bytes, "enable_blob_direct_write")) return;
@@ -80,8 +85,8 @@ export function checkOptions(bytes: Uint8Array, path: string): void {
 }
 
 /**
- * Reads from an OPTIONS file where the WALs are: `wal_dir` as the master has set it; "" if the WALs
- * are in the database's directory.
+ * Returns `wal_dir` from an OPTIONS file, as the master has set it. Returns "" if it is not set, so
+ * that the WALs are in the database's directory.
  */
 export function walDirectoryOf(bytes: Uint8Array): string {
   const value = /^[ \t]*wal_dir[ \t]*=[ \t]*(.*?)[ \t\r]*$/m.exec(textOf(bytes))?.[1] ?? "";
@@ -96,7 +101,10 @@ export function flushesWalManually(bytes: Uint8Array): boolean {
   return isOn(bytes, "manual_wal_flush");
 }
 
-/** The names of the column families that have a compaction filter and a merge operator. */
+/**
+ * Returns the names of the column families in an OPTIONS file that have both a compaction filter
+ * and a merge operator.
+ */
 export function filteredMergeFamilies(bytes: Uint8Array): string[] {
   return textOf(bytes)
     .split(/^[ \t]*\[/m)
@@ -139,10 +147,12 @@ export function usesOnlyBlockBasedTables(bytes: Uint8Array): boolean {
   return factories.length > 0 && factories.every(([, name]) => name!.trim() === "BlockBasedTable");
 }
 
+/** Whether any section of an OPTIONS file sets `option` to true. */
 function isOn(bytes: Uint8Array, option: string): boolean {
   return new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*true[ \\t\\r]*$`, "m").test(textOf(bytes));
 }
 
+/** Decodes bytes as latin1, with one character for each byte. */
 function textOf(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
 }

@@ -1,19 +1,33 @@
-/** WALs and MANIFESTs have the same framing (db/log_format.h). */
+/**
+ * The framing that RocksDB uses for both WALs and MANIFESTs (db/log_format.h). A file consists of
+ * blocks of 32 KiB. A logical record, such as a write batch, is stored as one or more fragments, so
+ * that none crosses the end of a block. Each fragment has a header with a checksum.
+ *
+ * RocksDB can recycle a WAL: it overwrites an old file in place. The "recyclable" headers of such a
+ * WAL include its log number, which tells new records from old ones. The shorter header without
+ * that number is called "legacy".
+ */
+
+/** The size of a block. */
 export const BLOCK_BYTES = 32_768;
-/** Masked CRC32C (4), payload length u16, type u8. */
+/** The size of a legacy header: masked CRC32C (4 bytes), payload length (2) and type (1). */
 export const HEADER_BYTES = 7;
-/** With the low 32 bits of the log number. The CRC covers type, log number and payload. */
+/**
+ * The size of a recyclable header, which adds the low 32 bits of the log number. Its CRC covers
+ * type, log number and payload.
+ */
 export const RECYCLABLE_HEADER_BYTES = 11;
 
 /**
- * The number of padding bytes at `offset`, at the end of a block, that only recycled WALs have: the
- * shorter legacy header would fit there.
+ * Returns how many bytes from `offset` to the end of its block are padding only in a recycled WAL,
+ * or 0. That applies to the last 7 to 10 bytes, where only the shorter legacy header fits.
  */
 export function recycledPadding(offset: number): number {
   const left = BLOCK_BYTES - (offset % BLOCK_BYTES);
   return left >= HEADER_BYTES && left < RECYCLABLE_HEADER_BYTES ? left : 0;
 }
 
+/** The values of the type byte in a header. */
 export const recordType = {
   /** Never written. Preallocated space looks like it. */
   zero: 0,
@@ -53,7 +67,7 @@ export function isDataType(type: number): boolean {
   return type >= recordType.full && type <= recordType.recyclableLast;
 }
 
-/** The size of the header that a WAL or MANIFEST record of this type has. */
+/** Returns the size of the header that a WAL or MANIFEST record of this type has. */
 export function headerBytes(type: number): number {
   return isRecyclableType(type) ? RECYCLABLE_HEADER_BYTES : HEADER_BYTES;
 }
@@ -92,7 +106,9 @@ export type RecordState =
       readonly feature: Feature | undefined;
     };
 
-/** `partial`: the record is incomplete. The others: the bytes are not a record. */
+/**
+ * Why a file's end is torn. `partial` is an incomplete record, and the others are invalid bytes.
+ */
 export type TornCause = "partial" | "zeros" | "length" | "checksum" | "type";
 
 /** Unsupported features with their own error code. */

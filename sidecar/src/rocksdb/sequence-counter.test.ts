@@ -74,7 +74,8 @@ test("a transaction is committed in a later WAL", () => {
 });
 
 test("the count of an unknown transaction's commit is unknown", () => {
-  const [long, longer] = ["n".repeat(513), "n".repeat(514)];
+  const long = "n".repeat(513);
+  const longer = "n".repeat(514);
   expect(used([[put, commit("a")]])).toEqual([undefined]);
   expect(used([prepared(long, [put]), [commit(longer)]])).toEqual([0, undefined]);
 });

@@ -1,6 +1,6 @@
 import type { TransactionMarker } from "./batch-scanner.ts";
 
-/** With more open transactions, the oldest ones are forgotten. */
+/** The most open transactions that are tracked. Beyond that, the oldest are forgotten. */
 const PREPARED_MAX = 10_000;
 
 /**
@@ -13,31 +13,33 @@ const PREPARED_MAX = 10_000;
  * high would hide such rows.
  */
 export class SequenceCounter {
-  /** By the name of the transaction. */
+  /** The prepare markers of the open transactions, by the transaction's name. */
   readonly #prepared = new Map<string, TransactionMarker>();
-  /** The `lastingFamily` of the transaction that the last batch with markers has committed last. */
+  /** If the latest marker was a commit: the `lastingFamily` of the committed transaction. */
   committedFamily: number | undefined;
   #isReliable = true;
 
   /**
-   * False once the database has shown that it numbers its rows in another way. The write-prepared
-   * and write-unprepared policies use about one number for a whole batch (`seq_per_batch`). Earlier
-   * counts may have been too high, and later ones are unknown.
+   * Whether the counts can be trusted. False once the database has shown that it numbers its rows
+   * in another way: the write-prepared and write-unprepared policies use about one number for a
+   * whole batch (`seq_per_batch`). Earlier counts may then have been too high, and later ones are
+   * unknown.
    */
   get isReliable(): boolean {
     return this.#isReliable;
   }
 
-  /** A transaction is prepared, and neither committed nor rolled back. */
+  /** Whether a known transaction is prepared, and neither committed nor rolled back. */
   get hasOpenTransactions(): boolean {
     return this.#prepared.size > 0;
   }
 
   /**
-   * `count`: the operations in the batch's header, including prepared ones. Undefined if the batch
-   * commits a transaction that the counter has not seen.
+   * Records the transactions that the next batch prepares or ends, and returns how many sequence
+   * numbers the batch uses. `count` is the number of operations in its header, including prepared
+   * ones. Undefined if the batch commits an unknown transaction, or the counter is not reliable.
    */
-  used(count: number, markers: readonly TransactionMarker[]): number | undefined {
+  countBatch(count: number, markers: readonly TransactionMarker[]): number | undefined {
     let used = count;
     let isKnown = true;
     for (const marker of markers) {
@@ -51,31 +53,47 @@ export class SequenceCounter {
       }
       this.#prepared.delete(name);
       if (kind !== "prepare") continue;
+
       used -= operations;
       // The scanner leaves out a name that is too long.
       if (name !== "") this.#prepared.set(name, marker);
       if (this.#prepared.size > PREPARED_MAX) this.#forgetOldest();
     }
+
     return isKnown && this.#isReliable && used >= 0 ? used : undefined;
   }
 
-  /** Like `used`, if only the beginning of the batch was searched for markers. */
-  usedByUnsearched(count: number, markers: readonly TransactionMarker[]): number | undefined {
-    if (markers.length === 0 && this.#prepared.size === 0) return this.used(count, markers);
+  /**
+   * Returns how many sequence numbers a batch uses of which only the beginning was searched for
+   * markers. If the batch has markers or a transaction is open, it forgets all open transactions
+   * and returns undefined.
+   */
+  countPartlyScannedBatch(
+    count: number,
+    markers: readonly TransactionMarker[],
+  ): number | undefined {
+    if (markers.length === 0 && this.#prepared.size === 0) return this.countBatch(count, markers);
     this.clear();
     return undefined;
   }
 
-  /** Call it if a batch begins with a number that the one before it seemed to use. */
+  /**
+   * Marks the counter as unreliable for good. Call it if a batch begins with a sequence number that
+   * the batch before it seemed to use.
+   */
   distrust(): void {
     this.#isReliable = false;
   }
 
-  /** Call it after a gap: a missing batch may have reused a transaction's name. */
+  /**
+   * Forgets all open transactions. Call it after a gap, because a missing batch may have reused a
+   * transaction's name.
+   */
   clear(): void {
     this.#prepared.clear();
   }
 
+  /** Forgets the open transaction that was prepared first. */
   #forgetOldest(): void {
     const [oldest = ""] = this.#prepared.keys();
     this.#prepared.delete(oldest);

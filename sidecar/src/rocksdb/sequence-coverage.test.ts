@@ -10,8 +10,9 @@ test("SequenceCoverage joins ranges in any order, and knows the gaps", () => {
     [5n, 8n],
     [20n, 29n],
     [50n, 49n],
-  ] as const)
+  ] as const) {
     ranges.add(1, first, last);
+  }
   expect([ranges.covers(1, 5n, 8n), ranges.covers(1, 8n, 10n), ranges.covers(1, 10n, 39n)]).toEqual(
     [true, false, false],
   );

@@ -10,20 +10,25 @@ interface Range {
  * table. With too many separate ranges in a WAL it forgets the oldest.
  */
 export class SequenceCoverage {
-  /** By the WAL's number. Ranges ascend, with gaps between them. */
+  /** The sequence ranges of each WAL, by its number. They ascend, with gaps between them. */
   readonly #wals = new Map<number, Range[]>();
   /** The last sequence number in the WALs that were forgotten. */
   #forgottenEnd = 0n;
+  /** The highest sequence number that was added. */
   #end: bigint | undefined;
-  /** The newest WAL with a record that doesn't adjoin the one before. */
+  /** The newest WAL in which sequence numbers were skipped before a record, or -1. */
   #lastGapWal = -1;
 
+  /** Records that a WAL has the sequence numbers from `first` to `last`, inclusive. */
   add(wal: number, first: bigint, last: bigint): void {
     if (last < first) return;
     if (this.#end !== undefined && first > this.#end + 1n) this.#lastGapWal = wal;
     if (last > (this.#end ?? -1n)) this.#end = last;
+
     const ranges = this.#wals.get(wal) ?? [];
     this.#wals.set(wal, ranges);
+
+    // Merge the new range with all that it overlaps or adjoins.
     let at = ranges.length;
     while (at > 0 && ranges[at - 1]!.last + 1n >= first) at--;
     const merged = { first, last };
@@ -39,8 +44,8 @@ export class SequenceCoverage {
   }
 
   /**
-   * Do the WALs from number `oldestWal` on have all these sequence numbers, and all between the
-   * older WALs and `first`?
+   * Whether the WALs from number `oldestWal` on have all sequence numbers from `first` to `last`,
+   * and also all between the end of the older WALs and `first`.
    */
   covers(oldestWal: number, first: bigint, last: bigint): boolean {
     const end = this.#endBelow(oldestWal);
@@ -53,12 +58,18 @@ export class SequenceCoverage {
     return next > last;
   }
 
-  /** Do the WALs from number `oldestWal` on, also forgotten ones, skip no number up to `last`? */
+  /**
+   * Whether the WALs from number `oldestWal` on, including forgotten ones, skip no sequence number
+   * and reach at least `last`.
+   */
   isGapless(oldestWal: number, last: bigint): boolean {
     return this.#lastGapWal < oldestWal && (this.#end ?? -1n) >= last;
   }
 
-  /** No column family needs WALs with smaller numbers any more. */
+  /**
+   * Forgets the ranges of the WALs before number `oldestWal`, except where they end. Call it when
+   * no column family needs those WALs anymore.
+   */
   forgetBelow(oldestWal: number): void {
     this.#forgottenEnd = this.#endBelow(oldestWal);
     for (const wal of this.#wals.keys()) {
@@ -66,7 +77,7 @@ export class SequenceCoverage {
     }
   }
 
-  /** Call it after a gap, or a reopen that reuses numbers. */
+  /** Forgets everything. Call it after a gap, or after a reopen that reuses sequence numbers. */
   clear(): void {
     this.#wals.clear();
     this.#forgottenEnd = 0n;
@@ -74,7 +85,9 @@ export class SequenceCoverage {
     this.#lastGapWal = -1;
   }
 
-  /** The last sequence number in WALs with smaller numbers, 0 if none is known. */
+  /**
+   * Returns the last sequence number in the WALs before number `oldestWal`, or 0 if none is known.
+   */
   #endBelow(oldestWal: number): bigint {
     let end = this.#forgottenEnd;
     for (const [wal, ranges] of this.#wals) {

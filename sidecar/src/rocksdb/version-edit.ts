@@ -13,8 +13,8 @@ export interface AddedTable {
   readonly largestSequence: bigint;
   readonly oldestBlobFile: number | undefined;
   /**
-   * Since RocksDB 7.9. Compactions keep the smallest epoch of their inputs, other tables get a new
-   * one.
+   * RocksDB's epoch number of the table (since 7.9), which is unrelated to MetaMaster's epochs.
+   * Compactions keep the smallest number of their inputs, and other tables get a new one.
    */
   readonly epoch: bigint | undefined;
 }
@@ -52,6 +52,7 @@ export interface VersionEdit {
 }
 
 const IGNORABLE_TAG_BIT = 0x2000;
+/** Marks a field of a table or blob file that a reader must understand, and may not skip. */
 const IGNORABLE_FIELD_BLOCKED_BIT = 0x40;
 const PATH_ID_MAX = 3;
 /** Internal keys end with 8 bytes of sequence and type (db/dbformat.h). */
@@ -79,6 +80,10 @@ function emptyVersionEdit(): VersionEdit {
   };
 }
 
+/**
+ * Decodes one MANIFEST record, which is a list of tags with their values. The `what` of its methods
+ * describes the value for an error message.
+ */
 class EditDecoder {
   readonly #in: ByteReader;
   readonly #where: string;
@@ -89,40 +94,42 @@ class EditDecoder {
     this.#where = where;
   }
 
+  /** Reads all tags, and returns the edit. Throws `ManifestCorrupt` or `ManifestUnsupported`. */
   decode(): VersionEdit {
     while (this.#in.remaining > 0) {
       const tag = this.#need(this.#in.varint32(), "a tag");
-      if (!this.#scalarTag(tag) && !this.#structureTag(tag)) this.#unknownTag(tag);
+      if (!this.#readScalarTag(tag) && !this.#readStructureTag(tag)) this.#skipUnknownTag(tag);
     }
     return this.#edit;
   }
 
-  #scalarTag(tag: number): boolean {
+  /** Reads a tag's single number, string or flag into the edit. Returns false for other tags. */
+  #readScalarTag(tag: number): boolean {
     const edit = this.#edit;
     switch (tag) {
       case 1:
-        edit.comparator = this.#text("comparator");
+        edit.comparator = this.#readText("comparator");
         return true;
       case 2:
-        edit.logNumber = this.#number("log number");
+        edit.logNumber = this.#readNumber("log number");
         return true;
       case 3:
-        edit.nextFileNumber = this.#number("next file number");
+        edit.nextFileNumber = this.#readNumber("next file number");
         return true;
       case 4:
         edit.lastSequence = this.#need(this.#in.varint64(), "last sequence");
         return true;
       case 9:
-        edit.previousLogNumber = this.#number("previous log number");
+        edit.previousLogNumber = this.#readNumber("previous log number");
         return true;
       case 10:
-        edit.minLogNumberToKeep = this.#number("min log number to keep");
+        edit.minLogNumberToKeep = this.#readNumber("min log number to keep");
         return true;
       case 200:
         edit.columnFamily = this.#need(this.#in.varint32(), "column family");
         return true;
       case 201:
-        edit.addedColumnFamily = this.#text("column family name");
+        edit.addedColumnFamily = this.#readText("column family name");
         return true;
       case 202:
         edit.droppedColumnFamily = true;
@@ -134,84 +141,91 @@ class EditDecoder {
         edit.remainingInGroup = this.#need(this.#in.varint32(), "atomic group");
         return true;
       case 8193:
-        edit.databaseId = this.#text("database id");
+        edit.databaseId = this.#readText("database id");
         return true;
       default:
         return false;
     }
   }
 
-  #structureTag(tag: number): boolean {
+  /**
+   * Reads a tag's compound value, such as a new table, and stores in the edit what we need of it.
+   * Returns false for other tags.
+   */
+  #readStructureTag(tag: number): boolean {
     const edit = this.#edit;
     switch (tag) {
       case 5:
         this.#need(this.#in.varint32(), "compaction cursor's level");
-        this.#internalKey("compaction cursor");
+        this.#skipInternalKey("compaction cursor");
         return true;
       case 6: {
         const level = this.#need(this.#in.varint32(), "deleted file's level");
-        edit.deletedTables.push({ level, number: this.#number("deleted file's number") });
+        edit.deletedTables.push({ level, number: this.#readNumber("deleted file's number") });
         return true;
       }
       case 7:
       case 100:
       case 102:
       case 103:
-        edit.addedTables.push(this.#table(tag));
+        edit.addedTables.push(this.#readTable(tag));
         return true;
       case 400:
       case 8194:
-        edit.addedBlobs.push(this.#blob(true));
+        edit.addedBlobs.push(this.#readBlob(true));
         return true;
       case 401:
       case 8195:
-        edit.blobGarbage.push(this.#blob(false));
+        edit.blobGarbage.push(this.#readBlob(false));
         return true;
       case 8196:
         this.#skipWalAddition(this.#in);
         return true;
       case 8197:
-        this.#number("WAL deletion");
+        this.#readNumber("WAL deletion");
         return true;
       case 8199:
-        this.#skipWalAddition(this.#field("WAL addition"));
+        this.#skipWalAddition(this.#readField("WAL addition"));
         return true;
       case 8200:
-        this.#need(this.#field("WAL deletion").safeVarint64(), "WAL deletion");
+        this.#need(this.#readField("WAL deletion").safeVarint64(), "WAL deletion");
         return true;
       case 8198:
-        this.#field("full history timestamp");
+        this.#readField("full history timestamp");
         edit.fullHistoryTimestampLow = true;
         return true;
       case 8201:
         edit.persistTimestamps =
-          this.#need(this.#field("persist timestamps").byte(), "persist timestamps") === 1;
+          this.#need(this.#readField("persist timestamps").byte(), "persist timestamps") === 1;
         return true;
       case 8202:
-        this.#field("subcompaction progress");
+        this.#readField("subcompaction progress");
         edit.subcompactionProgress = true;
         return true;
       case 8203:
-        this.#field("last MANIFEST size");
+        this.#readField("last MANIFEST size");
         return true;
       default:
         return false;
     }
   }
 
-  #unknownTag(tag: number): void {
-    if ((tag & IGNORABLE_TAG_BIT) === 0) this.#unsupported(`tag ${tag}`);
-    this.#field(`tag ${tag}`);
+  /** Skips an unknown tag and lists it in `ignoredTags`. Throws if readers may not ignore it. */
+  #skipUnknownTag(tag: number): void {
+    if ((tag & IGNORABLE_TAG_BIT) === 0) this.#throwUnsupported(`tag ${tag}`);
+    this.#readField(`tag ${tag}`);
     this.#edit.ignoredTags.push(tag);
   }
 
-  #table(tag: number): AddedTable {
+  /** Reads the description of an added table, in the format that `tag` selects. */
+  #readTable(tag: number): AddedTable {
     const level = this.#need(this.#in.varint32(), "new file's level");
-    const number = this.#number("new file's number");
+    const number = this.#readNumber("new file's number");
     let pathId = tag === 102 ? this.#need(this.#in.varint32(), "new file's path id") : 0;
-    const size = this.#number("new file's size");
-    this.#internalKey("new file's smallest key");
-    this.#internalKey("new file's largest key");
+    const size = this.#readNumber("new file's size");
+    this.#skipInternalKey("new file's smallest key");
+    this.#skipInternalKey("new file's largest key");
+
     const sequences = tag !== 7;
     const smallestSequence = sequences
       ? this.#need(this.#in.varint64(), "new file's smallest sequence")
@@ -219,9 +233,10 @@ class EditDecoder {
     const largestSequence = sequences
       ? this.#need(this.#in.varint64(), "new file's largest sequence")
       : 0n;
-    const extra = tag === 103 ? this.#tableFields() : undefined;
+
+    const extra = tag === 103 ? this.#readTableFields() : undefined;
     pathId = extra?.pathId ?? pathId;
-    if (pathId > PATH_ID_MAX) this.#corrupt(`path id ${pathId} of file ${number}`);
+    if (pathId > PATH_ID_MAX) this.#throwCorrupt(`path id ${pathId} of file ${number}`);
     const { oldestBlobFile, epoch } = extra ?? {};
     return {
       level,
@@ -235,80 +250,102 @@ class EditDecoder {
     };
   }
 
-  /** Each field has a tag, a length and a value. Tag 1 ends the list. */
-  #tableFields(): { pathId?: number; oldestBlobFile?: number; epoch?: bigint } {
+  /**
+   * Reads the optional fields of an added table. Each has a tag, a length and a value, and tag 1
+   * ends the list. One of them sets the edit's `minLogNumberToKeep`.
+   */
+  #readTableFields(): { pathId?: number; oldestBlobFile?: number; epoch?: bigint } {
     const fields: { pathId?: number; oldestBlobFile?: number; epoch?: bigint } = {};
     for (;;) {
       const tag = this.#need(this.#in.varint32(), "new file's field");
       if (tag === 1) return fields;
-      const value = this.#field("new file's field");
-      if (tag === 3)
-        this.#edit.minLogNumberToKeep = this.#safe(value.fixed64(), "new file's min log number");
-      else if (tag === 4)
+      const value = this.#readField("new file's field");
+      if (tag === 3) {
+        this.#edit.minLogNumberToKeep = this.#toFileNumber(
+          value.fixed64(),
+          "new file's min log number",
+        );
+      } else if (tag === 4) {
         fields.oldestBlobFile = this.#need(value.safeVarint64(), "oldest blob file");
-      else if (tag === 13) fields.epoch = this.#need(value.varint64(), "epoch number");
-      else if (tag === 65) fields.pathId = this.#need(value.byte(), "path id");
-      else if ((tag & IGNORABLE_FIELD_BLOCKED_BIT) !== 0)
-        this.#unsupported(`field ${tag} of a new file`);
+      } else if (tag === 13) {
+        fields.epoch = this.#need(value.varint64(), "epoch number");
+      } else if (tag === 65) {
+        fields.pathId = this.#need(value.byte(), "path id");
+      } else if ((tag & IGNORABLE_FIELD_BLOCKED_BIT) !== 0) {
+        this.#throwUnsupported(`field ${tag} of a new file`);
+      }
     }
   }
 
-  #blob(addition: boolean): AddedBlob {
-    const number = this.#number("blob file's number");
+  /** Reads the description of an added blob file or, without `addition`, of garbage in one. */
+  #readBlob(addition: boolean): AddedBlob {
+    const number = this.#readNumber("blob file's number");
     const blobs = this.#need(this.#in.varint64(), "blob count");
     const bytes = this.#need(this.#in.varint64(), "blob bytes");
     if (addition) {
-      this.#field("blob checksum method");
-      this.#field("blob checksum");
+      this.#readField("blob checksum method");
+      this.#readField("blob checksum");
     }
     for (;;) {
       const tag = this.#need(this.#in.varint32(), "blob file's field");
       if (tag === 0) return { number, blobs, bytes };
-      if ((tag & IGNORABLE_FIELD_BLOCKED_BIT) !== 0)
-        this.#unsupported(`field ${tag} of a blob file`);
-      this.#field("blob file's field");
+      if ((tag & IGNORABLE_FIELD_BLOCKED_BIT) !== 0) {
+        this.#throwUnsupported(`field ${tag} of a blob file`);
+      }
+      this.#readField("blob file's field");
     }
   }
 
+  /** Reads past the description of an added WAL, and throws if it is invalid. */
   #skipWalAddition(from: ByteReader): void {
     this.#need(from.safeVarint64(), "WAL number");
     for (;;) {
       const tag = this.#need(from.varint32(), "WAL's field");
       if (tag === 1) break;
-      if (tag !== 2) this.#unsupported(`field ${tag} of a WAL`);
+      if (tag !== 2) this.#throwUnsupported(`field ${tag} of a WAL`);
       this.#need(from.varint64(), "WAL's synced size");
     }
   }
 
-  #internalKey(what: string): void {
-    if (this.#field(what).remaining < INTERNAL_KEY_BYTES_MIN) this.#corrupt(what);
+  /** Skips an internal key. Throws `ManifestCorrupt` if it is too short. */
+  #skipInternalKey(what: string): void {
+    if (this.#readField(what).remaining < INTERNAL_KEY_BYTES_MIN) this.#throwCorrupt(what);
   }
 
-  #field(what: string): ByteReader {
+  /** Consumes a length-prefixed value and returns a reader of it, or throws `ManifestCorrupt`. */
+  #readField(what: string): ByteReader {
     return this.#need(this.#in.field(), what);
   }
 
-  #text(what: string): string {
+  /** Reads a length-prefixed UTF-8 string, or throws `ManifestCorrupt`. */
+  #readText(what: string): string {
     return Buffer.from(this.#need(this.#in.lengthPrefixed(), what)).toString("utf8");
   }
 
-  #number(what: string): number {
+  /** Reads a varint below 2^53, or throws `ManifestCorrupt`. */
+  #readNumber(what: string): number {
     return this.#need(this.#in.safeVarint64(), what);
   }
 
-  #safe(value: bigint | undefined, what: string): number {
+  /**
+   * Converts a file number to a `number`. Throws `ManifestCorrupt` if it is missing or too large.
+   */
+  #toFileNumber(value: bigint | undefined, what: string): number {
     return this.#need(safeFileNumber(this.#need(value, what)), what);
   }
 
+  /** Returns `value`, or throws `ManifestCorrupt` if it is undefined. */
   #need<T>(value: T | undefined, what: string): T {
-    return value ?? this.#corrupt(what);
+    return value ?? this.#throwCorrupt(what);
   }
 
-  #corrupt(what: string): never {
+  /** Throws `ManifestCorrupt`, saying that `what` can't be read. */
+  #throwCorrupt(what: string): never {
     throw new MetaMasterError("ManifestCorrupt", `${this.#where}: ${what} can't be read`);
   }
 
-  #unsupported(what: string): never {
+  /** Throws `ManifestUnsupported`, saying that `what` is unknown. */
+  #throwUnsupported(what: string): never {
     throw new MetaMasterError("ManifestUnsupported", `${this.#where}: ${what} is unknown`);
   }
 }

@@ -112,10 +112,12 @@ describe.each(kinds)("a %s WAL", (_name, options) => {
     for (let at = 0; at < bytes.length; at++) {
       const { records: completed } = cursor.feed(bytes.subarray(at, at + 1));
       next += completed.length;
-      if (next > 0 && cursor.wholeEnd !== records[next - 1]!.end)
+      if (next > 0 && cursor.wholeEnd !== records[next - 1]!.end) {
         throw new Error(`ends at ${cursor.wholeEnd}, read to ${at}`);
-      if (cursor.state.kind !== "clean" && cursor.state.kind !== "torn")
+      }
+      if (cursor.state.kind !== "clean" && cursor.state.kind !== "torn") {
         throw new Error(`${cursor.state.kind} at ${at}`);
+      }
     }
     expect(next).toBe(records.length);
   });
@@ -165,8 +167,9 @@ describe.each(kinds)("a %s WAL", (_name, options) => {
         expect(cursor.state.kind).not.toBe("clean");
       }
       // With a block of valid records after it, the damage can't be the end of the file.
-      if (found.length < records.length && bytes.length - at > 6 * BLOCK_BYTES)
+      if (found.length < records.length && bytes.length - at > 6 * BLOCK_BYTES) {
         expect(cursor.state.kind).toBe("corrupt");
+      }
     }
   });
 });

@@ -9,12 +9,13 @@ import { walProblem } from "./wal-problem.ts";
 import { WalRecords } from "./wal-records.ts";
 import { WHOLE_FRAME_BYTES_MAX, startOfRecord } from "./zstd-record.ts";
 
-/** kMaxSequenceNumber is 2^56 - 1 (db/dbformat.h). */
+/** The largest upper half of a sequence number. kMaxSequenceNumber is 2^56 - 1 (db/dbformat.h). */
 const SEQUENCE_HIGH_MAX = 0x00ffffff;
 const COLUMN_FAMILIES_WITH_TIMESTAMPS_MAX = 100_000;
 /** The number, size and last sequence number of the previous WAL (track_and_verify_wals). */
 const PREDECESSOR_BYTES = 3 * 8;
 
+/** How the records of a WAL are compressed. */
 export type WalCompression = "none" | "zstd";
 /**
  * The compressions of a WAL, by RocksDB's number. See include/rocksdb/compression_type.h. RocksDB
@@ -25,8 +26,9 @@ const compressionTypes: ReadonlyMap<number, WalCompression> = new Map([
   [7, "zstd"],
 ]);
 
+/** The WAL that a `WalCursor` reads. */
 export interface WalCursorOptions {
-  /** Every record of a recycled WAL contains the low 32 bits of it. */
+  /** The number in the WAL's name. Every record of a recycled WAL contains its low 32 bits. */
   readonly fileNumber: number;
   /** The path, for errors. */
   readonly file: string;
@@ -61,16 +63,20 @@ export interface LastBatch {
   readonly lastingFamily: number | undefined;
 }
 
+/** The records that one call of `WalCursor.feed` has completed. */
 export interface WalFeed {
   readonly records: WalRecords;
   /**
-   * The first record with a smaller sequence number than the one before it. A normal WAL has none,
-   * so the caller should take a checkpoint.
+   * The index of the first record with a smaller sequence number than the one before it. A normal
+   * WAL has none, so the caller should take a checkpoint.
    */
   readonly wentBackAt: number | undefined;
 }
 
-/** Reads a growing WAL. See RecordReader for offsets and states. */
+/**
+ * Parses a growing WAL: checks each write batch, and reports its end and its sequence numbers. The
+ * caller feeds it the file's bytes. See `RecordReader` for offsets and states.
+ */
 export class WalCursor {
   readonly fileNumber: number;
   readonly file: string;
@@ -91,6 +97,7 @@ export class WalCursor {
   #compression: WalCompression = "none";
   #compressionRecordSeen = false;
   #batches = 0;
+  /** With `#lastHigh`, the two 32-bit halves of the last batch's sequence number. */
   #lastLow = 0;
   #lastHigh = 0;
   /** The sequence numbers that the last batch uses, as far as they are known. */
@@ -105,6 +112,7 @@ export class WalCursor {
   #records = new WalRecords();
   #wentBackAt: number | undefined;
 
+  /** Creates a cursor at the start of the WAL, or at the saved state `from`. */
   constructor(options: WalCursorOptions, from?: WalCursorSnapshot) {
     this.fileNumber = options.fileNumber;
     this.file = options.file;
@@ -116,42 +124,49 @@ export class WalCursor {
     this.#reader = new RecordReader(
       {
         data: (bytes, at, end, first, last, endOffset) =>
-          this.#data(bytes, at, end, first, last, endOffset),
-        special: (type, bytes, at, end, offset) => this.#special(type, bytes, at, end, offset),
+          this.#addFragment(bytes, at, end, first, last, endOffset),
+        special: (type, bytes, at, end, offset) =>
+          this.#readSpecialRecord(type, bytes, at, end, offset),
       },
       options.fileNumber,
       start,
     );
     if (from === undefined) return;
+
     this.#knowsFamilies = false;
     this.#compression = from.compression;
     this.#compressionRecordSeen = from.compressionRecordSeen;
     this.#batches = from.batches;
-    for (const [columnFamily, size] of from.timestampSizes)
+    for (const [columnFamily, size] of from.timestampSizes) {
       this.#timestampSizes.set(columnFamily, size);
+    }
     const last = BigInt(from.lastSequence ?? 0);
     this.#lastLow = Number(last & 0xffffffffn);
     this.#lastHigh = Number(last >> 32n);
   }
 
-  /** Continues at the snapshot's `wholeEnd`. */
+  /**
+   * Creates a cursor that continues at the `wholeEnd` of a saved state. It has a new
+   * `SequenceCounter`, which knows no earlier transaction, and its `families` stay unknown.
+   */
   static resume(snapshot: WalCursorSnapshot): WalCursor {
     return new WalCursor(snapshot, snapshot);
   }
 
   /**
-   * The file offset of the next bytes to feed. It goes back after bytes that are not a valid
-   * record.
+   * Returns the file offset of the bytes that `feed` expects next. It goes back after bytes that
+   * are not a valid record.
    */
   get nextOffset(): number {
     return this.#reader.nextOffset;
   }
 
-  /** The file offset after the last complete logical record. */
+  /** Returns the file offset after the last complete logical record. */
   get wholeEnd(): number {
     return this.#reader.wholeEnd;
   }
 
+  /** Returns how the bytes so far end: cleanly, inside a record, or at invalid data. */
   get state(): RecordState {
     return this.#reader.state;
   }
@@ -161,22 +176,26 @@ export class WalCursor {
     return this.#reader.recycled;
   }
 
+  /** Returns the compression that the WAL's first record declares, or `none`. */
   get compression(): WalCompression {
     return this.#compression;
   }
 
-  /** The number of batches since the start of the file. */
+  /** Returns the number of complete batches since the start of the file. */
   get batches(): number {
     return this.#batches;
   }
 
-  /** The sequence number of the last complete record. */
+  /** Returns the sequence number with which the last complete batch begins, if there is a batch. */
   get lastSequence(): bigint | undefined {
     return this.#batches === 0
       ? undefined
       : (BigInt(this.#lastHigh) << 32n) | BigInt(this.#lastLow);
   }
 
+  /**
+   * Returns the last batch that this cursor has read and that uses sequence numbers, or may do so.
+   */
   get lastBatch(): LastBatch | undefined {
     const { low, high, isCounted, family: lastingFamily } = this.#numbered;
     if (high < 0) return undefined;
@@ -185,13 +204,18 @@ export class WalCursor {
   }
 
   /**
-   * The column families that have rows in the records so far. Undefined if a record was not scanned
-   * to its end, or is a step of a two-phase commit.
+   * Returns the column families that have rows in the records so far. Undefined if they are
+   * unknown: the cursor was resumed, or a record was not scanned to its end or is a step of a
+   * two-phase commit.
    */
   get families(): ReadonlySet<number> | undefined {
     return this.#knowsFamilies ? this.#scan.families : undefined;
   }
 
+  /**
+   * Parses the file's bytes from `nextOffset` on, and returns the records that they complete.
+   * Damage doesn't throw: check `problem` afterwards.
+   */
   feed(bytes: Uint8Array): WalFeed {
     this.#records = new WalRecords();
     this.#wentBackAt = undefined;
@@ -199,11 +223,15 @@ export class WalCursor {
     return { records: this.#records, wentBackAt: this.#wentBackAt };
   }
 
-  /** Call it at the end of the file (see RecordReader.rewind). */
+  /**
+   * Drops an incomplete fragment, so that the next `feed` starts with it. Call it at the end of the
+   * file, where a recycled WAL may have old content that the writer will overwrite.
+   */
   rewind(): void {
     this.#reader.rewind();
   }
 
+  /** Returns the cursor's state as plain data, from which `resume` can continue. */
   snapshot(): WalCursorSnapshot {
     return {
       fileNumber: this.fileNumber,
@@ -219,12 +247,16 @@ export class WalCursor {
     };
   }
 
-  /** The error of a corrupt or unsupported WAL, or undefined. */
+  /** Returns an error if the bytes so far are corrupt or unsupported, and otherwise undefined. */
   problem(): MetaMasterError | undefined {
     return walProblem(this.file, this.state);
   }
 
-  #data(
+  /**
+   * Scans a fragment of a write batch, and records the batch after its last fragment. Returns a
+   * rejection if the batch is corrupt or can't be replicated.
+   */
+  #addFragment(
     bytes: Uint8Array,
     start: number,
     end: number,
@@ -239,6 +271,7 @@ export class WalCursor {
       this.#frameBytes = 0;
     }
     this.#payloadBytes += end - start;
+
     if (this.#compression === "zstd") {
       const rejection = this.#keepFrame(bytes, start, end, last);
       if (rejection !== undefined) return rejection;
@@ -246,18 +279,25 @@ export class WalCursor {
       if (first) this.#scan.begin();
       this.#keepHeader(bytes, start, end);
       const fault = this.#scan.feed(bytes, start, end) ?? (last ? this.#scan.end() : undefined);
-      if (fault !== undefined && this.#headerBytes === BATCH_HEADER_BYTES)
-        return this.#reject(fault);
+      if (fault !== undefined && this.#headerBytes === BATCH_HEADER_BYTES) {
+        return this.#rejectionFor(fault);
+      }
     }
     return last ? this.#finish(endOffset) : undefined;
   }
 
+  /** Copies bytes into `#batchHeader` until the header of the current batch is complete. */
   #keepHeader(bytes: Uint8Array, start: number, end: number): void {
     for (let at = start; at < end && this.#headerBytes < BATCH_HEADER_BYTES; at++) {
       this.#batchHeader[this.#headerBytes++] = bytes[at]!;
     }
   }
 
+  /**
+   * Collects a fragment of a compressed record. After the last one, decompresses and scans the
+   * batch, or only its beginning if it is large. Returns a rejection if the scan finds a fault. A
+   * damaged frame leaves the batch header incomplete, which `#finish` rejects.
+   */
   #keepFrame(bytes: Uint8Array, start: number, end: number, last: boolean): Rejection | undefined {
     const kept = bytes.subarray(
       start,
@@ -267,21 +307,24 @@ export class WalCursor {
     // The bytes are only valid during this call, so we copy what we keep.
     this.#frame.push(last ? kept : kept.slice());
     if (!last) return undefined;
+
     const frame = this.#frame.length === 1 ? kept : Buffer.concat(this.#frame);
     this.#frame = [];
     const record = startOfRecord(frame, this.#frameBytes === this.#payloadBytes);
     if (record === undefined) return undefined;
     this.#keepHeader(record.bytes, 0, record.bytes.length);
     if (this.#headerBytes < BATCH_HEADER_BYTES) return undefined;
+
     this.#scan.begin();
     this.#isScanned = record.whole;
     const fault =
       this.#scan.feed(record.bytes, 0, record.bytes.length) ??
       (record.whole ? this.#scan.end() : undefined);
-    return fault === undefined ? undefined : this.#reject(fault);
+    return fault === undefined ? undefined : this.#rejectionFor(fault);
   }
 
-  #reject(fault: BatchFault): Rejection {
+  /** Says why a write batch can't be replicated: it is corrupt, or uses an unsupported feature. */
+  #rejectionFor(fault: BatchFault): Rejection {
     switch (fault) {
       case "blobReference":
         return {
@@ -301,6 +344,11 @@ export class WalCursor {
     }
   }
 
+  /**
+   * Records a complete batch: counts its sequence numbers, and adds it to the result of `feed`. If
+   * it begins with a number that the batch before it seemed to use, the `SequenceCounter` is marked
+   * as unreliable for good. Returns a rejection if its header is invalid.
+   */
   #finish(endOffset: number): Rejection | undefined {
     if (this.#headerBytes < BATCH_HEADER_BYTES) {
       const what =
@@ -309,11 +357,14 @@ export class WalCursor {
           : "a record that is too short for a batch";
       return { kind: "corrupt", reason: what };
     }
+
     const low = readUint32(this.#batchHeader, 0);
     const high = readUint32(this.#batchHeader, 4);
     const count = readUint32(this.#batchHeader, 8);
-    if (high > SEQUENCE_HIGH_MAX)
+    if (high > SEQUENCE_HIGH_MAX) {
       return { kind: "corrupt", reason: "a batch with a sequence number above 2^56" };
+    }
+
     const back = high < this.#lastHigh || (high === this.#lastHigh && low < this.#lastLow);
     if (back) this.#wentBackAt ??= this.#records.length;
     const step = (high - this.#lastHigh) * 2 ** 32 + low - this.#lastLow;
@@ -321,10 +372,11 @@ export class WalCursor {
     this.#lastLow = low;
     this.#lastHigh = high;
     this.#batches++;
+
     if (!this.#isScanned || this.#scan.markers.length > 0) this.#knowsFamilies = false;
     const used = this.#isScanned
-      ? this.#sequenceCounter.used(count, this.#scan.markers)
-      : this.#sequenceCounter.usedByUnsearched(count, this.#scan.markers);
+      ? this.#sequenceCounter.countBatch(count, this.#scan.markers)
+      : this.#sequenceCounter.countPartlyScannedBatch(count, this.#scan.markers);
     // After a gap, a commit may be counted with an older transaction of the same name.
     this.#lastUsed = this.#scan.markers.length > 0 ? 0 : (used ?? 0);
     if (used !== 0) this.#noteNumbered(used !== undefined);
@@ -332,6 +384,7 @@ export class WalCursor {
     return undefined;
   }
 
+  /** Stores the batch that was just read as `lastBatch`. */
   #noteNumbered(isCounted: boolean): void {
     const numbered = this.#numbered;
     numbered.low = this.#lastLow;
@@ -342,7 +395,11 @@ export class WalCursor {
     else numbered.family = isCounted ? this.#sequenceCounter.committedFamily : undefined;
   }
 
-  #special(
+  /**
+   * Handles a record that describes the WAL: its compression, timestamp sizes or predecessor.
+   * Returns a rejection if the record is invalid, or is unknown and may not be skipped.
+   */
+  #readSpecialRecord(
     type: number,
     bytes: Uint8Array,
     start: number,
@@ -365,25 +422,37 @@ export class WalCursor {
     }
   }
 
+  /**
+   * Sets the WAL's compression from its first record. Returns a rejection if the record is
+   * misplaced or invalid, or the compression is unknown.
+   */
   #setCompression(body: ByteReader, offset: number): Rejection | undefined {
-    if (this.#compressionRecordSeen)
+    if (this.#compressionRecordSeen) {
       return { kind: "corrupt", reason: "a second compression record" };
-    if (offset !== 0)
+    }
+    if (offset !== 0) {
       return { kind: "corrupt", reason: "a compression record that is not the first" };
+    }
+
     const type = body.fixed32();
-    if (type === undefined)
+    if (type === undefined) {
       return { kind: "corrupt", reason: "a compression record that is too short" };
+    }
     const compression = compressionTypes.get(type);
-    if (compression === undefined)
+    if (compression === undefined) {
       return { kind: "unsupported", reason: `WAL compression of type ${type}` };
+    }
+
     this.#compression = compression;
     this.#compressionRecordSeen = true;
     return undefined;
   }
 
+  /** Stores the timestamp sizes of column families from a record, or returns why it is rejected. */
   #setTimestampSizes(body: ByteReader): Rejection | undefined {
-    if (body.remaining % 6 !== 0)
+    if (body.remaining % 6 !== 0) {
       return { kind: "corrupt", reason: "a timestamp size record with a wrong length" };
+    }
     while (body.remaining > 0) {
       const columnFamily = body.fixed32()!;
       const size = body.byte()! | (body.byte()! << 8);

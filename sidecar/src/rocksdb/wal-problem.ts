@@ -6,7 +6,9 @@ const unsupported: Record<Feature, ErrorCode> = {
   batchTag: "WriteBatchUnsupported",
 };
 
-/** The error of a corrupt or unsupported WAL, or undefined. */
+/**
+ * Returns the error for a WAL whose reader is in a corrupt or unsupported state, or else undefined.
+ */
 export function walProblem(file: string, state: RecordState): MetaMasterError | undefined {
   if (state.kind !== "corrupt" && state.kind !== "unsupported") return undefined;
   const details = { file, offset: state.offset };

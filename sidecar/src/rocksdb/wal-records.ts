@@ -1,4 +1,6 @@
-/** V8 keeps arrays of up to 64 bytes in its heap, where they cost much less. */
+/**
+ * The first size of a column. V8 keeps arrays of up to 64 bytes in its heap, where they are cheap.
+ */
 const START_CAPACITY = 8;
 const HIGH = 2 ** 32;
 const UNKNOWN = -1;
@@ -6,8 +8,8 @@ const noFloats = new Float64Array(0);
 const noIntegers = new Uint32Array(0);
 
 /**
- * Describes the WAL records that one `WalCursor.feed` has read, in columns. An object per record
- * would be too slow for two million records a second.
+ * Describes the WAL records that one `WalCursor.feed` has read, with one typed array (a column) for
+ * each field. An object per record would be too slow for two million records per second.
  */
 export class WalRecords {
   #length = 0;
@@ -17,16 +19,17 @@ export class WalRecords {
   #counts = noIntegers;
   #used = noFloats;
 
+  /** Returns the number of records. */
   get length(): number {
     return this.#length;
   }
 
-  /** The file offset after the record. */
+  /** Returns the file offset after the record. */
   end(index: number): number {
     return this.#at(this.#ends, index);
   }
 
-  /** The sequence number in the header of the batch. */
+  /** Returns the sequence number in the header of the record's batch. */
   sequence(index: number): bigint {
     return (
       (BigInt(this.#at(this.#sequencesHigh, index)) << 32n) |
@@ -34,26 +37,30 @@ export class WalRecords {
     );
   }
 
-  /** The number of operations in the header of the batch. */
+  /** Returns the number of operations in the header of the record's batch. */
   count(index: number): number {
     return this.#at(this.#counts, index);
   }
 
-  /** How many sequence numbers the record uses; undefined if unknown. See `SequenceCounter`. */
+  /** Returns how many sequence numbers the record uses, if that is known. See `SequenceCounter`. */
   sequencesUsed(index: number): number | undefined {
     const used = this.#at(this.#used, index);
     return used === UNKNOWN ? undefined : used;
   }
 
   /**
-   * The last sequence number in use after the record: below `sequence` if it uses none, and equal
-   * to it if the count is unknown.
+   * Returns the last sequence number in use after the record. That is one below `sequence` if the
+   * record uses none, and equal to `sequence` if the count is unknown.
    */
   lastSequence(index: number): bigint {
     const next = this.sequence(index) + BigInt(this.sequencesUsed(index) ?? 1);
     return next > 0n ? next - 1n : 0n;
   }
 
+  /**
+   * Appends a record that ends at file offset `end`, has `count` operations, and uses `used`
+   * sequence numbers (undefined if unknown).
+   */
   push(
     end: number,
     sequenceLow: number,
@@ -70,17 +77,22 @@ export class WalRecords {
     this.#used[index] = used ?? UNKNOWN;
   }
 
-  /** For fast comparisons: exact up to 2^53, monotonic above. */
+  /**
+   * Returns `sequence` as a number, for fast comparisons. It is exact up to 2^53, monotonic above.
+   */
   approximateSequence(index: number): number {
     return this.#at(this.#sequencesHigh, index) * HIGH + this.#at(this.#sequencesLow, index);
   }
 
+  /** Returns a record's value in a column. Throws a RangeError if there is no such record. */
   #at(column: Float64Array | Uint32Array, index: number): number {
-    if (index < 0 || index >= this.#length)
+    if (index < 0 || index >= this.#length) {
       throw new RangeError(`record ${index} of ${this.#length}`);
+    }
     return column[index]!;
   }
 
+  /** Replaces all columns with larger copies. */
   #grow(): void {
     const capacity = Math.max(START_CAPACITY, this.#length * 4);
     this.#ends = grown(this.#ends, new Float64Array(capacity));
@@ -91,6 +103,7 @@ export class WalRecords {
   }
 }
 
+/** Copies `from` to the start of the larger array `to`, and returns `to`. */
 function grown<T extends Float64Array | Uint32Array>(from: T, to: T): T {
   to.set(from);
   return to;

@@ -10,7 +10,7 @@ const COLUMN_FAMILIES_MAX = 1000;
 
 type Kinds = Partial<Record<BatchRecordKind, number>>;
 
-/** The operations in a piece of a WAL. */
+/** Statistics about the operations in a byte range of a WAL. */
 export interface WalSummary {
   readonly batches: number;
   /** The number of operations, from the headers of the batches. */
@@ -25,11 +25,13 @@ export interface WalSummary {
     readonly operations: number;
     readonly kinds: Kinds;
   }[];
+  /** The number of operations in column families that didn't fit into `columnFamilies`. */
   readonly otherColumnFamilies: number;
-  /** Why the summary does not cover the whole piece. */
+  /** Why the summary does not cover the whole range. Undefined if it does. */
   readonly incomplete: string | undefined;
 }
 
+/** A byte range of a WAL. */
 export interface WalPiece {
   /** The path, for errors. */
   readonly file: string;
@@ -39,7 +41,9 @@ export interface WalPiece {
   readonly bytes: Uint8Array;
 }
 
-/** Counts the operations in a piece of a WAL. Invalid data does not throw: see `incomplete`. */
+/**
+ * Counts the operations in a byte range of a WAL. Invalid data does not throw: see `incomplete`.
+ */
 export function summarizeWal({ file, number, offset, bytes }: WalPiece): WalSummary {
   const counter = new Counter(file);
   const reader = new RecordReader(counter, number, {
@@ -54,11 +58,13 @@ export function summarizeWal({ file, number, offset, bytes }: WalPiece): WalSumm
   return counter.summary(counter.incomplete ?? stopped);
 }
 
+/** Whether `bytes` at file offset `offset` begin with padding that only a recycled WAL has. */
 function startsInPadding(offset: number, bytes: Uint8Array): boolean {
   const left = recycledPadding(offset);
   return left > 0 && bytes.length >= left && bytes.subarray(0, left).every((byte) => byte === 0);
 }
 
+/** Adds up the records of a `RecordReader` to a `WalSummary`. */
 class Counter implements RecordSink {
   readonly #file: string;
   #pieces: Uint8Array[] = [];
@@ -76,6 +82,10 @@ class Counter implements RecordSink {
     this.#file = file;
   }
 
+  /**
+   * Collects a fragment, and counts the batch after its last one. The first batch that can't be
+   * read is noted in `incomplete`.
+   */
   data(
     bytes: Uint8Array,
     start: number,
@@ -87,20 +97,23 @@ class Counter implements RecordSink {
     if (first) this.#pieces = [];
     this.#pieces.push(last ? bytes.subarray(start, end) : bytes.slice(start, end));
     if (!last) return;
+
     const stored = this.#pieces.length === 1 ? this.#pieces[0]! : Buffer.concat(this.#pieces);
     this.#pieces = [];
     const where = `${this.#file}, record that ends at ${endOffset}`;
     try {
-      this.#batch(this.#payload(stored, where), where);
+      this.#countBatch(this.#decodePayload(stored, where), where);
     } catch (error) {
       this.incomplete ??= `${where}: ${messageOf(error)}`;
     }
   }
 
+  /** Notes that the WAL is compressed if this is a compression record, and ignores other types. */
   special(type: number): undefined {
     this.#compressed ||= type === recordType.setCompression;
   }
 
+  /** Returns the counts so far. `incomplete` says why they don't cover all bytes. */
   summary(incomplete: string | undefined): WalSummary {
     const families = [...this.#families].toSorted(([left], [right]) => left - right);
     return {
@@ -116,10 +129,13 @@ class Counter implements RecordSink {
   }
 
   /**
-   * Only the start of a WAL says whether it is compressed. Later pieces are if their records are
-   * zstd frames, but a sequence number may look like the start of one.
+   * Returns the write batch in a record. If the record is a zstd frame, decompresses it and notes
+   * that the WAL is compressed. Throws if that frame is damaged.
+   *
+   * Only the start of a WAL declares its compression, so later records are judged by zstd's magic
+   * number. The sequence number of an uncompressed batch may look like that number, too.
    */
-  #payload(stored: Uint8Array, where: string): Uint8Array {
+  #decodePayload(stored: Uint8Array, where: string): Uint8Array {
     if (!isFrame(stored)) return stored;
     try {
       const payload = decompressRecord(stored, RECORD_BYTES_MAX);
@@ -131,11 +147,15 @@ class Counter implements RecordSink {
     }
   }
 
-  #batch(payload: Uint8Array, where: string): void {
+  /**
+   * Adds a batch's operations and sequence numbers to the counts. Throws if the batch is invalid.
+   */
+  #countBatch(payload: Uint8Array, where: string): void {
     const summary = walkBatch(payload, where, ({ kind, columnFamily, counted }) => {
       this.#kinds[kind] = (this.#kinds[kind] ?? 0) + 1;
-      if (counted) this.#family(columnFamily, kind);
+      if (counted) this.#countInFamily(columnFamily, kind);
     });
+
     const { sequence, count, sequencesUsed } = summary;
     this.#batches++;
     this.#operations += count;
@@ -145,7 +165,8 @@ class Counter implements RecordSink {
     if (last > this.#last) this.#last = last;
   }
 
-  #family(id: number, kind: BatchRecordKind): void {
+  /** Counts one operation for its column family, or among the others if too many are listed. */
+  #countInFamily(id: number, kind: BatchRecordKind): void {
     let family = this.#families.get(id);
     if (family === undefined) {
       if (this.#families.size >= COLUMN_FAMILIES_MAX) {
@@ -160,6 +181,7 @@ class Counter implements RecordSink {
   }
 }
 
+/** Whether `payload` is a valid, uncompressed write batch. */
 function isBatch(payload: Uint8Array, where: string): boolean {
   try {
     walkBatch(payload, where);

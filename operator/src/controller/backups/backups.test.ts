@@ -31,8 +31,9 @@ async function deletedAfter(schedule: string, state: object): Promise<number | u
     clock: { wallMs: () => START_MS + seconds * 1000, monotonicMs: () => seconds * 1000 },
   } as unknown as BackupsDeps);
   let status: Status = { lastSnapshot: { slot: 1, time: "" } };
-  for (; seconds <= 7200; seconds += 30)
+  for (; seconds <= 7200; seconds += 30) {
     status = await backups.reconcile({ cluster: { ...cluster, status }, members: [] }, undefined);
+  }
   return deleted;
 }
 
@@ -77,8 +78,9 @@ test.each([
     clock: { wallMs: () => START_MS, monotonicMs: () => 0 },
   } as unknown as BackupsDeps);
   let status: Status = {};
-  for (const members of steps.map((step) => membersThat[step] ?? []))
+  for (const members of steps.map((step) => membersThat[step] ?? [])) {
     status = await backups.reconcile({ cluster: { ...cluster, status }, members }, undefined);
+  }
   const { spec } = applied.findLast(({ kind }) => kind === "CronJob")!;
   expect(spec?.suspend === true).toBe(isSuspended);
 });

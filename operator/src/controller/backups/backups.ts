@@ -16,7 +16,7 @@ import type { Clock } from "../../../../sidecar/src/base/clock.ts";
 import { messageOf } from "../../../../sidecar/src/base/errors.ts";
 import type { Logger } from "../../../../sidecar/src/base/logger.ts";
 import { digestOf } from "../../base/digest.ts";
-import { timeAt } from "../../base/duration.ts";
+import { kubernetesTime } from "../../base/duration.ts";
 import { keyOf, nameOf, type Manifest } from "../../base/object.ts";
 import { apiMessage, RejectedError } from "../../kube/api-errors.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
@@ -41,9 +41,12 @@ import { crashOf, endOf, failureOf, podProblem, type JobEnd } from "./job-result
 import { nextStartMs, settingsError } from "./run-settings.ts";
 import { stateOf, type RunFacts } from "./run-state.ts";
 
-/** How much longer than the last success a run may take before it counts as missed. */
+/** The longest grace period before a backup or drill that is late counts as missed. */
 const LATE_MS_MAX = 3_600_000;
-/** With a frequent schedule it is one period, but a pod may need this long to start. */
+/**
+ * The shortest grace period, because a pod may need this long to start. Between the two limits, the
+ * grace period is one period of the schedule.
+ */
 const LATE_MS_MIN = 180_000;
 /** A Job whose pod is not ready is examined this often, and not before it has this age. */
 const EXAMINE_EVERY_MS = 15_000;
@@ -61,7 +64,7 @@ export interface BackupsDeps {
 
 /**
  * Maintains the CronJobs for one cluster's backups and drills, and finds out what their Jobs have
- * done.
+ * done. Both are handled alike, and the code calls either one a "run".
  */
 export class Backups {
   readonly #image: string;
@@ -69,22 +72,29 @@ export class Backups {
   readonly #backoffs: Readonly<Record<RunKind, RetryBackoff>>;
   readonly #examinedMs = { backup: -Infinity, drill: -Infinity };
 
-  /** `image`: the sidecar's if the spec names none. */
+  /** `image` is the sidecar's image, unless the spec sets one. */
   constructor(image: string, deps: BackupsDeps) {
     this.#image = image;
     this.#deps = deps;
     this.#backoffs = { backup: new RetryBackoff(deps.clock), drill: new RetryBackoff(deps.clock) };
   }
 
-  /** Never throws: no problem of the backups may stop the reconciliation of the members. */
+  /**
+   * Applies or deletes the CronJobs, starts the first backup, and deletes a stuck one. Returns the
+   * new `status.backup` and `status.drill`. While the cluster is being deleted, it changes nothing
+   * and returns the previous status. A failed request doesn't throw, because a problem with the
+   * backups must not stop the reconciliation of the members.
+   */
   async reconcile(
     { cluster, members }: Pick<ClusterState, "cluster" | "members">,
     founding: Status["founding"],
   ): Promise<Pick<Status, RunKind>> {
     const statuses: Pick<Status, RunKind> = {};
     if (cluster.metadata.deletionTimestamp !== undefined) return cluster.status ?? statuses;
+
     for (const kind of runKinds) {
-      // Until this cluster has made a backup, a drill would fail, or test those of another one.
+      // Until this cluster has made a backup, a drill would fail, or test another cluster's
+      // backups.
       const isSuspended =
         founding !== undefined ||
         !ownsBackups({ cluster, members }) ||
@@ -93,10 +103,11 @@ export class Backups {
       const run = asked && { ...asked, isSuspended };
       const rejection = await this.#apply(cluster, kind, run);
       if (run === undefined) continue;
+
       const facts = await this.#factsOf(cluster, run, statuses.backup?.lastSuccess?.time);
       const isStarted = rejection === undefined && kind === "backup" && !isSuspended;
       const error = isStarted
-        ? await this.#steer(cluster, run, facts, hasSnapshot(members))
+        ? await this.#startOrDeleteJob(cluster, run, facts, hasSnapshot(members))
         : rejection;
       statuses[kind] = {
         ...facts,
@@ -108,7 +119,11 @@ export class Backups {
     return statuses;
   }
 
-  /** Returns why the settings are not applied. An existing CronJob then stays as it is. */
+  /**
+   * Applies the CronJob and the other objects of a backup or drill, or deletes the CronJob if `run`
+   * is undefined. Returns a message if the settings are invalid or a request fails. An existing
+   * CronJob then stays as it is.
+   */
   async #apply(
     cluster: MetaMasterCluster,
     kind: RunKind,
@@ -119,17 +134,21 @@ export class Backups {
     const request = String(cluster.metadata.generation);
     const known = backoff.rejectionOf(request);
     if (known !== undefined) return known;
+
     try {
       if (run === undefined) {
         const old = store.get("CronJob", runName(cluster, kind), namespaceOf(cluster));
-        if (old?.metadata?.labels?.[CLUSTER_LABEL] === cluster.metadata.name)
+        if (old?.metadata?.labels?.[CLUSTER_LABEL] === cluster.metadata.name) {
           await writer.delete(old);
+        }
         return undefined;
       }
+
       const invalid = settingsError(cluster, run, clock.wallMs());
       if (invalid !== undefined) return invalid;
-      for (const manifest of runObjects(cluster, run, this.#image))
+      for (const manifest of runObjects(cluster, run, this.#image)) {
         await writer.apply(manifest, store.current(manifest));
+      }
       backoff.reset();
       return undefined;
     } catch (error) {
@@ -138,16 +157,18 @@ export class Backups {
           ? error.message
           : `Can't apply the CronJob, retrying: ${apiMessage(error) ?? messageOf(error)}`;
       const message = cause.slice(0, PROBLEM_CHARS_MAX);
-      backoff.rejected(request, message);
+      backoff.recordRejection(request, message);
       return message;
     }
   }
 
   /**
-   * Starts the first backup, so that a mistake shows at once, and deletes a Job that keeps the next
-   * one from starting. Both wait until the status has their reason. Returns why that has failed.
+   * Creates a Job for the first backup if the cluster `hasData`, so that a mistake shows at once,
+   * or deletes a stuck Job once the next one is due. It does either only after the status has
+   * recorded the reason. Returns a message if the API server rejects the request, and only logs
+   * other errors.
    */
-  async #steer(
+  async #startOrDeleteJob(
     cluster: MetaMasterCluster,
     run: Run,
     { store, since, active, lastSuccess, lastFailure }: RunFacts,
@@ -156,20 +177,23 @@ export class Backups {
     const { writer, clock } = this.#deps;
     const before = cluster.status?.backup;
     if (before?.store !== store || before.since !== since) return undefined;
+
     const isFirst = hasData && (active ?? lastSuccess ?? lastFailure) === undefined;
     const isStuck = active?.problem !== undefined && before.active?.problem !== undefined;
     const stuck = isStuck
       ? this.#deps.store.get("Job", active.job, namespaceOf(cluster))
       : undefined;
     const nextMs = stuck && nextStartMs(run.settings.schedule, Date.parse(createdAt(stuck)));
+
     const id = digestOf([cluster.metadata.uid, store, since]).slice(0, 5);
     try {
-      if (isFirst)
+      if (isFirst) {
         await writer.create(
           singleJob(cluster, run, this.#image, `${runName(cluster, "backup")}-${id}`),
         );
-      else if (stuck !== undefined && clock.wallMs() >= (nextMs ?? Infinity))
+      } else if (stuck !== undefined && clock.wallMs() >= (nextMs ?? Infinity)) {
         await writer.delete(stuck);
+      }
       return undefined;
     } catch (error) {
       if (error instanceof RejectedError) return error.message.slice(0, PROBLEM_CHARS_MAX);
@@ -178,7 +202,12 @@ export class Backups {
     }
   }
 
-  /** Jobs are deleted after a while, so the status keeps their results. */
+  /**
+   * Collects what is known about the backups or drills: the running Job, the last success and
+   * failure, and when the next success is due. It merges the Jobs with the previous status, because
+   * Jobs are deleted after a while. `backedUpAt` is the time of the last successful backup. For a
+   * suspended run it returns only the store and the schedule, so earlier results are dropped.
+   */
   async #factsOf(
     cluster: MetaMasterCluster,
     run: Run,
@@ -188,11 +217,13 @@ export class Backups {
     const { schedule } = settings;
     const store = locationOf(backup.bucket);
     if (run.isSuspended === true) return { store, schedule };
-    const now = timeAt(this.#deps.clock.wallMs());
+
+    const now = kubernetesTime(this.#deps.clock.wallMs());
     const before = cluster.status?.[kind]?.store === store ? cluster.status[kind] : undefined;
     const wasSuspended = before !== undefined && before.since === undefined;
     const countsFrom = wasSuspended ? earlier(now, backedUpAt) : before?.countsFrom;
     const fromMs = Date.parse(countsFrom ?? cluster.metadata.creationTimestamp ?? "");
+
     const jobs = this.#deps.store
       .listOf("Job", cluster)
       .filter((job) => isRunOf(job, kind, store, fromMs))
@@ -209,13 +240,16 @@ export class Backups {
       since,
       countsFrom,
       dueBy: dueBy(schedule, since, lastSuccess),
-      active: await this.#active(cluster, run, jobs, before?.active),
+      active: await this.#examineActiveJob(cluster, run, jobs, before?.active),
       lastSuccess,
       lastFailure: await this.#lastFailure(run, jobs, { active: before?.active, ...results }),
     };
   }
 
-  /** Adds the newest complete Job. That of a drill is a failure if its master has crashed. */
+  /**
+   * Returns the given results, updated with the newest completed Job. For a drill it reads the
+   * Job's pod, and counts the Job as a failure if the master has crashed.
+   */
   async #withCompleted(
     { spec }: MetaMasterCluster,
     kind: RunKind,
@@ -223,12 +257,13 @@ export class Backups {
     { lastSuccess, lastFailure }: Results = {},
   ): Promise<Results> {
     const known = { lastSuccess, lastFailure };
-    const completed = newEnd(jobs, true, lastSuccess);
+    const completed = latestFinishedJob(jobs, true, lastSuccess);
     if (completed === undefined) return known;
+
     const { job, end } = completed;
     const result = { job: nameOf(job), time: end.time };
     if (kind === "drill") {
-      if (newEnd([job], true, lastFailure) === undefined) return known;
+      if (latestFinishedJob([job], true, lastFailure) === undefined) return known;
       try {
         const crash = crashOf(spec.masterContainer, await this.#deps.lookup.podOfJob(job));
         if (crash !== undefined) return { lastSuccess, lastFailure: { ...result, ...crash } };
@@ -240,23 +275,30 @@ export class Backups {
     return { lastFailure, lastSuccess: { ...result, startTime: createdAt(job) } };
   }
 
+  /**
+   * Returns the latest failure: a newly failed Job with the cause read from its pod, a stuck Job
+   * that was deleted, or else the failure in `before`.
+   */
   async #lastFailure(
     { kind, backup }: Run,
     jobs: readonly V1Job[],
     before: Pick<RunStatus, "active" | "lastFailure">,
   ): Promise<RunStatus["lastFailure"]> {
-    // The user who asked for a name sees the failure, and a name that is taken must raise no alert.
+    // Named backups don't count. The user who asked for one sees its failure, and a name that is
+    // already taken must raise no alert.
     const unnamed = jobs.filter(({ metadata }) => !metadata?.annotations?.[BACKUP_NAME_ANNOTATION]);
-    const { job, end } = newEnd(unnamed, false, before.lastFailure) ?? {};
+    const { job, end } = latestFinishedJob(unnamed, false, before.lastFailure) ?? {};
     if (job === undefined || end === undefined) {
       const { job: name = "", problem } = before.active ?? {};
-      if (problem === undefined || jobs.some((each) => nameOf(each) === name))
+      if (problem === undefined || jobs.some((each) => nameOf(each) === name)) {
         return before.lastFailure;
+      }
       // Otherwise the deletion of a stuck Job would bring back the last success.
-      const time = timeAt(this.#deps.clock.wallMs());
+      const time = kubernetesTime(this.#deps.clock.wallMs());
       const message = `It was deleted. ${problem}`.slice(0, PROBLEM_CHARS_MAX);
       return { job: name, time, reason: "PodFailed", message };
     }
+
     const problem = before.active?.job === nameOf(job) ? before.active.problem : undefined;
     const pod = await this.#deps.lookup.podOfJob(job).catch((error) => this.#warn(job, error));
     return {
@@ -266,7 +308,11 @@ export class Backups {
     };
   }
 
-  async #active(
+  /**
+   * Returns the oldest unfinished Job, and why it is stuck if it is. To find that out, it examines
+   * a pod that is not ready, at most every 15 s. Returns undefined if all Jobs have finished.
+   */
+  async #examineActiveJob(
     cluster: MetaMasterCluster,
     run: Run,
     jobs: readonly V1Job[],
@@ -277,16 +323,18 @@ export class Backups {
     if (job === undefined) return undefined;
     const known = before?.job === nameOf(job) ? before : { job: nameOf(job) };
     if ((job.status?.ready ?? 0) > 0) return { job: known.job };
+
     const isEnding = job.status?.conditions?.some(({ status }) => status === "True") === true;
     const isNew = clock.wallMs() - Date.parse(createdAt(job)) < EXAMINE_EVERY_MS;
     const isDue = clock.monotonicMs() - this.#examinedMs[run.kind] >= EXAMINE_EVERY_MS;
     if (isEnding || isNew || !isDue) return known;
     this.#examinedMs[run.kind] = clock.monotonicMs();
+
     try {
       const pod = await lookup.podOfJob(job);
       const problem =
         pod === undefined
-          ? await this.#refusal(cluster, run)
+          ? await this.#dryRunPod(cluster, run)
           : podProblem(pod, clock.wallMs(), cluster.status?.masterStart?.lastSeconds);
       return { job: known.job, problem };
     } catch (error) {
@@ -295,8 +343,11 @@ export class Backups {
     }
   }
 
-  /** Why Kubernetes doesn't create the pod, such as a quota or Pod Security. */
-  async #refusal(cluster: MetaMasterCluster, run: Run): Promise<string | undefined> {
+  /**
+   * Creates the pod of a backup or drill in a dry run. Returns why Kubernetes refuses it, such as a
+   * quota or Pod Security, or undefined if it is accepted.
+   */
+  async #dryRunPod(cluster: MetaMasterCluster, run: Run): Promise<string | undefined> {
     const { metadata, spec = { containers: [] } } = runTemplate(cluster, run, this.#image);
     const pod: Manifest<V1Pod> = {
       apiVersion: "v1",
@@ -305,7 +356,7 @@ export class Backups {
         ...metadata,
         name: runName(cluster, run.kind),
         namespace: namespaceOf(cluster),
-        // The admission policy demands it, also in a dry run.
+        // The admission policy requires the cluster's labels, even in a dry run.
         labels: { ...metadata?.labels, ...selectorLabels(cluster) },
       },
       spec,
@@ -314,15 +365,16 @@ export class Backups {
     return refusal && `Kubernetes refuses its pod: ${refusal}`.slice(0, PROBLEM_CHARS_MAX);
   }
 
+  /** Logs a warning that the pod of a Job can't be read. */
   #warn(job: V1Job, error: unknown): undefined {
     this.#deps.logger.warn({ err: error, key: keyOf(job) }, "Can't read the pod of a Job");
   }
 }
 
 /**
- * Whether this resource has led the cluster, and has seen no other do so since. A copy in another
- * namespace has the same bucket and timeline, so its runs would expire the original's backups by
- * its own `keep`.
+ * Returns whether this resource may run the cluster's backups. It may if it has had the primary,
+ * and has not seen a primary elsewhere since. A copy of the resource in another namespace has the
+ * same bucket and timeline, so it would expire the original's backups by its own `keep`.
  */
 function ownsBackups({ cluster, members }: Pick<ClusterState, "cluster" | "members">): boolean {
   if (hasSnapshot(members)) return true;
@@ -331,19 +383,26 @@ function ownsBackups({ cluster, members }: Pick<ClusterState, "cluster" | "membe
   return !members.some(isLedElsewhere) && (backup ? backup.since : lastSnapshot) !== undefined;
 }
 
+/** Returns the earlier of two timestamps. */
 function earlier(time: string, other = time): string {
   return Date.parse(other) < Date.parse(time) ? other : time;
 }
 
-/** Not the Jobs of an earlier history, or of an earlier resource with the same name. */
+/**
+ * Returns whether a Job is of this kind, uses this store, and was not created before `fromMs`.
+ * Older Jobs belong to a lost cluster, or to an earlier resource with the same name.
+ */
 function isRunOf(job: V1Job, kind: RunKind, store: string, fromMs: number): boolean {
   const { labels, annotations } = job.metadata ?? {};
   const isOlder = Date.parse(createdAt(job)) < fromMs;
   return labels?.[RUN_LABEL] === kind && annotations?.[STORE_ANNOTATION] === store && !isOlder;
 }
 
-/** The Job that ended last with this result, unless the status has it or a later one. */
-function newEnd(
+/**
+ * Returns the latest Job that succeeded, or that failed if `hasSucceeded` is false. Only Jobs that
+ * finished after `known.time` count.
+ */
+function latestFinishedJob(
   jobs: readonly V1Job[],
   hasSucceeded: boolean,
   known: { readonly time: string } | undefined,
@@ -374,8 +433,8 @@ export function dueBy(
   );
   const nextMs = nextStartMs(schedule, Math.max(Date.parse(since), endMs));
   if (nextMs === undefined) return undefined;
-  // The first backup copies all data.
+  // The first backup gets the longest grace period, because it copies all data.
   const periodMs = lastSuccess && (nextStartMs(schedule, nextMs) ?? Infinity) - nextMs;
   const lateMs = Math.min(Math.max(periodMs ?? Infinity, LATE_MS_MIN), LATE_MS_MAX);
-  return timeAt(nextMs + endMs - startMs + lateMs);
+  return kubernetesTime(nextMs + endMs - startMs + lateMs);
 }

@@ -7,14 +7,15 @@ import { createdAt } from "../../kube/job-pods.ts";
 import type { Store } from "../../objects/stores/store-access.ts";
 import { CHECK_CONTAINER, DATABASES_CONTAINER } from "../../objects/stores/run-pods.ts";
 
-// What a Job and its pod say about a run. The kubectl plugin uses it, too.
+// Reads the outcome of a backup or drill from its Job and pod. The kubectl plugin uses this too.
 
 const LOG_CHARS_MAX = 700;
 const MESSAGE_CHARS_MAX = 1024;
-/** A volume may have to be provisioned, and an image pulled. */
+/** How long a pod may take to start, including provisioning its volume and pulling its image. */
 const START_MS_MAX = 5 * 60_000;
 const STARTING: ReadonlySet<string> = new Set(["PodInitializing", "ContainerCreating"]);
 
+/** When and how a Job finished. */
 export interface JobEnd {
   readonly hasSucceeded: boolean;
   readonly time: string;
@@ -36,13 +37,15 @@ export function endOf({ status }: V1Job): JobEnd | undefined {
 
 type Cause = Pick<NonNullable<RunStatus["lastFailure"]>, "reason" | "message">;
 
+/** Builds a `Cause`, with the message cut to the length that the status allows. */
 function failure(reason: string, message: string): Cause {
   return { reason, message: message.slice(0, MESSAGE_CHARS_MAX) };
 }
 
 /**
- * Explains why the Job of a backup or a drill has failed. `problem`: what was seen while the Job
- * ran. Kubernetes deletes the pod at the deadline.
+ * Explains why the Job of a backup or a drill has failed. `problem` is what was seen while the Job
+ * ran, which matters because Kubernetes deletes the pod at the deadline. With `store`, the message
+ * can point to the Secret to check.
  */
 export function failureOf(
   kind: RunKind,
@@ -53,16 +56,19 @@ export function failureOf(
 ): Cause {
   if (end.reason === "DeadlineExceeded") {
     const limit = kind === "drill" ? "spec.backup.drill.timeout" : "12 hours";
-    return failure(end.reason, `It did not end within ${limit}. ${problem ?? ""}`.trim());
+    return failure(end.reason, `It did not finish within ${limit}. ${problem ?? ""}`.trim());
   }
+
   // The master comes last: it is stopped, often with an error, when the check has ended.
   const { containerStatuses = [], initContainerStatuses = [] } = pod?.status ?? {};
   const databases = initContainerStatuses.filter(({ name }) => name === DATABASES_CONTAINER);
   const failed = [...databases, ...containerStatuses, ...initContainerStatuses].find(
     ({ state }) => (state?.terminated?.exitCode ?? 0) !== 0,
   );
-  if (failed === undefined)
+  if (failed === undefined) {
     return failure("PodFailed", pod?.status?.message ?? problem ?? "Its pod is gone.");
+  }
+
   const reasons: Readonly<Record<string, string>> = {
     [SIDECAR_CONTAINER]: kind === "drill" ? "RestoreFailed" : "BackupFailed",
     [DATABASES_CONTAINER]: "CheckFailed",
@@ -73,8 +79,9 @@ export function failureOf(
 }
 
 /**
- * Why a drill whose Job is complete has failed nevertheless. The kubelet restarts the master, which
- * may then start on files that its first run has changed.
+ * Returns a failure if the container `master` restarted during a drill, and otherwise undefined.
+ * Such a drill has failed although its Job completed, because the restarted master may have started
+ * on files that its first run had changed.
  */
 export function crashOf(master: string | undefined, pod: V1Pod | undefined): Cause | undefined {
   const status = pod?.status?.initContainerStatuses?.find(({ name }) => name === master);
@@ -84,48 +91,72 @@ export function crashOf(master: string | undefined, pod: V1Pod | undefined): Cau
 }
 
 /**
- * Why the pod of a running Job doesn't get ahead; undefined: nothing is known to be wrong.
- * `startSeconds`: how long the master's last start took on a member.
+ * Returns why the pod of a running Job makes no progress, or undefined if nothing is known to be
+ * wrong. `startSeconds` is how long the master's last start took on a member, and extends the time
+ * that a container gets to pass its startup probe.
  */
 export function podProblem(pod: V1Pod, nowMs: number, startSeconds = 0): string | undefined {
   return problemOf(pod, nowMs, startSeconds)?.slice(0, MESSAGE_CHARS_MAX);
 }
 
+/** Returns why a Job's pod is stuck, like `podProblem`, but without shortening the message. */
 function problemOf(pod: V1Pod, nowMs: number, startSeconds: number): string | undefined {
   const { conditions, containerStatuses = [], initContainerStatuses = [] } = pod.status ?? {};
   const all = [...initContainerStatuses, ...containerStatuses];
   for (const status of all) {
-    const { reason, message = "" } = status.state?.waiting ?? {};
-    if (status.restartCount > 0 && status.started !== true) return exitText(status);
-    if (reason !== undefined && !STARTING.has(reason))
-      return `Container ${status.name} can't start: ${reason}: ${message}`;
+    const problem = containerProblem(status);
+    if (problem !== undefined) return problem;
   }
+
   const isLate = (time: unknown, extraMs = 0): boolean =>
     nowMs - Date.parse(String(time)) > START_MS_MAX + extraMs;
   const scheduled = conditions?.find(({ type }) => type === "PodScheduled");
   // Each drill is unschedulable for a moment, until its volume's claim exists.
-  if (scheduled?.status === "False" && nowMs - Date.parse(createdAt(pod)) > START_MS_MAX / 5)
+  if (scheduled?.status === "False" && nowMs - Date.parse(createdAt(pod)) > START_MS_MAX / 5) {
     return `Its pod can't be scheduled: ${scheduled.message ?? ""}`;
+  }
+
   const describe = `See: kubectl describe pod ${nameOf(pod)}`;
-  if (all.every(({ state }) => state?.waiting !== undefined) && isLate(createdAt(pod)))
+  if (all.every(({ state }) => state?.waiting !== undefined) && isLate(createdAt(pod))) {
     return `Its pod has not started. ${describe}`;
+  }
   const unready = all.find(({ state, started }) => state?.running && started === false);
   return unready !== undefined && isLate(unready.state?.running?.startedAt, 2 * startSeconds * 1000)
     ? `Container ${unready.name} has not passed its probe yet. ${describe}`
     : undefined;
 }
 
+/** Returns a message if the container has crashed or can't start, and otherwise undefined. */
+function containerProblem(status: V1ContainerStatus): string | undefined {
+  if (status.restartCount > 0 && status.started !== true) return exitText(status);
+  const { reason, message = "" } = status.state?.waiting ?? {};
+  if (reason === undefined || STARTING.has(reason)) return undefined;
+  return `Container ${status.name} can't start: ${reason}: ${message}`;
+}
+
+/** Describes in one line how a container exited, with its error or the end of its output. */
 function exitText({ name, state, lastState }: V1ContainerStatus): string {
   const { exitCode, reason, message = "" } = state?.terminated ?? lastState?.terminated ?? {};
-  const reported = errorIn(message);
-  const own = reported
-    ? `${reported.message} ${reported.hint} (${reported.code})`
-    : message.split(/^error: /m).at(-1);
-  const error = name === SIDECAR_CONTAINER || name === DATABASES_CONTAINER ? own : undefined;
-  const log = error === undefined || error === message ? undefined : error.slice(0, LOG_CHARS_MAX);
-  const text = (log ?? message.slice(-LOG_CHARS_MAX)).trim().replaceAll(/\s*\n\s*/g, "; ");
+  const text = outputExcerpt(name, message)
+    .trim()
+    .replaceAll(/\s*\n\s*/g, "; ");
   const how = reason === "OOMKilled" ? "ran out of memory" : `ended with exit code ${exitCode}`;
-  return `Container ${name} ${how}${text === "" ? "." : `: ${text}`}`;
+  return text === "" ? `Container ${name} ${how}.` : `Container ${name} ${how}: ${text}`;
+}
+
+/**
+ * Returns the part of a container's output that is worth showing: the error that a MetaMaster
+ * command has printed, or else the end of the output.
+ */
+function outputExcerpt(container: string, output: string): string {
+  if (container === SIDECAR_CONTAINER || container === DATABASES_CONTAINER) {
+    const reported = errorIn(output);
+    const error = reported
+      ? `${reported.message} ${reported.hint} (${reported.code})`
+      : output.split(/^error: /m).at(-1);
+    if (error !== undefined && error !== output) return error.slice(0, LOG_CHARS_MAX);
+  }
+  return output.slice(-LOG_CHARS_MAX);
 }
 
 const errorOutput = z.object({
@@ -139,17 +170,27 @@ const errorOutput = z.object({
 
 type CommandError = z.output<typeof errorOutput>["error"];
 
-/** The error with which a backup's command has ended. The kubelet keeps the end of its log. */
+/**
+ * Returns the error with which the backup command in this pod exited, if any. It comes from the
+ * termination message, in which the kubelet keeps the end of the output.
+ */
 export function commandError(pod: V1Pod | undefined): CommandError | undefined {
   const status = pod?.status?.containerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
   return errorIn(status?.state?.terminated?.message ?? "");
 }
 
+/** Parses the JSON error that a MetaMaster command has printed. Returns undefined without one. */
 function errorIn(log: string): CommandError | undefined {
-  return errorOutput.safeParse(tryParseJson(/^\{$[^]*^\}$/m.exec(log)?.[0] ?? "")).data?.error;
+  // The JSON begins and ends with a brace on a line of its own.
+  const json = /^\{$[^]*^\}$/m.exec(log)?.[0] ?? "";
+  return errorOutput.safeParse(tryParseJson(json)).data?.error;
 }
 
-/** The command knows only the files of a Secret, and the operator may not read Secrets. */
+/**
+ * Returns advice on which Secret to check, if the command failed because of credentials, an
+ * encryption key or a CA. The command can't say that, because it sees only files, and the operator
+ * is not allowed to read Secrets.
+ */
 function secretAdvice(pod: V1Pod | undefined, store: Store): string | undefined {
   const fields: Readonly<Record<string, Store["credentials"]>> = {
     BucketAccessDenied: store.credentials,

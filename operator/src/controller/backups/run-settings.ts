@@ -4,7 +4,10 @@ import { serviceAccountName } from "../../objects/metadata.ts";
 import { runName, type Run } from "../../objects/stores/cron-jobs.ts";
 import { overlap } from "../../objects/stores/store-access.ts";
 
-/** The forms that Kubernetes and the library read alike, apart from what the API server rejects. */
+/**
+ * Matches the schedules that Kubernetes and the library croner interpret in the same way, and some
+ * that the API server rejects anyway.
+ */
 const SCHEDULE =
   /^(@(hourly|daily|midnight|weekly|monthly|yearly|annually)|([\w*?,/-]+ +){4}[\w*?,/-]+)$/;
 
@@ -24,8 +27,8 @@ export function nextStartMs(schedule: string, afterMs: number): number | undefin
 }
 
 /**
- * Why a backup or a drill can't work with these settings. Like `specError`, it never compares
- * resources.
+ * Returns why a backup or a drill can't work with these settings, or undefined if they are valid.
+ * Like `specError`, it never compares the resource with others.
  */
 export function settingsError(
   cluster: MetaMasterCluster,
@@ -33,14 +36,18 @@ export function settingsError(
   nowMs: number,
 ): string | undefined {
   const { bucket } = cluster.spec;
-  if (overlap(backup.bucket, bucket))
+  if (overlap(backup.bucket, bucket)) {
     return "spec.backup.bucket.url and spec.bucket.url overlap. Choose a prefix in another bucket.";
-  if (bucket.encryption !== undefined && backup.bucket.encryption === undefined)
+  }
+  if (bucket.encryption !== undefined && backup.bucket.encryption === undefined) {
     return "The cluster is encrypted, so its backups must be. Set spec.backup.bucket.encryption.";
-  if (nextStartMs(settings.schedule, nowMs) === undefined)
-    return `${field}.schedule "${settings.schedule}" is invalid, or names a day that never comes. Use five cron fields in UTC, such as "0 5 * * *".`;
+  }
+  if (nextStartMs(settings.schedule, nowMs) === undefined) {
+    return `${field}.schedule "${settings.schedule}" is invalid, or matches no date. Use five cron fields in UTC, such as "0 5 * * *".`;
+  }
   const account = settings.serviceAccount.name ?? runName(cluster, kind);
-  if (kind === "drill" && account === serviceAccountName(cluster))
-    return `The drill would have the members' ServiceAccount ${account}, and so their rights. Set another one in ${field}.serviceAccount.name.`;
+  if (kind === "drill" && account === serviceAccountName(cluster)) {
+    return `The drill would have the members' ServiceAccount ${account}, and with it their permissions. Set another one in ${field}.serviceAccount.name.`;
+  }
   return undefined;
 }

@@ -63,8 +63,9 @@ describe("the settings", () => {
   };
 
   test("may not name a prefix that overlaps with the log's, unless in another store", () => {
-    for (const url of ["s3://bucket", "s3://bucket/meta/", "s3://bucket/meta/backups"])
+    for (const url of ["s3://bucket", "s3://bucket/meta/", "s3://bucket/meta/backups"]) {
       expect(errorOf("backup", { bucket: { url } })).toContain("overlap");
+    }
     const other = { url: "s3://bucket/meta", endpoint: "https://other" };
     expect(errorOf("backup", { bucket: other })).toBeUndefined();
   });

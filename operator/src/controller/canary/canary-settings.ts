@@ -13,8 +13,8 @@ const STARTUP_TIMEOUT = "2m";
 
 /**
  * Computes what the canary must achieve as primary, and which member takes over if it fails.
- * `proven`: the revision of the good members. `lastSeconds`: how long the last start took.
- * Undefined: there is no member to go back to.
+ * `proven` is the revision of the last good template, and `lastSeconds` is how long the master's
+ * last start took. Returns undefined if there is no member to fall back to.
  */
 export function canarySettings(
   spec: Spec,
@@ -24,45 +24,75 @@ export function canarySettings(
 ): CanarySettings | undefined {
   const present = canarySettingsIn(canary.pod.metadata?.annotations);
   const good = members.filter(({ revision }) => revision === proven);
-  // The container of the old primary must first restart, so a standby takes over sooner.
-  const ready = good.filter((each) => canTakeOver(each) && isOnGoodNode(each) && !each.hasError);
   const primary = good.find((each) => each === primaryOf(members));
-  const best = ready.find(({ name }) => name === present?.fallback) ?? ready[0] ?? primary;
-  const fallback = best?.name ?? present?.fallback ?? good[0]?.name;
+  const fallback = chooseFallback(good, primary, present?.fallback);
   if (fallback === undefined) return undefined;
-  const ports =
-    (primary === undefined ? present?.ports : undefined) ?? requiredPorts(spec, canary, primary);
-  const { databases: open, startMs: servedMs } = primary?.report?.serving ?? {};
-  // A master that starts or stops has only some of them open.
-  const isComplete = servedMs !== undefined && open?.length !== 0;
-  const databases = (isComplete ? open : undefined) ?? present?.databases;
+
+  // Once the old primary has stepped down, the canary keeps what was learned from it.
+  const keptPorts = primary === undefined ? present?.ports : undefined;
+  const ports = keptPorts ?? requiredPorts(spec, canary, primary);
+  const databases = servedDatabases(primary) ?? present?.databases;
+
   const { startTimeout } = spec.update;
-  if (startTimeout !== undefined)
+  if (startTimeout !== undefined) {
     return { fallback, timeoutSeconds: secondsOf(startTimeout), isFixed: true, ports, databases };
+  }
   // The last start shows how long a master may be idle, for example until its first probe.
   const timeoutSeconds = secondsOf(spec.health?.startupTimeout ?? STARTUP_TIMEOUT) + lastSeconds;
   return { fallback, timeoutSeconds, ports, databases };
 }
 
-function listedBy({ pod }: Member): number[] {
+/**
+ * Returns the name of the member that takes over if the canary fails, or undefined if there is
+ * none. `good` are the members with the last good template. It prefers a healthy standby among
+ * them, if possible the `current` choice, and then `primary`. Without either, it returns `current`
+ * or else the first of `good`, even if that member can't take over now.
+ */
+function chooseFallback(
+  good: readonly Member[],
+  primary: Member | undefined,
+  current: string | undefined,
+): string | undefined {
+  // The container of the old primary must first restart, so a standby takes over sooner.
+  const ready = good.filter((each) => canTakeOver(each) && isOnGoodNode(each) && !each.hasError);
+  const best = ready.find(({ name }) => name === current) ?? ready[0] ?? primary;
+  return best?.name ?? current ?? good[0]?.name;
+}
+
+/**
+ * Returns the databases that the primary's master has open. Returns undefined if the list may be
+ * incomplete, because a master that starts or stops has only some of them open.
+ */
+function servedDatabases(primary: Member | undefined): CanarySettings["databases"] {
+  const { databases, startMs } = primary?.report?.serving ?? {};
+  const isComplete = startMs !== undefined && databases?.length !== 0;
+  return isComplete ? databases : undefined;
+}
+
+/** Returns the TCP ports that the master's container declares in the member's pod. */
+function declaredTcpPorts({ pod }: Member): number[] {
   return (servedPorts(pod).master ?? []).filter(isTcp).map(({ containerPort }) => containerPort);
 }
 
-/** The ports of the Service, except those that the old master doesn't open either. */
+/**
+ * Lists the ports on which the canary must listen: the Service's target ports that the current
+ * primary has open, or that only the new template declares. The list is empty if the primary's open
+ * ports are unknown.
+ */
 function requiredPorts(spec: Spec, canary: Member, primary: Member | undefined): number[] {
   const { ports }: V1ServiceSpec = spec.primaryService.spec;
-  const wanted = ports === undefined ? listedBy(canary) : targetPorts(ports, canary.pod);
+  const wanted = ports === undefined ? declaredTcpPorts(canary) : targetPorts(ports, canary.pod);
   const open = primary?.report?.serving?.ports;
   if (primary === undefined || open === undefined) return [];
   const isNew = (port: number): boolean =>
-    listedBy(canary).includes(port) && !listedBy(primary).includes(port);
+    declaredTcpPorts(canary).includes(port) && !declaredTcpPorts(primary).includes(port);
   return wanted.filter((port) => open.includes(port) || isNew(port));
 }
 
 /**
- * How long the canary must serve as primary before its template counts as proven. The sidecar runs
- * the probes that it can. For the others, the proof lasts until the kubelet would have acted on
- * their failure.
+ * Returns how long the canary must serve as primary before its template counts as proven. That is
+ * at least `update.minReady`. If the master has probes that the sidecar can't run itself, it is
+ * long enough for the kubelet to act on their failure.
  */
 export function proofSeconds(spec: Spec): number {
   const { startupProbe, livenessProbe, readinessProbe } = masterContainerOf(spec) ?? {};
@@ -78,6 +108,7 @@ export function proofSeconds(spec: Spec): number {
   return Math.max(secondsOf(spec.update.minReady), unseen(readinessProbe), liveness);
 }
 
+/** Returns how long the kubelet may need to act on a probe that always fails, or 0 without one. */
 function secondsToFail(probe: V1Probe | undefined): number {
   if (!probe) return 0;
   const { initialDelaySeconds, failureThreshold, periodSeconds, timeoutSeconds: timeout } = probe;

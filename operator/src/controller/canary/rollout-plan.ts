@@ -1,21 +1,23 @@
 import type { MetaMasterCluster, RolloutStatus } from "../../../../crds/src/index.ts";
-import { digestOf } from "../../base/digest.ts";
 import { awaitsFounding, hasJoined } from "../../members/empty-prefix.ts";
 import { primaryOf, type Member } from "../../members/member.ts";
-import type { Rendering } from "../../objects/rendering.ts";
+import { changeDigest, type Rendering } from "../../objects/rendering.ts";
 import { hasHadPrimary } from "../failover.ts";
 import type { CanaryGoal } from "./canary-step.ts";
 import { canarySettings, proofSeconds } from "./canary-settings.ts";
-import { isCollectingLines, judge } from "./verdict.ts";
+import { isCollectingLines, judgeCanary } from "./verdict.ts";
 
-// A change is proven by serving, and the last good pod goes last (docs/decisions/0035).
+// A new pod template is "proven" once a canary has served with it as primary for long enough. Until
+// then, the StatefulSet records the last good template in an annotation, and at least one pod keeps
+// that template, so that a rollback is possible (docs/decisions/0035). A "rendering" is a pod
+// template together with the part of the spec that it was built from.
 
 export interface RolloutFacts {
   readonly cluster: MetaMasterCluster;
   readonly members: readonly Member[];
   /** The rendering that the StatefulSet has recorded as the last good one. */
   readonly stored: Rendering | undefined;
-  /** What this operator makes of the spec. */
+  /** The rendering that this version of the operator builds from the current spec. */
   readonly candidate: Rendering;
   /** What the StatefulSet is set to now. */
   readonly currentReplicas: number;
@@ -27,7 +29,7 @@ export interface RolloutPlan {
   readonly proven: Rendering;
   /** Set while a change is unproven and has not failed. */
   readonly canary: CanaryGoal | undefined;
-  /** A canary has just failed. Its pod stays until the kubelet has reported its last lines. */
+  /** True if a canary has just failed. Its pod stays until the kubelet has reported its output. */
   readonly keepsPods: boolean;
   /** The number of members, which a rollout may keep above that of the spec. */
   readonly replicas: number;
@@ -35,43 +37,50 @@ export interface RolloutPlan {
 }
 
 /**
- * Decides which pod template is the good one, and whether a canary must try a new one. All that it
- * remembers is in the API.
+ * Decides which pod template is the good one, and whether a canary must try a new one. It accepts
+ * the new template once the canary has served for long enough, and keeps the old one if the canary
+ * has failed. It accepts a change without a canary if the template stays the same, the cluster is
+ * not initialized yet, or no member can serve with the old template. With the policy `OnDelete`, it
+ * accepts the template once a pod serves with it. The plan also has the rollout's new status and
+ * the number of members to run. The function keeps no state, because all that it needs is in the
+ * Kubernetes objects.
  */
 export function planRollout(facts: RolloutFacts): RolloutPlan {
   const { cluster, members, stored, candidate, nowMs } = facts;
-  if (stored === undefined) return settled(facts, candidate);
+  if (stored === undefined) return planWithoutCanary(facts, candidate);
   // An upgraded operator renders the same spec differently, which must restart no member.
-  if (stored.inputs === candidate.inputs)
-    return settled(facts, members.length > 0 ? stored : { ...stored, ...candidate });
+  if (stored.inputs === candidate.inputs) {
+    return planWithoutCanary(facts, members.length > 0 ? stored : { ...stored, ...candidate });
+  }
+
   const accepted = { ...stored, ...candidate, previous: stored.source };
-  const change = changeOf(cluster, candidate);
+  const change = changeDigest(cluster, candidate);
   const before = cluster.status?.rollout?.change === change ? cluster.status.rollout : undefined;
   const { revision } = candidate;
-  // No canary could serve, and none has anything to lose.
-  const isUnfounded =
-    members.some(awaitsFounding) &&
-    members.every(
-      (each) => awaitsFounding(each) || (each.podFailure !== undefined && !hasJoined(each)),
-    );
-  const skipsCanary = isUnfounded || (before === undefined && isBeyondProtection(facts, stored));
-  if (revision === stored.revision || skipsCanary) return settled(facts, accepted);
-  // The user replaces the pods. The template is still no good one before it has served.
+  const skipsCanary =
+    isUninitialized(members) || (before === undefined && isOldTemplateUnusable(facts, stored));
+  if (revision === stored.revision || skipsCanary) return planWithoutCanary(facts, accepted);
+  // The user replaces the pods. Even so, the template counts as good only after it has served.
   if (cluster.spec.update.policy === "OnDelete") {
     const hasServed = members.some((each) => each.revision === revision && each.serving);
-    return settled(facts, hasServed ? accepted : stored);
+    return planWithoutCanary(facts, hasServed ? accepted : stored);
   }
-  const status = judge({ cluster, members, revision, change, before, nowMs });
+
+  const status = judgeCanary({ cluster, members, revision, change, before, nowMs });
   if (status.state === "Failed") {
     const keepsPods = isCollectingLines(status, nowMs);
-    return { ...settled(facts, stored), keepsPods, status };
+    return { ...planWithoutCanary(facts, stored), keepsPods, status };
   }
+
   const { paused, policy } = cluster.spec.update;
   const seconds = proofSeconds(cluster.spec);
   const servedMs = status.servingSince === undefined ? -1 : nowMs - Date.parse(status.servingSince);
   // Until its first barrier, nothing shows that the canary's writes become durable.
   const mayGoBack = primaryOf(members)?.report?.isCompletingSwitchover === true;
-  if (servedMs >= seconds * 1000 && !paused && !mayGoBack) return settled(facts, accepted);
+  if (servedMs >= seconds * 1000 && !paused && !mayGoBack) {
+    return planWithoutCanary(facts, accepted);
+  }
+
   const canary: CanaryGoal = {
     revision,
     settings: (member) =>
@@ -87,7 +96,25 @@ export function planRollout(facts: RolloutFacts): RolloutPlan {
   return { proven: stored, canary, keepsPods: false, replicas, status };
 }
 
-function settled(
+/**
+ * Returns whether the members still wait for the cluster to be initialized. A canary could not
+ * serve then, and no member has anything to lose.
+ */
+function isUninitialized(members: readonly Member[]): boolean {
+  return (
+    members.some(awaitsFounding) &&
+    members.every(
+      (each) => awaitsFounding(each) || (each.podFailure !== undefined && !hasJoined(each)),
+    )
+  );
+}
+
+/**
+ * Builds a plan without a canary, in which all pods get the template `proven`. A cluster of one
+ * keeps its temporary second member until the first has that template, unless the policy is
+ * `OnDelete`.
+ */
+function planWithoutCanary(
   { cluster, members, currentReplicas }: RolloutFacts,
   proven: Rendering,
 ): RolloutPlan {
@@ -107,27 +134,26 @@ function settled(
 }
 
 /**
- * Computes the digest that identifies a change of the spec, so that a failed rollout is only tried
- * again after a correction. More time for the master's start is a correction too, and so are other
- * ports of the Service.
+ * Returns whether no member could serve with the old template: the cluster has never had a primary,
+ * or has none now and all members with that template are broken. A change then needs no canary.
  */
-export function changeOf({ spec }: MetaMasterCluster, { inputs }: Rendering): string {
-  return digestOf([inputs, spec.update.startTimeout, spec.primaryService.spec["ports"]]);
-}
-
-/** A change arrives while no member could serve with the old template, so it reaches all at once. */
-function isBeyondProtection({ cluster, members }: RolloutFacts, stored: Rendering): boolean {
+function isOldTemplateUnusable({ cluster, members }: RolloutFacts, stored: Rendering): boolean {
   const primary = primaryOf(members);
   if (primary === undefined && !hasHadPrimary(cluster.status)) return true;
   if (primary !== undefined || members.some(({ maybePrimary }) => maybePrimary)) return false;
   return members.filter(({ revision }) => revision === stored.revision).every(isBroken);
 }
 
+/** Returns whether a member has halted, reports an error, or has a failing pod. */
 function isBroken({ role, hasError, podFailure }: Member): boolean {
   return role === "Halted" || hasError || podFailure !== undefined;
 }
 
-/** A canary needs a good member next to it, also in a cluster of one and after a scale-in. */
+/**
+ * Returns how many members must run while a canary is tried. That can be more than `spec.replicas`,
+ * because a member with the good template must remain, even in a cluster of one or after a
+ * scale-in.
+ */
 function replicasWithCanary(
   { cluster, members, currentReplicas }: RolloutFacts,
   stored: Rendering,

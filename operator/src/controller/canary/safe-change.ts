@@ -2,10 +2,15 @@ import type { V1ServiceSpec, V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { withLiveMetadata } from "../../objects/live-metadata.ts";
-import { offeredRevision, storedRendering, type Rendering } from "../../objects/rendering.ts";
+import {
+  changeDigest,
+  offeredRevision,
+  storedRendering,
+  type Rendering,
+} from "../../objects/rendering.ts";
 import type { Action } from "../action.ts";
 import { offersCanary, type CanaryStepGoal } from "./canary-step.ts";
-import { changeOf, planRollout, type RolloutPlan } from "./rollout-plan.ts";
+import { planRollout, type RolloutPlan } from "./rollout-plan.ts";
 import { safePorts, type SafePorts } from "./service-ports.ts";
 
 export interface Observed {
@@ -16,7 +21,7 @@ export interface Observed {
 
 /** Which parts of the spec may reach the objects now. */
 export interface SafeChange extends RolloutPlan {
-  /** What a canary gets. */
+  /** The rendering of the current spec, which a canary gets. */
   readonly candidate: Rendering;
   readonly ports: SafePorts;
 }
@@ -31,15 +36,17 @@ export function safeChange(observed: Observed, candidate: Rendering, nowMs: numb
   const currentReplicas = set?.spec?.replicas ?? 0;
   const plan = planRollout({ cluster, members, stored, candidate, currentReplicas, nowMs });
   const ports = currentSafePorts(observed);
-  // Ports that work with a canary may not work after going back.
+  // During a rollout no new ports are recorded as good, because ports that work with a canary may
+  // not work after a rollback.
   const { ports: applied }: V1ServiceSpec = ports.cluster.spec.primaryService.spec;
   const servicePorts = plan.status === undefined ? applied : stored?.servicePorts;
   return { ...plan, proven: { ...plan.proven, servicePorts }, candidate, ports };
 }
 
 /**
- * Holds back new ports of the Service until the primary listens on them. The last good ports come
- * from the StatefulSet. Without its record, or without members, the spec applies as it is.
+ * Returns the cluster with the ports that its Service may get now. New ports are held back until
+ * the primary listens on them, in favor of the last good ones that the StatefulSet records. Without
+ * that record, or without members, the spec applies as it is.
  */
 export function currentSafePorts({ cluster, members, set }: Observed): SafePorts {
   const stored = storedRendering(set);
@@ -48,8 +55,8 @@ export function currentSafePorts({ cluster, members, set }: Observed): SafePorts
 }
 
 /**
- * Chooses the unproven pod template that new pods get instead of the proven one while `action` is
- * carried out.
+ * Returns the unproven pod template if new pods should get it while `action` is carried out, or
+ * undefined if they should get the proven one.
  */
 export function offeredCanary(
   { cluster, members, set }: Observed,
@@ -57,8 +64,9 @@ export function offeredCanary(
   goal: CanaryStepGoal,
   action: Action,
 ): Rendering | undefined {
-  if (goal.updatePolicy === "OnDelete")
+  if (goal.updatePolicy === "OnDelete") {
     return change.candidate.inputs === change.proven.inputs ? undefined : change.candidate;
+  }
   // A pod that is missing when a change arrives may be what the change corrects.
   const isOffered =
     isNewChange(cluster, change) ||
@@ -71,7 +79,7 @@ export function isNewChange({ status }: MetaMasterCluster, change: SafeChange): 
   return change.status !== undefined && status?.rollout?.change !== change.status.change;
 }
 
-/** The StatefulSet as it will be while it creates the canary. */
+/** Returns the StatefulSet with the canary's pod template, or as it is if no canary is planned. */
 export function withCandidate({ cluster, set }: Observed, change: SafeChange): Observed["set"] {
   if (set?.spec === undefined || change.canary === undefined) return set;
   const template = withLiveMetadata(cluster, change.candidate.template, set.spec.serviceName);
@@ -79,8 +87,9 @@ export function withCandidate({ cluster, set }: Observed, change: SafeChange): O
 }
 
 /**
- * Explains why no pod can be created if the StatefulSet was deleted after a failed rollout. Without
- * its StatefulSet, the operator knows no template but that of the spec.
+ * Returns an error if the StatefulSet was deleted after a failed rollout, pods still exist, and the
+ * spec still has the failed template. No pod can be created then, because only the StatefulSet
+ * recorded the last good template.
  */
 export function lostTemplateError(
   { cluster, members, set }: Observed,
@@ -88,6 +97,6 @@ export function lostTemplateError(
 ): string | undefined {
   const { state, change } = cluster.status?.rollout ?? {};
   if (set !== undefined || members.length === 0 || state !== "Failed") return undefined;
-  if (change !== changeOf(cluster, candidate())) return undefined;
-  return "The StatefulSet was deleted with the last good pod template, and the template of the spec has failed. The pods continue to run, but none is created. Correct spec.template.";
+  if (change !== changeDigest(cluster, candidate())) return undefined;
+  return "The StatefulSet was deleted with the last good pod template, and the template of the spec has failed. The pods continue to run, but no new pod is created. Correct spec.template.";
 }

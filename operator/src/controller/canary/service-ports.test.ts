@@ -1,5 +1,6 @@
 import type { V1ServicePort } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
+import { kinds } from "../../kube/kinds.ts";
 import type { Member } from "../../members/member.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
@@ -48,3 +49,25 @@ test.each([
     ports,
   });
 });
+
+test.each([
+  ["p8080", true],
+  ["open", true],
+  [9090, true],
+  ["closed", false],
+  ["typo", false],
+])(
+  "with a cached pod that has a native sidecar, the Service gets the target port %j: %s",
+  (targetPort, isApplied) => {
+    const primary = member(0, [8080], [8080, 9090]);
+    const ports = [
+      { name: "open", containerPort: 9090 },
+      { name: "closed", containerPort: 9091 },
+    ];
+    primary.pod.spec!.initContainers = [{ name: "proxy", restartPolicy: "Always", ports }];
+    kinds.Pod.trim?.(primary.pod);
+
+    const wanted = testCluster({ primaryService: { spec: { ports: [{ port: 80, targetPort }] } } });
+    expect(safePorts(wanted, [primary], []).problem === undefined).toBe(isApplied);
+  },
+);

@@ -15,8 +15,9 @@ export interface SafePorts {
 }
 
 /**
- * Protects the Service from a spec whose ports would lead nowhere. It keeps `good`, the last ports
- * that worked, until the primary listens on each new target.
+ * Returns the cluster with ports that are safe for its Service. Until the primary listens on each
+ * new TCP target port of the spec, the result has `good`, the last ports that worked. If the
+ * primary doesn't report its open ports, the spec's ports are accepted unchecked.
  */
 export function safePorts(
   cluster: MetaMasterCluster,
@@ -34,6 +35,7 @@ export function safePorts(
     return open !== undefined && (number === undefined || !open.includes(number));
   });
   if (closed === undefined) return { cluster, problem: undefined };
+
   const spec = { ...rest, ...(good === undefined ? {} : { ports: good }) };
   const primaryService = { ...cluster.spec.primaryService, spec };
   return {
@@ -44,7 +46,7 @@ export function safePorts(
   };
 }
 
-/** The TCP ports of the pod to which these ports of a Service lead. Unknown names lead nowhere. */
+/** Resolves a Service's TCP ports to port numbers of the pod. Unknown port names are left out. */
 export function targetPorts(ports: readonly V1ServicePort[], { spec }: V1Pod): number[] {
   const listed = [...(spec?.containers ?? []), ...(spec?.initContainers ?? [])].flatMap(
     (container) => container.ports ?? [],
@@ -59,8 +61,11 @@ export function targetPorts(ports: readonly V1ServicePort[], { spec }: V1Pod): n
     );
 }
 
-/** Why the Service would lead nowhere in the canary's pod, although it does in a good one. */
-export function lostPorts(spec: Spec, canary: V1Pod, good: V1Pod): string | undefined {
+/**
+ * Returns a message if the canary's pod lacks a port that the Service needs and that the pod `good`
+ * declares. Otherwise it returns undefined.
+ */
+export function missingPortError(spec: Spec, canary: V1Pod, good: V1Pod): string | undefined {
   const { ports }: V1ServiceSpec = spec.primaryService.spec;
   if (ports === undefined) {
     const [has, had] = [canary, good].map((pod) => (servedPorts(pod).master ?? []).length > 0);

@@ -1,13 +1,14 @@
 import { expect, test } from "@jest/globals";
-import { withLines } from "../../../../api/src/failure-causes.ts";
+import { withLastLogLines } from "../../../../api/src/failure-causes.ts";
 import type { RolloutStatus } from "../../../../crds/src/index.ts";
 import type { Member } from "../../members/member.ts";
 import { render } from "../../objects/cluster-objects.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { message } from "../../testing/test-status.ts";
-import { changeOf, planRollout } from "./rollout-plan.ts";
-import { judge } from "./verdict.ts";
+import { changeDigest } from "../../objects/rendering.ts";
+import { planRollout } from "./rollout-plan.ts";
+import { judgeCanary } from "./verdict.ts";
 
 const settings = JSON.stringify({ fallback: "m-0", timeoutSeconds: 5, ports: [] });
 const metadata = { annotations: { "metamaster.io/canary": settings } };
@@ -34,8 +35,9 @@ const leading = (epoch: number, more: Partial<Member> = {}): Member[] => [
 function statusAfter(...observations: readonly Member[][]): RolloutStatus | undefined {
   const facts = { cluster: testCluster(), revision: "next", change: "c" };
   let before: RolloutStatus | undefined;
-  for (const [index, members] of observations.entries())
-    before = judge({ ...facts, members, before, nowMs: index * 15_000 });
+  for (const [index, members] of observations.entries()) {
+    before = judgeCanary({ ...facts, members, before, nowMs: index * 15_000 });
+  }
   return before;
 }
 
@@ -119,13 +121,13 @@ test.each<[string, object]>([
   const name = cluster.spec.masterContainer;
   const container = { name, image: "", imageID: "", ready: false, restartCount: 1, ...state };
   const pod = { metadata, status: { containerStatuses: [container] } };
-  const reason = withLines("it exited with code 7", `${"a line\n".repeat(100)}a mistake`);
+  const reason = withLastLogLines("it exited with code 7", `${"a line\n".repeat(100)}a mistake`);
   const failedCanary = { member: "m-1", epoch: 2, cause: "Exited", reason };
   const report = { role: "Primary", reason: "", epoch: 3, since: "", failedCanary } as const;
   const members = [member(0, 3, true, { report }), member(1, 3, false, { pod })];
   const rollout = statusAfter(old(1), leading(2), members);
   const text = message("Degraded", members, { cluster: { ...cluster, status: { rollout } } });
-  expect(text).toContain('a line | a mistake". The operator went back');
+  expect(text).toContain('a line | a mistake". The operator rolled back');
   expect(text).toContain("rollout undo");
 });
 
@@ -133,7 +135,7 @@ test.each([true, false])("a canary whose switchover may go back is unproven: %s"
   const base = testCluster();
   const stored = { ...render(base, "image"), revision: "new" };
   const candidate = { ...stored, inputs: "next", revision: "next" };
-  const rollout = { ...statusAfter(old(1), leading(2))!, change: changeOf(base, candidate) };
+  const rollout = { ...statusAfter(old(1), leading(2))!, change: changeDigest(base, candidate) };
   const report = { ...member(1, 2, true).report!, isCompletingSwitchover: mayGoBack };
   const facts = { cluster: { ...base, status: { rollout } }, members: leading(2, { report }) };
   const plan = planRollout({ ...facts, stored, candidate, currentReplicas: 2, nowMs: 600_000 });

@@ -79,8 +79,9 @@ test("a patch that is refused is reported, and not sent again at once", async ()
     throw Object.assign(new Error("refused"), { code: 500, body: "the webhook is down" });
   };
   const updater = new PodUpdater({ writer: { patch }, clock: new ManualClock() });
-  for (let round = 0; round < 2; round++)
+  for (let round = 0; round < 2; round++) {
     expect(await updater.update([memberOf({})], setOf(team("a")))).toMatch(/m-0 .*webhook is down/);
+  }
   expect(patches).toBe(1);
 });
 

@@ -15,7 +15,10 @@ export interface PodUpdaterDeps {
   readonly clock: Pick<Clock, "monotonicMs">;
 }
 
-/** A pod that differs from the template only in what can be patched has Kubernetes' new revision. */
+/**
+ * Returns the StatefulSet's `updateRevision` if the pod differs from the template only in what can
+ * be patched, and otherwise undefined.
+ */
 function revisionOf({ metadata }: V1Pod, set: V1StatefulSet): string | undefined {
   const own = metadata?.annotations?.[TEMPLATE_ANNOTATION];
   const isSame = own === set.spec?.template.metadata?.annotations?.[TEMPLATE_ANNOTATION];
@@ -34,7 +37,11 @@ export class PodUpdater {
     this.#deps = deps;
   }
 
-  /** Returns why a pod can't be updated. That must not hold up a switchover or the status. */
+  /**
+   * Patches the pods whose labels or annotations are out of date. If the API server rejects a
+   * patch, it pauses for 15 s and returns the message. It doesn't throw then, because that would
+   * hold up a switchover or the status.
+   */
   async update(
     members: readonly Member[],
     set: V1StatefulSet | undefined,
@@ -45,9 +52,12 @@ export class PodUpdater {
       const patch = set && !deleting ? patchOf(member, set) : undefined;
       return patch === undefined ? [] : [{ pod, patch }];
     });
+
     const atMs = clock.monotonicMs();
-    if (patches.length === 0 || atMs - (this.#failure?.atMs ?? atMs) >= RETRY_MS)
+    if (patches.length === 0 || atMs - (this.#failure?.atMs ?? atMs) >= RETRY_MS) {
       this.#failure = undefined;
+    }
+
     for (const { pod, patch } of patches) {
       if (this.#failure !== undefined) break;
       try {
@@ -65,17 +75,24 @@ export class PodUpdater {
   }
 }
 
+/**
+ * Builds the patch that gives a running pod the template's labels and annotations, its zone and its
+ * revision label. Returns undefined if nothing differs, or the pod is not from our template.
+ */
 function patchOf(
   { pod, zone }: Member,
   set: V1StatefulSet,
 ): { readonly metadata: object } | undefined {
   const { metadata = {} } = pod;
   if (metadata.annotations?.[TEMPLATE_ANNOTATION] === undefined) return undefined;
+
   const template = set.spec?.template.metadata ?? {};
-  // Otherwise Kubernetes would count the pod as not updated, which has an alert in kube-prometheus.
+  // Without the new revision label, Kubernetes would count the pod as not updated, which raises an
+  // alert in kube-prometheus.
   const isObserved = set.status?.observedGeneration === set.metadata?.generation;
   const revision = isObserved ? revisionOf(pod, set) : undefined;
   const isBehind = revision !== undefined && revision !== metadata.labels?.[REVISION_LABEL];
+
   const labels = {
     ...liveChanges("labels", metadata, template),
     // The sidecar reads its zone here. A label of the user stays, or two patches would alternate.
@@ -84,6 +101,6 @@ function patchOf(
   };
   const annotations = liveChanges("annotations", metadata, template);
   if (Object.keys({ ...labels, ...annotations }).length === 0) return undefined;
-  // A successor with the same name may have another template.
+  // `resourceVersion` protects a newer pod with the same name, which may have another template.
   return { metadata: { labels, annotations, resourceVersion: metadata.resourceVersion } };
 }

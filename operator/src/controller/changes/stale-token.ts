@@ -3,9 +3,11 @@ import type { Member } from "../../members/member.ts";
 import { nothing, type Action } from "../action.ts";
 
 /**
- * Replaces standbys that are older than their ServiceAccount, which was deleted and created again.
- * The API server rejects their tokens for up to an hour, so none could take over. The primary has
- * lost its Lease too, and hands over to the first new pod (docs/decisions/0036).
+ * Returns the action that deletes the pod of a standby whose token is rejected because its
+ * ServiceAccount was deleted and created again. Returns `nothing` if there is no such standby, or
+ * while any member's pod is being deleted. The API server rejects such tokens for up to an hour, so
+ * no standby could take over. The primary has lost its Lease too, and hands over to the first new
+ * pod (docs/decisions/0036).
  */
 export function replaceStaleToken(
   members: readonly Member[],
@@ -25,6 +27,7 @@ export function replaceStaleToken(
   return { type: "DeletePod", pod: stale.name, message };
 }
 
+/** Returns when an object was created, in Unix milliseconds, or NaN if that is unknown. */
 function createdMs(metadata: V1ObjectMeta | undefined): number {
   return new Date(metadata?.creationTimestamp ?? NaN).getTime();
 }

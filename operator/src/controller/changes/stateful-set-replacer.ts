@@ -4,7 +4,7 @@ import type { Manifest } from "../../base/object.ts";
 import { apiMessage, RejectedError, statusCodeOf } from "../../kube/api-errors.ts";
 import type { ApiLookup } from "../../kube/api-lookup.ts";
 import type { Writer } from "../../kube/writer.ts";
-import { claimTemplate, recordOf } from "../../objects/claim-template.ts";
+import { claimTemplate, recordedVolumeSpec } from "../../objects/claim-template.ts";
 import { ownedMetadata } from "../../objects/metadata.ts";
 
 export interface StatefulSetReplacerDeps {
@@ -12,9 +12,15 @@ export interface StatefulSetReplacerDeps {
   readonly lookup: Pick<ApiLookup, "dryRunCreate">;
 }
 
-/** Whether the StatefulSet's new volume claims get the size and class of the spec. */
+/**
+ * Whether the StatefulSet's new volume claims get the size, access mode and storage class of the
+ * spec.
+ */
 export function offersVolumes(cluster: MetaMasterCluster, set: V1StatefulSet): boolean {
-  return recordOf(set.spec?.volumeClaimTemplates?.[0]) === recordOf(claimTemplate(cluster));
+  return (
+    recordedVolumeSpec(set.spec?.volumeClaimTemplates?.[0]) ===
+    recordedVolumeSpec(claimTemplate(cluster))
+  );
 }
 
 /**
@@ -30,10 +36,15 @@ export class StatefulSetReplacer {
     this.#deps = deps;
   }
 
-  /** Deletes the StatefulSet if its claim template is outdated. Returns why it can't. */
+  /**
+   * Deletes the StatefulSet, without its pods, if its claim template is outdated, and keeps an
+   * updated copy for `finish`. Returns a message if the API server refuses the copy in a dry run,
+   * or refuses the deletion.
+   */
   async begin(cluster: MetaMasterCluster, set: V1StatefulSet): Promise<string | undefined> {
     const { metadata = {}, spec } = set;
     if (offersVolumes(cluster, set) || metadata.deletionTimestamp !== undefined) return undefined;
+
     const { labels = {}, annotations = {} } = metadata;
     const copy = {
       apiVersion: "apps/v1",
@@ -41,10 +52,12 @@ export class StatefulSetReplacer {
       metadata: { ...ownedMetadata(cluster), labels, annotations },
       spec: { ...spec, volumeClaimTemplates: [claimTemplate(cluster)] },
     };
-    // The API server checks the name last.
+    // The API server checks the name last, so "already exists" means that all else is accepted.
     const { refusal } = await this.#deps.lookup.dryRunCreate(copy);
-    if (refusal !== undefined && !refusal.endsWith("already exists"))
+    if (refusal !== undefined && !refusal.endsWith("already exists")) {
       return `New volumes need a new StatefulSet, which the API server refuses: ${refusal}`;
+    }
+
     this.#pending = { oldUid: metadata.uid, copy };
     try {
       await this.#deps.writer.delete(set, undefined, "Orphan");
@@ -56,16 +69,21 @@ export class StatefulSetReplacer {
     }
   }
 
-  /** Creates the copy once the old StatefulSet is gone. True: the store doesn't have it yet. */
+  /**
+   * Creates the copy that `begin` has prepared, once the old StatefulSet is gone. Returns true if
+   * it has just applied the copy, which the cache doesn't have yet. It discards the copy if the API
+   * server rejects it, or if a new StatefulSet already exists.
+   */
   async finish(set: V1StatefulSet | undefined): Promise<boolean> {
     if (set !== undefined && set.metadata?.uid !== this.#pending?.oldUid) this.#pending = undefined;
     if (set !== undefined || this.#pending === undefined) return false;
+
     try {
       await this.#deps.writer.apply(this.#pending.copy, undefined);
       return true;
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
-      // The attempt with the spec reports it.
+      // The reconciler now creates the StatefulSet from the spec, and reports a rejection of that.
       this.#pending = undefined;
       return false;
     }

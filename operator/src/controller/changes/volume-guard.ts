@@ -12,13 +12,16 @@ import { primaryOf, type Member } from "../../members/member.ts";
 import { mayHaveTail } from "../../members/tails.ts";
 import { isBound } from "../../objects/claim-template.ts";
 import { wait, type Action } from "../action.ts";
-import { isRequested } from "../new-volume.ts";
+import { isNewVolumeRequested } from "../new-volume.ts";
 import { podNameOf } from "../volumes.ts";
 
 /**
- * Holds back the deletion of a volume that may have the only copy of any data. Every step passes
- * this check. The deletion of a claim can't be taken back if the primary is lost before it has
- * dropped that successor. Without a primary, no step deletes a volume that has data.
+ * Returns `action`, unless it would delete a volume that may have the only copy of some data, in
+ * its quarantine or in its tail. It then returns a `Wait`, or a `MarkVolume` that makes the primary
+ * drop the member as its successor. The drop must come first, because the deletion of a claim can't
+ * be undone if the primary is then lost.
+ *
+ * Every step passes this check. Without a primary, no step deletes a volume that has data.
  */
 export function guardVolume(
   members: readonly Member[],
@@ -29,17 +32,26 @@ export function guardVolume(
   const { pod } = action;
   const member = members.find(({ name }) => name === pod);
   if (member === undefined) return action;
+
   const claim = claims.find((each) => podNameOf(each) === pod);
   // Once its claim is being deleted, a pod that stays saves nothing.
   const isDecided = claim?.metadata?.deletionTimestamp !== undefined;
-  const held = isDecided ? undefined : keepQuarantine(member, claim, primaryOf(members));
+  const held = isDecided ? undefined : waitForQuarantine(member, claim, primaryOf(members));
   if (held !== undefined) return held;
+
   if (!mayHaveTail(members, pod)) return action;
   const message = `The volume of ${pod} stays until the primary has dropped it as its successor.`;
-  return isRequested(member) ? wait("Updating", message) : { type: "MarkVolume", pod, message };
+  return isNewVolumeRequested(member)
+    ? wait("Updating", message)
+    : { type: "MarkVolume", pod, message };
 }
 
-function keepQuarantine(
+/**
+ * Returns a `Wait` if the member's volume has quarantined data, or may have writes that the log
+ * lacks. Returns undefined if neither keeps the volume from being deleted. A user's request for a
+ * new volume overrides the doubt about such writes, but not a known quarantine.
+ */
+function waitForQuarantine(
   member: Member,
   claim: V1PersistentVolumeClaim | undefined,
   primary: Member | undefined,
@@ -50,13 +62,19 @@ function keepQuarantine(
   if (path !== undefined) {
     const remedy =
       reported === undefined
-        ? `To give it up, run: kubectl annotate pvc ${claim?.metadata?.name} ${QUARANTINE_ANNOTATION}-`
+        ? `To discard that data, run: kubectl annotate pvc ${claim?.metadata?.name} ${QUARANTINE_ANNOTATION}-`
         : "Copy what you need, and then empty the quarantine folder.";
     const state = `The volume of ${name} stays, because it has the only copy of ${path}.`;
     return wait("ChangeBlocked", `${state} ${remedy}`);
   }
-  if (reported?.isComplete === true || isRequested(member) || hasNeverServed(claim, primary))
+
+  if (
+    reported?.isComplete === true ||
+    isNewVolumeRequested(member) ||
+    hasNeverServed(claim, primary)
+  ) {
     return undefined;
+  }
   // A standby reports its quarantine a moment after its role.
   return wait(
     role === "Standby" ? "Updating" : "ChangeBlocked",
@@ -64,7 +82,10 @@ function keepQuarantine(
   );
 }
 
-/** Only a primary's volume gets writes, and this one is empty or newer than the current term. */
+/**
+ * Returns whether the volume can't have been a primary's, and so has no writes of its own. That is
+ * certain if it is unbound, or was created after the current primary took over.
+ */
 function hasNeverServed(
   claim: V1PersistentVolumeClaim | undefined,
   primary: Member | undefined,
@@ -77,8 +98,8 @@ function hasNeverServed(
 }
 
 /**
- * Names the newest quarantine on a member's volume. It uses the member's report, or else the last
- * report, which is noted on the claim. Undefined: none is known.
+ * Returns the path of the newest quarantine on a member's volume, or undefined if none is known.
+ * Without a report from the member, it uses the last reported path, which is noted on the claim.
  */
 export function quarantineOf(
   member: Member | undefined,
@@ -89,15 +110,16 @@ export function quarantineOf(
   return reported.count === 0 ? undefined : (reported.newest ?? "its quarantine");
 }
 
-/** Whether the claim's member has served alone since any other one last ran. */
+/** Returns whether the claim's member was last seen as the only one, so other volumes are older. */
 export function wasOnlyMember({ metadata }: V1PersistentVolumeClaim): boolean {
   return metadata?.annotations?.[ONLY_MEMBER_ANNOTATION] !== undefined;
 }
 
 /**
- * Notes each quarantine and an only member on the claim, which outlasts the pod and the resource.
- * Also takes back the mark of `MarkVolume` from the pods that are not in `outdated`. Returns why
- * the API server has rejected a change.
+ * Annotates each claim with its newest quarantine, and with whether its member runs alone, because
+ * a claim outlives the pod and the resource. It also removes the annotation of `MarkVolume` from
+ * pods that are not in `outdated` or have a quarantine. Returns a message if the API server rejects
+ * a patch.
  */
 export async function updateVolumeMarks(
   members: readonly Member[],
@@ -110,24 +132,36 @@ export async function updateVolumeMarks(
     const metadata = { uid: object.metadata?.uid, annotations: { [key]: value } };
     await writer.patch(object, { metadata }).catch((error: unknown) => {
       const code = statusCodeOf(error);
-      if (code === 403 || code === 422)
+      if (code === 403 || code === 422) {
         rejection = `${nameOf(object)} can't get the annotation ${key}: ${apiMessage(error) ?? ""}`;
-      // With these two, the object was replaced in the meantime.
-      else if (code !== 404 && code !== 409) throw error;
+      }
+      // 404 and 409 only mean that the object was replaced in the meantime.
+      else if (code !== 404 && code !== 409) {
+        throw error;
+      }
     });
   };
+
   for (const member of members) {
     const { name, pod } = member;
     const claim = claims.find((each) => podNameOf(each) === name);
     const path = quarantineOf(member, claim);
-    if (claim !== undefined && path !== claim.metadata?.annotations?.[QUARANTINE_ANNOTATION])
+    if (claim !== undefined && path !== claim.metadata?.annotations?.[QUARANTINE_ANNOTATION]) {
       await annotate(claim, QUARANTINE_ANNOTATION, path ?? null);
+    }
+
     const isOnly = members.length === 1 && member.ordinal === 0 && member.role === "Primary";
-    if (claim && (wasOnlyMember(claim) ? members.length > 1 : isOnly && claims.length > 1))
-      await annotate(claim, ONLY_MEMBER_ANNOTATION, isOnly ? "true" : null);
+    if (claim !== undefined) {
+      const isMarkOutdated = wasOnlyMember(claim)
+        ? members.length > 1
+        : isOnly && claims.length > 1;
+      if (isMarkOutdated) await annotate(claim, ONLY_MEMBER_ANNOTATION, isOnly ? "true" : null);
+    }
+
     const isMarked = pod.metadata?.annotations?.[VOLUME_OUTDATED_ANNOTATION] !== undefined;
-    if (isMarked && (!outdated.has(name) || path !== undefined))
+    if (isMarked && (!outdated.has(name) || path !== undefined)) {
       await annotate(pod, VOLUME_OUTDATED_ANNOTATION, null);
+    }
   }
   return rejection;
 }

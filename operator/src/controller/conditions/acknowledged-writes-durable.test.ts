@@ -46,7 +46,7 @@ test.each<[string, object, readonly Member[], string]>([
     "OnReply before the primary has the new template",
     { durability: "OnReply" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "Async" } })],
-    "False WritesUnprotected .* the pod is older",
+    "False WritesUnprotected .* the pod was created before",
   ],
   [
     "OnSync in force",
@@ -76,7 +76,7 @@ test.each<[string, object, readonly Member[], string]>([
     "OnSync before the primary has the new template",
     { durability: "OnSync" },
     [member(0, "Primary", { acknowledgedWrites: { durable: false, reason: "Async" } })],
-    "False WritesUnprotected .* the pod is older",
+    "False WritesUnprotected .* the pod was created before",
   ],
   [
     "OnSync before the first synced write",

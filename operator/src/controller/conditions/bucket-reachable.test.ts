@@ -75,7 +75,7 @@ test("if only the primary can't reach the bucket, the message names its node and
     failingFor(2),
   );
   expect(text).toContain(
-    `meta-0: ${notDurable.message} meta-1 can reach it, so check the network of node n-1.`,
+    `meta-0: ${notDurable.message} meta-1 can reach the bucket, so check the network of node n-1.`,
   );
   expect(text).toMatch(/kubectl delete pod meta-0 --grace-period=1$/);
 });

@@ -2,7 +2,7 @@ import {
   bucketFailure,
   errorApartFromBucket,
   firstError,
-  isOfBucket,
+  isCausedByBucket,
   type Problem,
 } from "../../../../api/src/problems.ts";
 import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
@@ -11,10 +11,10 @@ import { primaryOf, uploadProblem, type Member } from "../../members/member.ts";
 import { hasExitedForBucket } from "../../members/pod-failure.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
-import { explain, reportsError, sentences } from "./member-text.ts";
+import { explainMemberState, hasKnownFailure, sentences } from "./member-text.ts";
 
-/** An idle standby reads the log at least twice in this part of a lease. */
-const READ_OF_LEASE = 1 / 3;
+/** The fraction of the lease duration within which an idle standby reads the log at least twice. */
+const RECENT_READ_LEASE_SHARE = 1 / 3;
 
 type BucketError = Pick<Problem, "code" | "message"> & Partial<Pick<Problem, "since">>;
 
@@ -26,18 +26,22 @@ type Value = ConditionValue<"BucketReachable">;
  * Without a primary, any member's report counts.
  */
 export function bucketReachable(state: ClusterState): Value {
-  const value = reported(state);
+  const value = conditionFromReports(state);
   if (value.status !== "False") return value;
-  const affected = state.members.filter((member) => lacksOnlyBucket(member));
+  const affected = state.members.filter((member) => hasOnlyBucketError(member));
   return { ...value, explains: affected.map(({ ordinal }) => ordinal) };
 }
 
-function reported(state: ClusterState): Value {
+/** Derives the status, reason and message of `BucketReachable` from the members' reports. */
+function conditionFromReports(state: ClusterState): Value {
   const { members } = state;
   const primary = primaryOf(members);
   const reporter = primary ?? members.find((member) => bucketErrorOf(member) !== undefined);
   const error = reporter && bucketErrorOf(reporter);
-  if (reporter !== undefined && error !== undefined) return unreachable(state, reporter, error);
+  if (reporter !== undefined && error !== undefined) {
+    return bucketFailingCondition(state, reporter, error);
+  }
+
   if (primary !== undefined) {
     const outage = outageBeforeNextUpload(state, primary);
     if (outage !== undefined) return outage;
@@ -48,52 +52,65 @@ function reported(state: ClusterState): Value {
         : `${primary.name} can reach the bucket, but can't upload for another reason: ${otherError}`;
     return { status: "True", reason: "AsExpected", message };
   }
+
   const reader = members.find(canRead);
   if (reader !== undefined) {
     const message = `${reader.name} can read the bucket. There is no primary to write to it.`;
     return { status: "True", reason: "AsExpected", message };
   }
+
   const message = "No member reports whether it can reach the bucket.";
   return { status: "Unknown", reason: "NotObserved", message };
 }
 
 /**
- * An idle primary notices an outage late. If all standbys (at least two) report a bucket error, the
- * primary is probably affected, too. If it has uploaded entries that no standby has, it can still
- * reach the bucket.
+ * Detects a bucket outage that an idle primary has not noticed yet. Returns a False condition if
+ * all other members (at least two) report a bucket error, and otherwise undefined.
+ *
+ * It also returns undefined if the primary has uploaded entries that no standby has, because the
+ * primary can then still reach the bucket.
  */
 function outageBeforeNextUpload(state: ClusterState, primary: Member): Value | undefined {
   const others = state.members.filter((member) => member !== primary);
   const [reporter] = others;
-  const error = reporter && storeErrorOf(reporter);
+  const error = reporter && requestErrorOf(reporter);
   const isOutage =
     others.length > 1 &&
-    others.every((member) => storeErrorOf(member) !== undefined) &&
+    others.every((member) => requestErrorOf(member) !== undefined) &&
     others.some(({ slot }) => slot >= primary.slot);
   if (reporter === undefined || error === undefined || !isOutage) return undefined;
-  const value = unreachable(state, reporter, error);
+
+  const value = bucketFailingCondition(state, reporter, error);
   const names = others.map(({ name }) => name).join(" and ");
   const message = `${sentences([value.message])} ${names} can't reach the bucket. The primary ${primary.name} reports no error yet, because it has uploaded nothing since.`;
   return { ...value, message };
 }
 
-function storeErrorOf(member: Member): BucketError | undefined {
+/**
+ * Returns the error with which the member's requests to the bucket fail now, if any. For a member
+ * that doesn't answer, that is the bucket error with which its sidecar exited.
+ */
+function requestErrorOf(member: Member): BucketError | undefined {
   const { report } = member;
   return report === undefined ? bucketExitError(member) : bucketFailure(report.problems);
 }
 
-/** A sidecar that can't use the bucket at its start exits. */
+/**
+ * Returns an error if the member's sidecar has exited because it couldn't use the bucket at
+ * startup.
+ */
 function bucketExitError(member: Member): BucketError | undefined {
-  if (!reportsError(member) || !hasExitedForBucket(member.pod)) return undefined;
-  return { code: "", message: explain(member) };
+  if (!hasKnownFailure(member) || !hasExitedForBucket(member.pod)) return undefined;
+  return { code: "", message: explainMemberState(member) };
 }
 
+/** Returns the member's failing bucket request, or else any other error that the bucket causes. */
 function bucketErrorOf(member: Member): BucketError | undefined {
-  return storeErrorOf(member) ?? member.report?.problems?.find(isOfBucket);
+  return requestErrorOf(member) ?? member.report?.problems?.find(isCausedByBucket);
 }
 
-/** A member that also has another error has two failures. */
-function lacksOnlyBucket(member: Member): boolean {
+/** Whether the member has a bucket error and no other failure that needs its own report. */
+function hasOnlyBucketError(member: Member): boolean {
   const { report, podFailure, nodeFailure } = member;
   if (bucketErrorOf(member) === undefined) return false;
   if (report === undefined) return true;
@@ -101,24 +118,32 @@ function lacksOnlyBucket(member: Member): boolean {
   return (other ?? report.halt ?? podFailure ?? nodeFailure) === undefined;
 }
 
+/** Whether the member is a standby without an error, and so can presumably read the bucket. */
 function canRead({ role, report }: Member): boolean {
   return role === "Standby" && firstError(report?.problems) === undefined;
 }
 
-/** The seconds since the member last read the log. Infinity: it reports no read. */
-export function logReadSeconds({ report }: Member): number {
+/** Returns the seconds since the member last read the log, or Infinity if it reports no read. */
+export function secondsSinceLogRead({ report }: Member): number {
   return report?.logReadSecondsAgo ?? Infinity;
 }
 
 /**
- * Whether a member is known to reach the log in the bucket now. A standby reports an error only
- * after several timeouts, so only a recent read counts.
+ * Whether the member has read the log within the last third of the lease duration, and so is known
+ * to reach the bucket. The absence of an error doesn't prove that, because a standby reports one
+ * only after several timeouts.
  */
-export function readsLog(member: Member, { spec }: MetaMasterCluster): boolean {
-  return logReadSeconds(member) <= secondsOf(spec.failover.leaseDuration) * READ_OF_LEASE;
+export function hasReadLogRecently(member: Member, { spec }: MetaMasterCluster): boolean {
+  return (
+    secondsSinceLogRead(member) <= secondsOf(spec.failover.leaseDuration) * RECENT_READ_LEASE_SHARE
+  );
 }
 
-function unreachable(
+/**
+ * Builds the False condition for the bucket error of `reporter`. The message adds advice if the
+ * credentials are refused, or if standbys can reach the bucket while the primary can't.
+ */
+function bucketFailingCondition(
   { cluster, members, nowMs }: ClusterState,
   reporter: Member,
   error: BucketError,
@@ -135,28 +160,37 @@ function unreachable(
       message: secret === undefined ? message : sentences([message, remedy]),
     };
   }
-  // A failover loses writes, so only a read from after the primary's error is a reason for one.
+
+  // A failover loses writes, so suggest one only if a standby has read the log since the primary's
+  // error began.
   const failingSeconds = (nowMs - Date.parse(error.since ?? "")) / 1000;
   const readers = members
     .filter(({ report }) => report?.trialPut?.isOk !== false)
     .filter(
-      (each) => canRead(each) && readsLog(each, cluster) && logReadSeconds(each) < failingSeconds,
+      (each) =>
+        canRead(each) &&
+        hasReadLogRecently(each, cluster) &&
+        secondsSinceLogRead(each) < failingSeconds,
     );
-  if (role !== "Primary" || readers.length === 0)
+  if (role !== "Primary" || readers.length === 0) {
     return { status: "False", reason: "BucketFailing", message };
+  }
+
   const node = pod.spec?.nodeName;
   const network = node === undefined ? `the network of ${name}` : `the network of node ${node}`;
+  const readerNames = readers.map((member) => member.name).join(" and ");
   return {
     status: "False",
     reason: "BucketFailing",
-    message: `${message} ${readers.map((member) => member.name).join(" and ")} can reach it, so check ${network}. New writes are not durable. ${forcedFailoverText(reporter)}`,
+    message: `${message} ${readerNames} can reach the bucket, so check ${network}. New writes are not durable. ${forcedFailoverText(reporter)}`,
   };
 }
 
 /**
- * Tells the user how to force a failover, and what that costs. With its usual grace period, a
- * primary without the bucket keeps its Lease and tries to upload.
+ * Returns sentences that tell the user how to force a failover from this primary, and what that
+ * costs. The command shortens the pod's grace period, because a primary that can't reach the bucket
+ * keeps its Lease during that time and tries to upload.
  */
 export function forcedFailoverText({ name }: Member): string {
-  return `A failover moves the writes that the bucket lacks to quarantine on the volume of ${name}. To fail over, run: kubectl delete pod ${name} --grace-period=1`;
+  return `In a failover, writes that have not reached the bucket move to quarantine on the volume of ${name}. To fail over, run: kubectl delete pod ${name} --grace-period=1`;
 }

@@ -1,3 +1,8 @@
+/**
+ * One failure often affects several conditions. So that the user reads about it once, one condition
+ * is its "owner", and reports the cause and the remedy. The other conditions get the reason
+ * `Consequence` and point to the owner. `failure-owners.test.ts` lists the owner of each failure.
+ */
 import type { Condition, ConditionType, ReasonOf } from "../../../../crds/src/index.ts";
 
 type Fields = Pick<Condition, "status" | "reason" | "message">;
@@ -14,8 +19,9 @@ export interface ConditionValue<T extends ConditionType> {
 }
 
 /**
- * Builds the value of a condition that a failure only affects. Its message points to `owner`, the
- * condition that reports the failure. The status stays true to fact.
+ * Builds the value of a condition that is affected by a failure which another condition reports. It
+ * has the given status and the reason `Consequence`. Its message states `fact`, and refers the user
+ * to the condition `owner`.
  */
 export function consequence(
   status: "True" | "False" | "Unknown",

@@ -161,8 +161,9 @@ describe.each(rows)("when %s", (_failure, members, changes, expected, expectedPh
   });
 
   test("each consequence points to a condition that has a reason of its own", () => {
-    for (const owner of cells.flatMap((cell) => cell.split(">")[1] ?? []))
+    for (const owner of cells.flatMap((cell) => cell.split(">")[1] ?? [])) {
       expect(cells[conditionTypes.findIndex((type) => type === owner)]).toContain(":");
+    }
   });
 });
 

@@ -9,24 +9,29 @@ import {
 } from "../../members/member.ts";
 import { isCrashing, isSidecarReady, noAnswerReason } from "../../members/pod-failure.ts";
 
-/** The first upload of a new database ends at once, and is no reason for an alarm. */
+/** A smaller first upload, such as that of a new database, finishes at once and is not reported. */
 const FIRST_UPLOAD_BYTES_MIN = 4 << 20;
 
 /**
- * Describes the progress of the upload of adopted databases, during which the bucket has no write
- * yet. Undefined: no such upload runs, or it is small.
+ * Describes the progress of the first upload of adopted databases. No write reaches the bucket
+ * until it has finished. Returns undefined if no such upload is running, or if it is small.
  */
 export function firstUploadText({ report }: Member): string | undefined {
   const { firstUpload, tableSecondsLeft } = report?.ship ?? {};
-  if (firstUpload === undefined || firstUpload.totalBytes < FIRST_UPLOAD_BYTES_MIN)
+  if (firstUpload === undefined || firstUpload.totalBytes < FIRST_UPLOAD_BYTES_MIN) {
     return undefined;
+  }
+
   const percent = Math.floor((100 * firstUpload.doneBytes) / firstUpload.totalBytes);
   const left =
     tableSecondsLeft === undefined ? "" : `, about ${Math.ceil(tableSecondsLeft / 60)} min left`;
-  return `The first upload has to end first: ${percent} %${left}.`;
+  return `The existing databases must be uploaded first: ${percent} % done${left}.`;
 }
 
-/** Says which file a primary's writes are stuck behind. Undefined: none, or only for a moment. */
+/**
+ * Describes the extra file that the primary must upload before its writes become durable. Returns
+ * undefined unless the writes have waited for at least `STUCK_SECONDS`.
+ */
 export function awaitedFileText({ report }: Member): string | undefined {
   const file = report?.ship?.awaitedFile;
   if (file === undefined || file.seconds < STUCK_SECONDS) return undefined;
@@ -36,13 +41,15 @@ export function awaitedFileText({ report }: Member): string | undefined {
 /** Describes a member's state and its cause for a message, such as `meta-1 is Syncing: ...`. */
 export function describeMember(member: Member): string {
   const { name, role } = member;
-  if (isFollowing(member) && !canTakeOver(member) && !reportsError(member))
-    return `${name} ${whyNotReady(member)}`;
-  return `${role === "Unknown" ? name : `${name} ${roleText(role)}`}: ${explain(member)}`;
+  if (isFollowing(member) && !canTakeOver(member) && !hasKnownFailure(member)) {
+    return `${name} ${whyCannotTakeOver(member)}`;
+  }
+  const subject = role === "Unknown" ? name : `${name} ${roleText(role)}`;
+  return `${subject}: ${explainMemberState(member)}`;
 }
 
-/** Why a standby without an error can't take over yet. */
-export function whyNotReady({ report }: Member): string {
+/** Says why a standby without an error can't take over yet, as a phrase to put after its name. */
+export function whyCannotTakeOver({ report }: Member): string {
   const steps: Readonly<Record<string, string>> = {
     MasterNotHeld: "its master's container has started",
     WatchdogUnavailable: "its watchdog has started",
@@ -51,7 +58,7 @@ export function whyNotReady({ report }: Member): string {
     AdoptionPending: "the existing databases are in the bucket",
   };
   const step = steps[report?.ineligibleReason ?? ""] ?? "it has checked the bucket";
-  return `follows, but can't take over before ${step}`;
+  return `follows, but can't take over until ${step}`;
 }
 
 /** Puts a role into the words that follow a member's name, such as `is Syncing`. */
@@ -59,44 +66,61 @@ export function roleText(role: Member["role"]): string {
   return role === "Unknown" ? "doesn't answer" : `is ${role}`;
 }
 
-/** Explains why the operator can't say whether there is a primary. */
+/**
+ * Returns sentences that say that this member was primary, and why the operator can't read its
+ * status now.
+ */
 export function describeUnreachablePrimary(member: Member): string {
   const { name, pod, tlsError, nodeFailure, nodeWorks = false } = member;
-  if (nodeFailure !== undefined && tlsError === undefined)
+  if (nodeFailure !== undefined && tlsError === undefined) {
     return `${name} was primary, but doesn't answer: ${nodeFailure}.`;
+  }
   return sentences([
     `${name} was primary when it last updated its pod's role label, and its sidecar is running as far as Kubernetes knows`,
     `But ${tlsError ?? noAnswerReason(pod, nodeWorks)}`,
   ]);
 }
 
-/** Whether the member has run, and doesn't answer although its pod shows no reason. */
+/**
+ * Whether the operator can't read the member's status, although its sidecar is running as far as
+ * Kubernetes knows.
+ */
 export function isUnreachable(member: Member): boolean {
   const { report, pod, deleting, maybePrimary, maybeStandby, tlsError } = member;
   if (maybePrimary || maybeStandby || tlsError !== undefined) return true;
   return report === undefined && !deleting && isSidecarReady(pod);
 }
 
-/** The member's error with a remedy, or else why it has its role. */
-export function explain(member: Member): string {
+/**
+ * Returns the text that best explains a member's state: its halt with the remedy, or the failure of
+ * its pod, sidecar or node. Without a failure, it says why the member has its role or doesn't
+ * answer.
+ */
+export function explainMemberState(member: Member): string {
   const { pod, report, podFailure, tlsError, nodeFailure, nodeWorks = false } = member;
   // The pod's status is from before the failure of its node.
   if (report === undefined && nodeFailure !== undefined) return nodeFailure;
+
   const { halt, problems, reason, ineligibleReason } = report ?? {};
-  if (halt !== undefined)
+  if (halt !== undefined) {
     return `${(halt.message ?? halt.reason).replace(/\.$/, "")}. ${halt.advice ?? halt.remedy}`;
+  }
+
   // A container that doesn't start is the cause of what the sidecar then reports.
   return (
     podFailure ??
     errorText(problems) ??
     nodeFailure ??
-    (ineligibleReason === "MasterLoading" ? "its master still loads its state" : reason) ??
+    (ineligibleReason === "MasterLoading" ? "its master is still loading its state" : reason) ??
     tlsError ??
     noAnswerReason(pod, nodeWorks)
   );
 }
 
-/** An outage of the bucket must not hide an error that has another cause. */
+/**
+ * Returns the message of the first error, if any. If the bucket causes that error, the first error
+ * with another cause is put before it, so that a bucket outage doesn't hide it.
+ */
 function errorText(problems: readonly Problem[] = []): string | undefined {
   const first = firstError(problems);
   const other = errorApartFromBucket(problems);
@@ -107,13 +131,17 @@ function errorText(problems: readonly Problem[] = []): string | undefined {
 /**
  * Whether a member is known to fail: it has halted or reports an error, or its pod or node fails.
  */
-export function reportsError({ pod, report, podFailure, nodeFailure }: Member): boolean {
-  if ((report?.halt ?? reportedError(report) ?? podFailure ?? nodeFailure) !== undefined)
+export function hasKnownFailure({ pod, report, podFailure, nodeFailure }: Member): boolean {
+  if ((report?.halt ?? reportedError(report) ?? podFailure ?? nodeFailure) !== undefined) {
     return true;
+  }
   return report === undefined && isCrashing(pod);
 }
 
-/** Joins texts that may or may not end with a full stop. A command at the end gets none. */
+/**
+ * Joins texts into one message, and ends each with a period. A kubectl command at the very end gets
+ * no period.
+ */
 export function sentences(texts: readonly string[]): string {
   const joined = texts.map((text) => `${text.replace(/\.$/, "")}.`).join(" ");
   return joined.replace(/(: kubectl [^:]*)\.$/, "$1");

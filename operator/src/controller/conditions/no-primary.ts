@@ -3,13 +3,20 @@ import { startsAsPrimary, unreachablePrimary, type Member } from "../../members/
 import { tailsOf } from "../../members/tails.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
-import { describeMember, explain, reportsError, roleText, sentences } from "./member-text.ts";
+import {
+  describeMember,
+  explainMemberState,
+  hasKnownFailure,
+  roleText,
+  sentences,
+} from "./member-text.ts";
 
 /**
- * Builds the value of a condition that needs a primary, while none answers. `status`: its status if
- * there is known to be none.
+ * Builds the value of a condition that depends on the primary, while no primary answers. The
+ * message refers to `Ready`. The status is Unknown if an unreachable member may still be primary
+ * and the cluster isn't waiting for tails, and otherwise `status`.
  */
-export function lacksPrimary(
+export function noPrimaryCondition(
   state: ClusterState,
   status: "False" | "Unknown",
 ): ReturnType<typeof consequence> {
@@ -19,7 +26,10 @@ export function lacksPrimary(
     : consequence("Unknown", `${silent.name} was primary, but doesn't answer`, "Ready");
 }
 
-/** Why the members may not found a cluster in their empty prefix; undefined: they don't wait. */
+/**
+ * Computes the condition `Ready` while the prefix is empty and the members may not initialize a
+ * cluster in it. Returns undefined in all other cases.
+ */
 export function foundingOutage({
   cluster,
   members,
@@ -31,40 +41,43 @@ export function foundingOutage({
 }
 
 /**
- * Explains why the cluster has no primary. It details one member only: what keeps all from becoming
- * primary is often the same long error.
+ * Returns a message that explains why the cluster has no primary. It gives details for only one
+ * member, because all members often have the same long error.
  */
 export function explainNoPrimary(state: ClusterState): string {
   const { cluster, members } = state;
   const follower = members.find(isLedElsewhere);
-  if (follower !== undefined)
+  if (follower !== undefined) {
     return sentences([
       "The members here follow a primary outside of this MetaMasterCluster",
-      explain(follower),
+      explainMemberState(follower),
     ]);
-  const member = members.find(startsAsPrimary) ?? members.find(reportsError) ?? members[0];
+  }
+
+  const member = members.find(startsAsPrimary) ?? members.find(hasKnownFailure) ?? members[0];
   if (member === undefined) {
     const error = state.specProblem ?? creationError(state)[0];
     const remedy = `If none is created, see: kubectl describe statefulset ${cluster.metadata.name}`;
     return sentences(["There is no pod yet", error ?? remedy]);
   }
+
   const roles = members.map(({ name, role }) => `${name} ${roleText(role)}`).join(", ");
   return sentences([
     `There is no primary: ${roles}`,
-    ...keepVolumes(state),
-    `${member.name}: ${explain(member)}`,
+    ...keepVolumesAdvice(state),
+    `${member.name}: ${explainMemberState(member)}`,
     ...creationError(state),
   ]);
 }
 
-/** Says why Kubernetes can't create pods, as a sentence for a message. Empty: no error is known. */
+/** Returns one sentence that says why Kubernetes can't create pods, or [] if no error is known. */
 export function creationError({ podCreationError }: ClusterState): string[] {
   return podCreationError === undefined
     ? []
     : [`Kubernetes can't create pods: ${podCreationError}`];
 }
 
-/** The desired members that have no pod. */
+/** Returns the ordinals of the desired members that have no pod. */
 export function missingOrdinals({ members, replicas }: ClusterState): number[] {
   const desired = Array.from({ length: replicas }, (_, ordinal) => ordinal);
   return desired.filter((ordinal) => !members.some((each) => each.ordinal === ordinal));
@@ -77,13 +90,14 @@ export function isLedElsewhere({ report }: Member): boolean {
 
 /**
  * Computes the condition `Ready` while no member may take over, because the last acknowledged
- * writes may only be in the tails of missing members. Undefined: no member reports that it must
- * wait.
+ * writes may exist only in the tails of missing members. Returns undefined if the cluster isn't
+ * waiting for a tail.
  */
 export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | undefined {
   const { cluster, members, replicas } = state;
   const { waitsFor } = tailsOf(members, cluster.status?.successor);
   if (waitsFor === undefined) return undefined;
+
   const who =
     waitsFor.length === 0
       ? "No member can take over, because no intact tail has the last acknowledged writes"
@@ -93,6 +107,7 @@ export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | 
     const member = members.find((each) => each.name === name);
     return member === undefined ? `${name} has no pod` : describeMember(member);
   });
+
   const remedy = `To continue without these writes, run: kubectl metamaster accept-loss ${cluster.metadata.name}`;
   // A long error must not cut off the remedy.
   const message = sentences([who, ...states.map((each) => each.slice(0, 300)), remedy]);
@@ -100,13 +115,13 @@ export function waitingForTails(state: ClusterState): ConditionValue<"Ready"> | 
 }
 
 /**
- * Tells the user which volumes to keep while there is no primary. Empty: the bucket has all durable
- * writes.
+ * Returns one sentence that tells the user to keep the volumes that have tails, for use while there
+ * is no primary. Returns [] if there are no tails, so that the bucket has all durable writes.
  */
-export function keepVolumes({ cluster, members }: ClusterState): string[] {
+export function keepVolumesAdvice({ cluster, members }: ClusterState): string[] {
   const { tails } = tailsOf(members, cluster.status?.successor);
   if (tails === undefined) return [];
   return [
-    `Keep the volumes of ${tails.join(" and ")}: unless the last primary has stopped gracefully, only they have its last writes`,
+    `Keep the volumes of ${tails.join(" and ")}: they have the only copies of the newest writes, unless the last primary stopped gracefully`,
   ];
 }

@@ -1,6 +1,6 @@
 import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
 import { SERVING_LABEL } from "../../../../api/src/labels.ts";
-import { firstError, problemOf } from "../../../../api/src/problems.ts";
+import { firstError, findProblemFrom } from "../../../../api/src/problems.ts";
 import { PEER_PORT } from "../../../../crds/src/index.ts";
 import { addressesOf, primarySlices, readyAddresses } from "../../members/endpoints.ts";
 import {
@@ -29,61 +29,71 @@ import {
   awaitedFileText,
   describeMember,
   describeUnreachablePrimary,
-  explain,
+  explainMemberState,
   firstUploadText,
   sentences,
 } from "./member-text.ts";
 import { explainNoPrimary, foundingOutage, isLedElsewhere, waitingForTails } from "./no-primary.ts";
 import { isSwitchingOver } from "./switching-over.ts";
 
+/** A value of the condition `Ready` that is False or Unknown. */
 type Outage = ConditionValue<"Ready">;
 
-/** With `barrier.waitFor: Standby`, barriers succeed for so long without the bucket. */
+/** How long barriers still succeed without the bucket, with `barrier.waitFor: Standby`. */
 const TAILS_SECONDS = 10;
 
 /**
- * Why a write of a client that connects to the Service now would fail, or may fail. `Ready`, the
- * column STATUS, the alerts and the exit code of the kubectl plugin all follow from this rule.
+ * Checks whether a client that connects to the primary Service now could write. Returns undefined
+ * if it could, and otherwise the value of `Ready` that says why not. The column STATUS, the alerts
+ * and the exit code of the kubectl plugin all follow from this result.
  *
- * Undefined, which means that the write succeeds, needs evidence of each step on its way:
+ * A write counts as possible only if there is evidence for each step on its way:
  *
  * 1. A member reports now that it is primary, that its master runs and passes its health check, and
  *    that its disk works.
- * 2. The Service exists and leads to that member, with all ports, and to no other address. The master
+ * 2. The Service exists and routes all its ports to that member, and to no other address. The master
  *    listens there, and leaves no connection waiting.
  * 3. The member's writes reach the bucket.
- * 4. The pod network leads to its node.
+ * 4. The member's node can be reached over the pod network.
  *
- * The status is False if a step is known to fail, and otherwise Unknown.
+ * The status is False if a step is known to fail, and Unknown if a step can't be confirmed.
  */
 export function outageOf(state: ClusterState): Outage | undefined {
   const waiting = foundingOutage(state) ?? waitingForTails(state);
   if (waiting !== undefined) return waiting;
+
   const primary = primaryOf(state.members);
   const outage =
     primary === undefined
-      ? withoutPrimary(state)
+      ? noPrimaryOutage(state)
       : (masterOutage(primary) ??
         routeOutage(state, primary) ??
         bucketOutage(state, primary) ??
         startOutage(primary) ??
         networkOutage(state, primary));
   if (outage === undefined) return undefined;
+
   const start = masterStartOf(state);
   const isAwaited = primary === undefined || startsAsPrimary(primary);
   const texts = isAwaited && start?.member !== undefined ? [sentences(startTexts(start))] : [];
   const message = [...texts, outage.message].join(" ");
+
   const needsTime = outage.reason !== "WritesNotDurable" && !isPrimaryLost(state.members);
   return needsTime && isSwitchingOver(state)
-    ? down("SwitchingOver", `The primary changes as planned. ${message}`)
+    ? down("SwitchingOver", `The primary is handing over as planned. ${message}`)
     : { ...outage, message };
 }
 
+/** Builds a `Ready` condition with the status False. */
 function down(reason: Outage["reason"], message: string): Outage {
   return { status: "False", reason, message };
 }
 
-/** No member reports that it is primary, but one that doesn't answer may still get the clients. */
+/**
+ * Returns the member that doesn't answer but may still be primary, going by the Service's endpoints
+ * or else by its role label. Returns undefined if there is none, or if a member reports that it is
+ * primary.
+ */
 function silentPrimary(members: readonly Member[]): Member | undefined {
   if (primaryOf(members) !== undefined) return undefined;
   const silent = members.filter(({ report }) => report === undefined);
@@ -100,7 +110,11 @@ export function isPrimaryLost(members: readonly Member[]): boolean {
   return silentPrimary(members)?.nodeFailure !== undefined;
 }
 
-function withoutPrimary(state: ClusterState): Outage {
+/**
+ * Computes `Ready` while no member reports that it is primary. It is Unknown if the Service still
+ * routes to an unreachable primary that may be working, and otherwise False.
+ */
+function noPrimaryOutage(state: ClusterState): Outage {
   const { members, service } = state;
   const last = silentPrimary(members);
   if (last?.nodeFailure !== undefined) {
@@ -108,11 +122,14 @@ function withoutPrimary(state: ClusterState): Outage {
     const cause = `${last.name} was primary, but doesn't answer: ${last.nodeFailure}`;
     return down("NoPrimary", sentences([cause, ...others]));
   }
-  if (last === undefined || members.some(({ role }) => role === "Promoting"))
+
+  if (last === undefined || members.some(({ role }) => role === "Promoting")) {
     return down(
       members.some(isLedElsewhere) ? "LedElsewhere" : "NoPrimary",
       explainNoPrimary(state),
     );
+  }
+
   const node = last.pod.spec?.nodeName ?? "";
   const cause = isCutOff(last, members)
     ? `${last.name} was primary, but answers neither the operator nor a standby. Check the pod network of its node ${node}, and the NetworkPolicies that select its pod`
@@ -120,104 +137,162 @@ function withoutPrimary(state: ClusterState): Outage {
   const message = sentences([cause, ...switchoverAdvice(state, "If clients can't write")]);
   return last.serving && service !== undefined
     ? { status: "Unknown", reason: "NotObserved", message }
-    : down("ServiceMisrouted", sentences([`${serviceText(state)} leads to no primary`, message]));
+    : down(
+        "ServiceMisrouted",
+        sentences([`${serviceText(state)} doesn't route to a primary`, message]),
+      );
 }
 
-/** Empty: no standby can take over. */
+/**
+ * Returns sentences that suggest the command for a switchover to the best standby, or [] if no
+ * standby can take over. `when` introduces the command, such as "If clients can't write". If the
+ * operator has just replaced a primary, the sentences also say that it won't replace another.
+ */
 function switchoverAdvice({ cluster, members }: ClusterState, when: string): string[] {
   const target = bestTarget(members, Infinity);
   if (target === undefined) return [];
   const { member } = cluster.status?.replacement ?? {};
-  const brake = `The operator has chosen to replace ${member}, and replaces no other primary until Ready has been True for ten minutes`;
+  const brake = `The operator already decided to replace ${member}, and won't replace another primary until Ready has been True for ten minutes`;
   return [
     ...(member === undefined ? [] : [brake]),
     `${when}, run: kubectl metamaster switchover ${cluster.metadata.name} --to ${target.name}`,
   ];
 }
 
+/**
+ * Returns an outage if the primary's master is stopping or isn't running, or if the primary reports
+ * a problem with its master or its disk.
+ */
 function masterOutage(primary: Member): Outage | undefined {
   const { name, report, podFailure } = primary;
-  if (report?.isStopping === true)
-    return down("MasterNotReady", `${name} is primary, and stops its master.`);
+  if (report?.isStopping === true) {
+    return down("MasterNotReady", `${name} is primary, but is stopping its master.`);
+  }
+
   if (report?.masterRunning !== false) {
-    const failure = problemOf(report?.problems, "Master", "Disk");
+    const failure = findProblemFrom(report?.problems, "Master", "Disk");
     return failure && down("MasterNotReady", `${name} is primary. ${failure.message}`);
   }
+
   const cause = podFailure ?? firstError(report.problems)?.message;
   const what = `${name} is primary, but its master isn't running`;
   return down("MasterNotReady", sentences([cause === undefined ? what : `${what}: ${cause}`]));
 }
 
-/** A role-aware master can be ready for Kubernetes while it says that it loads. */
+/**
+ * Returns an outage if the primary's master is still starting. The check of the Service can miss
+ * that, because a role-aware master can be ready for Kubernetes while it is still loading.
+ */
 function startOutage(primary: Member): Outage | undefined {
   if (!startsAsPrimary(primary)) return undefined;
   return down("MasterNotReady", `${primary.name} is primary, but its master doesn't serve yet.`);
 }
 
-/** An answer to an operator or a successor on the same node doesn't use the pod network. */
+/**
+ * Returns an Unknown outage if the pod network between the primary's node and the other nodes may
+ * have failed. An answer to an operator or a successor on the same node proves nothing, because it
+ * doesn't cross that network.
+ */
 function networkOutage(state: ClusterState, primary: Member): Outage | undefined {
   const { members, operatorNode } = state;
   if (isSeenOnlyLocally(primary, members, operatorNode)) {
-    const cause = `${primary.name} is primary, but the operator shares its node ${operatorNode}, and no standby on another node can connect to its port ${PEER_PORT}. Check the pod network, and the NetworkPolicies that select its pod`;
+    const cause = `${primary.name} is primary, but no standby on another node can connect to its port ${PEER_PORT}. The operator runs on the same node ${operatorNode}, so it can't tell whether clients reach the primary. Check the pod network, and the NetworkPolicies that select its pod`;
     const message = sentences([cause, ...switchoverAdvice(state, "If clients can't write")]);
     return { status: "Unknown", reason: "NotObserved", message };
   }
+
   const names = unreachedMembers(members, operatorNode).map(({ name }) => name);
   if (names.length === 0 || hasRemoteSuccessor(primary, members)) return undefined;
-  const message = `${primary.name} is primary, but the operator shares its node ${operatorNode} and doesn't reach ${names.join(" or ")}. Check the pod network of that node. If clients can't write, run: kubectl delete pod ${primary.name}`;
+  const message = `${primary.name} is primary, but its node ${operatorNode} may be cut off. The operator runs on that node too, and can't reach ${names.join(" or ")}. Check the pod network of that node. If clients can't write, run: kubectl delete pod ${primary.name}`;
   return { status: "Unknown", reason: "NotObserved", message };
 }
 
+/**
+ * Returns an outage if clients of the primary Service don't reach the primary's master: the Service
+ * is missing, its endpoints or ports are wrong, or the master accepts no connections.
+ */
 function routeOutage(state: ClusterState, primary: Member): Outage | undefined {
-  const { cluster, members, service } = state;
-  const { name, pod } = primary;
-  const but = `${name} is primary, but the Service ${cluster.metadata.name}-primary`;
-  if (service === undefined)
-    return down("ServiceMisrouted", `${but} doesn't exist. The operator creates it.`);
+  const { cluster, service } = state;
+  const subject = routeSubject(state, primary);
+  if (service === undefined) {
+    return down("ServiceMisrouted", `${subject} doesn't exist. The operator will create it.`);
+  }
+
   const slices = primarySlices(cluster, state.slices);
-  const own = addressesOf(pod);
-  const [stray] = readyAddresses(slices).filter((address) => !own.includes(address));
-  const isLabeled = pod.metadata?.labels?.[SERVING_LABEL] !== undefined && !primary.serving;
-  const controller = isLabeled ? "If that lasts, check that kube-controller-manager runs. " : "";
-  const see = `${controller}See: kubectl describe service ${cluster.metadata.name}-primary`;
-  if (stray !== undefined) {
-    const other = members.find((member) => addressesOf(member.pod).includes(stray));
-    const who = other === undefined ? `${stray}, which is no member` : other.name;
-    const why = other?.nodeFailure === undefined ? [] : [describeMember(other)];
-    const what = `${but} sends ${primary.serving ? "some" : "all"} clients to ${who}`;
-    return down("ServiceMisrouted", sentences([what, ...why, see]));
-  }
-  if (!primary.serving) {
-    const probe = primary.report?.serving?.problem ?? whyNotReady(pod);
-    if (probe !== undefined && primary.nodeFailure === undefined) {
-      const what = `${but} sends no clients to its master: ${probe}. See: kubectl describe pod ${name}`;
-      const hasServed = primary.report?.serving?.startMs !== undefined;
-      const advice = hasServed ? switchoverAdvice(state, "If it hangs") : [];
-      return down("MasterNotReady", sentences([what, ...advice]));
-    }
-    const why = primary.deleting ? "its pod is being deleted" : errorOf(primary);
-    const what = `${but} has no ready endpoint`;
-    return down(
-      "ServiceMisrouted",
-      sentences([what, ...(why === undefined ? [] : [`${name}: ${why}`]), see]),
-    );
-  }
+  const own = addressesOf(primary.pod);
+  const wrongAddress = readyAddresses(slices).find((address) => !own.includes(address));
+  if (wrongAddress !== undefined) return wrongEndpointOutage(state, primary, wrongAddress);
+  if (!primary.serving) return noEndpointOutage(state, primary);
+
   const port = missingPort(service, slices);
-  return port === undefined
-    ? portOutage(state, primary)
-    : down("ServiceMisrouted", `${but} has no endpoint for its port ${port}. ${see}`);
+  if (port === undefined) return portOutage(state, primary);
+  const advice = serviceAdvice(state, primary);
+  return down("ServiceMisrouted", `${subject} has no endpoint for its port ${port}. ${advice}`);
 }
 
-/** One open port is enough, because a container may list a port that its master never opens. */
+/** Builds the outage for a Service that sends clients to `address`, which isn't the primary's. */
+function wrongEndpointOutage(state: ClusterState, primary: Member, address: string): Outage {
+  const other = state.members.find((member) => addressesOf(member.pod).includes(address));
+  const who = other === undefined ? `${address}, which is not a member` : other.name;
+  const why = other?.nodeFailure === undefined ? [] : [describeMember(other)];
+  const share = primary.serving ? "some" : "all";
+  const what = `${routeSubject(state, primary)} sends ${share} clients to ${who}`;
+  return down("ServiceMisrouted", sentences([what, ...why, serviceAdvice(state, primary)]));
+}
+
+/**
+ * Builds the outage for a Service without a ready endpoint. The reason is `MasterNotReady` if the
+ * primary's pod isn't ready on a working node, and otherwise `ServiceMisrouted`.
+ */
+function noEndpointOutage(state: ClusterState, primary: Member): Outage {
+  const { name, pod } = primary;
+  const subject = routeSubject(state, primary);
+  const probe = primary.report?.serving?.problem ?? whyNotReady(pod);
+  if (probe !== undefined && primary.nodeFailure === undefined) {
+    const what = `${subject} sends no clients to its master: ${probe}. See: kubectl describe pod ${name}`;
+    const hasServed = primary.report?.serving?.startMs !== undefined;
+    const advice = hasServed ? switchoverAdvice(state, "If the master hangs") : [];
+    return down("MasterNotReady", sentences([what, ...advice]));
+  }
+
+  const why = primary.deleting ? "its pod is being deleted" : errorOf(primary);
+  const what = `${subject} has no ready endpoint`;
+  const cause = why === undefined ? [] : [`${name}: ${why}`];
+  return down("ServiceMisrouted", sentences([what, ...cause, serviceAdvice(state, primary)]));
+}
+
+/** Returns the start of a sentence, such as "meta-0 is primary, but the Service meta-primary". */
+function routeSubject({ cluster }: ClusterState, { name }: Member): string {
+  return `${name} is primary, but the Service ${cluster.metadata.name}-primary`;
+}
+
+/**
+ * Returns advice on how to inspect the primary Service. It also points to kube-controller-manager
+ * if the primary's pod has the serving label but is not an endpoint.
+ */
+function serviceAdvice({ cluster }: ClusterState, { pod, serving }: Member): string {
+  const isLabeled = pod.metadata?.labels?.[SERVING_LABEL] !== undefined && !serving;
+  const controller = isLabeled
+    ? "If this persists, check that kube-controller-manager is running. "
+    : "";
+  return `${controller}See: kubectl describe service ${cluster.metadata.name}-primary`;
+}
+
+/**
+ * Returns an outage if the master leaves connections waiting on a client port, or listens on none
+ * of these ports. One open port is enough, because a container may list a port that its master
+ * never opens.
+ */
 function portOutage(state: ClusterState, primary: Member): Outage | undefined {
   const [hung] = hungPorts(state, primary);
   if (hung !== undefined) {
-    const what = `${primary.name} is primary, but its master doesn't accept the connections that wait on port ${hung}`;
-    const advice = switchoverAdvice(state, "If it hangs");
+    const what = `${primary.name} is primary, but its master doesn't accept pending connections on port ${hung}`;
+    const advice = switchoverAdvice(state, "If the master hangs");
     const remedy =
-      advice.length > 0 ? advice : [`If it hangs, run: kubectl delete pod ${primary.name}`];
+      advice.length > 0 ? advice : [`If the master hangs, run: kubectl delete pod ${primary.name}`];
     return down("MasterNotReady", sentences([what, ...remedy]));
   }
+
   const { closed, isAll } = closedPorts(state, primary);
   if (!isAll) return undefined;
   const message = `${primary.name} is primary, but nothing listens on port ${closed.join(", ")} of its pod's address. Check the ports in spec.template and spec.primaryService, and that the master doesn't listen on 127.0.0.1 only.`;
@@ -226,7 +301,10 @@ function portOutage(state: ClusterState, primary: Member): Outage | undefined {
 
 type Route = Pick<ClusterState, "cluster" | "slices">;
 
-/** The ports to which clients are sent, and on which their connections are not accepted. */
+/**
+ * Returns the client ports on which the primary reports connections that wait without being
+ * accepted.
+ */
 export function hungPorts(route: Route, primary: Member): number[] {
   const [targets = [], proxied = []] = clientPorts(route, primary);
   // A Service without an endpoint has no ports in its slices, as after a failed readiness probe.
@@ -236,7 +314,10 @@ export function hungPorts(route: Route, primary: Member): number[] {
   );
 }
 
-/** The TCP ports to which the Service sends clients, and those to which the sidecar's proxy does. */
+/**
+ * Returns two lists of TCP ports: those to which the Service sends clients, and those to which the
+ * sidecar's proxy forwards them.
+ */
 function clientPorts({ cluster, slices }: Route, { pod }: Member): (readonly number[])[] {
   const targets = primarySlices(cluster, slices)
     .flatMap(({ ports }) => ports ?? [])
@@ -244,13 +325,16 @@ function clientPorts({ cluster, slices }: Route, { pod }: Member): (readonly num
   return [targets, servedPorts(pod).proxied];
 }
 
-/** The ports to which clients are sent, and on which the primary reports no listener. */
+/**
+ * Returns the client ports on which the primary reports no listener. `isAll` is true if these
+ * include all target ports of the Service, or all of the master's ports behind the proxy.
+ */
 export function closedPorts(
   state: ClusterState,
   primary: Member,
 ): { readonly closed: readonly number[]; readonly isAll: boolean } {
   const open = primary.report?.serving?.ports;
-  // The sidecar's proxy listens also if the master behind it doesn't.
+  // Check the two lists separately, because the proxy listens even if the master doesn't.
   const groups = clientPorts(state, primary).map((ports) => ({
     closed: [...new Set(ports)].filter((port) => open?.includes(port) === false),
     isAll: ports.length > 0 && ports.every((port) => open?.includes(port) === false),
@@ -259,11 +343,20 @@ export function closedPorts(
   return { closed, isAll: groups.some(({ isAll }) => isAll) };
 }
 
+/**
+ * Explains the member's state if it reports an error or its node has failed, else returns
+ * undefined.
+ */
 function errorOf(member: Member): string | undefined {
-  return member.hasError || member.nodeFailure !== undefined ? explain(member) : undefined;
+  return member.hasError || member.nodeFailure !== undefined
+    ? explainMemberState(member)
+    : undefined;
 }
 
-/** A slice lacks a port of its Service if the pod has no port with the name of `targetPort`. */
+/**
+ * Returns the first port of the Service that no slice with a ready endpoint has. That happens if
+ * `targetPort` is a name that none of the pod's ports has.
+ */
 function missingPort({ spec }: V1Service, slices: readonly V1EndpointSlice[]): number | undefined {
   const names = slices
     .filter((slice) => readyAddresses([slice]).length > 0)
@@ -272,9 +365,14 @@ function missingPort({ spec }: V1Service, slices: readonly V1EndpointSlice[]): n
   return spec?.ports?.find(({ name = "" }) => !names.includes(name))?.port;
 }
 
-/** Only a master whose writes are known to wait for the bucket is known to acknowledge none. */
+/**
+ * Returns an outage if the primary's writes don't reach the bucket. The status is False if writes
+ * are known to wait for the bucket. Otherwise it is Unknown, because the master may still
+ * acknowledge them.
+ */
 function bucketOutage(state: ClusterState, primary: Member): Outage | undefined {
   if (onlyCheckpointsFail(primary)) return undefined;
+
   const { name, report } = primary;
   const bucket = bucketReachable(state);
   const error =
@@ -282,6 +380,7 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
       ? bucket.message
       : (uploadProblem(report)?.message ?? firstUploadText(primary) ?? awaitedFileText(primary));
   if (error === undefined) return undefined;
+
   // The tails take only WAL, so they don't help a write that waits for a file.
   const mayUseTails =
     awaitedFileText(primary) === undefined &&
@@ -290,8 +389,8 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
   const isBlocked = !mayUseTails && writesWait(primary);
   const failing = mayUseTails
     ? `so barriers fail after at most ${TAILS_SECONDS} s`
-    : "so barriers fail, and other writes can be lost";
-  const effect = isBlocked ? "so none is acknowledged" : failing;
+    : "so barriers fail, and writes without a barrier can be lost";
+  const effect = isBlocked ? "so no write is acknowledged" : failing;
   return {
     status: isBlocked ? "False" : "Unknown",
     reason: "WritesNotDurable",
@@ -299,6 +398,7 @@ function bucketOutage(state: ClusterState, primary: Member): Outage | undefined 
   };
 }
 
+/** Returns "The Service <name>-primary", to begin a sentence. */
 function serviceText({ cluster }: ClusterState): string {
   return `The Service ${cluster.metadata.name}-primary`;
 }

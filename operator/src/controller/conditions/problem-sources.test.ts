@@ -47,12 +47,13 @@ test.each<[string, readonly Member[], Record<string, string | RegExp>]>([
   [
     "a standby has not read the log for a while, without an error",
     [member(0, "Primary"), member(1, "Standby", { ...standbyWithoutBucket, problems: [] })],
-    { Replicating: /^False StandbyMissing .* before it has read the log to its end/ },
+    { Replicating: /^False StandbyMissing .* until it has read the log to its end/ },
   ],
 ])("%s", (_what, members, expected) => {
   const found = described(members);
-  for (const [type, text] of Object.entries(expected))
+  for (const [type, text] of Object.entries(expected)) {
     expect(found[type]).toMatch(typeof text === "string" ? new RegExp(`^${text} `) : text);
+  }
 });
 
 test("closed ports are explained by a problem of the master, and by no other", () => {

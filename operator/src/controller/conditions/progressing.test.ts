@@ -19,7 +19,8 @@ function after(reason: string, phase = "Healthy"): Changes {
 }
 
 test("planned work is in progress until the new members are ready or report an error", () => {
-  const [primary, starting] = [member(0, "Primary"), member(1, "Syncing")];
+  const primary = member(0, "Primary");
+  const starting = member(1, "Syncing");
   const failing = member(1, "Syncing", having(cantRestore));
   for (const reason of ["Updating", "SwitchingOver"]) {
     const changes = after(reason);

@@ -3,8 +3,8 @@ import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { masterStartOf, startTexts } from "../master-start.ts";
 import type { ConditionValue } from "./condition.ts";
-import { describeMember, isUnreachable, reportsError, sentences } from "./member-text.ts";
-import { keepVolumes, lacksPrimary, waitingForTails } from "./no-primary.ts";
+import { describeMember, isUnreachable, hasKnownFailure, sentences } from "./member-text.ts";
+import { keepVolumesAdvice, noPrimaryCondition, waitingForTails } from "./no-primary.ts";
 import { closedPorts, outageOf } from "./outage.ts";
 
 /**
@@ -17,7 +17,7 @@ export function isReady(member: Member): boolean {
 
 /** Whether a member is not ready yet, but has no known problem. */
 export function isStarting(member: Member): boolean {
-  const hasProblem = member.role === "Halted" || isUnreachable(member) || reportsError(member);
+  const hasProblem = member.role === "Halted" || isUnreachable(member) || hasKnownFailure(member);
   return !isReady(member) && !hasProblem;
 }
 
@@ -29,16 +29,18 @@ export function ready(state: ClusterState): ConditionValue<"Ready"> {
   const { members, replicas } = state;
   const outage = replicas === 0 ? scaledToZero(state) : outageOf(state);
   if (outage !== undefined) return outage;
+
   const count = members.filter(isReady).length;
   const standbys =
     count >= replicas
-      ? `${standbyCount(count - 1)} it`
+      ? `${standbyCountText(count - 1)} it`
       : `${count} of ${replicas} members are ready`;
   const caveat = hasHealthCheck(state.cluster.spec) ? [] : [NO_HEALTH_CHECK];
   const message = sentences([primaryText(state), standbys, ...caveat]);
   return { status: "True", reason: "AsExpected", message };
 }
 
+/** The warning in the message of `Ready` if the spec has no health check. */
 export const NO_HEALTH_CHECK = "Without spec.health, a hang of the master may go unnoticed";
 
 /** Whether `spec.health` has an HTTP, TCP or command check for the master. */
@@ -46,6 +48,10 @@ export function hasHealthCheck({ health }: Spec): boolean {
   return (health?.http ?? health?.tcp ?? health?.exec) !== undefined;
 }
 
+/**
+ * Says which member is primary, and mentions closed ports or a Service that only works within a
+ * node.
+ */
 function primaryText(state: ClusterState): string {
   const primary = primaryOf(state.members);
   const closed = primary === undefined ? [] : closedPorts(state, primary).closed;
@@ -57,13 +63,17 @@ function primaryText(state: ClusterState): string {
   return `${primary?.name} is primary${note}${local}`;
 }
 
+/**
+ * Computes the condition `Ready`, which is always False, for a cluster with zero desired members.
+ */
 function scaledToZero(state: ClusterState): ConditionValue<"Ready"> {
   const { members } = state;
   if (members.length === 0) {
-    const [where = "The data is in the bucket"] = keepVolumes(state);
+    const [where = "The data is in the bucket"] = keepVolumesAdvice(state);
     const message = sentences(["No pod runs, because spec.replicas is 0", where]);
     return { status: "False", reason: "ScaledToZero", message };
   }
+
   const message = sentences(["Waiting for the members to stop", ...members.map(describeMember)]);
   // The members of a cluster that waits for tails are not stopped.
   return waitingForTails(state) ?? { status: "False", reason: "ScaledToZero", message };
@@ -75,14 +85,14 @@ function scaledToZero(state: ClusterState): ConditionValue<"Ready"> {
  */
 export function primaryElected(state: ClusterState): ConditionValue<"PrimaryElected"> {
   const primary = primaryOf(state.members);
-  if (primary === undefined) return lacksPrimary(state, "False");
+  if (primary === undefined) return noPrimaryCondition(state, "False");
   const what = `${primary.name} is primary in epoch ${primary.report?.epoch ?? 0}`;
   const message = sentences([what, ...startTexts(masterStartOf(state))]);
   return { status: "True", reason: "AsExpected", message };
 }
 
 /** Says in words how many standbys follow, such as `2 standbys follow`. */
-export function standbyCount(count: number): string {
+export function standbyCountText(count: number): string {
   if (count === 0) return "No standby follows";
   return count === 1 ? "1 standby follows" : `${count} standbys follow`;
 }

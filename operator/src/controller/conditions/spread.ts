@@ -3,27 +3,33 @@ import { consequence, type ConditionValue } from "./condition.ts";
 import { successorReady } from "./successor-ready.ts";
 
 /**
- * Computes the condition `Spread`: whether each member has a node of its own, and one is in the
- * preferred zone if the spec names one.
+ * Computes the condition `Spread`: whether each member has a node of its own, and at least one
+ * member is in the preferred zone if the spec has one. The zone is checked only once all desired
+ * members have a node.
  */
 export function spread(state: ClusterState): ConditionValue<"Spread"> {
   const { cluster, members } = state;
   const placed = members.filter(({ pod, deleting }) => pod.spec?.nodeName && !deleting);
-  if (placed.length === 0)
+  if (placed.length === 0) {
     return { status: "Unknown", reason: "NotObserved", message: "No member has a node." };
+  }
+
   // The plugin runs this on Node.js 20, which lacks Map.groupBy.
   for (const node of new Set(placed.map(({ pod }) => pod.spec?.nodeName))) {
     const sharing = placed.filter(({ pod }) => pod.spec?.nodeName === node);
     if (sharing.length === 1) continue;
     const names = sharing.map(({ name }) => name).join(" and ");
     const fact = `${names} share the node ${node ?? ""}, so they fail together.`;
-    // With `waitFor: Standby` it also slows each write down, which is the worse effect.
+    // With `waitFor: Standby`, a shared node also slows down each write. That is the worse effect,
+    // and `SuccessorReady` reports it.
     const { explains = [] } = successorReady(state);
-    if (sharing.every(({ ordinal }) => explains.includes(ordinal)))
+    if (sharing.every(({ ordinal }) => explains.includes(ordinal))) {
       return consequence("False", fact, "SuccessorReady");
-    const message = `${fact} Add a node that the template allows, and delete the pod of a standby. With a local volume, replace its volume.`;
+    }
+    const message = `${fact} Add a node that spec.template allows, and then delete the pod of a standby to move it there. If that standby has a local volume, replace the volume.`;
     return { status: "False", reason: "PoorPlacement", message };
   }
+
   const { preferredZone } = cluster.spec.primaryPlacement;
   const zones = [...new Set(placed.flatMap(({ zone }) => zone ?? []))].toSorted();
   const isComplete = placed.length >= cluster.spec.replicas;
@@ -35,5 +41,6 @@ export function spread(state: ClusterState): ConditionValue<"Spread"> {
     const message = `No member is known to be in the preferred zone ${preferredZone}. ${remedy}`;
     return { status: "False", reason: "PoorPlacement", message };
   }
+
   return { status: "True", reason: "AsExpected", message: "No two members share a node." };
 }

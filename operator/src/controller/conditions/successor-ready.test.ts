@@ -42,7 +42,8 @@ const onOneNode: Partial<Member> = {
     spec: { nodeName: "node", containers: [] },
   },
 };
-const [east, west] = [{ zone: "east" }, { zone: "west" }];
+const east = { zone: "east" };
+const west = { zone: "west" };
 const inOneZone = [primary(tails, east), standby(1, tails, east)];
 
 test.each<[string, readonly Member[], Changes, string, string?]>([

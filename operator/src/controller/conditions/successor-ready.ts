@@ -10,81 +10,115 @@ import { isMemberName, successorOf, tailsOf } from "../../members/tails.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
 import { sentences } from "./member-text.ts";
-import { keepVolumes, lacksPrimary, waitingForTails } from "./no-primary.ts";
+import { keepVolumesAdvice, noPrimaryCondition, waitingForTails } from "./no-primary.ts";
 import { replicating } from "./replicating.ts";
 
 type Value = ConditionValue<"SuccessorReady">;
 
 /**
  * Computes the condition `SuccessorReady`: whether a standby can take over without waiting for the
- * lease. It depends on what the members report. The spec only says what they should report.
+ * lease. It depends on what the members report, and the spec only says what they should report.
+ * Even with a successor it is False if the tails that the spec asks for are not in use, or if that
+ * successor is placed so that it may fail together with the primary.
  */
 export function successorReady(state: ClusterState): Value {
   const { cluster, members, replicas } = state;
   const { detection, leaseDuration } = cluster.spec.failover;
-  if (waitingForTails(state) !== undefined) return lacksPrimary(state, "False");
+  if (waitingForTails(state) !== undefined) return noPrimaryCondition(state, "False");
+
   const primary = primaryOf(members);
   const name = successorOf(members);
-  if (primary !== undefined && name !== undefined) return withSuccessor(state, primary, name);
-  const cost = `so a lost node costs ${leaseDuration}`;
-  if (secondsOf(detection) === 0)
-    return lacking("Disabled", `spec.failover.detection is 0s, ${cost}.`);
-  if (replicas < 2) return lacking("Disabled", "A successor needs a second member.");
+  if (primary !== undefined && name !== undefined) {
+    return conditionWithSuccessor(state, primary, name);
+  }
+
+  const cost = `so a failover after a node failure waits for the whole lease (${leaseDuration})`;
+  if (secondsOf(detection) === 0) {
+    return notReadyCondition("Disabled", `spec.failover.detection is 0s, ${cost}.`);
+  }
+  if (replicas < 2) return notReadyCondition("Disabled", "A successor needs a second member.");
+
   const reported = primary?.report?.successor;
   if (primary === undefined || reported === undefined) {
-    const message = sentences(["No primary reports a successor", ...keepVolumes(state)]);
+    const message = sentences(["No primary reports a successor", ...keepVolumesAdvice(state)]);
     return primary === undefined
       ? consequence("Unknown", message, "Ready")
       : { status: "Unknown", reason: "NotObserved", message };
   }
+
   const slow = cluster.spec.barrier.waitFor === "Standby" ? " Barriers wait for the bucket." : "";
   const none = `${primary.name} has no successor, ${cost}.${slow}`;
   const blocked = blockedText(members, primary);
-  if (blocked !== undefined) return lacking("SuccessorImpaired", `${none} ${blocked}`);
-  if (!members.some(canTakeOver))
+  if (blocked !== undefined) return notReadyCondition("SuccessorImpaired", `${none} ${blocked}`);
+  if (!members.some(canTakeOver)) {
     return consequence("False", none, replicating(state).owner ?? "Replicating");
-  return lacking("NoSuccessor", `${none} ${reported.problem?.message ?? ""}`);
+  }
+  return notReadyCondition("NoSuccessor", `${none} ${reported.problem?.message ?? ""}`);
 }
 
-function lacking(reason: Value["reason"], message: string): Value {
+/** Builds a `SuccessorReady` condition with the status False. */
+function notReadyCondition(reason: Value["reason"], message: string): Value {
   return { status: "False", reason, message };
 }
 
-function withSuccessor(state: ClusterState, primary: Member, name: string): Value {
+/**
+ * Computes `SuccessorReady` for a primary whose successor is `name`. It is False if the tails that
+ * the spec asks for are not in use, if both tails are in the same zone although another zone
+ * exists, or if the two members share a node.
+ */
+function conditionWithSuccessor(state: ClusterState, primary: Member, name: string): Value {
   const { cluster, members } = state;
-  const { hasTails = false, problem } = primary.report?.successor ?? {};
-  const named = `${name} is the successor of ${primary.name}`;
+  const { hasTails = false } = primary.report?.successor ?? {};
   if (!hasTails && cluster.spec.barrier.waitFor === "Standby") {
-    const old = `Barriers wait for the bucket until ${primary.name} is replaced, because its pod is older than the change of spec.barrier`;
-    const value = lacking("SuccessorImpaired", sentences([named, problem?.message ?? old]));
-    const pair = members.filter((each) => each === primary || each.name === name);
-    return problem?.reason === "SameNode"
-      ? { ...value, explains: pair.map(({ ordinal }) => ordinal) }
-      : value;
+    return conditionWithoutTails(members, primary, name);
   }
+
   const { zone } = primary;
+  const named = `${name} is the successor of ${primary.name}`;
   const blocked = blockedText(members, primary) ?? [];
   const successor = members.find((each) => each.name === name);
   const isSameZone = zone !== undefined && successor?.zone === zone;
-  const zones = (): readonly (string | undefined)[] => [
-    ...members.map((each) => each.zone),
-    ...(state.nodeZones?.() ?? []),
-  ];
-  if (hasTails && isSameZone && zones().some((each) => each !== undefined && each !== zone)) {
-    const risk = `Both are in the zone ${zone}, and have the only copies of the newest writes. If that zone fails, the cluster waits for it. Run a standby in another zone`;
-    return lacking("SuccessorImpaired", sentences([named, risk, blocked].flat()));
+  if (hasTails && isSameZone && hasOtherZone(state, zone)) {
+    const risk = `Both are in the zone ${zone}, and have the only copies of the newest writes. If that zone fails, the cluster has no primary until the zone is back. Run a standby in another zone`;
+    return notReadyCondition("SuccessorImpaired", sentences([named, risk, blocked].flat()));
   }
+
   const node = primary.pod.spec?.nodeName;
   if (node !== undefined && successor?.pod.spec?.nodeName === node) {
-    const risk = `Both run on the node ${node}, so its loss costs a whole lease`;
+    const risk = `Both run on the node ${node}, so if that node fails, the failover waits for the whole lease`;
     return consequence("False", sentences([named, risk, blocked].flat()), "Spread");
   }
+
   const tails = hasTails ? "A write is durable once it is on the volumes of both" : [];
   const message = sentences([named, tails, blocked].flat());
   return { status: "True", reason: "AsExpected", message };
 }
 
-/** Without the standbys' errors, which change with each attempt. */
+/** Whether any member or node is known to be in a zone other than `zone`. */
+function hasOtherZone(state: ClusterState, zone: string): boolean {
+  const zones = [...state.members.map((each) => each.zone), ...(state.nodeZones?.() ?? [])];
+  return zones.some((each) => each !== undefined && each !== zone);
+}
+
+/**
+ * Builds the False condition for a primary that doesn't use tails with its successor `name`,
+ * although the spec has `barrier.waitFor: Standby`.
+ */
+function conditionWithoutTails(members: readonly Member[], primary: Member, name: string): Value {
+  const problem = primary.report?.successor?.problem;
+  const named = `${name} is the successor of ${primary.name}`;
+  const old = `Barriers wait for the bucket until ${primary.name} is replaced, because its pod was created before spec.barrier changed`;
+  const value = notReadyCondition("SuccessorImpaired", sentences([named, problem?.message ?? old]));
+  if (problem?.reason !== "SameNode") return value;
+
+  const pair = members.filter((each) => each === primary || each.name === name);
+  return { ...value, explains: pair.map(({ ordinal }) => ordinal) };
+}
+
+/**
+ * Says which standbys can't connect to the primary's peer port, or returns undefined if none
+ * reports that. It leaves out their errors, which change with each attempt.
+ */
 function blockedText(members: readonly Member[], primary: Member): string | undefined {
   const names = members
     .filter(({ report }) => report?.epoch === primary.report?.epoch)

@@ -22,10 +22,11 @@ const lost = { ...asked, name: "meta-0", maybePrimary: true, nodeFailure: "its n
 function statuses(steps: readonly (readonly Member[])[]): Status[] {
   const cluster = testCluster({ replicas: 2 });
   const all = [status([member(0, "Primary", failover("EmptyHistory")), standby])];
-  for (const members of steps)
+  for (const members of steps) {
     all.push(
       status(members, { cluster: { ...cluster, status: all.at(-1)! }, nowMs: all.length * 10_000 }),
     );
+  }
   return all.slice(1);
 }
 

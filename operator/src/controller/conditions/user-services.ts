@@ -14,8 +14,12 @@ import {
 import { servedPorts } from "../../objects/served-ports.ts";
 import { masterContainerOf } from "../../objects/user-pod.ts";
 
-// The operator never changes a Service of the user. It reports those that fail their clients.
+// Checks of the Services that users have created. The operator never changes such a Service, but
+// reports it if it sends clients to the wrong pod or port.
 
+/**
+ * Checks the user's Services. Returns a message about a wrong one, or undefined if all are fine.
+ */
 type Check = (spec: Spec, pods: readonly Member[], all: readonly V1Service[]) => string | undefined;
 
 /** Whether a Service selects the pod, at least while its master serves. */
@@ -24,7 +28,10 @@ export function selects({ spec }: V1Service, { metadata }: V1Pod): boolean {
   return Object.keys(spec?.selector ?? {}).length > 0 && covers(labels, spec?.selector);
 }
 
-/** Whether a Service has a port of the master. Without ports, its name leads to all of them. */
+/**
+ * Whether a Service targets a port of the master or of its proxy. Also true for a Service without
+ * ports, because clients can reach any port through its DNS name.
+ */
 export function hasMasterPort(service: V1Service, spec: Spec): boolean {
   const targets = service.spec?.ports?.map(targetOf);
   const proxied = proxiedPorts(spec).map(({ proxyPort }) => ({ containerPort: proxyPort }));
@@ -32,10 +39,20 @@ export function hasMasterPort(service: V1Service, spec: Spec): boolean {
   return targets?.some((target) => ports.some((port) => isTarget(port, target))) ?? true;
 }
 
-/** Names the Services that send clients past the sidecar, or to members without a master. */
-export const serviceProblem: Check = (...given) =>
-  [bypassProblem, standbyProblem].flatMap((check) => check(...given) ?? []).join(" ") || undefined;
+/**
+ * Returns a message if a user's Service bypasses the sidecar's proxy, or can send clients to
+ * standbys whose master isn't running. Otherwise returns undefined.
+ */
+export const serviceProblem: Check = (spec, members, services) => {
+  const checks = [bypassProblem, standbyProblem];
+  const problems = checks.flatMap((check) => check(spec, members, services) ?? []);
+  return problems.length === 0 ? undefined : problems.join(" ");
+};
 
+/**
+ * Returns a message with a fix for the first Service that can send clients to standbys that refuse
+ * them.
+ */
 const standbyProblem: Check = (spec, members, services) => {
   const wrong = services.find(
     (each) =>
@@ -49,32 +66,44 @@ const standbyProblem: Check = (spec, members, services) => {
   return `The Service ${nameOf(wrong)} can lead to standbys, which refuse connections. Run: kubectl patch service ${nameOf(wrong)} -p '{"spec":{"selector":{"${SERVING_LABEL}":"true"}}}'`;
 };
 
-/** Names a Service whose clients pass by the sidecars that should hold their replies. */
+/**
+ * Returns a message about the first Service that sends clients straight to the master, and so
+ * bypasses the proxy of `durability: OnReply`. It skips headless Services and those for standbys,
+ * and checks nothing until all pods proxy the ports of the spec.
+ */
 const bypassProblem: Check = (spec, members, services) => {
   // During a rollout, some pods lack the sidecar's port.
   const served = members.map(({ pod }) => servedPorts(pod));
   if (!served.every(({ selector }) => covers(selector, proxyLabels(spec)))) return undefined;
+
   for (const service of services) {
     const { ports = [], clusterIP, selector = {} } = service.spec ?? {};
     if (clusterIP === "None" || selector[ROLE_LABEL] === "standby") continue;
     const right = served[0] && portsThroughProxy(ports, spec, served[0]);
     const wanted = right?.find((port) => !ports.includes(port));
-    if (wanted !== undefined && members.some(({ pod }) => selects(service, pod)))
+    if (wanted !== undefined && members.some(({ pod }) => selects(service, pod))) {
       return `The Service ${nameOf(service)} bypasses the sidecar, so OnReply doesn't protect its clients. Set the targetPort of its port ${wanted.port} to ${wanted.targetPort}.`;
+    }
   }
   return undefined;
 };
 
-/** Refuses a spec that would close or redirect a port of the sidecar that a Service leads to. */
+/**
+ * Returns an error message if applying `spec` would close or redirect a port of the sidecar's proxy
+ * that a user's Service still targets.
+ */
 export const closedProxyError: Check = (spec, members, services) => {
   const wanted = proxiedPorts(spec);
-  for (const { pod } of members)
-    for (const service of services.filter((each) => selects(each, pod)))
+  for (const { pod } of members) {
+    for (const service of services.filter((each) => selects(each, pod))) {
       for (const port of service.spec?.ports ?? []) {
         const index = Number(targetOf(port)) - PROXY_PORT_FIRST;
         const now = servedPorts(pod).proxied[index];
-        if (now !== undefined && now !== wanted[index]?.port)
-          return `The Service ${nameOf(service)} leads to a port of the sidecar that this spec closes or redirects. First set its targetPort to ${now}, in its manifest and with kubectl edit.`;
+        if (now !== undefined && now !== wanted[index]?.port) {
+          return `The Service ${nameOf(service)} targets a port of the sidecar that this spec would close or redirect. First set its targetPort to ${now}, both in its manifest and with kubectl edit.`;
+        }
       }
+    }
+  }
   return undefined;
 };

@@ -86,10 +86,11 @@ test.each(cells)(
 
 test("the message names the newest backup with its age, and ends with the step that restores it", () => {
   const long = { url: `s3://bucket/${"x".repeat(500)}` };
-  for (const spec of [specs.backups, { bucket: long, backup: { ...backup, bucket: long } }])
+  for (const spec of [specs.backups, { bucket: long, backup: { ...backup, bucket: long } }]) {
     expect(verdict(spec, { check: found }).message).toMatch(
       /^The history is lost: .* First check spec\.bucket\.url.* is 17, from 1970-01-01T00:00:00Z \(2 h old\)\..* another spec\.backup\.bucket\.url.*: kubectl patch mmc meta -n default --type=json -p '.*"latest"\}\}\]'$/,
     );
+  }
 });
 
 test("the longest message has room for the warning and for the whole step after it", () => {

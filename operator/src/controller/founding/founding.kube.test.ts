@@ -46,7 +46,8 @@ async function replacePods(): Promise<void> {
   for (const ordinal of [0, 1]) {
     const permits: (string | undefined)[] = [];
     await fixture.until(`pod ${ordinal} is replaced`, async () => {
-      const [given, isGone] = [await permit(), await fixture.isPodGone(ordinal)];
+      const given = await permit();
+      const isGone = await fixture.isPodGone(ordinal);
       // Once the last old pod is gone, the permit may come at any moment.
       if (!isGone) permits.push(given);
       return isGone;

@@ -1,16 +1,16 @@
 import type { Condition, Phase } from "../../../../crds/src/index.ts";
 import type { Clock } from "../../../../sidecar/src/base/clock.ts";
-import { timeAt } from "../../base/duration.ts";
+import { kubernetesTime } from "../../base/duration.ts";
 import { statusCodeOf } from "../../kube/api-errors.ts";
 import type { ClusterSummary, ObjectStore } from "../../kube/object-store.ts";
 import type { Writer } from "../../kube/writer.ts";
 import { consequence, fieldsOf, type ConditionValue } from "../conditions/condition.ts";
 
 const EFFECT =
-  "Until then the operator neither changes nor deletes this cluster. Its members continue, and fail over.";
-/** Each check lists the namespace. */
+  "Until then the operator neither changes nor deletes this cluster. Its members keep running, and failover still works.";
+/** How often a suspended namespace is checked. Each check lists all its objects. */
 const CHECK_MS = 60_000;
-/** So many statuses are written in one turn of a namespace. */
+/** The most statuses that are written in one check of a namespace. */
 const BATCH = 20;
 
 export interface UnmanagedDeps {
@@ -21,6 +21,7 @@ export interface UnmanagedDeps {
 
 /**
  * Handles clusters whose objects don't fit into the operator's memory, and says so in their status.
+ * If a whole namespace doesn't fit, the cache drops it, and it is called "suspended".
  */
 export class Unmanaged {
   readonly #deps: UnmanagedDeps;
@@ -29,27 +30,40 @@ export class Unmanaged {
     this.#deps = deps;
   }
 
-  /** `key`: `namespace/name`, or `namespace/` for a suspended namespace. */
+  /**
+   * Returns whether a cluster or its namespace is too large for the operator to manage. `key` is
+   * `namespace/name`, or `namespace/` for a suspended namespace.
+   */
   includes(key: string): boolean {
     const [namespace = "", name = ""] = key.split("/");
     const { store } = this.#deps;
-    return store.isSuspended(namespace) || store.tooLarge(namespace, name) !== undefined;
+    return store.isSuspended(namespace) || store.findTooLarge(namespace, name) !== undefined;
   }
 
-  /** Resolves to the time in ms until the next call; undefined: not before something changes. */
+  /**
+   * Writes into a cluster's status that it is too large to manage. For the key of a suspended
+   * namespace, it first tries to resume the namespace, and otherwise writes to its clusters.
+   * Returns the milliseconds until the next call, or undefined if none is needed before something
+   * changes.
+   */
   async report(key: string): Promise<number | undefined> {
     const [namespace = "", name = ""] = key.split("/");
     if (name === "") return await this.#checkNamespace(namespace);
-    const found = this.#deps.store.tooLarge(namespace, name);
+    const found = this.#deps.store.findTooLarge(namespace, name);
     if (found === undefined) return undefined;
     const message = `${found.what} too large for the operator, or nested too deeply. Move long texts and lists into a ConfigMap, and delete what isn't needed. ${EFFECT}`;
     if (!hasMessage(found.cluster, message)) await this.#write(found.cluster, message);
     return undefined;
   }
 
+  /**
+   * Resumes a suspended namespace if it fits into memory again. Otherwise it reports the problem in
+   * the status of up to `BATCH` clusters. Returns the milliseconds until the next check.
+   */
   async #checkNamespace(namespace: string): Promise<number> {
     const { store } = this.#deps;
     if (await store.resume(namespace)) return CHECK_MS;
+
     const message = `The objects in the namespace ${namespace} don't fit into the operator's memory. Delete MetaMasterClusters or objects with their label, or raise the operator's memory limit. ${EFFECT}`;
     const outdated: ClusterSummary[] = [];
     await store.readSummaries(namespace, (cluster) => {
@@ -60,12 +74,15 @@ export class Unmanaged {
     return outdated.length < BATCH ? CHECK_MS : 1000;
   }
 
-  /** Removes what the operator no longer observes, and keeps what it must remember. */
+  /**
+   * Writes a status that says `TooLarge` with this message. It removes the fields that the operator
+   * no longer observes, and keeps those that it must remember.
+   */
   async #write(cluster: ClusterSummary, message: string): Promise<void> {
     const { writer, clock } = this.#deps;
     const { primary: _p, members: _m, readyReplicas: _r, lag: _l, ...kept } = cluster.status ?? {};
     const observedGeneration = cluster.metadata.generation ?? 0;
-    const lastTransitionTime = timeAt(clock.wallMs());
+    const lastTransitionTime = kubernetesTime(clock.wallMs());
     const ready = consequence("Unknown", "The operator doesn't observe this cluster", "Degraded");
     const degraded: ConditionValue<"Degraded"> = { status: "True", reason: "TooLarge", message };
     const times = { lastTransitionTime, observedGeneration };
@@ -73,6 +90,7 @@ export class Unmanaged {
       { type: "Ready", ...fieldsOf(ready), ...times },
       { type: "Degraded", ...fieldsOf(degraded), ...times },
     ];
+
     try {
       await writer.updateStatus(cluster, {
         ...kept,
@@ -87,6 +105,7 @@ export class Unmanaged {
   }
 }
 
+/** Returns whether the status is of the current generation, and a condition has this message. */
 function hasMessage({ metadata, status }: ClusterSummary, message: string): boolean {
   const isCurrent = status?.observedGeneration === metadata.generation;
   return isCurrent && status?.conditions?.some((each) => each.message === message) === true;

@@ -7,15 +7,16 @@ import type {
   V1Pod,
 } from "@kubernetes/client-node";
 import { nameOf } from "../../base/object.ts";
-import { amountOf } from "../../base/quantity.ts";
+import { parseQuantity } from "../../base/quantity.ts";
 import { blockingTaint, nodeState } from "../../kube/node-state.ts";
 import { exceeds, podAmount } from "./resource-usage.ts";
 
 type Labels = Readonly<Record<string, string>>;
 
+/** A pod that would have to be scheduled, and what limits the choice of its node. */
 export interface PendingPod {
   readonly pod: V1Pod;
-  /** Undefined: the pod gets a new volume, or its volume is not known. */
+  /** The pod's volume. Undefined if the pod gets a new one, or the volume is not known. */
   readonly volume: V1PersistentVolume | undefined;
   /** The nodes of the cluster's other members. */
   readonly peerNodes: readonly V1Node[];
@@ -23,12 +24,13 @@ export interface PendingPod {
 
 /** Whether a pod on this node could use its volume, according to the volume's node affinity. */
 export function reachesVolume(node: V1Node, { volume }: PendingPod): boolean {
-  return selects(volume?.spec?.nodeAffinity?.required, node);
+  return matchesNodeSelector(volume?.spec?.nodeAffinity?.required, node);
 }
 
 /**
- * Why the scheduler would not put the pod on the node, as the rest of a sentence about the node.
- * The rules here are the common ones: the scheduler knows more.
+ * Returns why the scheduler would not put the pod on the node, such as "is not Ready", or undefined
+ * if no reason is known. It checks only the scheduler's common rules, and ignores the resources
+ * that other pods use.
  */
 export function whyUnfit(node: V1Node, pending: PendingPod): string | undefined {
   const { tolerations, nodeSelector = {}, affinity } = pending.pod.spec ?? {};
@@ -37,17 +39,24 @@ export function whyUnfit(node: V1Node, pending: PendingPod): string | undefined 
   if (drained !== undefined) return drained;
   const taint = blockingTaint(node, tolerations);
   if (taint !== undefined) return `has the taint ${taint.key}`;
-  if (!hasLabels({ matchLabels: nodeSelector }, node.metadata?.labels))
+  if (!hasLabels({ matchLabels: nodeSelector }, node.metadata?.labels)) {
     return "doesn't match the template's nodeSelector";
-  if (!selects(affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution, node))
+  }
+  if (
+    !matchesNodeSelector(
+      affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution,
+      node,
+    )
+  ) {
     return "doesn't match the template's nodeAffinity";
+  }
   if (isNextToPeer(node, pending)) return "is ruled out by the template's podAntiAffinity";
   return whyFull(node, pending.pod, []);
 }
 
 /**
- * Says which resource the node lacks for the pod, or returns undefined if the pod fits. `others`:
- * the pods on the node. Those with a lower priority would be preempted.
+ * Says which resource the node lacks for the pod, or returns undefined if the pod fits. `others`
+ * are the pods on the node. Those that the pod would preempt don't count.
  */
 export function whyFull(node: V1Node, pod: V1Pod, others: readonly V1Pod[]): string | undefined {
   const { priority = 0, preemptionPolicy } = pod.spec ?? {};
@@ -58,11 +67,12 @@ export function whyFull(node: V1Node, pod: V1Pod, others: readonly V1Pod[]): str
     const of = (each: V1Pod): number =>
       resource === "pods" ? 1 : podAmount(each, "requests", resource);
     const needed = staying.reduce((sum, each) => sum + of(each), of(pod));
-    return of(pod) > 0 && exceeds(needed, amountOf(total));
+    return of(pod) > 0 && exceeds(needed, parseQuantity(total));
   });
-  return lacking && `has no room for the pod (${lacking[0]})`;
+  return lacking && `lacks resources for the pod (${lacking[0]})`;
 }
 
+/** Returns whether the pod's required anti-affinity to the other members rules out this node. */
 function isNextToPeer(node: V1Node, { pod, peerNodes }: PendingPod): boolean {
   const terms = pod.spec?.affinity?.podAntiAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
   return (terms ?? []).some(({ labelSelector, topologyKey }) => {
@@ -76,12 +86,13 @@ function isNextToPeer(node: V1Node, { pod, peerNodes }: PendingPod): boolean {
   });
 }
 
-function selects(selector: V1NodeSelector | undefined, node: V1Node): boolean {
+/** Returns whether the node matches a node selector. Without a selector, every node matches. */
+function matchesNodeSelector(selector: V1NodeSelector | undefined, node: V1Node): boolean {
   return (
     selector?.nodeSelectorTerms.some(
       ({ matchExpressions = [], matchFields = [] }) =>
-        matchExpressions.every((each) => holds(each, node.metadata?.labels ?? {})) &&
-        matchFields.every((each) => holds(each, { "metadata.name": nameOf(node) })),
+        matchExpressions.every((each) => matchesExpression(each, node.metadata?.labels ?? {})) &&
+        matchFields.every((each) => matchesExpression(each, { "metadata.name": nameOf(node) })),
     ) ?? true
   );
 }
@@ -93,11 +104,14 @@ export function hasLabels(
 ): boolean {
   return (
     Object.entries(matchLabels).every(([key, value]) => labels[key] === value) &&
-    matchExpressions.every((each) => holds(each, labels))
+    matchExpressions.every((each) => matchesExpression(each, labels))
   );
 }
 
-function holds({ key, operator, values = [] }: V1NodeSelectorRequirement, labels: Labels): boolean {
+function matchesExpression(
+  { key, operator, values = [] }: V1NodeSelectorRequirement,
+  labels: Labels,
+): boolean {
   const value = labels[key];
   const isListed = value !== undefined && values.includes(value);
   const results: Readonly<Record<string, boolean>> = {

@@ -6,18 +6,18 @@ import { zoneOf } from "../../kube/node-state.ts";
 import type { ObjectStore } from "../../kube/object-store.ts";
 
 /**
- * Lets each criterion of a rank outweigh the next, because it is more primaries than a zone has.
+ * The factor by which each criterion of a rank outweighs the next. No zone has this many primaries.
  */
 const WEIGHT = 1_000_000;
 
-export type PlacementStore = Pick<ObjectStore, "get" | "list" | "listOf" | "tooLarge">;
+export type PlacementStore = Pick<ObjectStore, "get" | "list" | "listOf" | "findTooLarge">;
 
 interface Place {
   readonly node: string;
   readonly zone: string | undefined;
 }
 
-/** The member that a pod was asked to hand over to. */
+/** Returns the member that this pod was asked to switch over to, if there is such a request. */
 export function requestedTarget(pod: V1Pod | undefined): string | undefined {
   return pod?.metadata?.annotations?.[SWITCHOVER_ANNOTATION];
 }
@@ -28,18 +28,18 @@ export function requestedTarget(pod: V1Pod | undefined): string | undefined {
  */
 export class PrimaryLoad {
   readonly #store: PlacementStore;
-  /** By the key of the cluster. */
+  /** Where each cluster's primary is counted, by the key of the cluster. */
   readonly #places = new Map<string, Place>();
   readonly #byNode = new Map<string, number>();
   readonly #byZone = new Map<string | undefined, number>();
 
-  /** Starts from the pods' labels, because most clusters were not reconciled yet. */
+  /** Takes the first counts from the cached pods, because most clusters aren't reconciled yet. */
   constructor(store: PlacementStore) {
     this.#store = store;
     for (const cluster of store.list("MetaMasterCluster")) {
       const { namespace = "", name: clusterName } = cluster.metadata;
       // Its pods can't be listed, which must not stop the other clusters.
-      if (store.tooLarge(namespace, clusterName) !== undefined) continue;
+      if (store.findTooLarge(namespace, clusterName) !== undefined) continue;
       const pods = store.listOf("Pod", cluster);
       const labeled = pods.find(({ metadata }) => metadata?.labels?.[ROLE_LABEL] === "primary");
       // The old primary loses its label first, and the request last.
@@ -48,7 +48,11 @@ export class PrimaryLoad {
     }
   }
 
-  /** `pod`: that of the cluster's primary, or of its next one. */
+  /**
+   * Counts the primary of the cluster `key` at the node and zone of `pod`, instead of its previous
+   * place. `pod` is the current or the next primary. Undefined removes the cluster from the
+   * counts.
+   */
   set(key: string, pod: V1Pod | undefined): void {
     this.#count(this.#places.get(key), -1);
     const place = pod && this.#placeOf(pod);
@@ -58,8 +62,8 @@ export class PrimaryLoad {
   }
 
   /**
-   * Lower is better for the cluster's primary: first the preferred zone, then the fewest other
-   * primaries on the node, then in the zone.
+   * Returns how good the pod's place is for the cluster's primary, where lower is better. The
+   * preferred zone counts most, then the fewest other primaries on the node, then in the zone.
    */
   rank(cluster: MetaMasterCluster, pod: V1Pod): number {
     const { node, zone } = this.#placeOf(pod);
@@ -70,11 +74,13 @@ export class PrimaryLoad {
     return (Number(zone !== preferredZone) * WEIGHT + onNode) * WEIGHT + inZone;
   }
 
+  /** Returns the node and the zone in which the pod runs. */
   #placeOf(pod: V1Pod): Place {
     const node = pod.spec?.nodeName ?? "";
     return { node, zone: zoneOf(pod, this.#store.get("Node", node)) };
   }
 
+  /** Adds `change` to the number of primaries on the node and in the zone of `place`. */
   #count(place: Place | undefined, change: number): void {
     if (place === undefined) return;
     add(this.#byNode, place.node, change);
@@ -82,6 +88,7 @@ export class PrimaryLoad {
   }
 }
 
+/** Adds `change` to the count of `key`, and removes the entry when it reaches zero. */
 function add<K>(counts: Map<K, number>, key: K, change: number): void {
   const count = (counts.get(key) ?? 0) + change;
   if (count === 0) counts.delete(key);

@@ -66,7 +66,7 @@ class World {
   restart(): void {
     const store = {
       list: () => this.tenants.map(({ cluster }) => cluster),
-      tooLarge: () => undefined,
+      findTooLarge: () => undefined,
       listOf: (_kind: string, cluster: MetaMasterCluster) =>
         this.tenants
           .flatMap((each) => (each.cluster === cluster ? this.#members(each) : []))
@@ -101,14 +101,16 @@ class World {
     const lastRebalance = await this.#placement.propose(idle, {
       allowedAction: async () => nothing,
     });
-    if (lastRebalance !== undefined && isWritten)
+    if (lastRebalance !== undefined && isWritten) {
       tenant.cluster = { ...cluster, status: { ...cluster.status, lastRebalance } };
+    }
   }
 
   request(tenant: Tenant, action: Action): void {
     if (action.type !== "Switchover") throw new Error(`${action.type} is no switchover`);
-    if (tenant.requested === undefined)
+    if (tenant.requested === undefined) {
       this.moves.push({ tenant, atMs: this.nowMs, message: action.message });
+    }
     tenant.requested = Number(action.target.slice(2));
   }
 
@@ -128,8 +130,9 @@ class World {
   }
 
   async run(ms: number): Promise<void> {
-    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; this.advance())
+    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; this.advance()) {
       for (const tenant of this.tenants) await this.reconcile(tenant);
+    }
   }
 
   /** The nodes of the primaries. */
@@ -265,15 +268,17 @@ test("each move lowers the potential, and moves are slow and end where no move w
     const below = (limit: number): number => Math.floor(random.float() * limit);
     const world = randomWorld(below);
     while (world.nowMs < 3 * HOUR_MS) {
-      const [before, potential] = [world.places, world.potential()];
+      const before = world.places;
+      const potential = world.potential();
       const isRough = world.nowMs < 2 * HOUR_MS;
       for (const tenant of world.tenants) {
         if (isRough && below(100) === 0) world.restart();
         await world.reconcile(tenant, !isRough || below(4) > 0);
       }
       world.advance();
-      if (String(world.places) !== String(before))
+      if (String(world.places) !== String(before)) {
         expect([seed, world.potential() < potential]).toEqual([seed, true]);
+      }
     }
     const better = world.tenants.flatMap(({ nodes }, at) =>
       nodes.filter((node) => world.potential(world.places.with(at, node)) < world.potential()),

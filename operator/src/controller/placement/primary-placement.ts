@@ -8,7 +8,7 @@ import { PrimaryLoad, requestedTarget, type PlacementStore } from "./primary-loa
 import { dueRebalance, recordedRebalance, SETTLE_MS, type Rebalance } from "./rebalance.ts";
 import type { ReplacementCheck } from "./replacement-check.ts";
 
-/** The time between two moves of any clusters. A move is over before the next one is chosen. */
+/** The least time between two moves across all clusters, so that one is over before the next. */
 export const REBALANCE_GAP_MS = 60_000;
 
 export interface PrimaryPlacementDeps {
@@ -32,7 +32,10 @@ export class PrimaryPlacement {
   #counted: PrimaryLoad | undefined;
   /** When a move was last proposed, by the key of the cluster. Its status may lack the move. */
   readonly #proposedMs = new Map<string, number>();
-  /** Starts at the first reconciliation, because the previous operator may have just moved one. */
+  /**
+   * When a move was last proposed for any cluster. It starts as the time of the first call, because
+   * the previous operator may have just moved a primary.
+   */
   #lastMoveMs: number | undefined;
 
   constructor({ store, clock }: PrimaryPlacementDeps) {
@@ -40,12 +43,21 @@ export class PrimaryPlacement {
     this.#store = store;
   }
 
-  /** The store is empty before the first reconciliation. */
+  /**
+   * Returns the counts of primaries. They are built on first use, because the cache is empty before
+   * the first reconciliation.
+   */
   get #load(): PrimaryLoad {
-    return (this.#counted ??= new PrimaryLoad(this.#store));
+    this.#counted ??= new PrimaryLoad(this.#store);
+    return this.#counted;
   }
 
-  /** `next` gets the members with their `placementRank`. Rebalancing comes after all its steps. */
+  /**
+   * Calls `next` with the members and their `placementRank`, and returns its action. If that is
+   * `Nothing`, it returns the rebalancing switchover that the status records, if any. It also
+   * counts the cluster at the place of its coming primary, which affects the ranks for other
+   * clusters.
+   */
   choose(
     cluster: MetaMasterCluster,
     members: readonly Member[],
@@ -62,6 +74,7 @@ export class PrimaryPlacement {
       planned.type === "Nothing"
         ? recordedRebalance(cluster, ranked, this.#clock.wallMs())
         : planned;
+
     // A canary will be primary, so the canaries of other clusters go elsewhere.
     const { state, member } = cluster.status?.rollout ?? {};
     const canary =
@@ -74,21 +87,30 @@ export class PrimaryPlacement {
     return action;
   }
 
-  /** The move that the status of an idle cluster should record. `choose` then makes it. */
+  /**
+   * Returns a move of an idle cluster's primary to a better place, if one is due. The caller
+   * records it in the status, and `choose` then turns it into a switchover. Each proposal blocks
+   * further ones for a minute, and for ten minutes in the same cluster. None is made in the first
+   * minute after the first call. With `gate: HoldStart`, the move is dropped unless a check with
+   * the API server shows that the primary's pod would come back.
+   */
   async propose(
     { cluster, members, set }: IdleCluster,
     replacements: Pick<ReplacementCheck, "allowedAction">,
   ): Promise<Rebalance | undefined> {
-    const [key, nowMs] = [keyOf(cluster), this.#clock.wallMs()];
+    const key = keyOf(cluster);
+    const nowMs = this.#clock.wallMs();
     this.#lastMoveMs ??= nowMs;
     if (nowMs - this.#lastMoveMs < REBALANCE_GAP_MS) return undefined;
     if (nowMs - (this.#proposedMs.get(key) ?? -Infinity) < SETTLE_MS) return undefined;
+
     const move = dueRebalance(cluster, this.#ranked(cluster, members), nowMs);
     if (move === undefined) return undefined;
     this.#lastMoveMs = nowMs;
     this.#proposedMs.set(key, nowMs);
+
     if (cluster.spec.gate !== "HoldStart") return move;
-    // With this gate the old primary deletes its own pod.
+    // With this gate the old primary deletes its own pod, so check that the pod would come back.
     const deletion: Action = {
       type: "DeletePod",
       pod: primaryOf(members)?.name ?? "",
@@ -98,11 +120,13 @@ export class PrimaryPlacement {
     return allowed === deletion ? move : undefined;
   }
 
+  /** Removes a deleted cluster from the counts of primaries, and forgets its last proposal. */
   forget(key: string): void {
     this.#load.set(key, undefined);
     this.#proposedMs.delete(key);
   }
 
+  /** Returns copies of the members with their `placementRank`. Lower is better for a primary. */
   #ranked(cluster: MetaMasterCluster, members: readonly Member[]): readonly Member[] {
     return members.map((each) => ({ ...each, placementRank: this.#load.rank(cluster, each.pod) }));
   }

@@ -3,11 +3,15 @@ import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import { nothing, type Action } from "../action.ts";
 import { bestTarget, CAUGHT_UP_SECONDS, isOnGoodNode } from "../switchover.ts";
 
+/** A move of the primary to a better placed member, as the status records it. */
 export type Rebalance = NonNullable<Status["lastRebalance"]>;
 
 /** A cluster is left alone for this long after any of its members has changed its role. */
 export const SETTLE_MS = 10 * 60_000;
-/** The first primary is the member that started first, and a new cluster has few clients. */
+/**
+ * The shorter wait in the first epoch. The first primary is merely the member that started first,
+ * and a new cluster has few clients.
+ */
 const SETTLE_FIRST_MS = 30_000;
 /** The pause after a move that has failed or was undone. Otherwise the primary could flap. */
 const SETBACK_MS = 24 * 60 * 60_000;
@@ -15,8 +19,9 @@ const SETBACK_MS = 24 * 60 * 60_000;
 const REQUEST_MS = 30_000;
 
 /**
- * Proposes a switchover to a better placed member, once the cluster has settled. The status should
- * record this move now. `members` have their `placementRank`.
+ * Returns a move of the primary to a better placed member, for the status to record. Returns
+ * undefined if there is no such member, the cluster has not settled, or the last move is too
+ * recent. `members` must have their `placementRank`.
  */
 export function dueRebalance(
   cluster: MetaMasterCluster,
@@ -28,17 +33,23 @@ export function dueRebalance(
   const target = betterMember(cluster, members);
   const { name: primary, report } = primaryOf(members) ?? {};
   if (target === undefined || report === undefined) return undefined;
+
   const progressing = status?.conditions?.find(({ type }) => type === "Progressing");
-  if (progressing?.status !== "False" || status?.observedGeneration !== generation)
+  if (progressing?.status !== "False" || status?.observedGeneration !== generation) {
     return undefined;
+  }
   const settleMs = report.epoch === 1 ? SETTLE_FIRST_MS : SETTLE_MS;
-  if (!members.every((each) => nowMs - Date.parse(each.report?.since ?? "") >= settleMs))
+  if (!members.every((each) => nowMs - Date.parse(each.report?.since ?? "") >= settleMs)) {
     return undefined;
+  }
+
   const last = status.lastRebalance;
   // A new spec explains why the primary has moved again, and may have removed the cause.
   const isSetback = last?.target !== primary && last?.generation === generation;
-  if (last !== undefined && nowMs - Date.parse(last.time) < (isSetback ? SETBACK_MS : SETTLE_MS))
+  if (last !== undefined && nowMs - Date.parse(last.time) < (isSetback ? SETBACK_MS : SETTLE_MS)) {
     return undefined;
+  }
+
   const time = new Date(nowMs).toISOString();
   return { target: target.name, time, epoch: report.epoch, generation };
 }
@@ -59,6 +70,7 @@ export function recordedRebalance(
     last.generation === (cluster.metadata.generation ?? 0);
   const target = isCurrent ? betterMember(cluster, members, last.target) : undefined;
   if (target === undefined) return nothing;
+
   const { preferredZone } = cluster.spec.primaryPlacement;
   const isToZone = target.zone === preferredZone && primaryOf(members)?.zone !== preferredZone;
   const why = isToZone ? "it is in the preferred zone" : "its node or zone has fewer primaries";
@@ -67,8 +79,12 @@ export function recordedRebalance(
 }
 
 /**
- * A standby with a strictly lower rank than the primary, if the cluster is healthy. Each such move
- * lowers (primaries outside their preferred zone, Σ node load², Σ zone load²), so moves end.
+ * Returns a caught-up standby that is strictly better placed than the primary, if rebalancing is on
+ * and the cluster is healthy. Returns undefined if `spec.switchover` names the primary, because the
+ * user has chosen it. `only` restricts the choice to that member.
+ *
+ * Primaries can't move forever, because each move lowers this tuple: the primaries outside their
+ * preferred zone, the sum of squared node loads, and the sum of squared zone loads.
  */
 function betterMember(
   { spec }: MetaMasterCluster,
@@ -77,8 +93,10 @@ function betterMember(
 ): Member | undefined {
   const primary = primaryOf(members);
   if (!spec.primaryPlacement.rebalance || primary?.serving !== true) return undefined;
-  if (spec.switchover?.target === primary.name || members.length !== spec.replicas)
+  if (spec.switchover?.target === primary.name || members.length !== spec.replicas) {
     return undefined;
+  }
+
   const isHealthy = (member: Member): boolean =>
     (member === primary || canTakeOver(member)) &&
     isOnGoodNode(member) &&
@@ -87,6 +105,7 @@ function betterMember(
     member.podFailure === undefined &&
     member.revision === primary.revision;
   if (!members.every(isHealthy)) return undefined;
+
   return bestTarget(
     members,
     CAUGHT_UP_SECONDS,

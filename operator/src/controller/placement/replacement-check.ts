@@ -8,9 +8,9 @@ import { wait, type Action } from "../action.ts";
 import { replacementObstacle, type ReplacementDeps } from "./replacement-obstacle.ts";
 
 const RETRY_MS = 10_000;
-/** A webhook may hang for 30 s. The status must not wait for it. */
+/** How long a reconciliation waits for a check. An admission webhook may hang for 30 s. */
 const WAIT_MS = 2000;
-/** The store shows a deletion within this time. */
+/** How long the cache may take to show that a pod is being deleted. */
 const STALE_MS = 5000;
 
 type DeletePod = Extract<Action, { readonly type: "DeletePod" }>;
@@ -20,19 +20,21 @@ type Deps = ReplacementDeps & { readonly clock: Pick<Clock, "monotonicMs" | "sle
 export type HoldBack = (action: Action) => Action;
 
 interface Check {
-  /** What to do in place of the deletion; undefined: the pod can come back. */
+  /** The `Wait` that replaces the deletion, or undefined if the pod can come back. */
   instead: Action | undefined;
-  /** Infinity: the check is still running. */
+  /** When the check finished, or Infinity while it runs. */
   endedMs: number;
 }
 
 /**
  * Holds back the deletion of a member's pod that could not come back. Every deletion of a member's
- * pod passes this check.
+ * pod passes this check, except for the replacement of a stalled primary and the deletion of the
+ * whole cluster.
  */
 export class ReplacementCheck {
   readonly #deps: Deps;
   #checks = new Map<string, Check>();
+  /** The pod whose deletion was allowed last. */
   #allowed:
     | { readonly name: string; readonly uid: string | undefined; readonly atMs: number }
     | undefined;
@@ -41,7 +43,12 @@ export class ReplacementCheck {
     this.#deps = deps;
   }
 
-  /** Calls `choose` again after each obstacle that it finds, so that other steps can continue. */
+  /**
+   * Returns the action that `choose` picks, but a pod deletion only after checking with the API
+   * server that the pod would come back. A blocked deletion becomes a `Wait` for 10 s, and `choose`
+   * is called again, so that other steps can continue. A canary's pod is checked against
+   * `canarySet`.
+   */
   async allowedAction(
     members: readonly Member[],
     set: V1StatefulSet | undefined,
@@ -53,6 +60,7 @@ export class ReplacementCheck {
     const earlier = this.#checks;
     const checks = new Map([...earlier].filter(([, { endedMs }]) => nowMs - endedMs < RETRY_MS));
     this.#checks = checks;
+
     const memberOf = ({ pod }: DeletePod): Member | undefined =>
       members.find(({ name }) => name === pod);
     const keyOf = (action: DeletePod): string =>
@@ -64,35 +72,48 @@ export class ReplacementCheck {
       ]);
     const holdBack: HoldBack = (action) =>
       (action.type === "DeletePod" ? checks.get(keyOf(action))?.instead : undefined) ?? action;
+
     for (;;) {
       const action = holdBack(choose(holdBack));
       const member = action.type === "DeletePod" ? memberOf(action) : undefined;
       if (action.type !== "DeletePod" || member === undefined) return action;
       const key = keyOf(action);
-      // The check has passed. Its result counts once.
-      if (checks.delete(key)) return this.#unlessSecond(action, member, members);
-      const checking = soon(action, `Checking whether ${member.name} would come back.`);
+      // A known check that didn't hold the action back has passed. Its result is used only once.
+      if (checks.delete(key)) return this.#allowOneDeletion(action, member, members);
+
+      const checking = waitBeforeDeletion(
+        action,
+        `Checking whether ${member.name} would come back.`,
+      );
       const check: Check = { instead: earlier.get(key)?.instead ?? checking, endedMs: Infinity };
       checks.set(key, check);
       await this.#run(check, member, this.#obstacle(member, action, members, setOf(action)));
     }
   }
 
-  /** With a stale list of pods and new loads, a step may choose another pod than it just did. */
-  #unlessSecond(action: DeletePod, member: Member, members: readonly Member[]): Action {
+  /**
+   * Returns the deletion and remembers it. Returns a `Wait` instead if another pod's deletion was
+   * just allowed, and the cache doesn't show it yet. With a stale list of pods and new placement
+   * ranks, a step could otherwise delete a second pod.
+   */
+  #allowOneDeletion(action: DeletePod, member: Member, members: readonly Member[]): Action {
     const atMs = this.#deps.clock.monotonicMs();
     const last = this.#allowed;
     const first = members.find(
       ({ name, pod }) => name === last?.name && pod.metadata?.uid === last.uid,
     );
     const isRecent = last !== undefined && atMs - last.atMs < STALE_MS;
-    if (isRecent && first?.deleting === false && first !== member)
-      return soon(action, `Waiting for ${first.name} to be replaced.`);
+    if (isRecent && first?.deleting === false && first !== member) {
+      return waitBeforeDeletion(action, `Waiting for ${first.name} to be replaced.`);
+    }
     this.#allowed = { name: member.name, uid: member.pod.metadata?.uid, atMs };
     return action;
   }
 
-  /** A slow check continues, and a later reconciliation finds its result. */
+  /**
+   * Stores the result of `obstacle` in `check`, and waits up to 2 s for that. A slower check
+   * continues in the background, and a later reconciliation finds its result.
+   */
   async #run(check: Check, { name }: Member, obstacle: Promise<string | undefined>): Promise<void> {
     const { clock } = this.#deps;
     const ended = new AbortController();
@@ -107,7 +128,10 @@ export class ReplacementCheck {
     await Promise.race([finish(), waited]);
   }
 
-  /** Never rejects. */
+  /**
+   * Returns why the member's pod would not come back, or undefined if no reason is known. It never
+   * rejects, because a failed check is returned as a reason too.
+   */
   async #obstacle(
     member: Member,
     { withVolume = false }: DeletePod,
@@ -124,7 +148,7 @@ export class ReplacementCheck {
   }
 }
 
-/** The wait for a deletion that is about to be made. */
-function soon({ forCanary = false }: DeletePod, message: string): Action {
+/** Builds the `Wait` that stands in for a pod deletion that is about to happen. */
+function waitBeforeDeletion({ forCanary = false }: DeletePod, message: string): Action {
   return { type: "Wait", reason: "Updating", message, forCanary };
 }

@@ -1,6 +1,6 @@
 import type { V1Node, V1Pod, V1PodSpec, V1StatefulSet } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
-import { amountOf } from "../../base/quantity.ts";
+import { parseQuantity } from "../../base/quantity.ts";
 import { nodeState, trimNode } from "../../kube/node-state.ts";
 import { testMember } from "../../testing/test-members.ts";
 import { replacementObstacle, type ReplacementDeps } from "./replacement-obstacle.ts";
@@ -117,8 +117,9 @@ test.each(["local", "zonal", "shared", "new"] as const)(
     for (const cell of cells) {
       const accepts = volumes[volume][1].some((node) => states[cell[node]]?.[1]);
       const obstacle = await obstacleIn(cell, volume);
-      if ((obstacle === undefined) !== (accepts && cell.own !== "notReady"))
+      if ((obstacle === undefined) !== (accepts && cell.own !== "notReady")) {
         wrong.push({ ...cell, obstacle });
+      }
     }
     expect(wrong).toEqual([]);
   },
@@ -129,7 +130,7 @@ test("an obstacle names the member's own node and the way out", async () => {
     /its node own is cordoned\. .* kubectl annotate pod m-1 metamaster\.io\/new-volume=true$/,
   );
   expect(await obstacleIn({ own: "cordoned", near: "full" }, "shared")).toMatch(
-    /another node has no room for the pod \(cpu\).* kubectl delete pod m-1$/,
+    /another node lacks resources for the pod \(cpu\).* kubectl delete pod m-1$/,
   );
 });
 
@@ -146,6 +147,6 @@ test("a pod uses the sum of its containers and sidecars, or what an init contain
       { spec: { initContainers: [sidecar, using(init)], containers: [using("1Gi")] } },
       "limits.memory",
     );
-  expect([usage("1Mi"), usage("2Gi")]).toEqual([amountOf("1.5Gi"), amountOf("2560Mi")]);
-  expect(["100m", "2", "1e3", "1E", "1x"].map(amountOf)).toEqual([0.1, 2, 1000, 1e18, NaN]);
+  expect([usage("1Mi"), usage("2Gi")]).toEqual([parseQuantity("1.5Gi"), parseQuantity("2560Mi")]);
+  expect(["100m", "2", "1e3", "1E", "1x"].map(parseQuantity)).toEqual([0.1, 2, 1000, 1e18, NaN]);
 });

@@ -1,7 +1,7 @@
 import type { V1Container, V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
-import { amountOf } from "../../base/quantity.ts";
+import { parseQuantity } from "../../base/quantity.ts";
 
-/** Sums of fractions such as `100m` aren't exact. */
+/** The tolerance for comparisons, because sums of fractions such as `100m` aren't exact. */
 const ROUNDING = 1e-6;
 
 /** Whether an amount of a resource is above its limit by more than a rounding error. */
@@ -9,10 +9,13 @@ export function exceeds(amount: number, limit: number): boolean {
   return amount > limit + ROUNDING;
 }
 
-/** What the scheduler and a quota count for a pod. Init containers run before the others. */
+/**
+ * Returns a pod's effective request or limit for a resource, as the scheduler and quotas count it.
+ * Ordinary init containers run before the others, so only their peak counts.
+ */
 export function podAmount({ spec }: V1Pod, kind: "requests" | "limits", resource: string): number {
   const of = ({ resources }: Pick<V1Container, "resources">): number =>
-    amountOf(resources?.[kind]?.[resource] ?? resources?.limits?.[resource] ?? 0);
+    parseQuantity(resources?.[kind]?.[resource] ?? resources?.limits?.[resource] ?? 0);
   let running = 0;
   let peak = 0;
   for (const container of spec?.initContainers ?? []) {
@@ -20,10 +23,10 @@ export function podAmount({ spec }: V1Pod, kind: "requests" | "limits", resource
     else peak = Math.max(peak, running + of(container));
   }
   for (const container of spec?.containers ?? []) running += of(container);
-  return Math.max(running, peak, of(spec ?? {})) + amountOf(spec?.overhead?.[resource] ?? 0);
+  return Math.max(running, peak, of(spec ?? {})) + parseQuantity(spec?.overhead?.[resource] ?? 0);
 }
 
-/** How much of a quota a pod uses. `name`: an entry of a ResourceQuota, such as `limits.cpu`. */
+/** Returns how much a pod uses of the ResourceQuota entry `name`, such as `limits.cpu`. */
 export function podUsage(pod: V1Pod, name: string): number {
   if (name === "pods" || name === "count/pods") return 1;
   const kind = name.startsWith("limits.") ? "limits" : "requests";
@@ -31,19 +34,19 @@ export function podUsage(pod: V1Pod, name: string): number {
 }
 
 /**
- * How much of a quota a volume claim uses, in bytes or as a count. `name`: an entry of a
- * ResourceQuota, such as `requests.storage`.
+ * Returns how much a volume claim uses of the ResourceQuota entry `name`, such as
+ * `requests.storage`, in bytes or as a count.
  */
 export function claimUsage({ spec }: V1PersistentVolumeClaim, name: string): number {
   const [, storageClass] = /^(.*)\.storageclass\.storage\.k8s\.io\//.exec(name) ?? [];
   if (storageClass !== undefined && storageClass !== spec?.storageClassName) return 0;
-  return name.endsWith("storage") ? amountOf(spec?.resources?.requests?.["storage"] ?? 0) : 1;
+  return name.endsWith("storage") ? parseQuantity(spec?.resources?.requests?.["storage"] ?? 0) : 1;
 }
 
 /**
- * Whether a dry run has only failed because a quota still counts the object that is to be replaced.
- * Quotas are checked last, so everything else has accepted the new object. `freed`: what the old
- * object uses.
+ * Returns whether a dry run has failed only because a quota still counts the object that is to be
+ * replaced. Quotas are checked last, so everything else has accepted the new object. `freed`
+ * returns how much of a quota entry the old object uses.
  */
 export function fitsAfterDeletion(refusal: string, freed: (name: string) => number): boolean {
   const match = /exceeded quota: \S+, requested: (\S+), used: (\S+), limited: (\S+)/.exec(refusal);
@@ -58,5 +61,5 @@ export function fitsAfterDeletion(refusal: string, freed: (name: string) => numb
 /** Parses `limits.cpu=1,pods=3`. */
 function amountsOf(list: string): ReadonlyMap<string, number> {
   const entries = list.split(",").map((entry) => entry.split("="));
-  return new Map(entries.map(([name = "", quantity = ""]) => [name, amountOf(quantity)]));
+  return new Map(entries.map(([name = "", quantity = ""]) => [name, parseQuantity(quantity)]));
 }

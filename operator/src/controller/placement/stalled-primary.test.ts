@@ -72,7 +72,9 @@ function run(
   { requested, operatorNode, durability }: Options = {},
 ): string[] {
   const cluster = { ...base, spec: { ...base.spec, durability: durability ?? "Async" } } as const;
-  let [step, status, second]: [StallStep, Status, number] = [{}, {}, 0];
+  let step: StallStep = {};
+  let status: Status = {};
+  let second: number = 0;
   return periods.flatMap((period) => {
     if (period === "Restart") {
       step = {};
@@ -87,9 +89,11 @@ function run(
       step = replaceStalledPrimary({ ...facts, requested, operatorNode }, step.timer);
       const { action = nothing, replacement } = step;
       status = statusOf({ ...facts, service, action, replacement, replicas: 2 });
-      if (action.type === "Wait" && action.reason === "ChangeBlocked") actions.push(action.message);
-      else if (action.type !== "Wait" && action !== nothing)
+      if (action.type === "Wait" && action.reason === "ChangeBlocked") {
+        actions.push(action.message);
+      } else if (action.type !== "Wait" && action !== nothing) {
         actions.push(`${second} ${actionText(action)}`);
+      }
     }
     return actions.slice(0, 1);
   });
@@ -123,12 +127,14 @@ test.each(each)("$name needs a standby that can do better", ({ of, action }) => 
     [{}, silentStandby],
   ];
   for (const [report, changes] of useless) expect(run([[30, of(report, changes)]])).toEqual([]);
-  for (const changes of [{ nodeDrained: "is cordoned" }, { lagSeconds: undefined }])
+  for (const changes of [{ nodeDrained: "is cordoned" }, { lagSeconds: undefined }]) {
     expect(run([[30, of({}, changes)]])).toEqual([`16 ${action}`]);
+  }
 });
 
 test.each(each)("after $name, the next primary stays until ten minutes were Ready", (row) => {
-  const [first, next] = [row.of(), inEpoch(5, row.of())];
+  const first = row.of();
+  const next = inEpoch(5, row.of());
   const once = [`16 ${row.action}`];
   const stalls: Period[] = [[17, first], "Restart", [700, next], [590, healthy], [30, next]];
   expect(run(stalls)).toEqual(once);
@@ -142,7 +148,8 @@ test.each(each)("after $name, the next primary stays until ten minutes were Read
 });
 
 test("without the bucket, a person's request waits only for a clean switchover", () => {
-  const [members, options] = [symptoms.NoBucket[0](), { requested: "meta-1" }];
+  const members = symptoms.NoBucket[0]();
+  const options = { requested: "meta-1" };
   const slow: Period = [1, [primary({ masterStart: { lastMs: 100_000 } }), standby()]];
   expect(run([slow, [14, members], [5, healthy]], options)).toEqual([]);
   expect(run([slow, [30, members]], options)).toEqual(["16 DeletePod meta-0"]);
@@ -209,8 +216,9 @@ test.each<[string, readonly Member[], Options?]>([
 });
 
 test("an operator on a third node, or on the primary's, is an observer", () => {
-  for (const operatorNode of ["n0", "n9"])
+  for (const operatorNode of ["n0", "n9"]) {
     expect(run([[30, symptoms.Unreachable[0]()]], { operatorNode })).toHaveLength(1);
+  }
 });
 
 test("a request loses no acknowledged write, and names the command that does", () => {
@@ -249,8 +257,9 @@ test("Ready names the pod network and one command, and says why the operator wai
 
 test("Ready says that a hang may go unnoticed only without a health check", () => {
   expect(message("Ready", healthy)).toContain("may go unnoticed");
-  for (const health of [{ tcp: "127.0.0.1:80" }, { exec: ["true"] }])
+  for (const health of [{ tcp: "127.0.0.1:80" }, { exec: ["true"] }]) {
     expect(message("Ready", healthy, { spec: { health } })).not.toContain("may go unnoticed");
+  }
 });
 
 test("a start without the bucket gets as long as it has run", () => {
@@ -275,8 +284,9 @@ test.each<[string, Report[], boolean]>([
   ["is from before the failure", [{ trialPut: { isOk: true, secondsAgo: 100 } }], false],
 ])("a primary without the bucket, if the trial put %s", (_what, reports, isReplaced) => {
   const members = [primary(noBucket), ...reports.map((one, at) => standby(one, {}, at + 1))];
-  for (const options of [{}, { requested: "meta-1" }])
+  for (const options of [{}, { requested: "meta-1" }]) {
     expect(run([[60, members]], options)).toHaveLength(Number(isReplaced));
+  }
 });
 
 test("the primary gets its time once the bucket takes puts again", () => {

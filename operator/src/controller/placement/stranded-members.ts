@@ -12,8 +12,9 @@ export function isUnschedulable({ pod }: Member): boolean {
 }
 
 /**
- * The number of evicted members that wait for a node whose drain has another member left. The
- * budget must not wait for them: they come back only after that drain.
+ * Counts the evicted members whose volume ties them to a node that is being drained and still runs
+ * another member. The disruption budget must not wait for them, because they come back only after
+ * that drain.
  */
 export function strandedCount(
   members: readonly Member[],

@@ -5,7 +5,7 @@ import type { RunKind } from "../../../../crds/src/index.ts";
 import { parseConfig } from "../../../../sidecar/src/runtime/config/load-config.ts";
 import { sourceBucketOf } from "../../../../sidecar/src/runtime/config/source-bucket.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
-import { inputsOf } from "../rendering.ts";
+import { inputsDigestOf } from "../rendering.ts";
 import { sidecarConfig } from "../sidecar-config.ts";
 import { podTemplate } from "../stateful-set.ts";
 import { runOf, runTemplate } from "./cron-jobs.ts";
@@ -98,7 +98,8 @@ test("members get the store of the backups only while bootstrap.from has no URL"
   expect(secrets({ backup: "latest" })).toEqual({ metamaster: ["main", "backups"] });
   expect(secrets()).toEqual({ metamaster: ["main"] });
   const needsPods = (from?: object): boolean =>
-    inputsOf(clusterWith(store("one"), from)) !== inputsOf(clusterWith(store("two"), from));
+    inputsDigestOf(clusterWith(store("one"), from)) !==
+    inputsDigestOf(clusterWith(store("two"), from));
   expect([needsPods({}), needsPods(store("source")), needsPods()]).toEqual([true, false, false]);
   const config = sidecarConfig(clusterWith(store("backups"), { backup: "latest" }));
   const file = { file: "f", assignments: ["member=meta-0"], environment: {} };
@@ -131,10 +132,11 @@ test("a drill can't write to shared volumes, takes no port of the node and knows
   expect(databasesCheck?.volumeMounts?.filter(({ readOnly }) => readOnly !== true)).toEqual([
     { name: "metamaster-tmp", mountPath: "/tmp" },
   ]);
-  for (const { volumeMounts = [] } of others)
+  for (const { volumeMounts = [] } of others) {
     expect(volumeMounts.filter(({ readOnly }) => readOnly).map(({ name }) => name)).toEqual([
       "shared",
     ]);
+  }
   expect(JSON.stringify(templateOf("drill"))).not.toMatch(/hostPort|s3:\/\/main/);
   expect(others[1]).toMatchObject({ startupProbe: { tcpSocket: { port: 80 } } });
   expect(others[1]?.env).toEqual([{ name: "METAMASTER_URL" }]);

@@ -1,3 +1,4 @@
+/** Builds the CronJobs and Jobs of backups and drills. A "run" is either a backup or a drill. */
 import type {
   V1CronJob,
   V1Job,
@@ -11,42 +12,55 @@ import { CONFIG_ANNOTATION, RUN_LABEL, STORE_ANNOTATION } from "../../../../api/
 import type { MetaMasterCluster, RunKind, Spec } from "../../../../crds/src/index.ts";
 import { secondsOf } from "../../base/duration.ts";
 import type { Manifest } from "../../base/object.ts";
-import { inheriting } from "../live-metadata.ts";
+import { withInheritedMetadata } from "../live-metadata.ts";
 import { identityLabels, labelsOf, ownedMetadata } from "../metadata.ts";
 import { backupPod, drillPod } from "./run-pods.ts";
 import { locationOf, storeSettings } from "./store-access.ts";
 
-/** A pod on a lost node would block the schedule. The next Job keeps what this one has copied. */
+/**
+ * The deadline of a backup Job. Without it, a pod on a lost node would block the schedule. The next
+ * Job reuses what this one has copied.
+ */
 const BACKUP_SECONDS_MAX = 12 * 3600;
-/** A drill's volume exists for as long as its pod. */
+/** How long a finished drill is kept. Its volume exists for as long as its pod. */
 const DRILL_KEPT_SECONDS = 24 * 3600;
+/** How long a finished Job outside the schedule is kept. */
 const SINGLE_KEPT_SECONDS = 3600;
 
 type BackupSpec = NonNullable<Spec["backup"]>;
 
-/** A kind of run that the spec asks for. */
+/** The settings of a cluster's backups, or of its drills. */
 export interface Run {
   readonly kind: RunKind;
   readonly backup: BackupSpec;
   /** `spec.backup` or `spec.backup.drill`. */
   readonly settings: BackupSpec | NonNullable<BackupSpec["drill"]>;
+  /** The path of `settings` in the resource, for messages. */
   readonly field: string;
-  /** There is nothing to back up or to restore yet. */
+  /** Whether to suspend the CronJob, because there is nothing to back up or to restore yet. */
   readonly isSuspended?: boolean;
 }
 
+/** Returns the settings of the cluster's backups or drills, or undefined if the spec has none. */
 export function runOf({ spec: { backup } }: MetaMasterCluster, kind: RunKind): Run | undefined {
   const settings = kind === "backup" ? backup : backup?.drill;
   const field = kind === "backup" ? "spec.backup" : "spec.backup.drill";
   return backup && settings && { kind, backup, settings, field };
 }
 
-/** The name of the CronJob, and of the ServiceAccount that the operator creates for it. */
+/**
+ * Returns `<cluster>-backup` or `<cluster>-drill`: the name of the CronJob, and of the
+ * ServiceAccount that the operator creates for it.
+ */
 export function runName({ metadata }: MetaMasterCluster, kind: RunKind): string {
   return `${metadata.name}-${kind}`;
 }
 
-/** In the order in which they are applied. `image`: the sidecar's if the spec names none. */
+/**
+ * Builds the objects for backups or drills in the order in which they are applied: a
+ * ServiceAccount, unless the user provides one, and the CronJob. `image` is the sidecar's image,
+ * unless the spec sets one.
+ */
 export function runObjects(cluster: MetaMasterCluster, run: Run, image: string): Manifest[] {
   const { name, annotations } = run.settings.serviceAccount;
   const account: Manifest<V1ServiceAccount> = {
@@ -55,10 +69,11 @@ export function runObjects(cluster: MetaMasterCluster, run: Run, image: string):
     metadata: { ...ownedMetadata(cluster, runName(cluster, run.kind)), annotations },
   };
   return [...(name === undefined ? [account] : []), cronJob(cluster, run, image)].map((manifest) =>
-    inheriting(cluster, manifest),
+    withInheritedMetadata(cluster, manifest),
   );
 }
 
+/** Builds the CronJob that runs backups or drills on their schedule, one at a time. */
 function cronJob(cluster: MetaMasterCluster, run: Run, image: string): Manifest<V1CronJob> {
   const { kind, settings } = run;
   const history = kind === "drill" ? 1 : 3;
@@ -69,7 +84,7 @@ function cronJob(cluster: MetaMasterCluster, run: Run, image: string): Manifest<
     spec: {
       schedule: settings.schedule,
       timeZone: "UTC",
-      // `false` would overwrite the value of a user.
+      // Never send `false`, because that would resume a CronJob that a user has suspended.
       ...(run.isSuspended === true ? { suspend: true } : {}),
       concurrencyPolicy: "Forbid",
       successfulJobsHistoryLimit: history,
@@ -79,7 +94,10 @@ function cronJob(cluster: MetaMasterCluster, run: Run, image: string): Manifest<
   };
 }
 
-/** A run outside of the schedule. */
+/**
+ * Builds a Job for one backup or drill outside the schedule. Kubernetes deletes it an hour after it
+ * has finished.
+ */
 export function singleJob(
   cluster: MetaMasterCluster,
   run: Run,
@@ -95,6 +113,7 @@ export function singleJob(
   };
 }
 
+/** Builds the metadata and spec of a backup or drill Job, which has a deadline and no retries. */
 function jobTemplate(cluster: MetaMasterCluster, run: Run, image: string) {
   const { kind, backup, settings } = run;
   const limits =
@@ -106,7 +125,8 @@ function jobTemplate(cluster: MetaMasterCluster, run: Run, image: string) {
       : { activeDeadlineSeconds: BACKUP_SECONDS_MAX };
   const spec: V1JobSpec = {
     ...limits,
-    // A second attempt could hide a failure. A drained or preempted pod is none.
+    // Don't retry, because that could hide a failure. A drained or preempted pod doesn't count as a
+    // failure, and is replaced.
     backoffLimit: 0,
     podFailurePolicy: {
       rules: [
@@ -115,14 +135,18 @@ function jobTemplate(cluster: MetaMasterCluster, run: Run, image: string) {
     },
     template: runTemplate(cluster, run, image),
   };
+
   const metadata = {
     labels: { ...labelsOf(cluster), [RUN_LABEL]: kind },
     annotations: { [STORE_ANNOTATION]: locationOf(backup.bucket) },
   };
-  return inheriting(cluster, { metadata, spec });
+  return withInheritedMetadata(cluster, { metadata, spec });
 }
 
-/** No label of a member, of `template` or of `inheritedMetadata`: a Service may select those. */
+/**
+ * Builds the pod template of a backup or drill. It gets none of the labels of the members, of
+ * `template` or of `inheritedMetadata`, because a Service may select those.
+ */
 export function runTemplate(
   cluster: MetaMasterCluster,
   run: Run,
@@ -147,6 +171,7 @@ export function runTemplate(
   };
 }
 
+/** Returns the YAML text of MetaMaster's configuration file for a backup or drill pod. */
 function runConfig({ metadata, spec }: MetaMasterCluster, { kind, backup }: Run): string {
   return stringify({
     cluster: metadata.name,

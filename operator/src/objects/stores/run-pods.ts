@@ -15,28 +15,34 @@ import type { Stores } from "./store-access.ts";
 
 // The pods of backups and drills (docs/decisions/0046).
 
+/** The name of the drill's container that runs the user's check. */
 export const CHECK_CONTAINER = `${SIDECAR_CONTAINER}-check`;
+/** The name of the drill's container that checks that the master uses the restored databases. */
 export const DATABASES_CONTAINER = `${SIDECAR_CONTAINER}-databases`;
 const RESTORED_DIRECTORY = "/restored";
 /** The user of the sidecar's image. */
 const NONROOT = 65_532;
-/** The Job's deadline limits the wait for the master. */
+/** A failure threshold that is never reached. The Job's deadline limits the wait for the master. */
 const NEVER = 2_147_483_647;
 /** The volumes that no other pod shares. A drill may not write to the others. */
 const PRIVATE_VOLUMES = ["emptyDir", "ephemeral"] as const;
 
+/** Builds the spec of the pod that runs `backup create`, as a user other than root. */
 export function backupPod(spec: Spec, image: string): V1PodSpec {
   const stores = { main: spec.bucket, backup: spec.backup?.bucket };
   // The operator reads the code of an error from the end of the log.
   const container = commandContainer(spec, image, stores, ["backup", "create", "--output=json"]);
   return {
-    ...placement(spec),
+    ...commonPodSettings(spec),
     containers: [{ ...container, securityContext: withoutRoot(sidecarSecurity(spec)) }],
     volumes: sidecarVolumes(stores),
   };
 }
 
-/** Restores the newest backup, starts the master on it, and runs `command`. */
+/**
+ * Builds the spec of a drill's pod. The pod restores the newest backup to a temporary volume,
+ * starts the master on it, and then runs the user's check `command` in the master's image.
+ */
 export function drillPod(spec: Spec, image: string, command: readonly string[]): V1PodSpec {
   const stores = { backup: spec.backup?.bucket };
   const { initContainers, volumes, runtimeClassName } = userPodSpec(spec);
@@ -46,10 +52,11 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
   const { env, envFrom, volumeMounts, workingDir, securityContext, imagePullPolicy } = master;
   const data: V1Volume = {
     name: dataVolume(spec),
-    ephemeral: { volumeClaimTemplate: { spec: given(spec.volumeClaimTemplate.spec) } },
+    ephemeral: { volumeClaimTemplate: { spec: withoutUnset(spec.volumeClaimTemplate.spec) } },
   };
-  return given({
-    ...placement(spec),
+
+  return withoutUnset({
+    ...commonPodSettings(spec),
     runtimeClassName,
     initContainers: [
       {
@@ -59,12 +66,12 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
           { name: dataVolume(spec), mountPath: RESTORED_DIRECTORY },
         ],
       },
-      ...(initContainers ?? []).map((container) => isolated(spec, container)),
+      ...(initContainers ?? []).map((container) => isolatedContainer(spec, container)),
       master,
       databasesCheck(spec, image),
     ],
     containers: [
-      given({
+      withoutUnset({
         name: CHECK_CONTAINER,
         image: master.image,
         imagePullPolicy,
@@ -82,7 +89,10 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
   });
 }
 
-/** Fails the drill if the master serves a new database, on which the user's check may pass too. */
+/**
+ * Builds the container that fails a drill if the master serves a new database instead of the
+ * restored one. The user's check might pass on either.
+ */
 function databasesCheck(spec: Spec, image: string): V1Container {
   const args = [
     "drill-databases",
@@ -98,12 +108,15 @@ function databasesCheck(spec: Spec, image: string): V1Container {
   };
 }
 
+/**
+ * Builds a container that runs MetaMaster's command line with `args`, and has access to `stores`.
+ */
 function commandContainer(spec: Spec, image: string, stores: Stores, args: string[]): V1Container {
-  return given({
+  return withoutUnset({
     ...metamasterContainer(spec, image),
     args,
     env: [
-      // The plugin replaces the arguments.
+      // Pass the path in a variable, because the kubectl plugin replaces the arguments.
       { name: "METAMASTER_CONFIG", value: `${CONFIG_DIRECTORY}/${CONFIG_FILE}` },
       ...((spec.sidecar.env ?? []) as V1EnvVar[]),
     ],
@@ -113,13 +126,14 @@ function commandContainer(spec: Spec, image: string, stores: Stores, args: strin
 }
 
 /**
- * What a pod needs to run where members can. Not their priority, and no rule about other pods:
- * those are about the members' labels.
+ * Returns the pod settings that backups and drills share. Most are copied from the user's template,
+ * so that the pod can run where members can. The members' priority is left out, and so are rules
+ * about other pods, because those refer to the members' labels.
  */
-function placement(spec: Spec): Omit<V1PodSpec, "containers"> {
+function commonPodSettings(spec: Spec): Omit<V1PodSpec, "containers"> {
   const pod = userPodSpec(spec);
   const nodeAffinity = pod.affinity?.nodeAffinity ?? undefined;
-  return given({
+  return withoutUnset({
     restartPolicy: "Never",
     automountServiceAccountToken: false,
     affinity: nodeAffinity && { nodeAffinity },
@@ -134,21 +148,34 @@ function placement(spec: Spec): Omit<V1PodSpec, "containers"> {
   });
 }
 
-/** A backup touches no file of the master. */
+/**
+ * Returns the security context with root replaced by the image's unprivileged user, without
+ * capabilities. A backup doesn't need root, because it touches none of the master's files.
+ */
 function withoutRoot(security: V1SecurityContext): V1SecurityContext {
   if (security.runAsUser !== 0) return security;
   return { ...security, runAsUser: NONROOT, runAsNonRoot: true, capabilities: { drop: ["ALL"] } };
 }
 
-/** A native sidecar: the check starts once its startup probe has passed, and its end stops it. */
+/**
+ * Builds the master's container for a drill, as an init container that keeps running (a native
+ * sidecar). Kubernetes then starts the check once the master's startup probe has passed, and stops
+ * the master when the check exits. That probe is the master's readiness probe, or else its own
+ * startup probe, or else a check of its first TCP port. `METAMASTER_URL` is set to be empty,
+ * because a drill has no sidecar.
+ */
 function drillMaster(spec: Spec): V1Container {
-  const container = isolated(spec, masterContainerOf(spec) ?? { name: spec.masterContainer });
+  const container = isolatedContainer(
+    spec,
+    masterContainerOf(spec) ?? { name: spec.masterContainer },
+  );
   const { env, volumeMounts = [], readinessProbe, startupProbe, ports } = container;
   const port = ports?.find(isTcp)?.containerPort;
   const probe: V1Probe | undefined =
     readinessProbe ?? startupProbe ?? (port === undefined ? undefined : { tcpSocket: { port } });
   const isMounted = volumeMounts.some(({ mountPath }) => mountPath === spec.dataDirectory);
-  return given({
+
+  return withoutUnset({
     terminationMessagePolicy: "FallbackToLogsOnError",
     ...container,
     restartPolicy: "Always",
@@ -168,12 +195,15 @@ function drillMaster(spec: Spec): V1Container {
   });
 }
 
-/** Takes no port of the node, and can't write to a volume that members may use. */
-function isolated(spec: Spec, container: V1Container): V1Container {
+/**
+ * Returns a copy of a user's container that can't disturb the members: it has no host ports, and
+ * can't write to volumes that members may use.
+ */
+function isolatedContainer(spec: Spec, container: V1Container): V1Container {
   const shared = (userPodSpec(spec).volumes ?? [])
-    .filter((volume) => !PRIVATE_VOLUMES.some((type) => type in given(volume)))
+    .filter((volume) => !PRIVATE_VOLUMES.some((type) => type in withoutUnset(volume)))
     .map(({ name }) => name);
-  return given({
+  return withoutUnset({
     ...container,
     ports: container.ports?.map(({ hostPort: _port, hostIP: _address, ...port }) => port),
     volumeMounts: container.volumeMounts?.map((mount) =>
@@ -184,12 +214,12 @@ function isolated(spec: Spec, container: V1Container): V1Container {
   });
 }
 
-type Given<T> = { [K in keyof T as undefined extends T[K] ? never : K]: T[K] } & {
+type WithoutUnset<T> = { [K in keyof T as undefined extends T[K] ? never : K]: T[K] } & {
   [K in keyof T as undefined extends T[K] ? K : never]?: NonNullable<T[K]>;
 };
 
-/** Leaves out the fields without a value. Helm renders them as null. */
-function given<T extends object>(object: T): Given<T> {
+/** Returns a shallow copy without undefined and null fields. Helm renders empty fields as null. */
+function withoutUnset<T extends object>(object: T): WithoutUnset<T> {
   const entries = Object.entries(object).filter(([, each]) => each !== undefined && each !== null);
-  return Object.fromEntries(entries) as Given<T>;
+  return Object.fromEntries(entries) as WithoutUnset<T>;
 }

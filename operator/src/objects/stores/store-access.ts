@@ -3,15 +3,22 @@ import type { Spec } from "../../../../crds/src/index.ts";
 
 // The settings, Secrets and mounts with which a container reaches an object store.
 
+/** The location of an object store and the Secrets for it, as the spec gives them. */
 export type Store = Spec["bucket"];
 
 /** The start of the names of a store's volumes, which are mounted in `/etc`. */
 const PREFIXES = { main: "metamaster", source: "metamaster-source", backup: "metamaster-backup" };
 
 type Use = keyof typeof PREFIXES;
+/**
+ * Object stores by purpose: the cluster's bucket, the source of `bootstrap.from`, and the backups.
+ */
 export type Stores = { readonly [U in Use]?: Store | undefined };
 
-/** As in the sidecar's configuration file, where undefined values are left out. */
+/**
+ * Converts a store in the spec to its section of the sidecar's configuration file. Each Secret
+ * becomes the path at which it is mounted. Undefined values are left out when the file is written.
+ */
 export function storeSettings(store: Store, use: Use): Readonly<Record<string, unknown>> {
   const path = `/etc/${PREFIXES[use]}`;
   return {
@@ -26,7 +33,10 @@ export function storeSettings(store: Store, use: Use): Readonly<Record<string, u
   };
 }
 
-/** The stores that a member uses. `bootstrap.from` without a URL means that of the backups. */
+/**
+ * Returns the stores that a member uses: its bucket, and the source of `bootstrap.from` if that is
+ * set. Without a URL, that source is the store of `spec.backup`.
+ */
 export function memberStores({ bucket, bootstrap: { from }, backup }: Spec): Stores {
   if (from === undefined) return { main: bucket };
   const { url } = from;
@@ -36,7 +46,7 @@ export function memberStores({ bucket, bootstrap: { from }, backup }: Spec): Sto
   };
 }
 
-/** Whether `bootstrap.from` names the store of `spec.backup`. */
+/** Whether `bootstrap.from` refers to the same endpoint and prefix as `spec.backup`. */
 export function startsFromOwnBackups(spec: Spec): boolean {
   const source = sourceStore(spec);
   const own = spec.backup?.bucket;
@@ -45,7 +55,10 @@ export function startsFromOwnBackups(spec: Spec): boolean {
   );
 }
 
-/** The store that the members read for `bootstrap.from`. */
+/**
+ * Returns the store that the members read for `bootstrap.from`, if any. A source that has only a
+ * URL gets the other settings from `spec.bucket`, if both URLs have the same scheme.
+ */
 export function sourceStore(spec: Spec): Store | undefined {
   const { source, backup } = memberStores(spec);
   if (source === undefined || hasStoreSettings(source)) return source ?? backup;
@@ -53,13 +66,16 @@ export function sourceStore(spec: Spec): Store | undefined {
   return scheme === mainScheme ? { ...spec.bucket, url: source.url } : source;
 }
 
-/** Without any, `bootstrap.from` uses those of `spec.bucket`. */
+/** Whether a store has any setting besides its URL. */
 function hasStoreSettings(store: Store): boolean {
   const { url: _url, ...settings } = storeSettings(store, "source");
   return Object.values(settings).some((value) => value !== undefined);
 }
 
-/** Optional, so that the pod starts without a Secret and the sidecar can report what is missing. */
+/**
+ * Returns a volume for each Secret of these stores: credentials, CA and encryption keys. They are
+ * optional, so that the pod starts without a Secret and the sidecar can report what is missing.
+ */
 export function storeVolumes(stores: Stores): V1Volume[] {
   return (["main", "source", "backup"] as const).flatMap((use) => {
     const { credentials, ca, encryption: keys } = stores[use] ?? {};
@@ -74,6 +90,7 @@ export function storeVolumes(stores: Stores): V1Volume[] {
   });
 }
 
+/** Returns a read-only mount in `/etc` for each Secret of these stores. */
 export function storeMounts(stores: Stores): V1VolumeMount[] {
   return storeVolumes(stores).map(({ name }) => ({
     name,
@@ -82,17 +99,27 @@ export function storeMounts(stores: Stores): V1VolumeMount[] {
   }));
 }
 
-/** In the same store, the prefixes are equal or one contains the other. */
+/**
+ * Whether two stores have the same endpoint, and their prefixes are equal or one contains the
+ * other.
+ */
 export function overlap(a: Store, b: Store): boolean {
   return contains(a, b) || contains(b, a);
 }
 
+/**
+ * Whether both stores have the same endpoint, and the prefix of `b` equals or lies inside that of
+ * `a`.
+ */
 function contains(a: Store, b: Store): boolean {
   const [outer = "", inner = ""] = [a, b].map(({ url }) => `${url.replace(/\/+$/, "")}/`);
   return a.endpoint === b.endpoint && inner.startsWith(outer);
 }
 
-/** Tells apart the places that hold different objects. */
+/**
+ * Returns a text that identifies where a store's objects are: its URL, and its endpoint if it has
+ * one.
+ */
 export function locationOf({ url, endpoint }: Store): string {
   return endpoint === undefined ? url : `${url} at ${endpoint}`;
 }

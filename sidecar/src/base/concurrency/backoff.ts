@@ -1,5 +1,6 @@
 import type { Random } from "../random.ts";
 
+/** How the pauses between retries grow. */
 export interface BackoffPolicy {
   /** The first pause. Every next one is twice as long, up to `maxMs`. */
   readonly minMs: number;
@@ -31,10 +32,12 @@ export class Backoff {
     this.#pauseMs = exponentialBackoff(policy, random);
   }
 
+  /** Counts one more failed attempt, and returns the pause before the next one. */
   nextMs(): number {
     return this.#pauseMs(++this.#attempts);
   }
 
+  /** Forgets the failed attempts, so that the next pause is the shortest again. */
   reset(): void {
     this.#attempts = 0;
   }

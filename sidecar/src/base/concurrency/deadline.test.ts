@@ -60,7 +60,8 @@ describe("withGrace", () => {
   test("aborts the work some time after the stop, or at once with its signal", async () => {
     const clock = new ManualClock();
     for (const force of [false, true]) {
-      const [stop, now] = [new AbortController(), new AbortController()];
+      const stop = new AbortController();
+      const now = new AbortController();
       let given: AbortSignal | undefined;
       const grace = { clock, signal: now.signal, stop: stop.signal, graceMs: 100 };
       void withGrace(grace, (signal) => {

@@ -2,12 +2,13 @@ import type { Clock, Timer } from "../clock.ts";
 import { MetaMasterError } from "../errors.ts";
 import { Scope } from "./scope.ts";
 
+/** A time limit of `ms` for `withDeadline`, and the error to throw when it has passed. */
 export type Deadline = {
   readonly clock: Clock;
   readonly ms: number;
-  /** The caller's; its reason is thrown unchanged. */
+  /** Aborts the work early. Its reason is thrown unchanged. */
   readonly signal?: AbortSignal | undefined;
-  /** Asked ten times in `ms`. If it returns true, the time begins again. */
+  /** Polled every tenth of `ms`. If it returns true, the time limit starts again. */
   readonly hasProgressed?: (() => boolean) | undefined;
   /** Asked when the time is up. Returns how many milliseconds to add, or 0. */
   readonly extension?: (() => number) | undefined;
@@ -23,10 +24,10 @@ export type Deadline = {
 );
 
 /**
- * Runs `work` until it settles, the deadline passes or the caller aborts, whichever comes first.
- * Then the signal of `work` aborts and the call rejects at once, even if `work` hangs forever (a
- * silent server, a dead NFS mount). The outcome of `work` is then dropped, so its effect is
- * unknown.
+ * Runs `work` with a time limit, and returns its result. If the deadline passes or the caller
+ * aborts first, the signal of `work` aborts and the call rejects at once, even if `work` hangs
+ * forever (a silent server, a dead NFS mount). The outcome of `work` is then dropped, so its effect
+ * is unknown.
  */
 export async function withDeadline<T>(
   deadline: Deadline,
@@ -35,38 +36,43 @@ export async function withDeadline<T>(
   const { clock, ms, signal, hasProgressed, extension } = deadline;
   signal?.throwIfAborted();
   const scope = new Scope(...(signal === undefined ? [] : [signal]));
-  const { promise: cut, reject } = Promise.withResolvers<never>();
-  // Before `work` adds its own listener: its error on an abort must not come first.
+  const { promise: aborted, reject } = Promise.withResolvers<never>();
+  // Listen before `work` does, so that an abort rejects with its reason and not with an error of
+  // `work`.
   scope.signal.addEventListener("abort", () => reject(scope.signal.reason), { once: true });
+
   let limit: Timer | undefined;
   const expire = (): void => {
     const moreMs = extension?.() ?? 0;
     if (moreMs > 0) limit = clock.after(moreMs, expire);
-    else if ("what" in deadline) scope.abort(exceeded(deadline.what, Math.round(ms)));
+    else if ("what" in deadline) scope.abort(deadlineExceededError(deadline.what, Math.round(ms)));
     else scope.abort(deadline.timeoutError());
   };
-  const begin = (): void => {
+  const restartLimit = (): void => {
     limit?.cancel();
     limit = clock.after(ms, expire);
   };
-  let timer: Timer | undefined;
-  const watch = (): void => {
-    timer = clock.after(ms / 10, () => {
-      if (hasProgressed?.() === true) begin();
-      watch();
+
+  let progressTimer: Timer | undefined;
+  const pollProgress = (): void => {
+    progressTimer = clock.after(ms / 10, () => {
+      if (hasProgressed?.() === true) restartLimit();
+      pollProgress();
     });
   };
-  begin();
-  if (hasProgressed !== undefined) watch();
+
+  restartLimit();
+  if (hasProgressed !== undefined) pollProgress();
   try {
-    return await Promise.race([work(scope.signal), cut]);
+    return await Promise.race([work(scope.signal), aborted]);
   } finally {
-    timer?.cancel();
+    progressTimer?.cancel();
     limit?.cancel();
     scope.close();
   }
 }
 
+/** The signals and the grace period for `withGrace`. */
 export interface Grace {
   readonly clock: Clock;
   /** Aborts the work at once. */
@@ -77,8 +83,8 @@ export interface Grace {
 }
 
 /**
- * Gives `work` time to finish after a request to stop. Its signal aborts with `signal`, or
- * `graceMs` after `stop`.
+ * Runs `work`, and gives it time to finish after a request to stop. The signal that `work` gets
+ * aborts at once with `signal`, or `graceMs` after `stop`.
  */
 export async function withGrace<T>(
   { clock, signal, stop, graceMs }: Grace,
@@ -96,7 +102,7 @@ export async function withGrace<T>(
   }
 }
 
-function exceeded(what: string, ms: number): MetaMasterError {
+function deadlineExceededError(what: string, ms: number): MetaMasterError {
   return new MetaMasterError("DeadlineExceeded", `${what} took longer than ${ms} ms`, {
     details: { what, ms },
   });

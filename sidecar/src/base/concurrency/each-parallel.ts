@@ -1,6 +1,7 @@
 /**
  * Runs `work` for each of `items` in their order, at most `parallel` at a time. The first failure
- * aborts the others and is thrown.
+ * aborts the signal of the running calls, and is thrown once they have settled. If `signal` aborts,
+ * its reason is thrown instead.
  */
 export async function eachParallel<T>(
   items: Iterable<T>,
@@ -12,6 +13,7 @@ export async function eachParallel<T>(
   const inner = AbortSignal.any([signal, stop.signal]);
   const iterator = items[Symbol.iterator]();
   const failures: unknown[] = [];
+
   const worker = async (): Promise<void> => {
     for (;;) {
       if (inner.aborted) return;
@@ -25,6 +27,7 @@ export async function eachParallel<T>(
       }
     }
   };
+
   await Promise.all(Array.from({ length: parallel }, worker));
   signal.throwIfAborted();
   if (failures.length > 0) throw failures[0];

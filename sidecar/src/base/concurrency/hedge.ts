@@ -2,25 +2,27 @@ import type { Clock, Timer } from "../clock.ts";
 import { isKind } from "../errors.ts";
 import { CANCELLED, Scope } from "./scope.ts";
 
+/** When `hedge` starts another attempt. */
 export interface HedgeOptions {
   readonly clock: Clock;
   readonly signal?: AbortSignal | undefined;
   /** How long to wait for an answer after the n-th attempt, from 1, before the next one starts. */
   readonly delayMs: (attempt: number) => number;
-  /** Called before an attempt is repeated. False: wait for the answer without repeating. */
+  /** Called before each extra attempt. If it returns false, no more attempts are started. */
   readonly mayRepeat?: () => boolean;
 }
 
-/** So many fit into every deadline if the delays are a third of it. */
+/** The most attempts. Three fit into a deadline if each delay is a third of it. */
 const ATTEMPTS = 3;
 
 /**
- * Repeats `work` while earlier attempts still run, because one request of many never gets an
- * answer. The first answer counts, and the signal of all other attempts aborts. An attempt that
- * fails with a transient error is no answer as long as others run. `retry` repeats what has
- * failed.
+ * Runs `work` as a hedged request: while there is no answer, it starts up to two more attempts
+ * beside the first, because now and then a request is never answered. It returns the first result,
+ * and aborts the other attempts.
  *
- * Several attempts may take effect, so `work` must be safe to repeat.
+ * A transient error is thrown only once no other attempt runs, and any other error at once. Use
+ * `retry` to repeat work that has failed. Several attempts may take effect, so `work` must be safe
+ * to repeat.
  */
 export async function hedge<T>(
   { clock, signal, delayMs, mayRepeat = () => true }: HedgeOptions,
@@ -32,12 +34,17 @@ export async function hedge<T>(
   let running = 0;
   let failure: unknown;
   let timer: Timer | undefined;
+
   const start = async (attempt: number): Promise<void> => {
     if (attempt > 1 && (scope.signal.aborted || !mayRepeat())) return;
     const answer = work(scope.signal);
     running += 1;
-    if (attempt < ATTEMPTS)
-      timer = clock.after(delayMs(attempt), () => void start(attempt + 1).catch(reject));
+    if (attempt < ATTEMPTS) {
+      timer = clock.after(delayMs(attempt), () => {
+        start(attempt + 1).catch(reject);
+      });
+    }
+
     try {
       resolve(await answer);
     } catch (error) {
@@ -48,6 +55,7 @@ export async function hedge<T>(
       running -= 1;
     }
   };
+
   try {
     start(1).catch(reject);
     return await promise;

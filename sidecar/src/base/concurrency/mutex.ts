@@ -2,6 +2,7 @@
 export class Mutex {
   #last: Promise<unknown> = Promise.resolve();
 
+  /** Runs `work` once all earlier work has succeeded or failed, and returns its result. */
   runExclusive<T>(work: () => Promise<T>): Promise<T> {
     const run = this.#last.then(work);
     this.#last = run.catch(() => undefined);

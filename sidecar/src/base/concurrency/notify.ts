@@ -8,11 +8,12 @@ export class Notify {
   #waiters = new Set<() => void>();
   #count = 0;
 
-  /** How often `notify` was called. */
+  /** Returns how often `notify` was called. */
   get count(): number {
     return this.#count;
   }
 
+  /** Increments `count`, and wakes everyone who is waiting now. */
   notify(): void {
     this.#count += 1;
     const waiters = this.#waiters;
@@ -23,7 +24,9 @@ export class Notify {
   /** Calls `wake` at the next `notify`, unless the returned function is called first. */
   once(wake: () => void): () => void {
     this.#waiters.add(wake);
-    return () => void this.#waiters.delete(wake);
+    return () => {
+      this.#waiters.delete(wake);
+    };
   }
 
   /**
@@ -40,6 +43,7 @@ export class Notify {
         reject(signal.reason);
         return;
       }
+
       const wake = (): void => {
         signal.removeEventListener("abort", onAbort);
         resolve();
@@ -54,9 +58,10 @@ export class Notify {
   }
 }
 
+/** The notification that ends `sleepOrNotified` early. */
 export interface NotifiedSince {
   readonly notify: Notify;
-  /** Its count when the caller began to check: a call since then ends the sleep at once. */
+  /** `notify.count` from before the caller's check. If it has changed, the sleep ends at once. */
   readonly since: number;
 }
 

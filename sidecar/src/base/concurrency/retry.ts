@@ -1,16 +1,18 @@
 import type { Clock } from "../clock.ts";
 import { hasCode, isKind } from "../errors.ts";
 
-/** Every store rejects a request now and then. So many failed attempts are only logged as debug. */
+/** How many failed attempts are logged only at debug level. Every store fails now and then. */
 export const QUIET_ATTEMPTS = 2;
 
+/** What `retry` tells `onError` about a failure. */
 export interface FailedAttempt {
-  /** 1 for the first. */
+  /** The number of the attempt, from 1. */
   readonly attempt: number;
-  /** Until the next attempt. */
+  /** The pause before the next attempt. */
   readonly pauseMs: number;
 }
 
+/** How long `retry` pauses, and when it gives up. */
 export interface RetryOptions {
   readonly clock: Clock;
   readonly signal?: AbortSignal | undefined;
@@ -21,10 +23,11 @@ export interface RetryOptions {
 }
 
 /**
- * Whether a failed attempt to make writes durable is a problem of the member. The first retries
- * follow within moments, but after a timeout the writes have waited already.
+ * Whether a failed attempt to make writes durable should be reported as a problem of the member.
+ * The first two transient failures are not, because their retries follow within moments. A timeout
+ * is reported at once, because the writes have already waited.
  */
-export function isLasting(error: unknown, attempt: number): boolean {
+export function isWorthReporting(error: unknown, attempt: number): boolean {
   return attempt > QUIET_ATTEMPTS || !isKind(error, "transient") || hasCode(error, "BucketTimeout");
 }
 

@@ -13,7 +13,9 @@ let problems: Problems;
 let stop: AbortController;
 
 beforeEach(() => {
-  [clock, problems, stop] = [new ManualClock(), testProblems(), new AbortController()];
+  clock = new ManualClock();
+  problems = testProblems();
+  stop = new AbortController();
 });
 afterEach(() => stop.abort());
 

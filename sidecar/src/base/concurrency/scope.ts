@@ -1,11 +1,14 @@
 import type { Clock, Timer } from "../clock.ts";
 
-/** The reason for ending our own sleep. The default one is an exception with a stack trace. */
+/**
+ * The abort reason for cancelling our own work. The default reason would create an exception with a
+ * stack trace.
+ */
 export const CANCELLED = Symbol("cancelled");
 
 /**
- * A signal that aborts with its parents, after a time, or by itself. Call `close` when done: it
- * takes the listeners off long-lived parents and ends the timer.
+ * An abort controller that also aborts when one of its parent signals does, or after a time. Call
+ * `close` when done, so that no listener stays on a long-lived parent and no timer keeps running.
  */
 export class Scope {
   readonly #controller = new AbortController();
@@ -22,10 +25,12 @@ export class Scope {
     }
   }
 
+  /** Returns the signal that aborts with this scope. */
   get signal(): AbortSignal {
     return this.#controller.signal;
   }
 
+  /** Closes the scope and aborts its signal. If it has already aborted, the first reason stays. */
   abort(reason: unknown): void {
     this.close();
     if (!this.signal.aborted) this.#controller.abort(reason);
@@ -37,6 +42,7 @@ export class Scope {
     if (!this.signal.aborted) this.#timer = clock.after(ms, () => this.abort(reason()));
   }
 
+  /** Stops listening to the parents and cancels the timer, without aborting the signal. */
   close(): void {
     for (const parent of this.#parents) parent.removeEventListener("abort", this.#onAbort);
     this.#timer?.cancel();
@@ -48,18 +54,18 @@ export class Scope {
  * `promise` is then dropped.
  */
 export async function untilAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  const { promise: cut, reject } = Promise.withResolvers<never>();
+  const { promise: aborted, reject } = Promise.withResolvers<never>();
   const onAbort = (): void => reject(signal.reason);
   if (signal.aborted) onAbort();
   else signal.addEventListener("abort", onAbort, { once: true });
   try {
-    return await Promise.race([promise, cut]);
+    return await Promise.race([promise, aborted]);
   } finally {
     signal.removeEventListener("abort", onAbort);
   }
 }
 
-/** Sleeps; returns false instead of throwing when aborted. */
+/** Sleeps for `ms` and returns true. Returns false as soon as `signal` aborts, without throwing. */
 export async function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<boolean> {
   try {
     await clock.sleep(ms, signal);

@@ -7,6 +7,10 @@ export class Semaphore {
     this.#free = count;
   }
 
+  /**
+   * Waits for a free permit, and holds it while `work` runs. Rejects with the signal's reason if
+   * the signal aborts before the permit is granted.
+   */
   async use<T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     signal.throwIfAborted();
     await this.#enter(signal);
@@ -17,11 +21,13 @@ export class Semaphore {
     }
   }
 
+  /** Takes a permit, and queues for one if none is free. Rejects if `signal` aborts meanwhile. */
   async #enter(signal: AbortSignal): Promise<void> {
     if (this.#free > 0) {
       this.#free--;
       return;
     }
+
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const onAbort = (): void => {
       this.#waiting.delete(resolve);
@@ -36,7 +42,9 @@ export class Semaphore {
     }
   }
 
-  /** Hands the place to the first in the queue, so that no later caller overtakes it. */
+  /**
+   * Releases a permit. It goes straight to the first waiter, so that no later caller overtakes it.
+   */
   #leave(): void {
     for (const next of this.#waiting) {
       this.#waiting.delete(next);

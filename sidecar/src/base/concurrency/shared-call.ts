@@ -1,6 +1,7 @@
 import type { Clock } from "../clock.ts";
 import { CANCELLED, untilAborted } from "./scope.ts";
 
+/** One execution of the work, and the number of callers that wait for it. */
 interface Run<T> {
   readonly result: Promise<T>;
   readonly abandoned: AbortController;
@@ -19,6 +20,7 @@ export function sharedCall<T>(
 ): (signal?: AbortSignal) => Promise<T> {
   let next: Run<T> | undefined;
   let startedMs = -Infinity;
+
   const start = async (signal: AbortSignal): Promise<T> => {
     const waitMs = startedMs + everyMs - clock.monotonicMs();
     await (waitMs > 0 ? clock.sleep(waitMs, signal) : Promise.resolve());
@@ -27,11 +29,13 @@ export function sharedCall<T>(
     startedMs = clock.monotonicMs();
     return await work(signal);
   };
+
   return async (signal) => {
     if (next === undefined || next.abandoned.signal.aborted) {
       const abandoned = new AbortController();
       next = { abandoned, result: start(abandoned.signal), callers: 0 };
     }
+
     const run = next;
     run.callers++;
     try {

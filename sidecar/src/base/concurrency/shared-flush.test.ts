@@ -14,7 +14,7 @@ describe("SharedFlush", () => {
     resolveAll(batch, 7);
     expect((await first).value).toBe(7);
     expect((await second).value).toBe(7);
-    expect(callers.any).toBe(true);
+    expect(callers.hasWaiters).toBe(true);
     rejectAll(callers.take(), new Error("no"));
     await expect(third).rejects.toThrow("no");
   });
@@ -25,7 +25,7 @@ describe("SharedFlush", () => {
     const waiting = callers.wait(impatient.signal);
     impatient.abort(new Error("too slow"));
     await expect(waiting).rejects.toThrow("too slow");
-    expect(callers.any).toBe(false);
+    expect(callers.hasWaiters).toBe(false);
     await expect(callers.wait(impatient.signal)).rejects.toThrow("too slow");
   });
 

@@ -1,6 +1,6 @@
 import type { Clock } from "../clock.ts";
 
-/** One caller; it is no longer `open` once it gave up. */
+/** A caller that waits for a flush. `open` becomes false when it gives up. */
 export interface Waiter<T> {
   open: boolean;
   resolve(value: T): void;
@@ -10,7 +10,8 @@ export interface Waiter<T> {
 /** Callers that one flush serves together. */
 export type Batch<T> = readonly Waiter<T>[];
 
-export interface Served<T> {
+/** The result of a flush, and how long one caller has waited for it. */
+export interface FlushOutcome<T> {
   readonly value: T;
   readonly waitedMs: number;
 }
@@ -28,24 +29,33 @@ export class SharedFlush<T> {
     this.#clock = clock;
   }
 
-  get any(): boolean {
+  /** Whether at least one caller is queued that has not given up. */
+  get hasWaiters(): boolean {
     return this.#waiting.some(({ open }) => open);
   }
 
+  /** Returns the number of queued callers, including those that have given up. */
   get count(): number {
     return this.#waiting.length;
   }
 
-  /** Calls `reached` once, as soon as `count` callers wait. A later call replaces this one. */
+  /**
+   * Registers `reached` to be called once, when a new caller brings the queue to at least `count`.
+   * Replaces an earlier registration.
+   */
   onReach(count: number, reached: () => void): void {
     this.#reach = { count, reached };
   }
 
-  /** Rejects with the signal's reason when it aborts; the other callers keep waiting. */
-  wait(signal: AbortSignal): Promise<Served<T>> {
+  /**
+   * Queues the caller for the next flush, and resolves with the result of that flush. Rejects with
+   * the signal's reason when it aborts, while the other callers keep waiting.
+   */
+  wait(signal: AbortSignal): Promise<FlushOutcome<T>> {
     if (signal.aborted) return Promise.reject(signal.reason);
+
     const sinceMs = this.#clock.monotonicMs();
-    const { promise, resolve, reject } = Promise.withResolvers<Served<T>>();
+    const { promise, resolve, reject } = Promise.withResolvers<FlushOutcome<T>>();
     const waiter: Waiter<T> = {
       open: true,
       resolve: (value) => resolve({ value, waitedMs: this.#clock.monotonicMs() - sinceMs }),
@@ -56,6 +66,7 @@ export class SharedFlush<T> {
       reject(signal.reason);
     };
     signal.addEventListener("abort", onAbort, { once: true });
+
     this.#waiting.push(waiter);
     if (this.#reach !== undefined && this.#waiting.length >= this.#reach.count) {
       this.#reach.reached();
@@ -64,13 +75,14 @@ export class SharedFlush<T> {
     return promise.finally(() => signal.removeEventListener("abort", onAbort));
   }
 
-  /** Removes all callers that wait now. Settle them or put them back. */
+  /** Empties the queue, and returns the callers that still wait. Settle them or put them back. */
   take(): Batch<T> {
     const batch = this.#waiting.filter(({ open }) => open);
     this.#waiting = [];
     return batch;
   }
 
+  /** Queues the callers of a taken batch again, except those that have given up. */
   putBack(batch: Batch<T>): void {
     this.#waiting.push(...batch.filter(({ open }) => open));
   }

@@ -1,6 +1,6 @@
 import { setImmediate } from "node:timers/promises";
 
-/** A few milliseconds of work on the files of an image or a directory. */
+/** The items in one slice. Work on this many files takes a few milliseconds. */
 const SLICE_ITEMS = 1000;
 
 /**

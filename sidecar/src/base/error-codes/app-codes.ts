@@ -11,8 +11,8 @@ export const appErrorCodes = {
   AssertionFailed: {
     kind: "invalid",
     meaning:
-      "An invariant of MetaMaster does not hold. The member stops its master and starts again.",
-    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+      "An internal consistency check of MetaMaster has failed. The member stops its master and starts again.",
+    remedy: "This is a bug in MetaMaster. Please report it with MetaMaster's log output.",
   },
   CertificateInvalid: {
     kind: "invalid",
@@ -32,21 +32,22 @@ export const appErrorCodes = {
   },
   DirectoryRemoved: {
     kind: "invalid",
-    meaning: "`.metamaster` or the whole data directory was removed under a running member.",
+    meaning: "`.metamaster` or the whole data directory was removed while the member was running.",
     remedy:
       "Find out what removed it. Then start the member again: it repairs its files from the bucket.",
   },
   DrillFailed: {
     kind: "invalid",
-    meaning: "The master did not open a restored copy, was not healthy on it, or failed the check.",
+    meaning:
+      "In a drill, the master did not open the restored copy, did not become healthy on it, or failed your check.",
     remedy:
-      "A failover may fail in the same way. Read the master's output and the files that the copy lacks. In a drill the master can't reach other services.",
+      "A failover may fail in the same way. Read the master's output, and check which files the copy lacks. In a drill the master can't reach other services.",
   },
   HistoryMissing: {
     kind: "invalid",
     meaning: "The bucket has no cluster, log entry or snapshot of the kind that the command needs.",
     remedy:
-      "See what the bucket holds with `metamaster log list` and `metamaster snapshot list`. Old entries may have been trimmed.",
+      "See what the bucket holds with `metamaster log list` and `metamaster snapshot list`. Old entries may have been deleted, as set by `retention`.",
   },
   HttpAddressInvalid: {
     kind: "invalid",
@@ -62,7 +63,7 @@ export const appErrorCodes = {
   HttpForbidden: {
     kind: "invalid",
     meaning:
-      "A call that changes something lacks the member's token, or came from another machine or a web page. With `http.tlsDirectory`: a call from another machine lacks a valid client certificate.",
+      "The member refused a request that changes something, because it lacks the member's token or came from another machine or a web page. With `http.tlsDirectory`, it also refuses requests from other machines that lack a valid client certificate.",
     remedy:
       "Use the command line on the member's machine or in its pod, as the member's user or root. From another machine, use a certificate that the CA in `ca.crt` has signed.",
   },
@@ -83,9 +84,10 @@ export const appErrorCodes = {
   },
   IsolationUnavailable: {
     kind: "invalid",
-    meaning: "`metamaster drill` can't create the namespaces that keep the master from real data.",
+    meaning:
+      "`metamaster drill` can't create the Linux namespaces that isolate the drill's master from your real data.",
     remedy:
-      "Install util-linux and mount, and run it as root on a machine or in a privileged container. The master was not started.",
+      "Install util-linux and mount, and run the drill as root on a machine or in a privileged container. The master was not started.",
   },
   MasterUnreachable: {
     kind: "transient",
@@ -96,28 +98,28 @@ export const appErrorCodes = {
     kind: "transient",
     meaning: "The local member does not answer over HTTP.",
     remedy:
-      "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`. If its data disk has failed, run this in the member's container, with a configuration on another disk.",
+      "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`. If its data disk has failed, repeat your command in the member's container, with a copy of the configuration file that is on another disk.",
   },
   MemoryLow: {
     kind: "invalid",
     meaning:
       "A command of the kubectl plugin stopped, because the member's container has too little free memory.",
     remedy:
-      "End other commands in this pod, or raise the memory limit of the container `metamaster`. Or run `metamaster` on another machine that can read the bucket.",
+      "Stop other commands in this pod, or raise the memory limit of the container `metamaster`. Or run `metamaster` on another machine that can read the bucket.",
   },
   NativeCodeMissing: {
     kind: "invalid",
     meaning:
-      "A compiled file that `durability: OnSync`, `durability: OnReply` or `gate: HoldProcess` needs can't be used.",
+      "A compiled file that `durability: OnSync`, `durability: OnReply` or `gate: HoldProcess` needs is missing or can't be used.",
     remedy:
-      "Install gcc, and run `make install` again with a PREFIX without spaces. A master that calls the barrier needs no such file.",
+      "Install gcc, and run `make install` again, with no spaces in the installation path (`PREFIX`). A master that calls the barrier needs no such file.",
   },
   NothingObserved: {
     kind: "invalid",
     meaning:
-      "`metamaster init` has seen no database or no writes. It has written no file and founded no cluster.",
+      "`metamaster init` saw no database or no writes while it observed the master. It has neither written a configuration file nor initialized a cluster.",
     remedy:
-      "Run it again and send writes for a few seconds. To continue without evidence, choose `durability` with --set.",
+      "Run it again and send writes for a few seconds. To continue without observed writes, choose `durability` with --set.",
   },
   OutputFailed: {
     kind: "invalid",
@@ -132,12 +134,13 @@ export const appErrorCodes = {
   ReloadFailed: {
     kind: "invalid",
     meaning:
-      "Files with credentials, keys or settings can't be used, or a token can't be renewed. The last good version stays in use.",
+      "A running member can't reload its files with credentials, keys or settings, or can't renew a token. The last good version stays in use.",
     remedy: "Correct the files, or repair the token service, before a restart.",
   },
   SyncSocketInvalid: {
     kind: "invalid",
-    meaning: "The member can't create the socket for the library in the master.",
+    meaning:
+      "The member can't create the Unix socket through which the library in the master reaches the sidecar.",
     remedy:
       "Use a directory with a shorter path, on a file system that supports sockets: the path of a socket can have at most 107 bytes.",
   },
@@ -148,8 +151,8 @@ export const appErrorCodes = {
   },
   TaskStalled: {
     kind: "transient",
-    meaning: "A background task of the member hangs.",
-    remedy: "Check that the disk and the mounted volumes answer.",
+    meaning: "A background task of the member has stopped making progress.",
+    remedy: "Check that the disk and the mounted volumes respond.",
   },
   TooManyConsumers: {
     kind: "transient",
@@ -159,7 +162,7 @@ export const appErrorCodes = {
   Unexpected: {
     kind: "invalid",
     meaning: "MetaMaster failed in an unexpected way.",
-    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+    remedy: "This is a bug in MetaMaster. Please report it with MetaMaster's log output.",
   },
   UsageInvalid: {
     kind: "invalid",

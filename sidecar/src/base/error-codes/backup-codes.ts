@@ -10,7 +10,8 @@ export const backupErrorCodes = {
   },
   BackupInUse: {
     kind: "invalid",
-    meaning: "The backup has a name, or is the last one that can be restored.",
+    meaning:
+      "The backup was not deleted, because it has a name or is the last one that can be restored.",
     remedy: "Delete the name first, or make another backup.",
   },
   BackupMissing: {
@@ -26,22 +27,22 @@ export const backupErrorCodes = {
   BackupPrefixRefused: {
     kind: "invalid",
     meaning:
-      "A prefix holds either one cluster or the backups of one cluster, and this one is in use.",
+      "The prefix is already used for something else. A prefix holds either one cluster or the backups of one cluster.",
     remedy:
       "Set `backup.bucket.url` (`spec.backup.bucket.url`) to a new, empty prefix. Keep the old one for as long as you may need it.",
   },
   BackupRunning: {
     kind: "transient",
-    meaning: "An earlier run is still copying, so this one has made no backup.",
+    meaning: "This run made no backup, because an earlier run is still copying.",
     remedy:
-      "Nothing, after a large compaction or during the first backup. If it happens often, run backups closer to the two stores, or on a machine with a faster network.",
+      "This is normal after a large compaction or during the first backup. If it happens often, run backups closer to the two stores, or on a machine with a faster network.",
   },
   BackupTimelineRefused: {
     kind: "invalid",
     meaning:
-      "Another cluster continues these backups, or has continued them since the backup in `bootstrap.from`.",
+      "Another cluster now writes its backups to this prefix, or the backup in `bootstrap.from` is from before the last recovery.",
     remedy:
-      "Stop the cluster that should not run. Give a copy that you keep its own `backup.bucket.url`. In `bootstrap.from`, use `latest`.",
+      "If two clusters use this prefix, stop the one that should not run. To keep that cluster as a copy, give it its own `backup.bucket.url`. If the backup is from before the last recovery, set `bootstrap.from` to `{ backup: latest }`.",
   },
   BackupTooSlow: {
     kind: "transient",

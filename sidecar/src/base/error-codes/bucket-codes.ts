@@ -11,13 +11,13 @@ export const bucketErrorCodes = {
   BucketCallInvalid: {
     kind: "invalid",
     meaning: "MetaMaster made an invalid call to the bucket.",
-    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+    remedy: "This is a bug in MetaMaster. Please report it with MetaMaster's log output.",
   },
   BucketClosed: {
     kind: "invalid",
     meaning: "MetaMaster used the bucket after closing it.",
     remedy:
-      "This is harmless while a member stops. Otherwise it is a bug in MetaMaster: please report it with the log.",
+      "This is harmless while a member stops. Otherwise it is a bug in MetaMaster: please report it with MetaMaster's log output.",
   },
   BucketCredentialsExpired: {
     kind: "transient",
@@ -35,7 +35,7 @@ export const bucketErrorCodes = {
     kind: "invalid",
     meaning: "An object is encrypted, and this member doesn't have the key.",
     remedy:
-      "Add the key to the directory or Secret. Running members find it without a restart. Never remove an old key: some objects never change.",
+      "Add the key to the directory or Secret. Running members find it without a restart. Never remove an old key, because some objects are never rewritten with a newer one.",
   },
   BucketFull: {
     kind: "transient",
@@ -45,7 +45,8 @@ export const bucketErrorCodes = {
   },
   BucketKeyInvalid: {
     kind: "invalid",
-    meaning: "An object key is not valid in every store, or is also the folder of another key.",
+    meaning:
+      "The name of an object is not valid in every object store, or is also used as a folder for other objects.",
     remedy: "Give MetaMaster a prefix of its own in the bucket.",
   },
   BucketNotFound: {
@@ -61,7 +62,7 @@ export const bucketErrorCodes = {
   },
   BucketSlowBody: {
     kind: "transient",
-    meaning: "An object downloaded too slowly.",
+    meaning: "The download of an object was too slow.",
     remedy:
       "MetaMaster retries. If this persists, check the network to the store: it is too slow or loses packets.",
   },
@@ -98,9 +99,10 @@ export const bucketErrorCodes = {
   },
   ObjectArchived: {
     kind: "corrupt",
-    meaning: "A lifecycle rule has moved an object to a storage class that can't be read at once.",
+    meaning:
+      "A lifecycle rule has moved an object to an archive storage class, where it can't be read directly.",
     remedy:
-      "Remove the lifecycle rule that archives objects under this cluster's prefix. A running primary stores the data again. Without one, restore the object from the archive.",
+      "Remove the lifecycle rule that archives objects under this cluster's prefix. A running primary stores the data again. If no primary is running, restore the object from the archive.",
   },
   ObjectTooLarge: {
     kind: "corrupt",

@@ -26,4 +26,5 @@ interface CatalogEntry {
   readonly remedy: string;
 }
 
+/** The kind, meaning and remedy of errors, by their code. */
 export type Catalog = Readonly<Record<string, CatalogEntry>>;

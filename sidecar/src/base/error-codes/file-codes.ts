@@ -6,18 +6,18 @@ export const fileErrorCodes = {
     kind: "invalid",
     meaning: "Two directories that must share hard links are on different file systems or mounts.",
     remedy:
-      "Put everything in the data directory on one volume with one mount, or `exclude` the other mount. A bind mount or a `subPath` of the same volume counts as another one.",
+      "Put everything in the data directory on one volume with one mount, or `exclude` the other mount. A bind mount or a `subPath` of the same volume counts as a separate mount.",
   },
   DiskFull: {
     kind: "transient",
     meaning:
-      "The disk is full, or the quota is used up. Less than 64 MiB free (2 % of a small disk) counts as full while the master writes nothing.",
+      "The disk is full, or the quota is used up. A disk also counts as full if the master writes nothing and less than 64 MiB is free (2 % on a small disk).",
     remedy:
       "Free some space, or enlarge the volume. A running member then continues by itself; run an interrupted command again.",
   },
   DiskHangs: {
     kind: "transient",
-    meaning: "A write to the data directory doesn't return.",
+    meaning: "A write to the data directory hangs.",
     remedy:
       "Check the kernel log and the volume: the device may be detached, frozen or overloaded.",
   },
@@ -29,14 +29,14 @@ export const fileErrorCodes = {
   },
   FileExists: {
     kind: "conflict",
-    meaning: "A file exists that MetaMaster wants to create.",
+    meaning: "A file that MetaMaster wants to create already exists.",
     remedy: "Check the file. MetaMaster never overwrites a file that it didn't write.",
   },
   FileNotFound: {
     kind: "invalid",
     meaning: "A file or directory is missing.",
     remedy:
-      "Check the path. If you didn't remove the file, this is a bug in MetaMaster: please report it with the log.",
+      "Check the path. If you didn't remove the file, this is a bug in MetaMaster: please report it with MetaMaster's log output.",
   },
   FileSystemFailure: {
     kind: "transient",
@@ -48,7 +48,7 @@ export const fileErrorCodes = {
     kind: "invalid",
     meaning: "A file system lacks something that a member needs, such as hard links or sockets.",
     remedy:
-      "Put the data directory and the databases on a local file system such as ext4 or XFS. SMB, FAT and some FUSE file systems have neither.",
+      "Put the data directory and the databases on a local file system such as ext4 or XFS. SMB, FAT and some FUSE file systems support neither hard links nor sockets.",
   },
   FileTooLarge: {
     kind: "invalid",

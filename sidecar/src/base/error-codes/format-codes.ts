@@ -11,13 +11,13 @@ export const formatErrorCodes = {
   },
   CompressionCorrupt: {
     kind: "corrupt",
-    meaning: "A zstd frame is damaged.",
+    meaning: "Data that was compressed with zstd is damaged.",
     remedy:
-      "MetaMaster used nothing of it. Run `metamaster verify --deep` to find the damaged objects.",
+      "MetaMaster did not use the damaged data. Run `metamaster verify --deep` to find the damaged objects.",
   },
   CurrentFileInvalid: {
     kind: "corrupt",
-    meaning: "A CURRENT file does not name a MANIFEST.",
+    meaning: "The CURRENT file of a database does not contain the name of a MANIFEST.",
     remedy:
       "Check the path in the configuration. If it is right, the database is damaged: restore it from the bucket.",
   },
@@ -25,37 +25,37 @@ export const formatErrorCodes = {
     kind: "corrupt",
     meaning: "A log entry is damaged.",
     remedy:
-      "If this persists, restore the object from the bucket's versions, or restore an older snapshot into a new prefix. Removing it loses the writes in it: do that only if another program has put it into an empty slot.",
+      "If this persists, restore the object from the bucket's versions, or restore an older snapshot into a new prefix. Removing the object loses the writes in it, so do that only if another program has put it into an empty slot.",
   },
   EntryInvalid: {
     kind: "invalid",
     meaning: "MetaMaster was about to write an invalid log entry.",
-    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+    remedy: "This is a bug in MetaMaster. Please report it with MetaMaster's log output.",
   },
   EntryTooLarge: {
     kind: "invalid",
     meaning: "MetaMaster was about to write a log entry above the size limit.",
-    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+    remedy: "This is a bug in MetaMaster. Please report it with MetaMaster's log output.",
   },
   FilesElsewhere: {
     kind: "invalid",
     meaning:
       "An SST file is not in the database's directory: it is in another one (db_paths, cf_paths), or it was deleted.",
     remedy:
-      "If the master sets db_paths or cf_paths, remove them: all SST files must be in the database's directory. To get a deleted file back, fail over.",
+      "If the master sets db_paths or cf_paths, remove these options: all SST files must be in the database's directory. To get a deleted file back, fail over.",
   },
   FormatTooNew: {
     kind: "invalid",
     meaning:
-      "A later version of MetaMaster has written an object, a file or a message in a format that this one does not know.",
+      "A later version of MetaMaster has written an object, a file or a message in a format that this version can't read.",
     remedy:
-      "Upgrade MetaMaster here at least to the version that wrote it. It is not damaged, so don't delete it, unless another cluster has left it in this prefix.",
+      "Upgrade MetaMaster here at least to the version that wrote it. The data is not damaged, so don't delete it, unless another cluster has left it in this prefix.",
   },
   HistoryInvalid: {
     kind: "corrupt",
-    meaning: "A log entry does not fit the entries before it.",
+    meaning: "A log entry is inconsistent with the entries before it.",
     remedy:
-      "MetaMaster applied nothing of it. Run `metamaster verify` and report its output: this is a bug in the member that wrote the entry.",
+      "MetaMaster did not apply any part of the entry. Run `metamaster verify` and report its output: this is a bug in the member that wrote the entry.",
   },
   ManifestCorrupt: {
     kind: "corrupt",
@@ -65,19 +65,19 @@ export const formatErrorCodes = {
   },
   ManifestUnsupported: {
     kind: "invalid",
-    meaning: "A MANIFEST uses a feature that this version does not know.",
+    meaning: "A MANIFEST uses a feature that this version of MetaMaster does not know.",
     remedy: "Upgrade MetaMaster, or turn the feature off in the master's options.",
   },
   SnapshotCorrupt: {
     kind: "corrupt",
     meaning: "A snapshot is damaged.",
     remedy:
-      "MetaMaster never uses it. An older snapshot and the log hold the same data. If there is no older one, restore the object from the bucket's versions.",
+      "MetaMaster never uses a damaged snapshot. An older snapshot and the log hold the same data. If there is no older one, restore the object from the bucket's versions.",
   },
   SnapshotTooLarge: {
     kind: "invalid",
     meaning: "A snapshot has more files than the format allows.",
-    remedy: "Add files to `exclude`.",
+    remedy: "Add files to `exclude` that the master doesn't need after a failover.",
   },
   WalCorrupt: {
     kind: "corrupt",
@@ -102,7 +102,8 @@ export const formatErrorCodes = {
   },
   WriteBatchUnsupported: {
     kind: "invalid",
-    meaning: "A write batch in a WAL has an operation that this version does not know.",
+    meaning:
+      "A write batch in a WAL has an operation that this version of MetaMaster does not know.",
     remedy: "Upgrade MetaMaster.",
   },
   WritePolicyUnsupported: {

@@ -34,7 +34,8 @@ export const kubeErrorCodes = {
   KubeRequestInvalid: {
     kind: "invalid",
     meaning: "The Kubernetes API rejected a request as invalid.",
-    remedy: "If the cause is not a name in the configuration, please report it with the log.",
+    remedy:
+      "Check that the names in the configuration are valid in Kubernetes. If they are, please report it with MetaMaster's log output.",
   },
   KubeThrottled: {
     kind: "transient",
@@ -58,7 +59,7 @@ export const kubeErrorCodes = {
     kind: "invalid",
     meaning: "The Kubernetes API rejected the token of the pod's service account.",
     remedy:
-      "The API server rejected the service account's token. Check that the account exists. If it was created again, delete this pod, the standbys first: its token belongs to the old one.",
+      "The API server rejected the service account's token. Check that the account exists. If it was recreated, delete this pod, because its token belongs to the old account. Delete standbys before the primary.",
   },
   KubeUnavailable: {
     kind: "transient",
@@ -68,7 +69,7 @@ export const kubeErrorCodes = {
   },
   KubeWatchExpired: {
     kind: "conflict",
-    meaning: "A watch can't continue from its last version.",
+    meaning: "A Kubernetes watch can't resume, because its last resource version has expired.",
     remedy: "Nothing to do: MetaMaster reads the object again and starts a new watch.",
   },
 } satisfies Catalog;

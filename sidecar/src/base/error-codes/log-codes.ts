@@ -1,5 +1,5 @@
 import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
-import { KEEP_DISK, startEmpty } from "../only-copy.ts";
+import { KEEP_DISK, emptyDirectoryAdvice } from "../only-copy.ts";
 import type { Catalog } from "./catalog.ts";
 
 /** The errors of the log and of the cluster's identity, in alphabetical order. */
@@ -14,16 +14,16 @@ export const logErrorCodes = {
     kind: "invalid",
     meaning: "The prefix holds an encrypted cluster that was created at another URL.",
     remedy:
-      "If you have moved or replicated that cluster to here, set `bucket.originalUrl` to its first URL. Otherwise its objects have replaced yours: restore them from the bucket's versions.",
+      "If you have moved or replicated that cluster to this prefix, set `bucket.originalUrl` to the URL where it was created. Otherwise its objects have replaced yours: restore them from the bucket's versions.",
   },
   ClusterDeleted: {
     kind: "invalid",
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
-    remedy: `If you deleted the cluster, stop the member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${startEmpty("For a new cluster under the same prefix")}`,
+    remedy: `If you deleted the cluster, stop the member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${emptyDirectoryAdvice("For a new cluster under the same prefix")}`,
   },
   ClusterExists: {
     kind: "invalid",
-    meaning: "A cluster can't be founded, because the prefix already holds one.",
+    meaning: "A cluster can't be initialized, because the prefix already holds one.",
     remedy:
       "To join it, copy the configuration of one of its members and use `metamaster run`. For a new cluster, use another prefix.",
   },
@@ -36,8 +36,8 @@ export const logErrorCodes = {
   ClusterMissing: {
     kind: "invalid",
     meaning:
-      "This member's data belongs to a cluster, or the bucket has a log, but `cluster.json` is missing.",
-    remedy: `Check \`bucket.url\`. If only \`cluster.json\` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If all contents are lost, this disk is newer than any backup. ${KEEP_DISK}`,
+      "The object `cluster.json` is missing from the prefix, although the prefix has a log or this member's data belongs to a cluster.",
+    remedy: `Check \`bucket.url\`. If only \`cluster.json\` is lost, a running primary stores it again within about 30 s; otherwise restore it from the bucket's versions. If the bucket has lost everything, this disk is newer than any backup. ${KEEP_DISK}`,
   },
   ClusterNameDiffers: {
     kind: "invalid",
@@ -47,43 +47,44 @@ export const logErrorCodes = {
   },
   ClusterNotFounded: {
     kind: "transient",
-    meaning: "The prefix holds no cluster, and this member may not found one.",
+    meaning: "The prefix holds no cluster, and this member is not allowed to initialize one.",
     remedy:
-      "Check `bucket.url`, and that a shared folder is mounted. To found a new cluster, use `metamaster init`, or start one member once with `--set bootstrap.type=New`.",
+      "Check `bucket.url`, and that a shared folder is mounted. To initialize a new cluster, use `metamaster init`, or start one member once with `--set bootstrap.type=New`.",
   },
   Fenced: {
     kind: "fenced",
     meaning: "Another member has taken over, so this one can no longer write in its epoch.",
     remedy:
-      "This member now follows the log. If no member can read the object, they halt and name it.",
+      "This member now follows the log. This error also occurs if an object that no member can read has taken the next slot of the log. In that case the members halt and report that object.",
   },
   ForeignCluster: {
     kind: "invalid",
     meaning: "The prefix in the bucket belongs to another cluster.",
-    remedy: `Check \`bucket.url\`: every cluster needs a prefix of its own. ${startEmpty("To join the cluster in the bucket")}`,
+    remedy: `Check \`bucket.url\`: every cluster needs a prefix of its own. ${emptyDirectoryAdvice("To join the cluster in the bucket")}`,
   },
   HistoryLost: {
     kind: "transient",
-    meaning: "The prefix holds no cluster, but there are backups. No other data begins a new one.",
+    meaning:
+      "The prefix holds no cluster, but backups show that there was one. MetaMaster does not initialize a new cluster in its place, except from these backups.",
     remedy: `Check \`bucket.url\`, and that a shared folder is mounted. A new cluster or a copy needs a \`backup.bucket.url\` of its own. If the bucket is lost, the disk of a member may have newer data than any backup. ${KEEP_DISK} If no disk has newer data, restore a backup. ${GOING_BACK_WARNING} Then stop one member and run \`metamaster bootstrap --backup latest\` there, or on Kubernetes add \`bootstrap: { from: { backup: latest } }\` to the resource.`,
   },
   LogGap: {
     kind: "corrupt",
     meaning: "A log entry is missing, and no snapshot covers the gap.",
     remedy:
-      "Restore the object from the bucket's versions. Only MetaMaster may delete below log/: find out what else did.",
+      "Restore the object from the bucket's versions. Only MetaMaster may delete objects under log/, so find out what deleted this one.",
   },
   LogKeyInvalid: {
     kind: "corrupt",
     meaning: "An object under `log/` does not have the name of a log entry.",
     remedy:
-      "Something else wrote below log/. Move the object away, and give MetaMaster a prefix of its own.",
+      "Another program has written under log/. Move the object away, and give MetaMaster a prefix of its own.",
   },
   ObjectsLost: {
     kind: "transient",
-    meaning: "The bucket has lost objects that a restore needs.",
+    meaning: "Objects that a restore needs are missing from the bucket, or are damaged.",
     remedy:
-      "Nothing to do for the repair. Find out what deleted or changed the objects: a lifecycle rule, a failover to an asynchronous replica, a failing store, or a person.",
+      "The primary repairs the bucket by itself. Find out what deleted or changed the objects: a lifecycle rule, a failover to an asynchronous replica, a failing store, or a person.",
   },
   SlotVanished: {
     kind: "transient",
@@ -96,12 +97,13 @@ export const logErrorCodes = {
     meaning:
       "A snapshot was not written, because an object that it needs is missing or about to be deleted.",
     remedy:
-      "The next checkpoint writes another one. If this persists, please report it with the log.",
+      "The next checkpoint writes another one. If this persists, please report it with MetaMaster's log output.",
   },
   TrimRefused: {
     kind: "conflict",
-    meaning: "Garbage collection kept objects, because a snapshot or a member still needs them.",
+    meaning:
+      "Garbage collection did not delete old objects, because a snapshot or a member still needs them.",
     remedy:
-      "MetaMaster tries again later. If the message names a snapshot that the store refuses, make it readable or remove it. Otherwise, if this persists and you have not raised `retention`, please report it with the log.",
+      "MetaMaster tries again later. If the message mentions a snapshot that the store refuses to return, make it readable or remove it. If the error persists for any other reason, please report it with MetaMaster's log output.",
   },
 } satisfies Catalog;

@@ -4,75 +4,77 @@ import type { Catalog } from "./catalog.ts";
 export const memberErrorCodes = {
   AcceptLossRefused: {
     kind: "conflict",
-    meaning: "`accept-loss` has changed nothing, because this member doesn't wait for tails.",
-    remedy: "Run it on a standby whose status names the members that it waits for.",
+    meaning:
+      "`accept-loss` has changed nothing, because this member is not waiting for the tails of lost members.",
+    remedy: "Run it on a standby whose status lists the members that it waits for.",
   },
   AcceptLossUnconfirmed: {
     kind: "transient",
-    meaning: "`accept-loss` has ended before the log showed its outcome.",
+    meaning: "`accept-loss` exited before the log showed whether it took effect.",
     remedy: "Check the status. If the cluster still waits, run the command again.",
   },
   AdoptionPending: {
     kind: "transient",
     meaning: "The cluster starts with the data of one member. That data is not in the bucket yet.",
     remedy:
-      "Start the member that founded the cluster, for example with `metamaster run` on the machine where `metamaster init` or `metamaster bootstrap` ran. If `bootstrap` was interrupted, stop that member and run it again. If it is lost, found the cluster again in an empty prefix.",
+      "Start the member that initialized the cluster, for example with `metamaster run` on the machine where `metamaster init` or `metamaster bootstrap` ran. If `bootstrap` was interrupted, stop that member and repeat the command. If that member is lost, initialize the cluster again in an empty prefix.",
   },
   AlreadyPrimary: {
     kind: "invalid",
     meaning: "The target of a switchover is already the primary.",
-    remedy: "Name another member, or no member to let the first standby take over.",
+    remedy: "Name another member. If you name none, the primary chooses a standby.",
   },
   AlreadyRunning: {
     kind: "invalid",
     meaning: "A member was started twice in one process.",
-    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+    remedy: "This is a bug in MetaMaster. Please report it with MetaMaster's log output.",
   },
   DeadlineExceeded: {
     kind: "transient",
-    meaning: "A step took too long.",
+    meaning: "An operation did not finish within its time limit.",
     remedy: "MetaMaster retries.",
   },
   DuplicateIdentity: {
     kind: "invalid",
     meaning: "Another process writes to the log under this member's name.",
     remedy:
-      "Give each member its own name and data directory. If the other process is the primary, leave it running and change this one.",
+      "Give each member its own name and data directory. If the other process is the primary, leave it running and give this member another name.",
   },
   ElectionDiffers: {
     kind: "invalid",
     meaning:
-      "The primary has another `election.type`, so this standby can't tell whether it is alive.",
+      "The primary uses a different `election.type`, so this standby can't tell whether the primary is alive.",
     remedy:
-      "Give all members the same type. To move from `Log` to `Lease`, stop the members with `Log`. In the other direction, use a new prefix with `bootstrap.from`.",
+      "Give all members the same type. To move from `Log` to `Lease`, stop the members that still use `Log`. To move from `Lease` to `Log`, use a new prefix with `bootstrap.from`.",
   },
   FailureRepeated: {
     kind: "invalid",
-    meaning: "The member has compared its disk with the log again and again for the same reason.",
-    remedy: "The member's log has the first failure. Fix its cause.",
+    meaning:
+      "The member keeps failing in the same way, and has to compare its disk with the log each time.",
+    remedy: "Find the first failure in the member's log output, and fix its cause.",
   },
   LeadershipLost: {
     kind: "fenced",
     meaning: "This member is no longer the primary, so it can't confirm the request.",
-    remedy: "Ask the new primary. `metamaster status` names it.",
+    remedy: "Ask the new primary. `metamaster status` shows which member that is.",
   },
   LeaseForeign: {
     kind: "conflict",
     meaning: "Another program holds the Kubernetes Lease of this cluster.",
     remedy:
-      "Rename the other program's Lease, or give `cluster` another name on all members: the Lease has the cluster's name.",
+      "Rename the other program's Lease. MetaMaster's Lease has the cluster's name, which can't be changed once the cluster is initialized.",
   },
   LeaseNotRenewed: {
     kind: "transient",
     meaning:
-      "The primary can't renew the Kubernetes Lease. It takes writes for as long as it can write to the bucket.",
+      "The primary can't renew the Kubernetes Lease. It keeps accepting writes for as long as it can write to the bucket.",
     remedy: "Check the API server, this node's connection to it, and the pod's service account.",
   },
   LeaseTaken: {
     kind: "fenced",
     meaning: "This member lost the Kubernetes Lease: another member holds it, or it has no holder.",
     remedy:
-      "Nothing to do. A primary continues by the log and takes the Lease back. Don't edit the Lease by hand.",
+      "Nothing to do. If this member is still the primary, it keeps that role by writing to the log, and takes the Lease back. Don't edit the Lease by hand.",
   },
   LeaseUnreachable: {
     kind: "transient",
@@ -84,7 +86,7 @@ export const memberErrorCodes = {
     meaning:
       "The cluster in the bucket belongs to another namespace or Kubernetes cluster, or its primary does not renew this Lease.",
     remedy:
-      "For a trial, use a new prefix with `bootstrap.from`. To move the cluster here, run the command in the status, and stop the members there.",
+      "To try out a copy, use a new prefix with `bootstrap.from`. To move the cluster here, run the command that the status shows, and stop the members in the old location.",
   },
   LogUnread: {
     kind: "transient",
@@ -95,36 +97,39 @@ export const memberErrorCodes = {
   },
   MasterFailed: {
     kind: "invalid",
-    meaning: "The master has ended, or has failed its health checks.",
+    meaning: "The master has exited, or has failed its health checks.",
     remedy: "See the master's log.",
   },
   MasterKeepsFailing: {
     kind: "transient",
-    meaning: "The master has failed on this member, which waits before it claims again.",
-    remedy: "Fix the cause that the master names.",
+    meaning:
+      "The master has failed on this member, so the member waits before it tries to become primary again.",
+    remedy: "Fix the cause that the master reports.",
   },
   MasterLoadFailed: {
     kind: "invalid",
     meaning:
-      "With `gate: RoleAware`, the standby's master has ended while it loaded, is stuck, or doesn't ask for its role.",
+      "With `gate: RoleAware`, the standby's master has exited while loading its state, is stuck, or doesn't ask for its role.",
     remedy:
       "See the master's log, and restart a master that hangs. It must call `GET /v1/role` at least every 10 s, with `?loading=true` while it loads.",
   },
   MasterLoading: {
     kind: "transient",
-    meaning: "The standby's master still loads its state.",
-    remedy: "Wait. The load ends with the master's first `GET /v1/role` without `?loading=true`.",
+    meaning: "The standby's master is still loading its state.",
+    remedy:
+      "Wait. Loading counts as finished at the master's first `GET /v1/role` without `?loading=true`.",
   },
   MasterNotHeld: {
     kind: "transient",
     meaning:
       "With `gate: HoldProcess`, the master's container is not running, or its process doesn't wait until the member is primary.",
     remedy:
-      "Check with `kubectl describe pod` that the init containers end and the master's container starts. If its program loads no library, because it is statically linked or has file capabilities, add its `command` to the template. If an init container needs the databases, set `gate: HoldStart`.",
+      "Check with `kubectl describe pod` that the init containers finish and the master's container starts. A master that is statically linked or has file capabilities can't load MetaMaster's library. For such a master, set the container's `command` in the pod template. If an init container needs the databases, set `gate: HoldStart`.",
   },
   MasterOverloaded: {
     kind: "transient",
-    meaning: "The master answers no health check, because it waits for one barrier after another.",
+    meaning:
+      "The master does not answer health checks, because it is busy waiting for one barrier after another.",
     remedy:
       "If clients send long pipelines of writes, use `durability: OnReply`, which needs one barrier for a whole pipeline. After ten minutes without an answer, the master counts as hung.",
   },
@@ -136,21 +141,21 @@ export const memberErrorCodes = {
   MasterStarting: {
     kind: "transient",
     meaning: "The master runs, but has not passed its health check yet.",
-    remedy: "If this lasts, see the master's log and check `health`.",
+    remedy: "If this persists, see the master's log and check the `health` settings.",
   },
   MasterStillRunning: {
     kind: "conflict",
     meaning:
-      "The member can't resume or start its master, because an earlier master is still running.",
+      "The member can't resume after a halt, or can't start its master, because an earlier master is still running.",
     remedy:
-      "Stop its process by hand or reboot the machine. A process in uninterruptible sleep ends only once its device responds.",
+      "Stop its process by hand or reboot the machine. A process in uninterruptible sleep exits only once its device responds.",
   },
   MasterWillNotDie: {
     kind: "transient",
     meaning:
       "The master could not be stopped, or another process holds the LOCK file of a database.",
     remedy:
-      "Stop the process or reboot the machine. A process in uninterruptible sleep ends only once its device responds. Until then this member neither takes over nor confirms writes.",
+      "Stop the process or reboot the machine. A process in uninterruptible sleep exits only once its device responds. Until then this member neither takes over nor confirms writes.",
   },
   MemberStopped: {
     kind: "transient",
@@ -165,7 +170,7 @@ export const memberErrorCodes = {
   NotPrimary: {
     kind: "conflict",
     meaning: "This member is not the primary, so it can't make writes durable.",
-    remedy: "Ask the primary. `metamaster status` names it.",
+    remedy: "Ask the primary. `metamaster status` shows which member that is.",
   },
   PeerUnreachable: {
     kind: "transient",
@@ -186,7 +191,8 @@ export const memberErrorCodes = {
   },
   ResumeReasonMismatch: {
     kind: "invalid",
-    meaning: "The member is halted for a different reason.",
+    meaning:
+      "The member was not resumed, because the given reason is not the one for which it halted.",
     remedy:
       "Read the reason in `metamaster status` and fix its cause. Then run `metamaster resume --reason <name>`.",
   },
@@ -194,28 +200,29 @@ export const memberErrorCodes = {
     kind: "transient",
     meaning:
       "The standby has not checked the bucket and read the log to its end yet, so it can't take over.",
-    remedy: "Wait. If this lasts, the status lists the cause.",
+    remedy: "Wait. If this persists, the status lists the cause.",
   },
   SwitchoverFailed: {
     kind: "transient",
-    meaning: "A switchover started, but the new master does not serve.",
+    meaning: "A switchover started, but the master on the new primary is not serving.",
     remedy:
       "The cluster returns to a working member by itself. Fix the cause that the message or the target's status gives, and try again.",
   },
   SwitchoverRefused: {
     kind: "conflict",
-    meaning: "Another switchover is running, or no standby answers that could take over.",
+    meaning:
+      "The switchover did not start, because another one or a restore is running, or because no standby that could take over answers.",
     remedy: "Try again when `metamaster status` shows no running switchover.",
   },
   TailDamaged: {
     kind: "corrupt",
     meaning: "This member's tail may lack writes that were acknowledged with `waitFor: Standby`.",
     remedy:
-      "Start the other member that has a tail. If its volume is lost too, run `metamaster accept-loss`.",
+      "The old primary and its successor each had a tail. Start the other one of these two members. If its volume is lost too, run `metamaster accept-loss`.",
   },
   TailRefused: {
     kind: "transient",
-    meaning: "This member's tail takes no more writes, so barriers wait for the bucket.",
+    meaning: "This member's tail accepts no more writes, so barriers wait for the bucket instead.",
     remedy: "Check the disk, and that no program changes `.metamaster/tail`.",
   },
   TermEnded: {
@@ -236,13 +243,14 @@ export const memberErrorCodes = {
   UndoRepeated: {
     kind: "conflict",
     meaning: "The last restore in place had the same target, so it is not done a second time.",
-    remedy: "The error names the slot that takes it back, and the slot that repeats it.",
+    remedy:
+      "The error gives two values for --slot: one reverts that restore, and the other repeats it.",
   },
   UndoUnconfirmed: {
     kind: "transient",
-    meaning: "The log doesn't show yet whether a restore in place takes effect.",
+    meaning: "The log doesn't show yet whether a restore in place has taken effect.",
     remedy:
-      "Run the same command again. It never restores twice: if the first one has taken effect, it says so.",
+      "Run the same command again. It never restores twice: if the first attempt has taken effect, the command says so.",
   },
   WatchdogUnavailable: {
     kind: "transient",

@@ -1,4 +1,4 @@
-import { startEmpty } from "../only-copy.ts";
+import { emptyDirectoryAdvice } from "../only-copy.ts";
 import type { Catalog } from "./catalog.ts";
 
 /** The errors of the replication between a disk and the log, in alphabetical order. */
@@ -12,8 +12,9 @@ export const replicaErrorCodes = {
   },
   AdoptionRefused: {
     kind: "invalid",
-    meaning: "The data directory has files, but the bucket has no log.",
-    remedy: `To start the cluster with these files, set \`bootstrap.type: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")}`,
+    meaning:
+      "The data directory already has files, but the bucket has no log, and this member is not configured to adopt them.",
+    remedy: `To start the cluster with these files, set \`bootstrap.type: Adopt\`, or \`exclude\` them if they are not the master's data. ${emptyDirectoryAdvice("To start without them")}`,
   },
   ApplyPending: {
     kind: "transient",
@@ -47,17 +48,17 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "A cursor of the change stream is malformed, or belongs to another log.",
     remedy:
-      "Check `bucket.url`. If the cluster was created again, restore a new copy and continue at its cursor, or start `ui` again.",
+      "Check `bucket.url`. If the cluster was created again, a consumer of the change stream must restore a new copy of the data, and continue at that copy's cursor. If `metamaster ui` shows this error, restart it.",
   },
   CutUnsettled: {
     kind: "transient",
-    meaning: "The master's files changed too fast to read them at one point in time.",
+    meaning: "The master's files changed too fast for MetaMaster to get a consistent view of them.",
     remedy:
-      "MetaMaster retries. If this persists, `exclude` the database or the directory that the message names, if it is temporary.",
+      "MetaMaster retries. If this persists and the database or directory in the message is temporary, add it to `exclude`.",
   },
   DatabaseExcluded: {
     kind: "invalid",
-    meaning: "`exclude` matches a database in the log, or its WAL directory.",
+    meaning: "`exclude` matches a database that is already replicated, or its WAL directory.",
     remedy:
       "To stop replicating a database, let the master remove it first. Otherwise correct `exclude`.",
   },
@@ -65,7 +66,7 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "The master has opened a new database, but not the one with the replicated data.",
     remedy:
-      "Configure the master to open the existing database on every member, even if its path contains another member's name. Then restart the member.",
+      "Configure the master to open the existing database on every member, even if the path of that database contains another member's name. Then restart the member.",
   },
   DatabaseMissing: {
     kind: "invalid",
@@ -101,18 +102,19 @@ export const replicaErrorCodes = {
   },
   FollowerClosed: {
     kind: "invalid",
-    meaning: "A follower was used after the master took over its disk.",
-    remedy: "This is a bug in MetaMaster. Please report it with the log.",
+    meaning:
+      "MetaMaster tried to keep applying the log to a disk that it had already handed to the master.",
+    remedy: "This is a bug in MetaMaster. Please report it with MetaMaster's log output.",
   },
   ForeignDatabase: {
     kind: "invalid",
     meaning: "The database on the disk is not the one that the bucket holds under this name.",
-    remedy: `To start a new cluster with the database on the disk, use another prefix. ${startEmpty("To get the one from the bucket")}`,
+    remedy: `To start a new cluster with the database on the disk, use another prefix. ${emptyDirectoryAdvice("To get the one from the bucket")}`,
   },
   ForeignFiles: {
     kind: "invalid",
     meaning:
-      "The data directory has files, but no database that the bucket has. Nothing was changed.",
+      "The data directory has files, but none of the databases that are in the bucket. Nothing was changed.",
     remedy: "Correct `dataDirectory`, move the files away, or add them to `exclude`.",
   },
   GroupUnfinished: {
@@ -124,19 +126,19 @@ export const replicaErrorCodes = {
   HistoryChanged: {
     kind: "corrupt",
     meaning: "A log entry changed after it was read.",
-    remedy: "Another program changes the bucket. Find it before you continue.",
+    remedy: "Another program is changing objects in the bucket. Find it before you continue.",
   },
   HistoryMismatch: {
     kind: "corrupt",
     meaning: "The log in the bucket is not the one that this disk belongs to.",
-    remedy: `The bucket was emptied, rolled back or replaced. Restore its objects, or adopt this disk's databases into a new prefix. ${startEmpty("If the bucket is right")}`,
+    remedy: `The bucket was emptied, rolled back or replaced. Restore its objects, or adopt this disk's databases into a new prefix. ${emptyDirectoryAdvice("If the bucket is right")}`,
   },
   HistoryReplaced: {
     kind: "invalid",
     meaning:
       "The prefix was emptied, rolled back or given to a new cluster while a command read it.",
     remedy:
-      "Start the command again. Rows and slots that it has shown may no longer exist: a consumer of changes must restore a new copy and continue at its cursor.",
+      "Start the command again. Rows and slots that it has shown may no longer exist. So a consumer of the change stream must restore a new copy of the data, and continue at that copy's cursor.",
   },
   ImageIncomplete: {
     kind: "corrupt",
@@ -146,21 +148,21 @@ export const replicaErrorCodes = {
   },
   ImagePathInvalid: {
     kind: "corrupt",
-    meaning: "The log names a file that is neither in a configured database nor an extra file.",
+    meaning: "The log refers to a file that is neither in a configured database nor an extra file.",
     remedy:
       "A program other than MetaMaster may have written the entry. If not, please report this.",
   },
   LocalDamaged: {
     kind: "corrupt",
     meaning:
-      "A file on this disk is damaged, or the master has opened a database without writes that the log has.",
+      "A file on this disk is damaged, or the master has opened a database that lacks writes that are in the log.",
     remedy:
       "MetaMaster repairs the files from the bucket. Unless the power has failed, check the disk, and whether another program changes the data directory.",
   },
   ManifestMissing: {
     kind: "corrupt",
-    meaning: "CURRENT names a MANIFEST that does not exist.",
-    remedy: `The database on this disk is damaged. ${startEmpty("To restore it from the bucket")}`,
+    meaning: "The CURRENT file of a database points to a MANIFEST that does not exist.",
+    remedy: `The database on this disk is damaged. ${emptyDirectoryAdvice("To restore it from the bucket")}`,
   },
   ManifestShrank: {
     kind: "corrupt",
@@ -170,13 +172,13 @@ export const replicaErrorCodes = {
   NotInHistory: {
     kind: "invalid",
     meaning: "The disk holds databases, but the bucket has nothing yet to compare them with.",
-    remedy: `MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set \`bootstrap.type: Adopt\` on every member. ${startEmpty("To join without them")}`,
+    remedy: `MetaMaster retries, and compares them after the primary's first checkpoint. To start a cluster with these databases, use an empty prefix and set \`bootstrap.type: Adopt\` on every member. ${emptyDirectoryAdvice("To join without them")}`,
   },
   PathBlocked: {
     kind: "invalid",
-    meaning: "A link, a file or a device is in the place of a directory.",
+    meaning: "A path that must be a directory is a symbolic link, a file or a device.",
     remedy:
-      "Configure the real directory: MetaMaster does not follow symbolic links. Otherwise move the file away.",
+      "Configure the real directory: MetaMaster does not follow symbolic links. If it is not a link, move it away.",
   },
   RetentionExceeded: {
     kind: "transient",
@@ -198,14 +200,14 @@ export const replicaErrorCodes = {
   },
   SyncFailed: {
     kind: "conflict",
-    meaning: "Applied changes could not be synced to the disk.",
+    meaning: "Changes that this member has applied from the log could not be synced to its disk.",
     remedy:
-      "MetaMaster goes back to the last saved state and continues from there. If this persists, the disk is full or failing.",
+      "MetaMaster returns to the last saved state and continues from there. If this persists, the disk is full or failing.",
   },
   TableCorrupt: {
     kind: "corrupt",
     meaning:
-      "An object differs from the file that the log describes, even after a second download.",
+      "An object in the bucket differs from the file that the log describes, even after a second download.",
     remedy:
       "Restore the object from the bucket's versions, or from a member that has a file with the same sha256.",
   },
@@ -222,7 +224,7 @@ export const replicaErrorCodes = {
   },
   TargetTooOld: {
     kind: "invalid",
-    meaning: "The bucket no longer holds the log back to the requested point.",
+    meaning: "The requested point is older than the part of the log that the bucket still holds.",
     remedy:
       "Run `metamaster snapshot list` to see what can be restored. `retention` sets how much is kept.",
   },
@@ -242,11 +244,13 @@ export const replicaErrorCodes = {
     kind: "corrupt",
     meaning: "A WAL became shorter than the part that is in the bucket.",
     remedy:
-      "A program other than the master changed it. The member ships nothing from this WAL until a checkpoint covers it.",
+      "A program other than the master changed it. The member uploads nothing from this WAL until a checkpoint covers it.",
   },
   WalTorn: {
     kind: "transient",
-    meaning: "A master with two-phase commit ended during its first write to a WAL.",
-    remedy: "Nothing. The primary steps down, and repairs the WAL before its master starts again.",
+    meaning:
+      "A master that uses two-phase commit exited during its first write to a WAL, and left an incomplete record.",
+    remedy:
+      "Nothing to do. The primary steps down, and repairs the WAL before its master starts again.",
   },
 } satisfies Catalog;

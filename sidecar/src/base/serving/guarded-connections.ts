@@ -17,23 +17,28 @@ export const SERVER_OPTIONS: ServerOptions = {
   requireHostHeader: false,
 };
 
+/** The connection limits of one HTTP server. */
 export interface GuardConfig extends Pick<ConnectionLimitConfig, "total" | "perAddress"> {
-  /** See `PacedConnectionDeps`. */
+  /** Whether the master calls the barrier on this server. See `PacedConnectionDeps`. */
   readonly servesMaster: boolean;
 }
 
 /**
  * Limits what the clients of an HTTP or HTTPS server can cost: connections, memory, and time of the
- * thread (docs/decisions/0028). `serve` gets the requests, one at a time from each connection.
+ * thread (docs/decisions/0028). `serve` gets the requests, one at a time from each connection. It
+ * takes over the server's existing `connection` listeners, and returns an object that can close all
+ * connections.
  */
 export function guardConnections(
   server: Server,
   { servesMaster, ...limits }: GuardConfig,
   { clock, serve }: { readonly clock: Clock; readonly serve: RequestListener },
 ): Pick<ConnectionLimit, "closeAll"> {
-  // Node's servers take any stream as a connection.
+  // Node's servers accept any stream as a connection. Take over their listeners, so that they get a
+  // `PacedConnection` instead of the socket.
   const accepts = server.listeners("connection");
   server.removeAllListeners("connection");
+
   const connections = new WeakMap<Socket, PacedConnection>();
   const priority = (socket: Socket): number => connections.get(socket)?.priority ?? 0;
   const limit = new ConnectionLimit(server, { ...limits, isLocal: servesMaster, priority });
@@ -44,12 +49,13 @@ export function guardConnections(
   server.on("connection", (socket: Socket) => {
     connections.set(socket, new PacedConnection(socket, { queue, servesMaster, open }));
   });
+
   const guarded =
     (answer: RequestListener): RequestListener =>
     (request, response) => {
       const connection = connectionOf(request);
-      if (connection?.begin(response) !== true) return;
-      limit.used(connection.socket);
+      if (connection?.admitRequest(response) !== true) return;
+      limit.markUsed(connection.socket);
       answer(request, response);
     };
   server.on("request", guarded(serve));
@@ -60,12 +66,19 @@ export function guardConnections(
   return limit;
 }
 
-/** The address of this machine that the client has connected to. */
+/**
+ * Returns the local address that the client has connected to. Undefined if the connection is
+ * closed, or is not a TCP connection.
+ */
 export function localAddressOf(request: IncomingMessage): string | undefined {
   return connectionOf(request)?.socket.localAddress;
 }
 
-/** Undefined: it is closed. Node.js has no public way from a TLS socket to the stream below it. */
+/**
+ * Returns the `PacedConnection` that a request came from, or undefined if its TLS socket is closed.
+ * It reads private fields, because Node.js has no public way from a TLS socket to the stream below
+ * it.
+ */
 function connectionOf({ socket }: IncomingMessage): PacedConnection | undefined {
   const path = socket instanceof PacedConnection ? [] : ["_handle", "_parentWrap", "stream"];
   const found = path.reduce<unknown>((above, name) => Reflect.get(Object(above), name), socket);

@@ -14,8 +14,9 @@ const SURPLUS_IDLE_MS = 1000;
  * Lets `agent` keep more idle connections than its `maxFreeSockets` for a moment. Parallel requests
  * often end together, and Node would close their connections just before the next requests begin.
  *
- * The agent must use `lifo` scheduling. The surplus are then the connections that it takes last. So
- * if a firewall has forgotten all of them, a repeated request first uses up those that would stay.
+ * The agent must use `lifo` scheduling, so that it takes the surplus connections last. If a
+ * firewall has silently dropped all connections, retries then use up the long-lived ones, while the
+ * surplus ones are closed by their timers.
  */
 export function keepBusyConnections(agent: Agent): void {
   const lastingCount = agent.maxFreeSockets;

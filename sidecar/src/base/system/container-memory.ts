@@ -7,8 +7,9 @@ const CGROUPS = [
 ] as const;
 
 /**
- * The bytes that this container's processes can still allocate; Infinity without a limit. Unlike
- * `process.availableMemory` it counts the page cache as free, because the kernel reclaims that.
+ * Returns how many bytes this container's processes can still allocate, or Infinity without a
+ * limit. Unlike `process.availableMemory` it counts the page cache as free, because the kernel
+ * reclaims that.
  */
 export function freeContainerBytes(root = "/sys/fs/cgroup"): number {
   for (const { folder, limit, used } of CGROUPS) {
@@ -18,7 +19,7 @@ export function freeContainerBytes(root = "/sys/fs/cgroup"): number {
       const parts = readProcFile(`${root}${folder}/memory.stat`).matchAll(used);
       return [...parts].reduce((free, [, bytes]) => free - Number(bytes), limitBytes);
     } catch {
-      // The machine has the other version, or this is no container.
+      // The machine has the other cgroup version, or this is not a container.
     }
   }
   return Infinity;

@@ -8,6 +8,7 @@ export function hostNames(): string[] {
   return [name, name.replace(/\..*/, ""), ...hostAddresses()];
 }
 
+/** Returns this machine's IP addresses except loopback, or none if they can't be listed. */
 function hostAddresses(): string[] {
   try {
     const addresses = Object.values(networkInterfaces()).flatMap((each) => each ?? []);

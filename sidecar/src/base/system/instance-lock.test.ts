@@ -2,8 +2,8 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { isLocked, InstanceLock, untilUnlocked } from "./instance-lock.ts";
+import { afterEach, beforeEach, expect, jest, test } from "@jest/globals";
+import { probeLock, InstanceLock, untilUnlocked } from "./instance-lock.ts";
 
 const never = new AbortController().signal;
 let folder: string;
@@ -36,11 +36,11 @@ async function otherProcess(): Promise<ChildProcess> {
 test("a second process gets the lock only after the first has released it", async () => {
   const one = await claimed("1");
   expect(await InstanceLock.acquire(folder, "2")).toBe("taken");
-  expect(await isLocked(folder)).toBe(true);
+  expect(await probeLock(folder)).toBe(true);
   const absent = untilUnlocked(folder, never);
   await one.release();
   await absent;
-  expect(await isLocked(folder)).toBe(false);
+  expect(await probeLock(folder)).toBe(false);
   await (await claimed("2")).release();
   expect(readdirSync(folder)).toEqual([]);
 });
@@ -65,6 +65,16 @@ test("waiting for the lock can be aborted", async () => {
   await one.release();
 });
 
+test("waiting for the lock can be aborted while it connects to the holder", async () => {
+  await otherProcess();
+  const stop = new AbortController();
+  // The abort comes right after the check that precedes the connection.
+  jest
+    .spyOn(stop.signal, "throwIfAborted")
+    .mockImplementationOnce(() => stop.abort(new Error("enough")));
+  await expect(untilUnlocked(folder, stop.signal)).rejects.toThrow("enough");
+});
+
 test("at most one of many gets the lock at the same moment, and a later one gets it for sure", async () => {
   const child = await otherProcess();
   child.kill("SIGKILL");
@@ -74,7 +84,7 @@ test("at most one of many gets the lock at the same moment, and a later one gets
   );
   const holders = all.filter((each) => typeof each !== "string");
   expect(holders.length).toBeLessThan(2);
-  expect(await isLocked(folder)).toBe(holders.length === 1);
+  expect(await probeLock(folder)).toBe(holders.length === 1);
   for (const each of holders) await each.release();
   await (await claimed("20")).release();
   expect(readdirSync(folder)).toEqual([]);
@@ -85,7 +95,7 @@ test("the directory may have a long path and hold other files, but it must exist
   mkdirSync(deep);
   writeFileSync(join(deep, "alive"), "");
   const instanceLock = await claimed("1", deep);
-  expect(await isLocked(deep)).toBe(true);
+  expect(await probeLock(deep)).toBe(true);
   await instanceLock.release();
-  await expect(isLocked(join(folder, "none"))).rejects.toMatchObject({ code: "FileNotFound" });
+  await expect(probeLock(join(folder, "none"))).rejects.toMatchObject({ code: "FileNotFound" });
 });

@@ -13,9 +13,9 @@ const noSockets: ReadonlySet<string> = new Set([
   "EINVAL",
   "ENOSYS",
 ]);
-/** Errors of a connection to a process that has ended. */
+/** Errors of a connection to a process that has exited. */
 const dead: ReadonlySet<string> = new Set(["ECONNREFUSED", "ECONNRESET", "ENOENT", "ENOTSOCK"]);
-/** The suffix of a socket that does not listen yet. It would look like that of a dead process. */
+/** The suffix of a socket that doesn't listen yet, so that it isn't taken for a dead process's. */
 const starting = ".new";
 
 /**
@@ -31,7 +31,7 @@ export class InstanceLock {
   readonly #folder: FileHandle;
   readonly #name: string;
   readonly #server: Server;
-  /** Connections of processes that wait for our end. They connect again if one is closed. */
+  /** Connections of processes that wait for the lock. They connect again if one is closed. */
   readonly #watchers: ConnectionLimit;
 
   private constructor(folder: FileHandle, name: string, server: Server) {
@@ -43,9 +43,10 @@ export class InstanceLock {
   }
 
   /**
-   * Returns `taken` if another process has the lock, or tries to get it at the same moment: then
-   * both may fail. Throws `FileSystemUnsupported` if the file system doesn't support sockets. No
-   * process may ever have used `name` before.
+   * Tries to lock `directory` by creating a socket called `name` in it, which no process may ever
+   * have used before. Removes the sockets of dead processes. Returns `taken` if another process has
+   * the lock. If two try at the same moment, both may get `taken`. Throws `FileSystemUnsupported`
+   * if the file system doesn't support sockets.
    */
   static async acquire(directory: string, name: string): Promise<InstanceLock | "taken"> {
     const folder = await openFolder(directory);
@@ -54,9 +55,10 @@ export class InstanceLock {
       server = await listen(pathIn(folder, `${name}${starting}`));
     } catch (error) {
       await folder.close();
-      if (noSockets.has(errnoOf(error) ?? "")) throw withoutSockets(directory, error);
+      if (noSockets.has(errnoOf(error) ?? "")) throw socketsUnsupportedError(directory, error);
       throw fileError(error, "create a socket in", directory);
     }
+
     const instanceLock = new InstanceLock(folder, name, server);
     try {
       await rename(pathIn(folder, `${name}${starting}`), pathIn(folder, name));
@@ -67,10 +69,12 @@ export class InstanceLock {
       await instanceLock.release();
       throw fileError(error, "check for other processes in", directory);
     }
+
     await instanceLock.release();
     return "taken";
   }
 
+  /** Releases the lock: removes the socket, and disconnects the processes that wait for it. */
   async release(): Promise<void> {
     await rm(pathIn(this.#folder, this.#name), { force: true });
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
@@ -80,7 +84,8 @@ export class InstanceLock {
   }
 }
 
-export async function isLocked(directory: string): Promise<boolean> {
+/** Returns whether a living process has locked `directory`. Removes the sockets of dead ones. */
+export async function probeLock(directory: string): Promise<boolean> {
   const folder = await openFolder(directory);
   try {
     const sockets = await connectAll(folder);
@@ -91,7 +96,10 @@ export async function isLocked(directory: string): Promise<boolean> {
   }
 }
 
-/** Waits until no process has the lock. Rejects with the signal's reason. */
+/**
+ * Waits until no living process has locked `directory`, and removes the sockets of dead ones.
+ * Rejects with the signal's reason.
+ */
 export async function untilUnlocked(directory: string, signal: AbortSignal): Promise<void> {
   const folder = await openFolder(directory);
   try {
@@ -106,7 +114,10 @@ export async function untilUnlocked(directory: string, signal: AbortSignal): Pro
   }
 }
 
-/** Connects to every living process. Removes the sockets of dead ones: a name is never used again. */
+/**
+ * Connects to the lock socket of every living process in `folder` except `self`, and returns the
+ * connections. Removes the sockets of dead processes, which is safe because no name is reused.
+ */
 async function connectAll(folder: FileHandle, self?: string): Promise<Socket[]> {
   const names = (await readdir(pathIn(folder, "."), { withFileTypes: true }))
     .filter((entry) => entry.isSocket())
@@ -121,7 +132,10 @@ async function connectAll(folder: FileHandle, self?: string): Promise<Socket[]> 
   return sockets;
 }
 
-/** Returns undefined if the process is dead. The kernel answers at once, even for a suspended one. */
+/**
+ * Connects to the lock socket of a process. Returns undefined if the process is dead. The kernel
+ * answers at once, even for a suspended process.
+ */
 function connectTo(path: string): Promise<Socket | undefined> {
   return new Promise((resolve, reject) => {
     const socket = connect(path);
@@ -136,6 +150,7 @@ function connectTo(path: string): Promise<Socket | undefined> {
   });
 }
 
+/** Waits until `socket` closes. If `signal` is aborted, destroys the socket and rejects. */
 function untilClosed(socket: Socket, signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     const onAbort = (): void => {
@@ -149,10 +164,12 @@ function untilClosed(socket: Socket, signal: AbortSignal): Promise<void> {
       resolve();
     });
     socket.resume();
-    if (socket.destroyed) socket.emit("close");
+    if (signal.aborted) onAbort();
+    else if (socket.destroyed) socket.emit("close");
   });
 }
 
+/** Starts a server on the Unix socket `path`. The server doesn't keep the process alive. */
 function listen(path: string): Promise<Server> {
   return new Promise((resolve, reject) => {
     const server = createServer();
@@ -166,7 +183,7 @@ function listen(path: string): Promise<Server> {
   });
 }
 
-function withoutSockets(directory: string, cause: unknown): MetaMasterError {
+function socketsUnsupportedError(directory: string, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "FileSystemUnsupported",
     `The file system of ${directory} does not support Unix sockets (${errnoOf(cause)}). MetaMaster needs one to keep a second process out of the data directory.`,
@@ -186,7 +203,10 @@ async function openFolder(directory: string): Promise<FileHandle> {
   }
 }
 
-/** The path of a socket has at most 107 bytes, so this one does not contain the directory's. */
+/**
+ * Returns a short path to `name` in an open folder, through /proc/self/fd. The real path could
+ * exceed the 107 bytes that the path of a socket may have.
+ */
 function pathIn(folder: FileHandle, name: string): string {
   return `/proc/self/fd/${folder.fd}/${name}`;
 }

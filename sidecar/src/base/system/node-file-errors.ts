@@ -6,7 +6,9 @@ interface Meaning {
   readonly hint?: string;
 }
 
-/** Errors that need the user. Any other errno is transient. */
+/**
+ * The error code and wording for each known errno. Any other is a transient `FileSystemFailure`.
+ */
 const meanings: Readonly<Record<string, Meaning>> = {
   ENOENT: { code: "FileNotFound", what: "no such file or directory" },
   ENOSPC: { code: "DiskFull", what: "no space is left" },
@@ -41,7 +43,8 @@ export function errnoOf(error: unknown): string | undefined {
 
 /**
  * Turns the error of a file operation into a `MetaMasterError` that names the path. `doing`
- * completes the message "Could not ...": "read", "link to /b".
+ * completes the message "Could not ...": "read", "link to /b". An error that is already a
+ * `MetaMasterError` is returned unchanged.
  */
 export function fileError(error: unknown, doing: string, path: string): MetaMasterError {
   if (error instanceof MetaMasterError) return error;

@@ -20,6 +20,9 @@ export class NodeFileHandle implements FileHandle {
     this.#path = path;
   }
 
+  /**
+   * Fills `target` from `position`, up to the end of the file. Returns the number of bytes read.
+   */
   async read(target: Uint8Array, position: number): Promise<number> {
     let done = 0;
     while (done < target.length) {
@@ -32,15 +35,18 @@ export class NodeFileHandle implements FileHandle {
     return done;
   }
 
+  /** Makes one read call, in the main thread if it is small. Returns the number of bytes read. */
   async #readSome(target: Uint8Array, position: number): Promise<number> {
-    if (target.length <= SYNC_BYTES_MAX)
+    if (target.length <= SYNC_BYTES_MAX) {
       return await inMainThread(() =>
         readSync(this.#native.fd, target, 0, target.length, position),
       );
+    }
     const { bytesRead } = await this.#native.read(target, 0, target.length, position);
     return bytesRead;
   }
 
+  /** Writes all of `bytes` at `position`. After an error, a part may be written. */
   async write(bytes: Uint8Array, position: number): Promise<void> {
     let done = 0;
     while (done < bytes.length) {
@@ -55,6 +61,7 @@ export class NodeFileHandle implements FileHandle {
     return this.#try("truncate", () => this.#native.truncate(size));
   }
 
+  /** Flushes the file to the disk with fsync, or with fdatasync for `Data`. */
   sync(what?: "Data"): Promise<void> {
     return this.#try("sync", () =>
       what === "Data" ? this.#native.datasync() : this.#native.sync(),
@@ -69,6 +76,7 @@ export class NodeFileHandle implements FileHandle {
     return this.#try("close", () => this.#native.close());
   }
 
+  /** Runs `act`, and turns its error into a `MetaMasterError`: "Could not <doing> <path>". */
   async #try<T>(doing: string, act: () => Promise<T>): Promise<T> {
     try {
       return await act();
@@ -78,6 +86,7 @@ export class NodeFileHandle implements FileHandle {
   }
 }
 
+/** Returns the kind of file that one of Node's stat results or directory entries describes. */
 export function kindOf(
   entry: Pick<BigIntStats, "isFile" | "isDirectory" | "isSymbolicLink">,
 ): EntryKind {
@@ -86,6 +95,7 @@ export function kindOf(
   return entry.isSymbolicLink() ? "link" : "other";
 }
 
+/** Converts Node's stat result to a `FileStat`. */
 export function toStat(stats: BigIntStats): FileStat {
   const kind = kindOf(stats);
   return {

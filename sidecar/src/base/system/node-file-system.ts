@@ -16,7 +16,10 @@ import { errnoOf, fileError, fileTooLarge, notAFile } from "./node-file-errors.t
 import { kindOf, NodeFileHandle, toStat } from "./node-file-handle.ts";
 import { NodeWatch } from "./node-watch.ts";
 
-/** Opening a pipe without a writer would block forever, and a link could lead anywhere. */
+/**
+ * Flags for opening files. Without them, a symbolic link could lead anywhere, and opening a pipe
+ * that has no writer would block forever.
+ */
 const SAFE = constants.O_NOFOLLOW | constants.O_NONBLOCK;
 const READ_STEP_BYTES = 64 * 1024;
 
@@ -25,9 +28,11 @@ export class NodeFileSystem implements FileSystem {
   #temporaries = 0;
 
   /**
-   * Runs in the main thread. The kernel answers from memory within microseconds, and a round trip
-   * to the thread pool takes 0.1 to 0.3 ms. A cut needs ten calls while the master waits for its
-   * barrier.
+   * Returns the metadata of a path without following a link, or undefined if it doesn't exist.
+   *
+   * It runs in the main thread, because the kernel answers from memory within microseconds, and a
+   * round trip to the thread pool takes 0.1 to 0.3 ms. The primary needs ten calls to measure its
+   * files while the master waits for a barrier.
    */
   async stat(path: string): Promise<FileStat | undefined> {
     try {
@@ -41,6 +46,7 @@ export class NodeFileSystem implements FileSystem {
     }
   }
 
+  /** Returns the entries of a directory, sorted by name. */
   async list(path: string): Promise<DirectoryEntry[]> {
     const entries = await attempt("list", path, () =>
       native.readdir(path, { withFileTypes: true }),
@@ -53,14 +59,20 @@ export class NodeFileSystem implements FileSystem {
       .toSorted((left, right) => (left.name < right.name ? -1 : 1));
   }
 
+  /**
+   * Opens a regular file, and never a symbolic link. `readWrite` creates a missing file, and
+   * `createExclusive` fails if the file exists.
+   */
   async open(
     path: string,
     mode: "read" | "readWrite" | "createExclusive",
     permissions?: number,
   ): Promise<FileHandle> {
     const doing = mode === "read" ? "open" : "open for writing";
-    if (mode === "createExclusive")
+    if (mode === "createExclusive") {
       return new NodeFileHandle(await create(path, permissions), path);
+    }
+
     const access = mode === "read" ? constants.O_RDONLY : constants.O_RDWR;
     for (;;) {
       try {
@@ -72,12 +84,14 @@ export class NodeFileSystem implements FileSystem {
       try {
         return new NodeFileHandle(await create(path, permissions), path);
       } catch (error) {
-        // Another process created it in between, or it is a dangling link. The next round finds out.
+        // Another process created it in between, or it is a dangling link. The next attempt finds
+        // out.
         if (!hasCode(error, "FileExists")) throw error;
       }
     }
   }
 
+  /** Reads a whole file. Throws `FileTooLarge` if it has more than `maxBytes`. */
   async readFile(path: string, maxBytes: number): Promise<Uint8Array> {
     const file = await this.open(path, "read");
     try {
@@ -89,12 +103,14 @@ export class NodeFileSystem implements FileSystem {
     }
   }
 
+  /** Creates or replaces a file durably, by syncing a temporary file and renaming it. */
   async writeFileAtomic(path: string, bytes: Uint8Array, permissions?: number): Promise<void> {
     const directory = dirname(path);
     const temporary = join(
       directory,
       `${basename(path)}.${process.pid}-${this.#temporaries++}.tmp`,
     );
+
     try {
       // A process with the same pid may have crashed here.
       await this.unlink(temporary);
@@ -111,17 +127,21 @@ export class NodeFileSystem implements FileSystem {
       await native.rm(temporary, { force: true }).catch(() => undefined);
       throw error;
     }
+
     await this.syncDirectory(directory);
   }
 
+  /** Creates a hard link. */
   link(existing: string, created: string): Promise<void> {
     return attempt(`link ${existing} to`, created, () => native.link(existing, created));
   }
 
+  /** Renames `from`, replacing a file at `to`. */
   rename(from: string, to: string): Promise<void> {
     return attempt(`rename ${from} to`, to, () => native.rename(from, to));
   }
 
+  /** Removes a file. Does nothing if it doesn't exist. */
   async unlink(path: string): Promise<void> {
     try {
       await native.unlink(path);
@@ -130,18 +150,21 @@ export class NodeFileSystem implements FileSystem {
     }
   }
 
+  /** Creates a directory and its missing parents. Does nothing if it exists. */
   async makeDirectory(path: string, permissions = 0o755): Promise<void> {
     await attempt("create the directory", path, () => makeDirectories(resolve(path), permissions));
   }
 
+  /** Sets the permissions of a file or directory, and its owner if one is given. */
   async setAccess(path: string, permissions: number, owner?: Owner): Promise<void> {
-    // Through a handle, because chmod(2) follows links.
+    // Use a handle, because chmod(2) follows links.
     const file = await attempt("open", path, () => native.open(path, constants.O_RDONLY | SAFE));
     try {
       const special = (await file.stat()).mode & 0o7000;
       if (owner !== undefined) {
         await attempt("set the owner of", path, async () => {
-          // The new group must not get what only the old one may have, and the other way round.
+          // Allow only the owner during the change, so that neither the old nor the new group gets
+          // the other's permissions.
           await file.chmod(special | (permissions & 0o700));
           await file.chown(owner.uid, owner.gid);
         });
@@ -154,10 +177,12 @@ export class NodeFileSystem implements FileSystem {
     }
   }
 
+  /** Removes a directory with its content. Does nothing if it doesn't exist. */
   async removeTree(path: string): Promise<void> {
     await attempt("remove", path, () => native.rm(path, { recursive: true, force: true }));
   }
 
+  /** Makes new, renamed and removed names in the directory survive a power failure. */
   async syncDirectory(path: string): Promise<void> {
     const flags = constants.O_RDONLY | constants.O_DIRECTORY;
     const directory = await attempt("open the directory", path, () => native.open(path, flags));
@@ -168,6 +193,7 @@ export class NodeFileSystem implements FileSystem {
     }
   }
 
+  /** Returns the free and the total bytes of the file system that has `path`. */
   async space(path: string): Promise<DiskSpace> {
     const { bavail, blocks, bsize } = await attempt("get the free space of", path, () =>
       native.statfs(path),
@@ -175,11 +201,13 @@ export class NodeFileSystem implements FileSystem {
     return { freeBytes: bavail * bsize, sizeBytes: blocks * bsize };
   }
 
+  /** Calls `onChange` soon after changes in the directories, until the result is closed. */
   watch(directories: readonly string[], onChange: () => void): Watch {
     return new NodeWatch(directories, onChange);
   }
 }
 
+/** Runs `act`, and turns its error into a `MetaMasterError`: "Could not <doing> <path>". */
 async function attempt<T>(doing: string, path: string, act: () => Promise<T>): Promise<T> {
   try {
     return await act();
@@ -188,19 +216,25 @@ async function attempt<T>(doing: string, path: string, act: () => Promise<T>): P
   }
 }
 
-/** Node's recursive `mkdir` loops forever in a directory that allows no new ones (`/proc`). */
+/**
+ * Creates a directory and its missing parents. It replaces Node's recursive `mkdir`, which loops
+ * forever in a directory that allows no new ones, such as /proc.
+ */
 async function makeDirectories(path: string, permissions: number): Promise<void> {
-  const made = await makeOne(path, permissions);
-  if (made === undefined) return;
+  const firstError = await tryMakeDirectory(path, permissions);
+  if (firstError === undefined) return;
+
   const parent = dirname(path);
-  if (errnoOf(made) !== "ENOENT" || parent === path) throw made;
+  if (errnoOf(firstError) !== "ENOENT" || parent === path) throw firstError;
   await makeDirectories(parent, permissions);
-  const again = await makeOne(path, permissions);
-  if (again !== undefined) throw errnoOf(again) === "ENOENT" ? takesNone(path, again) : again;
+
+  const secondError = await tryMakeDirectory(path, permissions);
+  if (secondError === undefined) return;
+  throw errnoOf(secondError) === "ENOENT" ? directoryRefusedError(path, secondError) : secondError;
 }
 
-/** Returns the error, or undefined if the directory exists now. */
-async function makeOne(path: string, permissions: number): Promise<unknown> {
+/** Tries to create one directory. Returns undefined if it exists now, and otherwise the error. */
+async function tryMakeDirectory(path: string, permissions: number): Promise<unknown> {
   try {
     await native.mkdir(path, permissions);
     return undefined;
@@ -209,7 +243,8 @@ async function makeOne(path: string, permissions: number): Promise<unknown> {
   }
 }
 
-function takesNone(path: string, cause: unknown): MetaMasterError {
+/** Builds the error for a path where the file system allows no directory, as in /proc. */
+function directoryRefusedError(path: string, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "FileDenied",
     `Could not create ${path}: the file system allows no directory there.`,
@@ -230,17 +265,19 @@ async function isDirectory(path: string): Promise<boolean> {
   }
 }
 
+/** Whether an error of Node says that the path doesn't exist. */
 function isAbsent(error: unknown): boolean {
   const errno = errnoOf(error);
   return errno === "ENOENT" || errno === "ENOTDIR";
 }
 
+/** Creates and opens a new file, with exactly `permissions` if given. Throws if the file exists. */
 async function create(path: string, permissions: number | undefined): Promise<native.FileHandle> {
   const flags = constants.O_RDWR | constants.O_CREAT | constants.O_EXCL | SAFE;
   const file = await attempt("create", path, () => native.open(path, flags, permissions ?? 0o644));
   if (permissions === undefined) return file;
   try {
-    // The umask removed some bits.
+    // The umask may have removed some bits.
     await attempt("set the permissions of", path, () => file.chmod(permissions));
     return file;
   } catch (error) {
@@ -249,6 +286,7 @@ async function create(path: string, permissions: number | undefined): Promise<na
   }
 }
 
+/** Returns `file` if it is a regular file. Otherwise closes it and throws. */
 async function checkRegular(
   file: native.FileHandle,
   path: string,
@@ -264,7 +302,10 @@ async function checkRegular(
   return file;
 }
 
-/** `expected` is only a hint: files in /proc report 0, and a file may grow while it is read. */
+/**
+ * Reads a file to its end, and throws `FileTooLarge` above `maxBytes`. The size `expected` is only
+ * a hint, because files in /proc report 0, and a file may grow while it is read.
+ */
 async function readAll(
   file: FileHandle,
   path: string,
@@ -283,6 +324,7 @@ async function readAll(
   }
 }
 
+/** Joins `parts`, which have `total` bytes. Makes no copy if the first part has them all. */
 function concat(parts: readonly Uint8Array[], total: number): Uint8Array {
   const [first] = parts;
   return first !== undefined && first.length === total ? first : Buffer.concat(parts);

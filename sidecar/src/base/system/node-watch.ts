@@ -4,17 +4,17 @@ import { errnoOf } from "./node-file-errors.ts";
 import type { Watch } from "../file-system.ts";
 
 /**
- * The watch ignores events for this time after a change. A master that writes 200,000 records a
- * second would otherwise wake this process as often, and lose the processor time to it.
+ * How long the watch ignores events after a change. A master that writes 200,000 records per second
+ * would otherwise wake this process as often, and lose CPU time to it.
  */
 const QUIET_MS = 4;
 /** How often a directory is polled while it can't be watched (out of inotify watches). */
 const RETRY_MS = 1_000;
 
 /**
- * inotify through `fs.watch`. A burst causes one call at its start and one after each quiet time,
- * so that its last change is reported too. An error of a watcher counts as a change: a broken watch
- * never leaves a caller waiting.
+ * Watches directories with inotify, through `fs.watch`. A burst of changes causes one call at its
+ * start and one after each pause of `QUIET_MS`, so that its last change is reported too. An error
+ * of a watcher counts as a change, so that a broken watch never leaves a caller waiting.
  */
 export class NodeWatch implements Watch {
   readonly #directories: readonly string[];
@@ -29,35 +29,44 @@ export class NodeWatch implements Watch {
     this.#arm();
   }
 
+  /** Stops watching the directory, and cancels any planned restart of the watch. */
   close(): void {
     this.#closed = true;
     clearTimeout(this.#timer);
     this.#disarm();
   }
 
-  /** Watches every directory, and retries later if that fails for one. */
+  /**
+   * Starts to watch every directory that exists. If that fails for one, schedules a restart of all
+   * watchers in a second, and no change is reported until then.
+   */
   #arm(): void {
     let broken = false;
     for (const directory of this.#directories) {
       try {
-        const watcher = watch(directory, { persistent: false }, () => this.#changed(QUIET_MS));
-        watcher.on("error", () => this.#changed(RETRY_MS));
+        const watcher = watch(directory, { persistent: false }, () => this.#reportChange(QUIET_MS));
+        watcher.on("error", () => this.#reportChange(RETRY_MS));
         this.#watchers.push(watcher);
       } catch (error) {
         broken ||= errnoOf(error) !== "ENOENT";
       }
     }
-    if (broken) this.#later(RETRY_MS);
+    if (broken) this.#scheduleRestart(RETRY_MS);
   }
 
-  #changed(pauseMs: number): void {
+  /**
+   * Reports a change, and stops watching for `pauseMs`. Does nothing if the watch is closed, or if
+   * a restart is already scheduled.
+   */
+  #reportChange(pauseMs: number): void {
     if (this.#closed || this.#timer !== undefined) return;
     this.#disarm();
-    this.#later(pauseMs);
+    this.#scheduleRestart(pauseMs);
     this.#onChange();
   }
 
-  #later(ms: number): void {
+  /** Schedules a restart of all watchers in `ms`, which also reports a change. */
+  #scheduleRestart(ms: number): void {
     this.#timer = setTimeout(() => {
       this.#timer = undefined;
       this.#disarm();
@@ -68,6 +77,7 @@ export class NodeWatch implements Watch {
     this.#timer.unref();
   }
 
+  /** Closes the watchers of all directories. */
   #disarm(): void {
     for (const watcher of this.#watchers) watcher.close();
     this.#watchers = [];

@@ -3,7 +3,7 @@ import { clearTimeout, setTimeout } from "node:timers";
 import { BootTimeClock, type RunningClock } from "./boot-time-clock.ts";
 import { uptimeHundredths } from "./uptime.ts";
 
-/** Stands still while the machine is suspended. */
+/** Node's own clock and timers, which stand still while the machine is suspended. */
 const runningClock: RunningClock = {
   monotonicMs: () => performance.now(),
   wallMs: () => new Date().getTime(),
@@ -13,7 +13,7 @@ const runningClock: RunningClock = {
   },
 };
 
-/** Only Linux has it, and members run only on Linux. */
+/** Whether the uptime can be read. Only Linux has the file, and members run only on Linux. */
 const hasUptime = existsSync("/proc/uptime");
 
 /**
@@ -26,6 +26,7 @@ export class SystemClock extends BootTimeClock {
   }
 }
 
+/** Returns the time since boot including suspensions, or undefined if it can't be read. */
 function uptimeMs(): number | undefined {
   if (!hasUptime) return undefined;
   try {

@@ -19,7 +19,8 @@ describe.each([
   test("writes frames into the caller's buffers, and not a byte further", async () => {
     const target = Buffer.alloc(2 * size + 1024, 0xaa);
     const others = randomBytes(size + 1);
-    const [first, second] = [target.subarray(0, size + 512), target.subarray(size + 512)];
+    const first = target.subarray(0, size + 512);
+    const second = target.subarray(size + 512);
     const lengths = await Promise.all([
       zstd.compressInto([bytes], first),
       zstd.compressInto([others], second),

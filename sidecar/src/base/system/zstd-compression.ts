@@ -18,9 +18,9 @@ import { errnoOf } from "./node-file-errors.ts";
 const SYNC_BYTES_MAX = 16 * 1024;
 
 /**
- * Each output chunk is a round trip to the thread pool, and all of them are copied together in the
- * end. With the default of 16 KiB an entry's body needs 512 of them. This chunk holds a whole body,
- * and memory that is not written to costs nothing.
+ * The largest output chunk, which holds the whole body of a log entry. Each chunk is a round trip
+ * to the thread pool, and all are copied together in the end. With the default of 16 KiB a body
+ * would need 512 of them. Memory that is not written to costs nothing.
  */
 const CHUNK_BYTES_MAX = 9 * 1024 * 1024;
 
@@ -34,13 +34,17 @@ const COMPRESSED_BYTES_MIN = 4 * 1024;
 const WINDOW_LOG_MAX = 27;
 
 /**
- * Compression takes about as much processor time as all other steps of shipping WAL together. If it
- * saves less than this share, the next inputs are stored as they are, and then one is tried again.
+ * The share of the bytes that compression must save. If it saves less, the next `STORED_IN_A_ROW`
+ * inputs stay uncompressed, because compression takes about as much CPU time as all other steps of
+ * shipping WAL together.
  */
 const MIN_SAVING = 0.2;
 const STORED_IN_A_ROW = 7;
 
-/** A little more than zstd's worst case (ZSTD_COMPRESSBOUND), so that the chunk is never full. */
+/**
+ * Returns the size of the output chunk for compressing `bytes` bytes, at most `CHUNK_BYTES_MAX`. It
+ * is a little more than zstd's worst case (ZSTD_COMPRESSBOUND), so that one chunk is enough.
+ */
 function compressedBytesMax(bytes: number): number {
   return Math.min(CHUNK_BYTES_MAX, bytes + (bytes >>> 7) + 1024);
 }
@@ -50,11 +54,11 @@ interface ZstdConfig {
   readonly level: number;
 }
 
-/** zstd of node:zlib. Large inputs run in the thread pool. */
+/** Implements `Compression` with node:zlib. Large inputs run in the thread pool. */
 export class ZstdCompression implements Compression {
   readonly #options: ZstdOptions;
   readonly #frames: ZstdFrames;
-  /** So many inputs are stored before the next one is compressed. */
+  /** How many more inputs stay uncompressed before compression is tried again. */
   #toStore = 0;
 
   constructor(config: ZstdConfig = { level: 1 }) {
@@ -67,6 +71,7 @@ export class ZstdCompression implements Compression {
     this.#frames = new ZstdFrames(this.#options);
   }
 
+  /** Returns `bytes` as one zstd frame in a new buffer. */
   async compress(bytes: Uint8Array): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       zstdCompress(
@@ -77,6 +82,11 @@ export class ZstdCompression implements Compression {
     });
   }
 
+  /**
+   * Writes `parts` as one zstd frame to the start of `target`, and returns the frame's length.
+   * Small inputs stay uncompressed in their frame, and so do the next few after an input that
+   * compressed poorly. Throws a RangeError if the frame doesn't fit.
+   */
   async compressInto(parts: readonly Uint8Array[], target: Uint8Array): Promise<number> {
     const bytes = parts.reduce((sum, { length }) => sum + length, 0);
     if (bytes < COMPRESSED_BYTES_MIN) return storeFrame(parts, target);
@@ -84,27 +94,37 @@ export class ZstdCompression implements Compression {
       this.#toStore--;
       return storeFrame(parts, target);
     }
+
     const length = await this.#frames.compress(parts, target);
     if (length > bytes * (1 - MIN_SAVING)) this.#toStore = STORED_IN_A_ROW;
     return length;
   }
 
+  /**
+   * Returns the content of one zstd frame in a new buffer. Throws `CompressionCorrupt` if the frame
+   * is damaged, is followed by other bytes, or expands to more than `maxBytes`.
+   */
   async decompress(bytes: Uint8Array, maxBytes: number): Promise<Uint8Array> {
-    // To start zstd takes longer than all other work on a small entry.
+    // Bypass zstd if possible, because starting it takes longer than all other work on a small
+    // entry.
     const stored = storedBlock(bytes);
     if (stored !== undefined && stored.length <= maxBytes) return Buffer.from(stored);
+
     let result: Decompressed;
     try {
       result = await decompressWithInfo(bytes, maxBytes);
     } catch (error) {
       throw corrupt(explain(error, maxBytes), bytes.length, error);
     }
-    if (result.buffer.length > maxBytes)
+
+    if (result.buffer.length > maxBytes) {
       throw corrupt(`it expands to more than ${maxBytes} bytes`, bytes.length);
+    }
     // node:zlib ignores bytes after the first frame.
     const read = result.engine.bytesWritten;
-    if (read !== bytes.length)
+    if (read !== bytes.length) {
       throw corrupt(`${bytes.length - read} bytes follow the frame`, bytes.length);
+    }
     return result.buffer;
   }
 }
@@ -119,6 +139,10 @@ function isDecompressed(result: object): result is Decompressed {
   return "buffer" in result && Buffer.isBuffer(result.buffer) && "engine" in result;
 }
 
+/**
+ * Decompresses the first frame in `bytes`, and also reports how many input bytes zstd has read.
+ * Throws zlib's errors.
+ */
 async function decompressWithInfo(bytes: Uint8Array, maxBytes: number): Promise<Decompressed> {
   const withInfo = {
     // zlib refuses a limit of 0.
@@ -128,6 +152,7 @@ async function decompressWithInfo(bytes: Uint8Array, maxBytes: number): Promise<
   };
   // zlib refuses chunks below 64.
   const chunkSize = Math.max(64, Math.min(CHUNK_BYTES_MAX, maxBytes + 1));
+
   const result: object =
     bytes.length <= SYNC_BYTES_MAX
       ? zstdDecompressSync(bytes, withInfo)
@@ -136,17 +161,20 @@ async function decompressWithInfo(bytes: Uint8Array, maxBytes: number): Promise<
             error === null ? resolve(output) : reject(error),
           );
         });
-  if (!isDecompressed(result))
+  if (!isDecompressed(result)) {
     throw new TypeError("this version of Node does not report how many bytes zstd read");
+  }
   return result;
 }
 
+/** Returns why zlib could not decompress a frame, as a phrase for an error message. */
 function explain(error: unknown, maxBytes: number): string {
   return errnoOf(error) === "ERR_BUFFER_TOO_LARGE"
     ? `it expands to more than ${maxBytes} bytes`
     : messageOf(error).toLowerCase();
 }
 
+/** Builds the `CompressionCorrupt` error for a frame of `size` bytes. */
 function corrupt(why: string, size: number, cause?: unknown): MetaMasterError {
   return new MetaMasterError(
     "CompressionCorrupt",

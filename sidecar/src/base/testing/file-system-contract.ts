@@ -16,8 +16,9 @@ async function codeOf(promise: Promise<unknown>): Promise<string> {
   return promise.then(
     () => "none",
     (error: unknown) => {
-      if (!(error instanceof Error) || !("code" in error) || !("kind" in error))
+      if (!(error instanceof Error) || !("code" in error) || !("kind" in error)) {
         return `not ours: ${String(error)}`;
+      }
       const { details } = error as unknown as { details: { path?: string } };
       return details.path === undefined
         ? `no path: ${String(error)}`
@@ -235,7 +236,8 @@ export function fileSystemContract(name: string, make: () => Promise<FileSystemS
       test("a hard link is the same file until its last name is removed", async () => {
         await put("file", "abc");
         await fs.link(`${root}/file`, `${root}/linked`);
-        const [one, two] = [await fs.stat(`${root}/file`), await fs.stat(`${root}/linked`)];
+        const one = await fs.stat(`${root}/file`);
+        const two = await fs.stat(`${root}/linked`);
         expect([one?.inode, one?.device, one?.links]).toEqual([two?.inode, two?.device, 2]);
         await put("file", "changed");
         expect(await content("linked")).toBe("changed");

@@ -82,7 +82,8 @@ export function describePeerNetworkContract(
     const unreachable = { code: "PeerUnreachable", kind: "transient" };
 
     test("both ends know an ID that no other connection has", async () => {
-      const [one, two] = [await pair(), await pair()];
+      const one = await pair();
+      const two = await pair();
       expect(one.dialed.connection.id).toMatch(/^[0-9a-f]{32}$/);
       expect(one.accepted.connection.id).toBe(one.dialed.connection.id);
       expect(two.accepted.connection.id).toBe(two.dialed.connection.id);
@@ -105,7 +106,8 @@ export function describePeerNetworkContract(
       "the %s end's messages arrive after it has closed, and it gets no more",
       async (from) => {
         const ends = await pair();
-        const [closing, staying] = [ends[from], ends[other(from)]];
+        const closing = ends[from];
+        const staying = ends[other(from)];
         staying.send("crosses the close");
         closing.send("x".repeat(PEER_MESSAGE_BYTES_MAX), "last");
         closing.connection.close();
@@ -147,7 +149,8 @@ export function describePeerNetworkContract(
       "an abort %s the call rejects with its reason",
       async (when) => {
         accept();
-        const [call, reason] = [new AbortController(), new Error("no longer needed")];
+        const call = new AbortController();
+        const reason = new Error("no longer needed");
         if (when === "before") call.abort(reason);
         const dialing = dial(subject.primary.endpoint, call.signal);
         call.abort(reason);

@@ -1,9 +1,10 @@
-/** A nested field of parsed JSON, or undefined if any part of the path is missing. */
+/** Returns a nested field of parsed JSON, or undefined if any part of the path is missing. */
 export function field(object: unknown, ...path: readonly PropertyKey[]): unknown {
   let value = object;
   for (const name of path) {
-    if (typeof value !== "object" || value === null || !Object.hasOwn(value, name))
+    if (typeof value !== "object" || value === null || !Object.hasOwn(value, name)) {
       return undefined;
+    }
     value = Reflect.get(value, name);
   }
   return value;
@@ -14,12 +15,12 @@ export function isObject(value: unknown): value is Readonly<Record<string, unkno
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** The fields of parsed JSON; none if it is no object. */
+/** Returns parsed JSON if it is an object, and otherwise an empty object. */
 export function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
   return isObject(value) ? value : {};
 }
 
-/** The items of parsed JSON; none if it is no array. */
+/** Returns parsed JSON if it is an array, and otherwise an empty array. */
 export function itemsOf(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : [];
 }

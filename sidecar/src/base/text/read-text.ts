@@ -1,4 +1,7 @@
-/** Reads the body of an HTTP message. Undefined as soon as it has more than `bytesMax`. */
+/**
+ * Reads the body of an HTTP message as UTF-8. Stops and returns undefined as soon as the body
+ * exceeds `bytesMax`.
+ */
 export async function readText(
   body: AsyncIterable<Uint8Array>,
   bytesMax: number,

@@ -10,12 +10,14 @@ import { StoreRejection, UnexpectedResponse } from "../store-errors.ts";
 import type { AzureCredentials } from "./azure-auth.ts";
 import { azureHttpClient } from "./azure-http.ts";
 
+/** The storage account and the container that hold the bucket. */
 export interface AzureApiConfig {
   readonly account: string;
   /** Such as `https://account.blob.core.windows.net/container`. */
   readonly containerUrl: string;
 }
 
+/** The credentials and the connections for requests to Azure. */
 export interface AzureApiDeps {
   readonly credentials: () => Promise<AzureCredentials>;
   readonly transport: HttpTransport;
@@ -36,6 +38,7 @@ export class AzureApi implements MultipartApi {
     this.#deps = deps;
   }
 
+  /** Uploads a blob in one request. With `ifAbsent`, rejects with status 412 if the blob exists. */
   async putObject(request: Request<"putObject">): Promise<void> {
     const { key, body, ifAbsent, signal, onProgress } = request;
     const options = {
@@ -48,13 +51,15 @@ export class AzureApi implements MultipartApi {
       );
       if (etag === undefined) throw new UnexpectedResponse("has no ETag");
     } catch (error) {
-      // Its status is 409, like that of conflicts which say nothing about the object.
-      if (error instanceof StoreRejection && error.failure.code === "BlobAlreadyExists")
+      // Azure reports this with status 409, like conflicts that say nothing about the object.
+      if (error instanceof StoreRejection && error.failure.code === "BlobAlreadyExists") {
         throw new StoreRejection({ ...error.failure, status: 412 });
+      }
       throw error;
     }
   }
 
+  /** Starts to download a blob or a range of it, and returns the unread body with its size. */
   async getObject({
     key,
     range,
@@ -72,33 +77,44 @@ export class AzureApi implements MultipartApi {
     return { body, length, total, ranged: contentRange !== undefined };
   }
 
+  /** Returns a blob's size in bytes. Rejects with status 404 if it doesn't exist. */
   async headObject(key: string, signal: AbortSignal): Promise<number> {
     const { etag, contentLength } = await this.#call(signal, (container) =>
       container.getBlobClient(key).getProperties({ abortSignal: signal }),
     );
-    if (etag === undefined || contentLength === undefined)
+    if (etag === undefined || contentLength === undefined) {
       throw new UnexpectedResponse("has no ETag or no length");
+    }
     return contentLength;
   }
 
+  /**
+   * Deletes a blob together with its Azure snapshots. Rejects with status 404 if it doesn't exist.
+   */
   async deleteObject(key: string, signal: AbortSignal): Promise<void> {
     // Azure refuses to delete a blob with snapshots otherwise.
     const options = { abortSignal: signal, deleteSnapshots: "include" } as const;
     await this.#call(signal, (container) => container.getBlobClient(key).delete(options));
   }
 
-  /** `startFrom` includes its own key, and a store with an older API ignores it. */
+  /**
+   * Returns one page of the blobs that have the prefix and sort after `startAfter`. The page may
+   * have more than `limit` blobs. Rejects if it shows that the account has a hierarchical
+   * namespace.
+   */
   async listObjects(request: Request<"listObjects">): Promise<StorePage> {
     const { prefix, startAfter = "", limit, token, signal } = request;
     const isInside = startAfter > prefix && startAfter.startsWith(prefix);
     if (startAfter > prefix && !isInside) return { objects: [], next: undefined };
+
     const options = { prefix, abortSignal: signal, ...(isInside && { startFrom: startAfter }) };
     const from = token ? { maxPageSize: PAGE_MAX, continuationToken: token } : {};
     return await this.#call(signal, async (container) => {
       const pages = container.listBlobsFlat(options).byPage({ maxPageSize: limit + 1, ...from });
       for await (const page of pages) {
         // oxlint-disable-next-line no-underscore-dangle -- the SDK's name for the raw response
-        checkFlat(page._response.bodyAsText);
+        checkFlatNamespace(page._response.bodyAsText);
+        // `startFrom` includes its own key, and a store with an older API ignores that option.
         const blobs = page.segment.blobItems.filter(({ name }) => name > startAfter);
         return { objects: blobs.map(listedObject), next: page.continuationToken || undefined };
       }
@@ -106,12 +122,15 @@ export class AzureApi implements MultipartApi {
     });
   }
 
-  /** Needs no request. The ID keeps apart the blocks of two uploads of one key. */
+  /**
+   * Returns a random ID for a new upload in parts, without sending a request. The ID keeps apart
+   * the blocks of two uploads of one key.
+   */
   async createUpload(): Promise<string> {
     return randomUUID();
   }
 
-  /** Returns the ID of the block. All IDs in a blob must have the same length. */
+  /** Uploads one part as an uncommitted block, and returns the ID of the block. */
   async uploadPart(
     { key, id }: MultipartUpload,
     part: number,
@@ -119,6 +138,7 @@ export class AzureApi implements MultipartApi {
     signal: AbortSignal,
     onProgress?: () => void,
   ): Promise<string> {
+    // All block IDs of a blob must have the same length.
     const block = Buffer.from(`${id}-${String(part).padStart(5, "0")}`).toString("base64");
     const options = uploadOptions(body, signal, onProgress);
     await this.#call(signal, (container) =>
@@ -127,6 +147,7 @@ export class AzureApi implements MultipartApi {
     return block;
   }
 
+  /** Creates or replaces the blob by committing the uploaded blocks in the given order. */
   async completeUpload(
     { key }: MultipartUpload,
     blocks: readonly string[],
@@ -138,13 +159,20 @@ export class AzureApi implements MultipartApi {
     if (etag === undefined) throw new UnexpectedResponse("has no ETag");
   }
 
-  /** Azure has no such request. It removes uncommitted blocks after a week. */
+  /**
+   * Does nothing, because Azure has no such request. It removes uncommitted blocks after a week.
+   */
   async abortUpload(): Promise<void> {}
 
+  /** Closes the connections to the store. */
   close(): void {
     this.#deps.transport.close();
   }
 
+  /**
+   * Calls `send` with an SDK client that has the current credentials. A failed request throws
+   * `StoreRejection`, and any error of the SDK itself becomes an `UnexpectedResponse`.
+   */
   async #call<T>(
     signal: AbortSignal,
     send: (container: ContainerClient) => Promise<T>,
@@ -155,14 +183,18 @@ export class AzureApi implements MultipartApi {
     } catch (error) {
       signal.throwIfAborted();
       if (error instanceof StoreRejection) throw error;
-      // Only a successful response reaches the SDK.
+      // `azureHttpClient` passes only successful responses to the SDK.
       throw new UnexpectedResponse(`Azure's SDK can't read it: ${messageOf(error)}`);
     }
   }
 
+  /**
+   * Returns the cached SDK client, or creates and caches a new one if the credentials have changed.
+   */
   #containerFor({ type, value }: AzureCredentials): ContainerClient {
     if (this.#client?.secret === value) return this.#client.container;
     const { account, containerUrl } = this.#config;
+
     const container = new ContainerClient(
       type === "sas" ? `${containerUrl}?${value}` : containerUrl,
       type === "key" ? new StorageSharedKeyCredential(account, value) : undefined,
@@ -176,7 +208,7 @@ export class AzureApi implements MultipartApi {
   }
 }
 
-/** The store checks the MD5 before it accepts the bytes. */
+/** Builds the SDK's options for an upload, with an MD5 that the store checks against the body. */
 function uploadOptions(
   body: Uint8Array,
   abortSignal: AbortSignal,
@@ -186,7 +218,7 @@ function uploadOptions(
   return { abortSignal, transactionalContentMD5, ...(onProgress && { onProgress }) };
 }
 
-/** Without a copy. */
+/** Returns a `Buffer` view of the bytes, without copying them. */
 function bufferOf({ buffer, byteOffset, length }: Uint8Array): Buffer {
   return Buffer.from(buffer, byteOffset, length);
 }
@@ -200,8 +232,11 @@ function listedObject({ name, properties }: BlobItem): ListedObject {
   };
 }
 
-/** A hierarchical namespace lists directories like objects, and not in byte order. */
-function checkFlat(listing: string): void {
+/**
+ * Throws `StoreRejection` if the XML of a listing contains a directory. The account then has a
+ * hierarchical namespace, which lists directories like objects, and not in byte order.
+ */
+function checkFlatNamespace(listing: string): void {
   if (!listing.includes("<ResourceType>directory<")) return;
   throw new StoreRejection({
     status: 200,

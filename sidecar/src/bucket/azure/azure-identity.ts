@@ -4,7 +4,10 @@ import {
   type TokenCredential,
 } from "@azure/identity";
 
-/** The identity of the pod or machine. A member with an account key or SAS doesn't load this file. */
+/**
+ * Creates a client that gets tokens for the pod's workload identity if it has one, and otherwise
+ * from Azure's default chain. A member with an account key or SAS doesn't load this file.
+ */
 export function identityCredential(): TokenCredential {
   // Discovery asks the public cloud about AZURE_AUTHORITY_HOST, which a private network prevents.
   const options = { disableInstanceDiscovery: true };

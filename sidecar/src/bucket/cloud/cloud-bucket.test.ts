@@ -64,8 +64,9 @@ test("parts of an upload are freed at once, except those that a failed request m
     createUpload: async () => "upload",
     uploadPart: async (_upload, part, body) => {
       sent.push([part, body[0]]);
-      if (part === 2 && sent.filter(([other]) => other === 2).length === 1)
+      if (part === 2 && sent.filter(([other]) => other === 2).length === 1) {
         throw Object.assign(new Error("reset"), { code: "ECONNRESET" });
+      }
       return "etag";
     },
     completeUpload: async () => undefined,

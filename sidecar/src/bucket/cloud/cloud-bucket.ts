@@ -25,17 +25,19 @@ import { Semaphore } from "../../base/concurrency/semaphore.ts";
 import { failureOf, isUploadLost, storeError, type StoreFailure } from "../store-errors.ts";
 import { storeWorkMs, transferMs, type TransferConfig } from "../transfer.ts";
 
+/** The location of a `CloudBucket`, its deadlines, and how it splits large uploads. */
 export interface CloudBucketConfig extends TransferConfig {
   /** Such as `s3://bucket/prefix`. */
   readonly url: string;
-  /** "" or ending in a slash. */
+  /** The folder that is put before every key. It is "" or ends in a slash. */
   readonly prefix: string;
   /** Larger objects are uploaded in parts of this size. */
   readonly partBytes: number;
-  /** Parts in flight, and in memory, of all puts together. */
+  /** How many parts all uploads together may have in flight, and thus in memory. */
   readonly parallelParts: number;
 }
 
+/** What a `CloudBucket` needs for its deadlines and for retrying parts. */
 export interface CloudBucketDeps {
   readonly clock: Clock;
   readonly random: Random;
@@ -56,11 +58,14 @@ export class CloudBucket implements Bucket {
   readonly #api: ObjectApi;
   readonly #parts: Semaphore;
   readonly #watch: ProgressWatch;
-  /** Aborts of unfinished uploads. They continue after their put has failed. */
+  /**
+   * The running requests that abort failed uploads. They outlive their `put`, and `close` waits.
+   */
   readonly #cleanups = new Set<Promise<void>>();
   /**
-   * Missing credentials are a configuration error only before the first response. Later their
-   * provider (the instance metadata service) is unavailable.
+   * Whether any request has succeeded. Until then, missing credentials are a configuration error.
+   * Afterwards they mean that their provider, such as the instance metadata service, is
+   * unavailable.
    */
   #everAnswered = false;
   #closed = false;
@@ -75,6 +80,10 @@ export class CloudBucket implements Bucket {
     this.#parts = new Semaphore(config.parallelParts);
   }
 
+  /**
+   * Creates the object with a conditional request, or returns `exists` if the key is taken. If the
+   * connection breaks during a large upload, it may also ask the store whether the key exists.
+   */
   async putIfAbsent(
     key: string,
     body: Uint8Array,
@@ -100,6 +109,8 @@ export class CloudBucket implements Bucket {
         return "created";
       } catch (error) {
         if (statusOf(error) === 412) return "exists";
+
+        // The store may have refused the create, and closed the connection before we got its 412.
         const isBroken = hasCode(error, "BucketUnavailable") && statusOf(error) === undefined;
         const mayExist = isBroken && this.#store.mayLoseRefusal && body.length > SLICE_BYTES;
         if (mayExist && (await this.head(key, { signal })) !== undefined) return "exists";
@@ -108,12 +119,14 @@ export class CloudBucket implements Bucket {
     });
   }
 
+  /** Creates or replaces an object. One that is larger than `partBytes` is uploaded in parts. */
   async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
     const full = this.#fullKey(key);
     const context: ErrorContext = { url: this.url, operation: "put", key };
     await this.#run(context, call, transferMs(this.#config, source.size), async (signal) => {
-      if (source.size > this.#config.partBytes)
+      if (source.size > this.#config.partBytes) {
         return this.#store.putLarge(this.#largePut(context, full, source, signal));
+      }
       const send = async (): Promise<void> => {
         const { bytes: body, free } = await readPart(source, 0, source.size);
         await this.#transfer({ context, signal }, (inner, onProgress) =>
@@ -121,11 +134,15 @@ export class CloudBucket implements Bucket {
         );
         free();
       };
-      // A member's status must not wait behind the parts of tables.
+      // A small object, such as a member's status, must not wait behind the parts of tables.
       return source.size <= SLICE_BYTES ? send() : this.#parts.use(signal, send);
     });
   }
 
+  /**
+   * Downloads an object or a range of it. Returns undefined if the object doesn't exist, and no
+   * bytes if the range begins past its end. Throws `ObjectTooLarge` above `maxBytes`.
+   */
   async get(key: string, call: GetOptions): Promise<Uint8Array | undefined> {
     const full = this.#fullKey(key);
     checkGet(call);
@@ -133,6 +150,7 @@ export class CloudBucket implements Bucket {
     const context = { url: this.url, operation: "get" as const, key };
     const header =
       range === undefined ? undefined : `bytes=${range.offset}-${range.offset + range.length - 1}`;
+
     let beyondEnd = false;
     const got = await download(
       { clock: this.#deps.clock, transfer: this.#config, watch: this.#watch },
@@ -158,6 +176,7 @@ export class CloudBucket implements Bucket {
     return beyondEnd ? new Uint8Array() : got;
   }
 
+  /** Returns the object's size in bytes, or undefined if it doesn't exist. */
   async head(key: string, call: CallOptions): Promise<number | undefined> {
     const full = this.#fullKey(key);
     const context: ErrorContext = { url: this.url, operation: "head", key };
@@ -167,14 +186,19 @@ export class CloudBucket implements Bucket {
       } catch (error) {
         // Without a body, a missing key looks like a missing bucket, and an expired token like an
         // invalid request. A GET shows the difference.
-        if (this.#store.hasBareHeadErrors && (statusOf(error) === 404 || statusOf(error) === 400))
+        if (this.#store.hasBareHeadErrors && (statusOf(error) === 404 || statusOf(error) === 400)) {
           return await this.#sizeByGet(context, full, signal);
+        }
         if (await this.#isAbsent(error, context, signal)) return undefined;
         throw error;
       }
     });
   }
 
+  /**
+   * Returns up to `limit` objects with the prefix, in byte order. Sends more requests until the
+   * page is full or the listing ends, each with its own deadline.
+   */
   async list(prefix: string, call: ListOptions): Promise<ListPage> {
     this.#checkOpen();
     checkKeyPrefix(prefix);
@@ -184,6 +208,7 @@ export class CloudBucket implements Bucket {
     const context: ErrorContext = { url: this.url, operation: "list", key: prefix };
     const request = { prefix: own + prefix, startAfter, limit };
     const objects: ListedObject[] = [];
+
     // All three stores may end a page early, S3 for example among delete markers.
     for (let token: string | undefined; ;) {
       const { objects: found, next } = await this.#run(
@@ -196,12 +221,18 @@ export class CloudBucket implements Bucket {
       for (const object of found) objects.push({ ...object, key: object.key.slice(own.length) });
       const more = next !== undefined || objects.length > limit;
       if (!more || objects.length >= limit) return { objects: objects.slice(0, limit), more };
-      if (next === "" || next === token)
-        throw bucketError("BucketUnavailable", context, "a short page has no new token.");
+      if (next === "" || next === token) {
+        throw bucketError(
+          "BucketUnavailable",
+          context,
+          "the store reports more objects, but sent no new continuation token.",
+        );
+      }
       token = next;
     }
   }
 
+  /** Deletes an object. Succeeds also if the key doesn't exist. */
   async delete(key: string, call: CallOptions): Promise<void> {
     const full = this.#fullKey(key);
     const context: ErrorContext = { url: this.url, operation: "delete", key };
@@ -214,21 +245,28 @@ export class CloudBucket implements Bucket {
     });
   }
 
+  /** Rejects further calls, waits until failed uploads are aborted, and closes the connections. */
   async close(): Promise<void> {
     this.#closed = true;
     await Promise.all(this.#cleanups);
     this.#api.close();
   }
 
+  /** Throws `BucketClosed` if the bucket has been closed. */
   #checkOpen(): void {
     if (this.#closed) throw bucketClosed(this.url);
   }
 
+  /** Returns the key with the bucket's prefix. Throws `BucketClosed` or `BucketKeyInvalid`. */
   #fullKey(key: string): string {
     this.#checkOpen();
     return fullKey(this.#config.prefix, key);
   }
 
+  /**
+   * Runs `work` under the call's abort signal and deadline, or `defaultMs` if the call has no
+   * deadline. Throws `BucketTimeout` when the time is up.
+   */
   async #run<T>(
     context: ErrorContext,
     call: CallOptions,
@@ -240,7 +278,7 @@ export class CloudBucket implements Bucket {
     return withDeadline({ clock: this.#deps.clock, signal: call.signal, ms, timeoutError }, work);
   }
 
-  /** A request of an upload. */
+  /** Sends one request of an upload, aborts it if it stalls, and converts the client's errors. */
   #transfer<T>(
     transfer: Transfer,
     send: (signal: AbortSignal, onProgress: () => void) => Promise<T>,
@@ -250,7 +288,10 @@ export class CloudBucket implements Bucket {
     );
   }
 
-  /** Converts the errors of the client into MetaMasterErrors. */
+  /**
+   * Calls `send`, and converts the client's errors into MetaMasterErrors. After a success it
+   * records that the store has answered.
+   */
   async #request<T>(context: ErrorContext, send: () => Promise<T>): Promise<T> {
     try {
       const answer = await send();
@@ -259,11 +300,15 @@ export class CloudBucket implements Bucket {
     } catch (error) {
       if (error instanceof MetaMasterError) throw error;
       const failure = failureOf(error);
-      const isLater = this.#everAnswered && this.#store.mayLoseCredentials;
-      throw storeError(isLater ? laterFailure(failure) : failure, context);
+      const mayBeProviderOutage = this.#everAnswered && this.#store.mayLoseCredentials;
+      throw storeError(mayBeProviderOutage ? asProviderOutage(failure) : failure, context);
     }
   }
 
+  /**
+   * Finds an object's size with a GET request for its first byte. Returns undefined if it is
+   * missing.
+   */
   async #sizeByGet(
     context: ErrorContext,
     full: string,
@@ -284,19 +329,22 @@ export class CloudBucket implements Bucket {
   }
 
   /**
-   * Is the object missing, but not the bucket? A reverse proxy may answer 404 to everything. So if
-   * the code doesn't say it, a listing must work.
+   * Returns whether `error` means that the object is missing from a bucket that exists. A reverse
+   * proxy may answer 404 to everything. So unless the store's error code is clear, this also
+   * requests a listing, and throws if that fails.
    */
   async #isAbsent(error: unknown, context: ErrorContext, signal: AbortSignal): Promise<boolean> {
     if (statusOf(error) !== 404 || !hasCode(error, "BucketNotFound")) return false;
     const code = error.details["storeCode"];
     if (code === "NoSuchBucket") return false;
     const probe = { prefix: this.#config.prefix, startAfter: undefined, limit: 1, signal };
-    if (code !== "NoSuchKey" && code !== "BlobNotFound")
+    if (code !== "NoSuchKey" && code !== "BlobNotFound") {
       await this.#request(context, () => this.#api.listObjects(probe));
+    }
     return true;
   }
 
+  /** Builds the `LargePut` through which a store uploads `source` in parts. Sends nothing yet. */
   #largePut(
     context: ErrorContext,
     full: string,
@@ -326,6 +374,10 @@ export class CloudBucket implements Bucket {
     };
   }
 
+  /**
+   * Reads one part from `source`, sends it with retries after transient errors, and returns the
+   * result of `send`. Frees the part's memory afterwards if that is safe.
+   */
   async #sendPart<T>(
     context: ErrorContext,
     source: ByteSource,
@@ -333,6 +385,7 @@ export class CloudBucket implements Bucket {
     signal: AbortSignal,
   ): Promise<T> {
     const { bytes: body, free } = await readPart(source, offset, length);
+
     const key = `${context.key ?? ""} (${name})`;
     const info = { operation: "put" as const, key, bytes: length, url: this.url };
     const attemptMs = transferMs(this.#config, length);
@@ -345,30 +398,39 @@ export class CloudBucket implements Bucket {
           send({ body, isRetry, signal: inner, onProgress }),
         ),
       );
-      // Otherwise a request may still be reading the bytes.
+      // After a retry or an early response, a request may still be reading the bytes.
       if (!isRetry && isPartial?.(result) !== true) free();
       return result;
     });
   }
 
+  /**
+   * Starts `send`, the request that aborts a failed upload, in the background and ignores its
+   * errors. Closing the bucket waits for it.
+   */
   #abandon(context: ErrorContext, send: (signal: AbortSignal) => Promise<void>): void {
     const cleanup: Promise<void> = this.#run(context, {}, abortUploadMs, (signal) =>
       this.#request(context, () => send(signal)),
     )
-      // In S3 a lifecycle rule removes the rest (docs: AbortIncompleteMultipartUpload). The other
-      // stores do so after a week.
+      // If the abort fails, S3 removes the parts only with a lifecycle rule
+      // (AbortIncompleteMultipartUpload). The other stores remove them after a week.
       .catch(() => undefined)
       .finally(() => this.#cleanups.delete(cleanup));
     this.#cleanups.add(cleanup);
   }
 }
 
+/** Returns the HTTP status in the details of a MetaMasterError, or undefined if there is none. */
 function statusOf(error: unknown): number | undefined {
   const status = error instanceof MetaMasterError ? error.details["status"] : undefined;
   return typeof status === "number" ? status : undefined;
 }
 
-function laterFailure(failure: StoreFailure): StoreFailure {
+/**
+ * Relabels a failure to get credentials as an outage of their provider, so that it is retried.
+ * Returns any other failure unchanged.
+ */
+function asProviderOutage(failure: StoreFailure): StoreFailure {
   return failure.code === "CredentialsProviderError"
     ? { ...failure, code: "CredentialsUnavailable" }
     : failure;

@@ -7,20 +7,29 @@ export interface CloudStore {
   readonly api: ObjectApi;
   /** Uploads an object that is larger than one part. */
   readonly putLarge: (put: LargePut) => Promise<void>;
-  /** The store may close the connection while it receives a large body, so that its 412 is lost. */
+  /**
+   * Whether the store may close the connection while it receives a large body, so that we never get
+   * its status 412 for an existing key.
+   */
   readonly mayLoseRefusal: boolean;
-  /** `headObject` sends a HEAD request, so its errors have no body that names their cause. */
+  /**
+   * Whether `headObject` sends a HEAD request, whose errors have no body that gives their cause.
+   */
   readonly hasBareHeadErrors: boolean;
-  /** The client reports missing credentials also while their provider is only unavailable. */
+  /**
+   * Whether the client also reports missing credentials when their provider is only unavailable.
+   */
   readonly mayLoseCredentials: boolean;
 }
 
 /**
- * The calls that all three stores have. Makes one attempt per call. Keys include the prefix.
- * Rejects with the errors of the client, which `CloudBucket` converts. A create of a key that
- * exists has status 412.
+ * The calls that all three stores have. Each makes one attempt, and takes keys that include the
+ * prefix. A call rejects with the error of the client, which `CloudBucket` converts.
  */
 export interface ObjectApi {
+  /**
+   * Uploads an object in one request. With `ifAbsent`, rejects with status 412 if the key exists.
+   */
   putObject(request: {
     readonly key: string;
     readonly body: Uint8Array;
@@ -32,24 +41,29 @@ export interface ObjectApi {
     readonly onProgress?: (() => void) | undefined;
   }): Promise<void>;
   /**
-   * `range` is the header, e.g. `bytes=0-9`. `ranged` is false if the store ignored it; otherwise
-   * `total` is the size of the whole object, if the client reports it.
+   * Starts a download, and returns its unread body. `range` is the value of the Range header, such
+   * as `bytes=0-9`. `ranged` is false if the store ignored it. Otherwise `total` is the size of the
+   * whole object, if the client reports it.
    */
   getObject(request: {
     readonly key: string;
     readonly range: string | undefined;
     readonly signal: AbortSignal;
   }): Promise<Download & { readonly ranged: boolean; readonly total?: number | undefined }>;
+  /** Returns an object's size in bytes. Rejects with status 404 if it doesn't exist. */
   headObject(key: string, signal: AbortSignal): Promise<number>;
+  /** Requests one page of the objects that have the prefix and sort after `startAfter`. */
   listObjects(request: {
     readonly prefix: string;
     readonly startAfter: string | undefined;
     readonly limit: number;
-    /** `next` of the page before. */
+    /** The continuation token, which is `next` of the previous page. */
     readonly token?: string | undefined;
     readonly signal: AbortSignal;
   }): Promise<StorePage>;
+  /** Deletes an object. Some stores reject with status 404 if it doesn't exist. */
   deleteObject(key: string, signal: AbortSignal): Promise<void>;
+  /** Closes the connections to the store. */
   close(): void;
 }
 
@@ -60,31 +74,42 @@ export interface StorePage {
   readonly next: string | undefined;
 }
 
-/** One put of a large object. Its functions add deadlines to a request, and convert its errors. */
+/**
+ * One upload of a large object in parts. The code for each store sends its requests through these
+ * methods, which add deadlines and convert errors.
+ */
 export interface LargePut {
   readonly context: ErrorContext;
-  /** Includes the prefix. */
+  /** The object's key, including the prefix. */
   readonly key: string;
   readonly size: number;
   readonly signal: AbortSignal;
   readonly partBytes: number;
   readonly parallelParts: number;
+  /** Runs `send`, the request that starts the upload, and returns its result. */
   start<T>(send: (signal: AbortSignal) => Promise<T>): Promise<T>;
-  /** Waits until the part fits into memory, reads it, and retries `send` after transient errors. */
+  /**
+   * Waits until fewer than `parallelParts` parts are in memory, reads the part, and sends it with
+   * retries after transient errors.
+   */
   sendPart<T>(part: PartRequest<T>, signal: AbortSignal): Promise<T>;
-  /** Leaves the store time to join the parts. */
+  /** Runs `send`, the request that completes the upload, with extra time for joining the parts. */
   complete(send: (signal: AbortSignal) => Promise<void>): Promise<void>;
-  /** Runs in the background. The parts of an unfinished upload cost money until it is aborted. */
+  /**
+   * Runs `send`, the request that aborts the upload, in the background and ignores its errors. The
+   * parts of an unfinished upload cost money until it is aborted.
+   */
   abandon(send: (signal: AbortSignal) => Promise<void>): void;
 }
 
+/** One part of a large upload: its range in the source, and the function that sends it. */
 export interface PartRequest<T> {
-  /** Such as `part 2`. Unique within the put. */
+  /** A name that is unique within the upload, such as `part 2`. */
   readonly name: string;
   readonly offset: number;
   readonly length: number;
   readonly send: (attempt: PartAttempt) => Promise<T>;
-  /** True if the store has responded before the request had read the whole body. */
+  /** Returns true if the store may have responded before the whole body was sent. */
   readonly isPartial?: (result: T) => boolean;
 }
 

@@ -2,9 +2,9 @@ import type { CloudStore, LargePut, ObjectApi } from "./cloud-store.ts";
 
 /** S3's multipart upload. Azure Blob Storage has the same calls under other names. */
 export interface MultipartApi extends ObjectApi {
-  /** Returns the id of the upload. */
+  /** Starts a multipart upload, and returns its ID. */
   createUpload(key: string, signal: AbortSignal): Promise<string>;
-  /** Returns the etag of the part. */
+  /** Uploads the part with the number `part`, counted from 1, and returns its ETag. */
   uploadPart(
     upload: MultipartUpload,
     part: number,
@@ -12,24 +12,26 @@ export interface MultipartApi extends ObjectApi {
     signal: AbortSignal,
     onProgress?: () => void,
   ): Promise<string>;
-  /** `etags` in the order of the parts, from part 1. */
+  /** Joins the uploaded parts into the object. `etags` must be in the order of the parts. */
   completeUpload(
     upload: MultipartUpload,
     etags: readonly string[],
     signal: AbortSignal,
   ): Promise<void>;
+  /** Discards an unfinished upload and its parts, if the store has a request for that. */
   abortUpload(upload: MultipartUpload, signal: AbortSignal): Promise<void>;
 }
 
+/** Identifies a multipart upload that has been started. */
 export interface MultipartUpload {
   readonly key: string;
   readonly id: string;
 }
 
-/** S3 allows 10,000. */
+/** The most parts of one upload. S3 allows 10,000. */
 const PARTS_MAX = 9_000;
 
-/** S3 or Azure Blob Storage. */
+/** Returns the `CloudStore` for S3 or Azure, which uploads large objects in parallel parts. */
 export function multipartStore(api: MultipartApi): CloudStore {
   return {
     api,
@@ -40,6 +42,7 @@ export function multipartStore(api: MultipartApi): CloudStore {
   };
 }
 
+/** Uploads a large object as a multipart upload. After a failure, aborts it in the background. */
 async function putInParts(api: MultipartApi, put: LargePut): Promise<void> {
   const { key } = put;
   const upload = { key, id: await put.start((signal) => api.createUpload(key, signal)) };
@@ -52,6 +55,10 @@ async function putInParts(api: MultipartApi, put: LargePut): Promise<void> {
   }
 }
 
+/**
+ * Uploads all parts, several at a time, and returns their ETags in order. If one part fails despite
+ * its retries, this aborts the others, waits for them and throws.
+ */
 async function sendParts(
   api: MultipartApi,
   put: LargePut,
@@ -62,6 +69,7 @@ async function sendParts(
   // Aborts the other parts when one fails for good.
   const stop = new AbortController();
   const either = AbortSignal.any([put.signal, stop.signal]);
+
   const etags: string[] = [];
   let next = 0;
   const worker = async (): Promise<void> => {
@@ -80,6 +88,7 @@ async function sendParts(
       );
     }
   };
+
   const workers = Array.from({ length: Math.min(count, put.parallelParts) }, worker);
   try {
     await Promise.all(workers);

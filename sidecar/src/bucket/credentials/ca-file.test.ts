@@ -30,8 +30,9 @@ function store(heard: { pem: string }, needed: string): { bucket: Bucket; calls:
   let calls = 0;
   const remove = async (): Promise<void> => {
     calls += 1;
-    if (heard.pem !== needed)
+    if (heard.pem !== needed) {
       throw new MetaMasterError("BucketTlsInvalid", "untrusted", { hint: "A hint." });
+    }
   };
   // Only `delete` is called.
   // oxlint-disable-next-line typescript/no-unsafe-type-assertion
@@ -87,11 +88,11 @@ test("keeps the old CA while the file is incomplete, missing or too large, and s
     `${pem("two")}${"x".repeat(1024 * 1024)}`,
   ]) {
     writeFileSync(path, text);
-    expect(await ca.rejected(pem("one"))).toBe(false);
+    expect(await ca.reloadAfterRejection(pem("one"))).toBe(false);
     expect(ca.warning).toContain(path);
   }
   rmSync(path);
-  expect(await ca.rejected(pem("one"))).toBe(false);
+  expect(await ca.reloadAfterRejection(pem("one"))).toBe(false);
   expect([heard.pem, ca.warning]).toEqual([pem("one"), expect.stringContaining("ENOENT")]);
   const { bucket } = store(heard, pem("two"));
   await expect(withReload(ca, bucket).delete("key", {})).rejects.toMatchObject({

@@ -25,17 +25,22 @@ export class CaFile implements Reloadable<string> {
     this.#file = new LastGood({ clock, maxAgeMs, what: "The store's CA", read });
   }
 
-  /** Throws `BucketTlsInvalid` (invalid) if the file has no certificate. */
+  /**
+   * Reads the CA file at `path`. Throws `BucketTlsInvalid` (invalid) if it can't be read or has no
+   * certificate.
+   */
   static async open(path: string, clock: Clock): Promise<CaFile> {
     const file = new CaFile(path, clock);
     await file.current();
     return file;
   }
 
+  /** Returns the certificates in use, as PEM text, without reading the file. */
   get pem(): string {
     return this.#pem;
   }
 
+  /** Returns a warning if the file has become unusable and its last good version is in use. */
   get warning(): string | undefined {
     return this.#file.warning;
   }
@@ -46,14 +51,23 @@ export class CaFile implements Reloadable<string> {
     listener(this.#pem);
   }
 
+  /**
+   * Returns the certificates for the next call. Reads the file again if the last read is 10 s old,
+   * and tells the listeners about a change.
+   */
   async current(): Promise<string> {
     return this.#use(await this.#file.current());
   }
 
-  async rejected(pem: string): Promise<boolean> {
+  /**
+   * Reloads the file after a TLS failure with the certificates `pem`, and tells the listeners about
+   * a change. Returns whether there are now other certificates to try.
+   */
+  async reloadAfterRejection(pem: string): Promise<boolean> {
     return this.#use(await this.#file.reload()) !== pem;
   }
 
+  /** Returns a copy of the error whose hint also gives the path of the CA file and any warning. */
   explain({ code, message, hint, details, cause }: MetaMasterError): MetaMasterError {
     const source = `The CA comes from ${this.#path}; MetaMaster reloads the file when it changes.`;
     return new MetaMasterError(code, message, {
@@ -63,6 +77,7 @@ export class CaFile implements Reloadable<string> {
     });
   }
 
+  /** Makes `pem` the certificates in use and returns it. Calls the listeners if it has changed. */
   #use(pem: string): string {
     if (pem !== this.#pem) for (const listener of this.#listeners) listener(pem);
     this.#pem = pem;
@@ -70,6 +85,10 @@ export class CaFile implements Reloadable<string> {
   }
 }
 
+/**
+ * Returns the text of a CA file, and validates its certificates unless the text equals `previous`.
+ * Throws `BucketTlsInvalid`.
+ */
 async function readCa(path: string, previous: string | undefined): Promise<string> {
   try {
     const pem = await readSmallFile(path, fileBytesMax);

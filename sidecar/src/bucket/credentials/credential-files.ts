@@ -1,3 +1,7 @@
+/**
+ * The files in `bucket.credentialsDirectory`, and their parsers. Each file has the name of the
+ * environment variable or file that the store's own tools use.
+ */
 import type { IdentityPoolClientOptions } from "google-auth-library";
 import { isObject, tryParseJson } from "../../base/text/json.ts";
 import {
@@ -6,22 +10,26 @@ import {
   type CredentialsDirectory,
 } from "./credentials-directory.ts";
 
-/** File names: the names of the environment variables, or of the file, in the stores' own tools. */
+/** The names of the credential files for S3. The session token is optional. */
 export const S3_CREDENTIAL_FILES = [
   "AWS_ACCESS_KEY_ID",
   "AWS_SECRET_ACCESS_KEY",
   "AWS_SESSION_TOKEN",
 ];
 const GCS_FILE = "credentials.json";
+/** The name of the credential file for Google Cloud Storage. */
 export const GCS_CREDENTIAL_FILES = [GCS_FILE];
+/** The names of the credential files for Azure, of which exactly one must be given. */
 export const AZURE_CREDENTIAL_FILES = ["AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN"];
 
+/** An access key in the form that the AWS SDK takes. */
 export interface S3Credentials {
   readonly accessKeyId: string;
   readonly secretAccessKey: string;
   readonly sessionToken?: string;
 }
 
+/** Parses S3 credentials from the files' contents. Throws `NoCredentials` if they are unusable. */
 export function s3CredentialsOf(
   directory: CredentialsDirectory,
   files: CredentialFiles,
@@ -29,11 +37,12 @@ export function s3CredentialsOf(
   const accessKeyId = directory.required(files, "AWS_ACCESS_KEY_ID");
   const secretAccessKey = directory.required(files, "AWS_SECRET_ACCESS_KEY");
   const sessionToken = files["AWS_SESSION_TOKEN"];
-  // Both are sent in headers.
-  if (/[^\x20-\x7e]/.test(`${accessKeyId}${sessionToken ?? ""}`))
+  // The key ID and the token are sent in HTTP headers, so they must be printable ASCII.
+  if (/[^\x20-\x7e]/.test(`${accessKeyId}${sessionToken ?? ""}`)) {
     throw new NoCredentials(
       `The access key or token in ${directory.path} is not one line of text.`,
     );
+  }
   return {
     accessKeyId,
     secretAccessKey,
@@ -41,31 +50,42 @@ export function s3CredentialsOf(
   };
 }
 
+/** An account key in base64, or the query string of a shared access signature (SAS). */
 export interface AzureSecret {
   readonly type: "key" | "sas";
   readonly value: string;
 }
 
+/**
+ * Parses an Azure account key or SAS from the files' contents. Throws `NoCredentials` unless
+ * exactly one of them is given and well-formed. `path` is only used in messages.
+ */
 export function azureSecretOf(
   { path }: Pick<CredentialsDirectory, "path">,
   { AZURE_STORAGE_KEY: key = "", AZURE_STORAGE_SAS_TOKEN: sas = "" }: CredentialFiles,
 ): AzureSecret {
-  if (key === "" && sas === "")
+  if (key === "" && sas === "") {
     throw new NoCredentials(`AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN in ${path} is missing.`);
-  if (key !== "" && sas !== "")
+  }
+  if (key !== "" && sas !== "") {
     throw new NoCredentials(`There is both an account key and a SAS in ${path}. Remove one.`);
+  }
+
   if (key !== "") {
     if (/^[A-Za-z0-9+/]+={0,2}$/.test(key)) return { type: "key", value: key };
     throw new NoCredentials(`AZURE_STORAGE_KEY in ${path} is not an account key in base64.`);
   }
+
   const query = sas.replace(/^\?/, "");
-  if (/^\w+=[^\s?#;]+$/.test(query) && new URLSearchParams(query).has("sig"))
+  if (/^\w+=[^\s?#;]+$/.test(query) && new URLSearchParams(query).has("sig")) {
     return { type: "sas", value: query };
+  }
   throw new NoCredentials(
     `AZURE_STORAGE_SAS_TOKEN in ${path} is not a SAS. Use only the part of its URL after the "?".`,
   );
 }
 
+/** The content of Google's `credentials.json`, for the types that MetaMaster supports. */
 export type GcsCredentials = ServiceAccount | AuthorizedUser | ExternalAccount;
 
 interface ServiceAccount {
@@ -87,13 +107,17 @@ interface ExternalAccount extends IdentityPoolClientOptions {
   readonly type: "external_account";
 }
 
+/** The string fields that each type of Google's credentials must have. */
 const needed: Readonly<Record<GcsCredentials["type"], readonly string[]>> = {
   service_account: ["client_email", "private_key"],
   authorized_user: ["client_id", "client_secret", "refresh_token"],
   external_account: ["audience", "subject_token_type", "token_url"],
 };
 
-/** Errors never quote the content of the file, because it is secret. */
+/**
+ * Parses and validates the content of Google's `credentials.json`. Throws `NoCredentials`, with a
+ * message that never quotes the content, because it is secret.
+ */
 export function gcsCredentialsOf(
   directory: CredentialsDirectory,
   files: CredentialFiles,
@@ -101,11 +125,12 @@ export function gcsCredentialsOf(
   const path = `${directory.path}/${GCS_FILE}`;
   const value = parse(directory.required(files, GCS_FILE), path);
   const type: unknown = value["type"];
-  if (!isType(type)) {
+  if (!isGcsCredentialsType(type)) {
     throw new NoCredentials(
       `${path} has an unknown type. Supported are ${Object.keys(needed).join(", ")}.`,
     );
   }
+
   const missing = needed[type].filter(
     (name) => typeof value[name] !== "string" || value[name] === "",
   );
@@ -117,6 +142,7 @@ export function gcsCredentialsOf(
   return value as unknown as GcsCredentials;
 }
 
+/** Parses a JSON object. Throws `NoCredentials`, with `path` in the message, for any other text. */
 function parse(text: string, path: string): Readonly<Record<string, unknown>> {
   // The message of `JSON.parse` would quote the text, which is secret.
   const value = tryParseJson(text);
@@ -125,6 +151,6 @@ function parse(text: string, path: string): Readonly<Record<string, unknown>> {
   return value;
 }
 
-function isType(type: unknown): type is GcsCredentials["type"] {
+function isGcsCredentialsType(type: unknown): type is GcsCredentials["type"] {
   return typeof type === "string" && Object.hasOwn(needed, type);
 }

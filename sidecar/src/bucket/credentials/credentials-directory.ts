@@ -5,7 +5,7 @@ import { readSmallFile } from "../../base/last-good.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 
 const fileBytesMax = 64 * 1024;
-/** Kubernetes may replace the files while we read them. */
+/** How often the files are read at most if Kubernetes keeps replacing them during the read. */
 const triesMax = 5;
 
 /** The trimmed content of the files by name, without missing files. */
@@ -24,7 +24,8 @@ export class NoCredentials extends Error {
 
 /**
  * Reads credentials from the files of a directory, such as a mounted Secret. Kubernetes replaces
- * all files of a Secret at once, by its link `..data`, and they are read as one version, too.
+ * all files of a Secret at once by switching the link `..data`. This class follows that link, so
+ * that it doesn't mix the files of two versions.
  */
 export class CredentialsDirectory {
   readonly path: string;
@@ -35,30 +36,35 @@ export class CredentialsDirectory {
     this.#names = names;
   }
 
-  /** Throws `NoCredentials`. */
+  /**
+   * Returns the trimmed content of each credential file that exists. Starts over if Kubernetes
+   * replaces the Secret meanwhile. Throws `NoCredentials` if a file can't be read.
+   */
   async read(): Promise<CredentialFiles> {
     for (let tries = 1; ; tries++) {
-      const folder = await this.#folder();
+      const folder = await this.#resolveFolder();
       const files: Record<string, string> = {};
-      // One after the other, because a read that hangs blocks a thread.
+      // Read one file at a time, because each read that hangs blocks a thread.
       for (const name of this.#names) {
-        const text = await this.#file(join(folder, name));
+        const text = await this.#readFile(join(folder, name));
         if (text !== undefined) files[name] = text;
       }
-      if ((await this.#folder()) === folder || tries === triesMax) return files;
+      if ((await this.#resolveFolder()) === folder || tries === triesMax) return files;
     }
   }
 
+  /** Returns the content of `name` in `files`. Throws `NoCredentials` if it is missing or empty. */
   required(files: CredentialFiles, name: string): string {
     const value = files[name];
     if (value !== undefined && value !== "") return value;
-    throw new NoCredentials(
-      `The file ${name} in ${this.path} is ${value === undefined ? "missing" : "empty"}.`,
-    );
+    const problem = value === undefined ? "missing" : "empty";
+    throw new NoCredentials(`The file ${name} in ${this.path} is ${problem}.`);
   }
 
-  /** The directory that currently holds the files of a Secret. */
-  async #folder(): Promise<string> {
+  /**
+   * Returns the target of a mounted Secret's link `..data`, or without one the directory itself.
+   */
+  async #resolveFolder(): Promise<string> {
     try {
       return await realpath(join(this.path, "..data"));
     } catch (error) {
@@ -67,7 +73,8 @@ export class CredentialsDirectory {
     }
   }
 
-  async #file(path: string): Promise<string | undefined> {
+  /** Returns a file's trimmed text, or undefined if it doesn't exist. Throws `NoCredentials`. */
+  async #readFile(path: string): Promise<string | undefined> {
     try {
       return (await readSmallFile(path, fileBytesMax)).trim();
     } catch (error) {
@@ -77,6 +84,7 @@ export class CredentialsDirectory {
   }
 }
 
+/** Builds the error for a credential file or directory that can't be read. */
 function unreadable(path: string, error: unknown): NoCredentials {
   return new NoCredentials(`${path} can't be read: ${messageOf(error)}`);
 }

@@ -7,19 +7,23 @@ import { CREDENTIAL_ERRORS, type Reloadable } from "./reload.ts";
 /** The files are read again after this time, or at once if the store rejects the credentials. */
 const MAX_AGE_MS = 1000;
 /**
- * New credentials may need a moment to become valid, so rejected ones are tried again. The pause
- * doubles, because each try can interrupt an upload.
+ * The range of the pause after which rejected credentials are tried again, because new ones may
+ * need a moment to become valid. The pause doubles, because each try can interrupt an upload.
  */
 const RETRY_MS = { min: 10_000, max: 3_600_000 };
 
-/** A new object whenever other credentials come into use. */
+/**
+ * The credentials in use. Every switch creates a new object, so comparing two objects shows whether
+ * there was a switch during a call.
+ */
 interface InUse<T> {
   readonly credentials: T;
 }
 
 /**
- * The credentials in `bucket.credentialsDirectory`. Those that the store has accepted last stay in
- * use while the files are missing, invalid, or hold others that it rejects.
+ * Provides the credentials in `bucket.credentialsDirectory`, and follows changes of the files. The
+ * last good credentials stay in use while the files are missing or invalid, or while the store
+ * rejects the new credentials in them.
  */
 export class FileCredentials<T> implements Reloadable<InUse<T> | undefined> {
   readonly codes = CREDENTIAL_ERRORS;
@@ -27,11 +31,14 @@ export class FileCredentials<T> implements Reloadable<InUse<T> | undefined> {
   readonly #clock: Clock;
   readonly #files: LastGood<T>;
   #inUse: InUse<T> | undefined;
+  /** The credentials that the store accepted last. */
   #accepted: T | undefined;
-  /** What the files hold, if the store has rejected it. */
+  /**
+   * The credentials in the files if the store has rejected them, and until when they are avoided.
+   */
   #rejected: { readonly credentials: T; readonly pauseMs: number; untilMs: number } | undefined;
 
-  /** `parse` throws `NoCredentials`. */
+  /** Reads no file yet. `parse` must throw `NoCredentials` if the files are invalid. */
   constructor(
     directory: CredentialsDirectory,
     parse: (directory: CredentialsDirectory, files: CredentialFiles) => T,
@@ -44,17 +51,25 @@ export class FileCredentials<T> implements Reloadable<InUse<T> | undefined> {
     this.#files = new LastGood({ clock, maxAgeMs: MAX_AGE_MS, what, read });
   }
 
+  /** Returns a warning if the files have become unusable or the store rejects their new content. */
   get warning(): string | undefined {
     if (this.#rejected === undefined) return this.#files.warning;
-    return `The store rejects the new credentials in ${this.#path}. The last good version stays in use until this process ends. Correct the files before a restart.`;
+    return `The store rejects the new credentials in ${this.#path}. The last good version stays in use until this process exits. Correct the files before a restart.`;
   }
 
-  /** For the next request. Returns the same object until they change. Throws `NoCredentials`. */
+  /**
+   * Chooses and returns the credentials for the next request, and reads the files again if that is
+   * due. The result is the same object until the credentials change. Throws `NoCredentials` if the
+   * files have never been usable.
+   */
   async get(): Promise<T> {
     return this.#choose(await this.#files.current()).credentials;
   }
 
-  /** Undefined: there are none yet. The call reports that. */
+  /**
+   * Chooses the credentials for the next call, like `get`, and returns their version. Returns
+   * undefined if the files have never been usable, which the call itself will then report.
+   */
   current(): Promise<InUse<T> | undefined> {
     return this.#files.current().then(
       (newest) => this.#choose(newest),
@@ -62,21 +77,33 @@ export class FileCredentials<T> implements Reloadable<InUse<T> | undefined> {
     );
   }
 
-  accepted(used: InUse<T> | undefined): void {
-    // Otherwise the request may have been signed with others.
+  /**
+   * Records that the store has accepted `used`, which makes them the credentials to fall back on
+   * and clears their rejection. Does nothing if the credentials were switched during the call.
+   */
+  recordAccepted(used: InUse<T> | undefined): void {
+    // After a switch, the request may have been signed with other credentials.
     if (used === undefined || used !== this.#inUse) return;
     this.#accepted = used.credentials;
     if (this.#rejected?.credentials === used.credentials) this.#rejected = undefined;
   }
 
-  async rejected(used: InUse<T> | undefined): Promise<boolean> {
+  /**
+   * Reloads the files after the store has rejected `used`, and returns whether there are other
+   * credentials to try. If the files still hold the rejected credentials, it switches to the last
+   * accepted ones for a pause that doubles each time.
+   */
+  async reloadAfterRejection(used: InUse<T> | undefined): Promise<boolean> {
     const newest = await this.#files.reload().catch(() => undefined);
     if (newest === undefined) return false;
+
     const nowMs = this.#clock.monotonicMs();
     if (newest !== used?.credentials) {
+      // The files hold other credentials. Try them now, even if they were rejected earlier.
       if (this.#rejected !== undefined) this.#rejected.untilMs = nowMs;
       return true;
     }
+
     if (this.#accepted === undefined || this.#accepted === newest) return false;
     // Several calls can report the same rejection.
     if (used === this.#inUse) {
@@ -87,6 +114,10 @@ export class FileCredentials<T> implements Reloadable<InUse<T> | undefined> {
     return true;
   }
 
+  /**
+   * Returns a copy of the error whose hint also gives the directory of the credentials.
+   * `BucketRequestInvalid` is returned unchanged.
+   */
   explain(error: MetaMasterError): MetaMasterError {
     const { code, message, hint, details, cause } = error;
     if (code === "BucketRequestInvalid") return error;
@@ -94,6 +125,10 @@ export class FileCredentials<T> implements Reloadable<InUse<T> | undefined> {
     return new MetaMasterError(code, message, { cause, hint: `${hint} ${source}`, details });
   }
 
+  /**
+   * Sets and returns the credentials in use: `newest`, or the last accepted ones while `newest` is
+   * avoided after a rejection. Forgets the rejection if the files have changed since.
+   */
   #choose(newest: T): InUse<T> {
     if (this.#rejected?.credentials !== newest) this.#rejected = undefined;
     const isAvoided = this.#clock.monotonicMs() < (this.#rejected?.untilMs ?? -Infinity);

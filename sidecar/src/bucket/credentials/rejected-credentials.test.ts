@@ -37,10 +37,11 @@ const server = createServer((request, response) => {
     void response.write(Buffer.alloc(1 << 16, 32), (error) => error ?? sendForever());
   request.resume().once("end", () => {
     if (isEndless) return sendForever();
-    if (!valid.includes(id))
+    if (!valid.includes(id)) {
       return void response
         .writeHead(REJECTIONS[rejection])
         .end(`<Error><Code>${rejection}</Code></Error>`);
+    }
     lastAccepted = id;
     response.writeHead(200, { etag: "1", "content-length": 0 }).end();
   });
@@ -49,9 +50,12 @@ const server = createServer((request, response) => {
 beforeEach(async () => {
   folder = mkdtempSync(join(tmpdir(), "mm-rejected-"));
   clock = new SkippingClock();
-  [valid, rejection, isEndless] = [["first"], "InvalidAccessKeyId", false];
-  for (const name of Object.keys(process.env))
+  valid = ["first"];
+  rejection = "InvalidAccessKeyId";
+  isEndless = false;
+  for (const name of Object.keys(process.env)) {
     if (name.startsWith("AWS_")) delete process.env[name];
+  }
   process.env["AWS_SHARED_CREDENTIALS_FILE"] = join(folder, "shared");
   process.env["AWS_EC2_METADATA_DISABLED"] = "true";
   await once(server.listen(0, "127.0.0.1"), "listening");

@@ -2,42 +2,53 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../bucket.ts";
 import { WrappedBucket } from "../wrapped-bucket.ts";
 
-/** With the version in use, a newer one, and the last one that the store has accepted. */
+/**
+ * One attempt each for the version in use, a newer one, and the last one that the store accepted.
+ */
 const ATTEMPTS = 3;
 
-/** What a store's calls need, and what may change at any time: the credentials, the CA. */
+/**
+ * The source of something that calls to a store need and that may change at any time: the
+ * credentials or the CA. `T` identifies one version of it.
+ */
 export interface Reloadable<T> {
-  /** The errors of a call that may have been rejected because of it. */
+  /** The error codes that an outdated or wrong version can cause. */
   readonly codes: readonly string[];
-  /** The version that the next call uses. */
+  /** Returns the version that the next call uses. */
   current(): T | Promise<T>;
-  /** A call with this version has succeeded. */
-  accepted?(version: T): void;
-  /** A call with this version was rejected. Returns whether there is another one to try. */
-  rejected(version: T): Promise<boolean>;
-  /** Adds to the error where the version comes from. */
+  /** Records that a call with this version has succeeded. */
+  recordAccepted?(version: T): void;
+  /**
+   * Reloads the source after `version` was rejected. Returns whether there is another one to try.
+   */
+  reloadAfterRejection(version: T): Promise<boolean>;
+  /** Returns the error with a hint that says where the credentials or the CA come from. */
   explain?(error: MetaMasterError): MetaMasterError;
 }
 
-/** Repeats a call that was rejected if there is another version. */
+/**
+ * Wraps a bucket so that a call that fails because of `source` (the credentials or the CA) reloads
+ * it, and is repeated if there is another version. A call gets at most three attempts. Successes
+ * are reported to `source`, too.
+ */
 export function withReload<T>(source: Reloadable<T>, bucket: Bucket): Bucket {
   return new WrappedBucket(bucket, async (_info, call, work) => {
     for (let attempt = 1; ; attempt++) {
       const version = await source.current();
       try {
         const result = await work(call);
-        source.accepted?.(version);
+        source.recordAccepted?.(version);
         return result;
       } catch (error) {
         if (!(error instanceof MetaMasterError) || !source.codes.includes(error.code)) throw error;
-        const hasOther = attempt < ATTEMPTS && (await source.rejected(version));
+        const hasOther = attempt < ATTEMPTS && (await source.reloadAfterRejection(version));
         if (!hasOther) throw source.explain?.(error) ?? error;
       }
     }
   });
 }
 
-/** Malformed credentials can get status 400. */
+/** The error codes that bad credentials can cause. Malformed ones can get status 400. */
 export const CREDENTIAL_ERRORS = [
   "BucketAccessDenied",
   "BucketCredentialsExpired",

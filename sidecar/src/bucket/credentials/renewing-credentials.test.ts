@@ -53,7 +53,7 @@ test("a rejection renews the credentials at most once a second, and keeps them i
   await credentials();
   clock.advance(1000);
   const afterRejection = async (): Promise<unknown[]> => [
-    await renewing.rejected(renewing.current()),
+    await renewing.reloadAfterRejection(renewing.current()),
     await credentials(),
   ];
   file = undefined;
@@ -114,16 +114,19 @@ test("a token that has expired unused is renewed before the next call", async ()
 test("a new token that the store rejects doesn't replace a valid one", async () => {
   const { clock, renewing, service, token, useFor } = tokenService();
   await token();
-  renewing.accepted(renewing.current());
+  renewing.recordAccepted(renewing.current());
   clock.advance(HOUR_MS / 2);
   for (let times = 0; times < 3; times++) {
     expect(await useFor(2000)).toBe(times + 2);
-    expect([await renewing.rejected(renewing.current()), await token()]).toEqual([true, 1]);
-    renewing.accepted(renewing.current());
+    expect([await renewing.reloadAfterRejection(renewing.current()), await token()]).toEqual([
+      true,
+      1,
+    ]);
+    renewing.recordAccepted(renewing.current());
     clock.advance(10_000);
   }
   expect(renewing.warning).toContain("the store rejects the new ones");
   expect(await useFor(2000)).toBe(service.requests);
-  renewing.accepted(renewing.current());
+  renewing.recordAccepted(renewing.current());
   expect(renewing.warning).toBeUndefined();
 });

@@ -3,7 +3,10 @@ import { subscribe } from "node:diagnostics_channel";
 import type { Socket } from "node:net";
 import type { Clock } from "../../base/clock.ts";
 
-/** Longer than a caller waits for a token, because a late token still serves the next caller. */
+/**
+ * How long a connection to a token service may stay open. It is longer than a caller waits for a
+ * token, because a late token still serves the next caller.
+ */
 const CONNECTION_MS_MAX = 30_000;
 
 /** Has a value only in code that runs on behalf of `withConnectionDeadline`. */
@@ -25,7 +28,8 @@ subscribe("net.client.socket", (message) => {
  * unanswered request would leak a socket. The libraries of Google and Azure have no timeout that
  * covers all their requests, such as those to Google's metadata server or for a proxy's tunnel.
  *
- * `requestToken` must not share an HTTP agent with the requests to the bucket, as the AWS SDK does.
+ * `requestToken` must not share an HTTP agent with the requests to the bucket. The AWS SDK does
+ * share one, so it can't use this function.
  */
 export async function withConnectionDeadline<Token>(
   clock: Clock,

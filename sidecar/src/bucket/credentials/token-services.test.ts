@@ -53,8 +53,9 @@ afterEach(() => {
 test.each(["s3", "gs"])("%s keeps its token while the token service fails", async (scheme) => {
   await once(server.listen(0, "127.0.0.1"), "listening");
   const host = `127.0.0.1:${(server.address() as AddressInfo).port}`;
-  for (const name of Object.keys(process.env))
+  for (const name of Object.keys(process.env)) {
     if (/^(AWS_|GOOGLE_|CLOUDSDK_)/.test(name)) delete process.env[name];
+  }
   Object.assign(process.env, {
     HOME: "/nonexistent",
     AWS_CONTAINER_CREDENTIALS_FULL_URI: `http://${host}/token`,
@@ -73,7 +74,8 @@ test.each(["s3", "gs"])("%s keeps its token while the token service fails", asyn
       await sleep(10);
     } while (!isDone());
   };
-  [issued, refusals] = ["first", 0];
+  issued = "first";
+  refusals = 0;
   await bucket.delete("a", {});
   issued = undefined;
   clock.skippedMs = 0.6 * TOKEN_SECONDS * 1000;

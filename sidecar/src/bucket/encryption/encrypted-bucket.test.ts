@@ -100,14 +100,16 @@ test("a part that is sent again has the same bytes, and a repeated put has other
   const [one, other] = sent as [ByteSource, ByteSource];
   const whole = Buffer.from(await one.read(0, one.size));
   for (const offset of [0, 20, 36, 37, CHUNK, CHUNK + 36, CHUNK + 52, one.size - 3]) {
-    for (const length of [1, 16, 17, CHUNK + 20, one.size])
+    for (const length of [1, 16, 17, CHUNK + 20, one.size]) {
       expect(same(await one.read(offset, length), whole.subarray(offset, offset + length))).toBe(
         true,
       );
+    }
   }
   const again = Buffer.from(await other.read(0, other.size));
-  for (let at = 36; at + 16 < whole.length; at += 10_007)
+  for (let at = 36; at + 16 < whole.length; at += 10_007) {
     expect(again.includes(whole.subarray(at, at + 16))).toBe(false);
+  }
 });
 
 test("changed, truncated, moved and foreign objects read as zeros and are reported", async () => {
@@ -145,8 +147,9 @@ test("one wrong bit in the header is damage, and never a missing key", async () 
     const flipped = sealed.slice();
     flipped[bit >>> 3]! ^= 1 << (bit & 7);
     store.poke("a", flipped);
-    for (const range of [undefined, { offset: 0, length: 7 }])
+    for (const range of [undefined, { offset: 0, length: 7 }]) {
       expect(await bucket.get("a", { maxBytes: 7, range })).toEqual(new Uint8Array(7));
+    }
   }
 });
 
@@ -194,8 +197,9 @@ test("a new key is used for new objects, and the old one reads the others", asyn
   addKey(directory, "2026-02");
   const rotated = await encrypted(store, directory);
   await rotated.putIfAbsent("new", Buffer.from("new"), {});
-  for (const key of ["old", "new"])
+  for (const key of ["old", "new"]) {
     expect(Buffer.from((await bucket.get(key, { maxBytes: 9 })) ?? []).toString()).toBe(key);
+  }
   rmSync(join(directory, "2026-01"));
   const forgetful = await encrypted(store, directory);
   expect(await codeOf(forgetful.get("old", { maxBytes: 9 }))).toBe("BucketEncryptionKeyMissing");

@@ -18,6 +18,7 @@ const CHECK_MS = 1000;
  */
 export class EncryptionKeys {
   readonly #directory: string;
+  /** The key for new objects. It is chosen when the directory is opened, and never changes. */
   readonly newest: EncryptionKey;
   #all: readonly EncryptionKey[];
   /** The result of the last read that succeeded. */
@@ -34,6 +35,7 @@ export class EncryptionKeys {
     this.#directory = directory;
     this.newest = newest;
     this.#all = all;
+
     const read = async (previous: true | undefined): Promise<true> => {
       if (previous === undefined) return true;
       const found = await readKeys(directory);
@@ -45,33 +47,45 @@ export class EncryptionKeys {
     this.#check = new LastGood({ clock, maxAgeMs: CHECK_MS, what: "The encryption keys", read });
   }
 
-  /** Throws `BucketEncryptionKeyInvalid`. */
+  /**
+   * Reads all keys in `directory`. Throws `BucketEncryptionKeyInvalid` if there is none, or if a
+   * file can't be read or is not a key.
+   */
   static async open(directory: string, clock: Clock = new SystemClock()): Promise<EncryptionKeys> {
     const all = await readKeys(directory);
     const newest = all.at(-1);
     if (newest === undefined) throw invalid(directory, "it has no files");
     const keys = new EncryptionKeys(directory, newest, all, clock);
-    // From now on no read fails or stalls its caller.
+    // Once `LastGood` has a first value, none of its reads fails or stalls the caller.
     await keys.#check.current();
     return keys;
   }
 
-  /** The result of the last check of the files. Starts the next one if it is due. */
+  /**
+   * Returns a warning if the last check found the files unusable or a known key gone. Also starts
+   * the next check in the background if it is due.
+   */
   get warning(): string | undefined {
     void this.#check.current();
     return this.#check.warning;
   }
 
-  /** Throws `BucketEncryptionKeyMissing`, also if the files are broken. `object` needs the key. */
+  /**
+   * Returns the key with this ID. If it is unknown, this reads the directory again and adds the new
+   * keys. Throws `BucketEncryptionKeyMissing` if the key is still unknown, also if the files are
+   * broken. `object` says in the message which object needs the key.
+   */
   async find(id: Uint8Array, object: string): Promise<EncryptionKey> {
     const find = (): EncryptionKey | undefined =>
       this.#all.find((key) => Buffer.compare(key.id, id) === 0);
     const known = find();
     if (known !== undefined) return known;
+
     await this.#check.reload();
     this.#all = [...this.#all, ...this.#inFiles.filter((key) => !has(this.#all, key))];
     const added = find();
     if (added !== undefined) return added;
+
     const hex = Buffer.from(id).toString("hex");
     const { warning } = this.#check;
     const why = warning === undefined ? "" : ` ${warning}`;
@@ -83,34 +97,46 @@ export class EncryptionKeys {
   }
 }
 
+/** Returns whether `keys` contains a key with the same ID. */
 function has(keys: readonly EncryptionKey[], { id }: EncryptionKey): boolean {
   return keys.some((key) => Buffer.compare(key.id, id) === 0);
 }
 
+/**
+ * Reads the keys in a directory, sorted by file name, and skips names that begin with a dot. Throws
+ * `BucketEncryptionKeyInvalid`.
+ */
 async function readKeys(directory: string): Promise<readonly EncryptionKey[]> {
   try {
     // A mounted Secret also has `..data` and other links to directories.
     const names = (await readdir(directory)).filter((name) => !name.startsWith(".")).toSorted();
     const keys: EncryptionKey[] = [];
-    // One after the other, because a read that hangs blocks a thread.
-    for (const name of names)
+    // Read one file at a time, because each read that hangs blocks a thread.
+    for (const name of names) {
       keys.push(keyOf(await readSmallFile(join(directory, name), FILE_BYTES_MAX), name));
+    }
     return keys;
   } catch (error) {
     throw invalid(directory, messageOf(error), error);
   }
 }
 
+/**
+ * Parses the base64 text of the key file `name`, and derives the key's ID from a hash of the
+ * secret. Throws unless the secret has 32 bytes.
+ */
 function keyOf(text: string, name: string): EncryptionKey {
   const secret = Buffer.from(text.trim(), "base64");
-  if (secret.length !== SECRET_BYTES)
+  if (secret.length !== SECRET_BYTES) {
     throw new Error(`${name} has ${secret.length} bytes after decoding, not ${SECRET_BYTES}`);
+  }
   return {
     id: createHash("sha256").update("metamaster key id").update(secret).digest().subarray(0, 8),
     secret: createSecretKey(secret),
   };
 }
 
+/** Builds the `BucketEncryptionKeyInvalid` error for a directory of keys that can't be used. */
 function invalid(directory: string, why: string, cause?: unknown): MetaMasterError {
   return new MetaMasterError(
     "BucketEncryptionKeyInvalid",

@@ -23,7 +23,7 @@ import { readExactly } from "../byte-source.ts";
 // another name can't be decrypted, and the number of the chunk is a safe nonce. The last chunk has
 // another nonce, so that a truncated object is not taken for a whole one.
 
-/** The version is one byte, which counts from the digit 0. */
+/** The byte for version 0. The version is stored as one ASCII character, counted from "0". */
 const VERSION_ZERO = 0x30;
 const MAGIC = Buffer.from([...Buffer.from("MMC"), VERSION_ZERO + FORMAT_VERSIONS.encryption]);
 const KEY_ID_BYTES = 8;
@@ -33,12 +33,14 @@ const TAG_BYTES = 16;
 const CHUNK_BYTES = 256 * 1024;
 const PIECE_BYTES = 32 * 1024;
 const SEALED_CHUNK_BYTES = CHUNK_BYTES + TAG_BYTES;
+/** The size of the header at the start of every encrypted object. */
 export const HEADER_BYTES = MAGIC.length + KEY_ID_BYTES + CHECKSUM_BYTES + SALT_BYTES;
 const ALGORITHM = "aes-256-gcm";
 const TAG = { authTagLength: TAG_BYTES };
 
+/** One of the user's keys, from which the key of each object is derived. */
 export interface EncryptionKey {
-  /** 8 bytes. */
+  /** The 8 bytes that identify this key in the header of an object. */
   readonly id: Uint8Array;
   /** 32 random bytes. A `KeyObject` is not printed, and five times faster than bytes. */
   readonly secret: KeyObject;
@@ -62,22 +64,25 @@ export function openedSize(size: number): number {
 }
 
 /**
- * Reads from the header of `object` which key it is encrypted with. Undefined: it is not encrypted,
- * or the header is damaged, which must not look like a missing key or a later version. Throws
- * `FormatTooNew`.
+ * Returns the ID of the encryption key in an object's header. Returns undefined if the object is
+ * not encrypted or the header is damaged, because damage must not look like a missing key or a
+ * later version. Throws `FormatTooNew`, with the description `object` in its message.
  */
 export function keyIdOf(header: Uint8Array, object: string): Uint8Array | undefined {
   if (header.length < HEADER_BYTES) return undefined;
   const id = header.subarray(MAGIC.length, MAGIC.length + KEY_ID_BYTES);
   const version = header[MAGIC.length - 1] ?? 0;
   const magic = Buffer.from([...MAGIC.subarray(0, -1), version]);
-  if (!headerStart(id, magic).equals(header.subarray(0, HEADER_BYTES - SALT_BYTES)))
+  if (!headerStart(id, magic).equals(header.subarray(0, HEADER_BYTES - SALT_BYTES))) {
     return undefined;
+  }
   checkVersion("encryption", version - VERSION_ZERO, object);
   return magic.equals(MAGIC) ? id : undefined;
 }
 
-/** The header without the salt. */
+/**
+ * Builds the part of the header before the salt: the magic bytes, the key's ID and their checksum.
+ */
 function headerStart(id: Uint8Array, magic = MAGIC): Buffer {
   const checksum = createHash("sha256").update(magic).update(id).digest();
   return Buffer.concat([magic, id, checksum.subarray(0, CHECKSUM_BYTES)]);
@@ -89,7 +94,7 @@ interface Range {
   readonly length: number;
 }
 
-/** Encrypts or decrypts one object. */
+/** Encrypts ("seals") or decrypts and verifies ("opens") one object. */
 export class ObjectCipher {
   readonly header: Uint8Array;
   readonly #key: KeyObject;
@@ -103,20 +108,25 @@ export class ObjectCipher {
     this.#key = createSecretKey(new Uint8Array(hkdfSync("sha256", secret, salt, info, 32)));
   }
 
-  /** For a new object. Two ciphers of the same object have different keys. */
+  /**
+   * Creates the cipher for writing the object `name`. Its salt is random, so two ciphers for the
+   * same object have different keys.
+   */
   static create(key: EncryptionKey, name: string): ObjectCipher {
     const header = Buffer.concat([headerStart(key.id), randomBytes(SALT_BYTES)]);
     return new ObjectCipher(header, key, name);
   }
 
+  /** Creates the cipher for reading the existing object `name`, from a copy of its header. */
   static of(header: Uint8Array, key: EncryptionKey, name: string): ObjectCipher {
     return new ObjectCipher(Uint8Array.prototype.slice.call(header, 0, HEADER_BYTES), key, name);
   }
 
   /**
-   * A range of the object with the content of `source`. The same content gives the same bytes each
-   * time, so that a part can be sent again. `sealed`: where to put them. Throws `SourceChanged`
-   * (invalid) if a chunk has other content than before.
+   * Encrypts content from `source`, and returns the given range of the encrypted object, in the
+   * buffer `sealed` if one is passed. The range counts the header and the tags, too. The same
+   * content gives the same bytes each time, so that a part can be sent again. Throws
+   * `SourceChanged` (invalid) if a chunk has other content than in an earlier call.
    */
   async seal(
     { offset, length }: Range,
@@ -128,26 +138,32 @@ export class ObjectCipher {
     const { size } = source;
     const buffer = new Uint8Array(Math.min(CHUNK_BYTES, size));
     const end = offset + sealed.length;
+    // Takes bytes that begin at `start` in the encrypted object, and copies those in the range.
     const add = (piece: Uint8Array, start: number): void => {
       if (start >= end || start + piece.length <= offset) return;
       const skipped = Math.max(0, offset - start);
       sealed.set(piece.subarray(skipped, end - start), start + skipped - offset);
     };
+
     add(this.header, 0);
     let index = Math.max(0, Math.floor((offset - HEADER_BYTES) / SEALED_CHUNK_BYTES));
-    for (let start = startOf(index); start < end; start = startOf(++index)) {
+    for (let start = chunkOffsetOf(index); start < end; start = chunkOffsetOf(++index)) {
       const from = index * CHUNK_BYTES;
       const content = await readExactly(source, from, Math.min(CHUNK_BYTES, size - from), buffer);
       const cipher = this.#cipher(index, from + content.length >= size);
       transform(cipher, content, (piece, at) => add(piece, start + at));
       cipher.final();
-      add(this.#checkedTag(index, cipher.getAuthTag()), start + content.length);
+      add(this.#checkAndRecordTag(index, cipher.getAuthTag()), start + content.length);
     }
     return sealed;
   }
 
-  /** Two contents under one nonce would reveal both, so the second one must never be sent. */
-  #checkedTag(index: number, tag: Buffer): Buffer {
+  /**
+   * Records and returns the authentication tag of a chunk. Throws `SourceChanged` if the chunk had
+   * another tag before. Two contents under one nonce would reveal both, so the second one must
+   * never be sent.
+   */
+  #checkAndRecordTag(index: number, tag: Buffer): Buffer {
     const text = tag.toString("latin1");
     if ((this.#tags.get(index) ?? text) !== text) {
       throw new MetaMasterError(
@@ -159,22 +175,31 @@ export class ObjectCipher {
     return tag;
   }
 
-  /** The content of a whole object. Undefined: it was changed, or written under another name. */
+  /**
+   * Decrypts a whole object, given with its header. Returns undefined if it was altered, or written
+   * under another name.
+   */
   open(object: Uint8Array): Uint8Array | undefined {
     return this.#open(object.subarray(HEADER_BYTES), 0, true);
   }
 
-  /** What to read for a range of the content: whole chunks, and a byte if more of them follow. */
+  /**
+   * Returns the range of the encrypted object that must be read to decrypt a range of the content.
+   * It has whole chunks, plus one byte that shows whether more chunks follow.
+   */
   static sealedRange({ offset, length }: Range): Range {
     const first = Math.floor(offset / CHUNK_BYTES);
     const end = Math.max(first + 1, Math.ceil((offset + length) / CHUNK_BYTES));
-    return { offset: startOf(first), length: (end - first) * SEALED_CHUNK_BYTES + 1 };
+    return { offset: chunkOffsetOf(first), length: (end - first) * SEALED_CHUNK_BYTES + 1 };
   }
 
-  /** Like `open`, for a range of the content. `sealed`: what the store has of its `sealedRange`. */
+  /**
+   * Decrypts a range of the content from `sealed`, the bytes that the store returned for its
+   * `sealedRange`. Returns undefined if they were altered, or written under another name.
+   */
   openRange(sealed: Uint8Array, range: Range): Uint8Array | undefined {
     const first = Math.floor(range.offset / CHUNK_BYTES);
-    // The range is behind the end.
+    // The range begins past the end of the object.
     if (sealed.length === 0 && first > 0) return sealed;
     const chunksEnd = ObjectCipher.sealedRange(range).length - 1;
     const content = this.#open(sealed.subarray(0, chunksEnd), first, sealed.length <= chunksEnd);
@@ -182,22 +207,30 @@ export class ObjectCipher {
     return content?.subarray(skipped, skipped + range.length);
   }
 
-  /** `toEnd`: the last of these chunks is the last one of the object. */
+  /**
+   * Decrypts consecutive chunks, starting with the chunk number `first`. `toEnd` says whether they
+   * reach the end of the object. Returns undefined if a chunk is truncated or was altered.
+   */
   #open(sealed: Uint8Array, first: number, toEnd: boolean): Uint8Array | undefined {
     const count = Math.ceil(sealed.length / SEALED_CHUNK_BYTES);
     const size = sealed.length - count * TAG_BYTES;
     if (count === 0 || size < (count - 1) * CHUNK_BYTES) return undefined;
+
     const content = new Uint8Array(size);
     for (let at = 0; at < count; at++) {
       const chunk = sealed.subarray(at * SEALED_CHUNK_BYTES, (at + 1) * SEALED_CHUNK_BYTES);
       const isLast = toEnd && at === count - 1;
-      if (!this.#openChunk(first + at, chunk, isLast, content.subarray(at * CHUNK_BYTES)))
+      if (!this.#openChunk(first + at, chunk, isLast, content.subarray(at * CHUNK_BYTES))) {
         return undefined;
+      }
     }
     return content;
   }
 
-  /** Decrypts into `content`. False: the chunk was changed, and the content is arbitrary. */
+  /**
+   * Decrypts one chunk into `content`. Returns false if the chunk was altered, and `content` then
+   * holds arbitrary bytes.
+   */
   #openChunk(index: number, chunk: Uint8Array, isLast: boolean, content: Uint8Array): boolean {
     const decipher = createDecipheriv(ALGORITHM, this.#key, nonceOf(index, isLast), TAG);
     decipher.setAuthTag(chunk.subarray(-TAG_BYTES));
@@ -210,14 +243,16 @@ export class ObjectCipher {
     }
   }
 
+  /** Creates the AES-GCM cipher that encrypts the chunk with the number `index`. */
   #cipher(index: number, isLast: boolean): CipherGCM {
     return createCipheriv(ALGORITHM, this.#key, nonceOf(index, isLast), TAG);
   }
 }
 
 /**
- * Encrypts or decrypts in small pieces. They reuse memory of the heap, while the kernel has to
- * clear every page of a large piece, which takes as long as the encryption.
+ * Encrypts or decrypts `bytes` in pieces of 32 KiB, and calls `use` with each result and its
+ * offset. `use` must copy the piece, which is freed afterwards. Small pieces reuse memory of the
+ * heap. For a large one the kernel has to clear every page, which takes as long as the encryption.
  */
 function transform(
   cipher: CipherGCM | DecipherGCM,
@@ -231,10 +266,12 @@ function transform(
   }
 }
 
-function startOf(index: number): number {
+/** Returns the offset in the encrypted object at which the chunk with this number begins. */
+function chunkOffsetOf(index: number): number {
   return HEADER_BYTES + index * SEALED_CHUNK_BYTES;
 }
 
+/** Builds a chunk's nonce from its number and from whether it is the last chunk of the object. */
 function nonceOf(index: number, isLast: boolean): Uint8Array {
   const nonce = Buffer.alloc(12);
   nonce.writeUInt8(isLast ? 1 : 0);

@@ -3,7 +3,7 @@ import { mkdir, open, stat } from "node:fs/promises";
 import { dirname } from "node:path";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 
-/** Makes the names in `directory` survive a power failure. */
+/** Calls fsync on `directory`, so that the names in it survive a power failure. */
 export async function syncDirectory(directory: string): Promise<void> {
   const handle = await open(directory, constants.O_RDONLY | constants.O_DIRECTORY);
   try {
@@ -13,7 +13,10 @@ export async function syncDirectory(directory: string): Promise<void> {
   }
 }
 
-/** Members that run as another user must be able to write in a folder that root has created. */
+/**
+ * Gives `directory` the owner, group and mode of its parent. Members that run as another user must
+ * be able to write in a folder that root has created.
+ */
 async function inheritAccess(directory: string): Promise<void> {
   const { uid, gid, mode } = await stat(dirname(directory));
   const flags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW;
@@ -39,13 +42,18 @@ export class DurableDirectories {
     this.#known.add(root);
   }
 
+  /**
+   * Creates `directory` and its missing parents, and syncs their names to disk. Remembers them, so
+   * that the next call does nothing. If this process is root, a new folder gets the owner and mode
+   * of its parent.
+   */
   async ensure(directory: string): Promise<void> {
     if (this.#known.has(directory)) return;
     const parent = dirname(directory);
     await this.ensure(parent);
     try {
       await mkdir(directory);
-      // A share may refuse this, and then maps root to another user.
+      // A network share may refuse this. Such a share maps root to another user anyway.
       if (process.geteuid?.() === 0) await inheritAccess(directory).catch(() => undefined);
     } catch (error) {
       if (errnoOf(error) !== "EEXIST") throw error;
@@ -54,7 +62,10 @@ export class DurableDirectories {
     this.#known.add(directory);
   }
 
-  /** Call it after ENOENT: another program has removed a folder. */
+  /**
+   * Forgets which folders exist, so that `ensure` creates them again. Call it after ENOENT, which
+   * shows that another program has removed a folder.
+   */
   forget(): void {
     this.#known.clear();
     this.#known.add(this.#root);

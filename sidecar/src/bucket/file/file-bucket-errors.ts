@@ -1,8 +1,11 @@
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
-import { bucketError, keysNest, type ErrorContext } from "../bucket-errors.ts";
+import { bucketError, keyFolderConflict, type ErrorContext } from "../bucket-errors.ts";
 
-/** Converts an error of node:fs. A MetaMasterError passes unchanged. */
+/**
+ * Converts an error of node:fs into the bucket error for its errno, such as `BucketFull` for
+ * ENOSPC. A MetaMasterError is returned unchanged.
+ */
 export function fileBucketError(error: unknown, context: ErrorContext): MetaMasterError {
   if (error instanceof MetaMasterError) return error;
   const errno = errnoOf(error);
@@ -25,7 +28,7 @@ export function fileBucketError(error: unknown, context: ErrorContext): MetaMast
     case "EISDIR":
     case "ENOTDIR":
     case "ENOTEMPTY":
-      return keysNest(context.url, context.key ?? "", error);
+      return keyFolderConflict(context.url, context.key ?? "", error);
     case "EXDEV":
       return bucketError("BucketRequestInvalid", context, why, {
         ...options,

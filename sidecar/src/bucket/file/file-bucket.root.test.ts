@@ -23,8 +23,9 @@ test.each([
       deps,
     );
     await bucket.putIfAbsent("a/b/c", Buffer.from("x"), { signal: new AbortController().signal });
-    for (const folder of ["~tmp", "a", "a/b"])
+    for (const folder of ["~tmp", "a", "a/b"]) {
       expect(await stat(join(root, folder))).toMatchObject(access);
+    }
   } finally {
     await rm(root, { recursive: true });
   }

@@ -97,7 +97,8 @@ describe("file bucket", () => {
 
   test("removes the temporary files of crashed processes when they are old, and never lists them", async () => {
     await mkdir(join(root, "~tmp"));
-    const [old, young] = ["a".repeat(32), "b".repeat(32)];
+    const old = "a".repeat(32);
+    const young = "b".repeat(32);
     for (const name of [old, young, "notes"]) await writeFile(join(root, "~tmp", name), "x");
     const hourAgo = new Date(Date.now() - 3_700_000);
     for (const name of [old, "notes"]) await utimes(join(root, "~tmp", name), hourAgo, hourAgo);
@@ -111,8 +112,9 @@ describe("file bucket", () => {
   });
 
   test("a listing of many pages ends with the newest objects, and skips deleted ones", async () => {
-    for (let number = 0; number < 10; number++)
+    for (let number = 0; number < 10; number++) {
       await bucket.putIfAbsent(logKey(number), text("x"), {});
+    }
     const seen: string[] = [];
     for (let startAfter: string | undefined; ;) {
       const { objects, more } = await bucket.list("log/", { startAfter, limit: 4 });
@@ -187,8 +189,9 @@ describe("file bucket", () => {
             code: expect.stringMatching(/^Bucket(NotFound|Unavailable)$/),
           }),
       );
-      for (let turn = 0; turn < delay; turn++)
+      for (let turn = 0; turn < delay; turn++) {
         await new Promise((resolve) => setImmediate(resolve));
+      }
       await rename(root, `${root}-away`);
       await listing;
       await rename(`${root}-away`, root);
@@ -256,8 +259,9 @@ describe("file bucket", () => {
     const error = await put;
     expect(hasCode(error, "BucketTimeout") && error.message).toContain("5000 ms");
     hang.resolve(text("abc"));
-    while ((await readdir(join(root, "~tmp"))).length > 0)
+    while ((await readdir(join(root, "~tmp"))).length > 0) {
       await new Promise((resolve) => setImmediate(resolve));
+    }
     expect(await bucket.head("a", {})).toBeUndefined();
   });
 });

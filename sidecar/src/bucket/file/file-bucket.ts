@@ -30,6 +30,7 @@ import { checkGet, listLimit } from "../limits.ts";
 import { ProgressWatch, type Transfer } from "../progress-watch.ts";
 import { storeWorkMs, transferMs, type TransferConfig } from "../transfer.ts";
 
+/** The location and the time limits of a `FileBucket`. */
 export interface FileBucketConfig extends TransferConfig {
   /** The absolute path of an existing folder that contains only this bucket. */
   readonly root: string;
@@ -39,15 +40,19 @@ export interface FileBucketConfig extends TransferConfig {
   readonly temporaryMaxAgeMs: number;
 }
 
+/** What a `FileBucket` needs for its deadlines and for the names of temporary files. */
 export interface FileBucketDeps {
   readonly clock: Clock;
   readonly random: Random;
 }
 
-/** Keys never contain `~`, so listings skip this folder. */
+/** The folder for files that are being written. Keys never contain `~`, so listings skip it. */
 const temporaryFolder = "~tmp";
 const copyBytes = 1 << 20;
-/** Otherwise a FIFO with the name of an object would block a thread forever. */
+/**
+ * The flags for reading an object. Without O_NONBLOCK, a FIFO with the name of an object would
+ * block a thread forever.
+ */
 const READ = constants.O_RDONLY | constants.O_NONBLOCK;
 
 /**
@@ -67,7 +72,10 @@ export class FileBucket implements Bucket {
   readonly #directories: DurableDirectories;
   readonly #listing: FileListing;
   readonly #watch: ProgressWatch;
-  /** A different inode means that the file system was unmounted, or the folder replaced. */
+  /**
+   * The inode of the root folder when the bucket was opened. A different one means that the file
+   * system was unmounted, or that the folder was replaced.
+   */
   readonly #rootInode: bigint;
   #sweptMs: number | undefined;
   #closed = false;
@@ -84,8 +92,8 @@ export class FileBucket implements Bucket {
   }
 
   /**
-   * Throws `BucketNotFound` (invalid) if the folder does not exist. Creating it would make an
-   * unmounted bucket look like an empty one.
+   * Opens an existing folder as a bucket. Throws `BucketNotFound` (invalid) if the folder does not
+   * exist, because creating it would make an unmounted bucket look like an empty one.
    */
   static async open(config: FileBucketConfig, deps: FileBucketDeps): Promise<FileBucket> {
     const found = await stat(config.root, { bigint: true }).catch((error: unknown) => {
@@ -99,19 +107,23 @@ export class FileBucket implements Bucket {
     return new FileBucket(config, deps, found.ino);
   }
 
+  /**
+   * Creates the object's file atomically with a hard link unless it exists, and syncs it to disk.
+   */
   async putIfAbsent(
     key: string,
     body: Uint8Array,
     call: CallOptions,
   ): Promise<"created" | "exists"> {
     return this.#write("putIfAbsent", key, bytesSource(body), call, async (temporary, path) => {
-      const won = await linkedByUs(temporary, path);
-      // Also for "exists": the caller relies on a name that must survive a power failure.
+      const won = await linkIfAbsent(temporary, path);
+      // Sync also if the object exists, because the caller relies on it after a power failure.
       await syncDirectory(dirname(path));
       return won ? "created" : "exists";
     });
   }
 
+  /** Creates or replaces the object's file atomically with a rename, and syncs it to disk. */
   async put(key: string, source: ByteSource, call: CallOptions): Promise<void> {
     await this.#write("put", key, source, call, async (temporary, path) => {
       await rename(temporary, path);
@@ -119,6 +131,10 @@ export class FileBucket implements Bucket {
     });
   }
 
+  /**
+   * Reads an object or a range of it, or returns undefined if it doesn't exist. Syncs its folder
+   * first if the writer may not have done so yet. Throws `ObjectTooLarge` above `maxBytes`.
+   */
   async get(key: string, call: GetOptions): Promise<Uint8Array | undefined> {
     const path = this.#path(key);
     checkGet(call);
@@ -136,6 +152,7 @@ export class FileBucket implements Bucket {
           const { size, nlink, isFile } = await statOf(handle);
           if (!isFile) return undefined;
           if (nlink > 1) await syncDirectory(dirname(path));
+
           const offset = range?.offset ?? 0;
           const length = Math.max(0, Math.min(range?.length ?? size, size - offset));
           if (length > maxBytes) throw objectTooLarge(this.url, key, length, maxBytes);
@@ -147,6 +164,10 @@ export class FileBucket implements Bucket {
     );
   }
 
+  /**
+   * Returns the object's size in bytes, or undefined if it doesn't exist. Syncs its folder first if
+   * the writer may not have done so yet.
+   */
   async head(key: string, call: CallOptions): Promise<number | undefined> {
     const path = this.#path(key);
     return this.#run(
@@ -162,6 +183,9 @@ export class FileBucket implements Bucket {
     );
   }
 
+  /**
+   * Lists one page of objects in byte order. Throws if the bucket's folder is gone or was replaced.
+   */
   async list(prefix: string, call: ListOptions): Promise<ListPage> {
     checkKeyPrefix(prefix);
     const own = this.#config.prefix;
@@ -174,7 +198,7 @@ export class FileBucket implements Bucket {
       async (signal) => {
         await this.#checkRoot();
         const { objects, more } = await this.#listing.page(query, signal);
-        // A bucket that was unmounted in the meantime seems to lack objects.
+        // If the bucket was unmounted during the listing, the page may lack objects.
         await this.#checkRoot();
         return {
           objects: objects.map((object) => ({ ...object, key: object.key.slice(own.length) })),
@@ -184,6 +208,7 @@ export class FileBucket implements Bucket {
     );
   }
 
+  /** Deletes the object's file and syncs its folder. Succeeds also if the file doesn't exist. */
   async delete(key: string, call: CallOptions): Promise<void> {
     const path = this.#path(key);
     await this.#run(
@@ -197,14 +222,20 @@ export class FileBucket implements Bucket {
     );
   }
 
+  /** Makes all later calls throw `BucketClosed`. */
   async close(): Promise<void> {
     this.#closed = true;
   }
 
+  /** Returns the path of an object's file. Throws `BucketKeyInvalid`. */
   #path(key: string): string {
     return join(this.#config.root, fullKey(this.#config.prefix, key));
   }
 
+  /**
+   * Runs `work` under the call's abort signal and deadline (by default `defaultMs`), and converts
+   * file system errors into bucket errors. Throws `BucketClosed` if the bucket is closed.
+   */
   async #run<T>(
     context: ErrorContext,
     call: CallOptions,
@@ -225,6 +256,10 @@ export class FileBucket implements Bucket {
     });
   }
 
+  /**
+   * Runs a read or write under the call's deadline (by default `defaultMs`), and also aborts it if
+   * it stops calling `onProgress`. Converts file system errors into bucket errors.
+   */
   #transfer<T>(
     transfer: Omit<Transfer, "signal">,
     call: CallOptions,
@@ -236,7 +271,10 @@ export class FileBucket implements Bucket {
     );
   }
 
-  /** Writes a temporary file, moves it with `place`, and always removes the temporary name. */
+  /**
+   * Writes `source` to a temporary file, syncs it, and calls `place` to link or rename it to the
+   * key's path. Returns the result of `place`, and always removes the temporary name.
+   */
   async #write<T>(
     operation: "put" | "putIfAbsent",
     key: string,
@@ -246,9 +284,11 @@ export class FileBucket implements Bucket {
   ): Promise<T> {
     const path = this.#path(key);
     const ms = transferMs(this.#config, source.size);
-    // A small write shows no progress, and has a short deadline.
+    // A small write is not watched for stalls, because it shows no progress and has a short
+    // deadline anyway.
     const workMs = source.size > copyBytes ? storeWorkMs(source.size) : Infinity;
     const transfer = { context: { url: this.url, operation, key }, workMs };
+
     return this.#transfer(transfer, call, ms, async (signal, onProgress) => {
       const [temporary, handle] = await this.#createTemporary();
       try {
@@ -259,6 +299,7 @@ export class FileBucket implements Bucket {
         } finally {
           await handle.close();
         }
+
         signal.throwIfAborted();
         // The folder could be another one by now: a restored copy, or the empty mount point.
         await this.#checkRoot();
@@ -272,15 +313,22 @@ export class FileBucket implements Bucket {
     });
   }
 
+  /**
+   * Creates a temporary file with a random name, and returns its path and open handle. From time to
+   * time it also deletes the temporary files that crashed processes have left.
+   */
   async #createTemporary(): Promise<[string, FileHandle]> {
     const folder = join(this.#config.root, temporaryFolder);
     const path = join(folder, Buffer.from(this.#random.bytes(16)).toString("hex"));
     const handle = await this.#inFolder(folder, () => open(path, "wx", 0o666));
-    await this.#sweep(folder, handle);
+    await this.#deleteOldTemporaries(folder, handle);
     return [path, handle];
   }
 
-  /** Creates the folder if necessary, and retries once if another program has removed it. */
+  /**
+   * Creates `folder` if necessary, and runs `work`. Repeats both once after ENOENT, because another
+   * program may have removed the folder.
+   */
   async #inFolder<T>(folder: string, work: () => Promise<T>): Promise<T> {
     try {
       await this.#directories.ensure(folder);
@@ -288,6 +336,7 @@ export class FileBucket implements Bucket {
     } catch (error) {
       if (errnoOf(error) !== "ENOENT") throw error;
     }
+
     await this.#checkRoot();
     this.#directories.forget();
     await this.#directories.ensure(folder);
@@ -295,25 +344,31 @@ export class FileBucket implements Bucket {
   }
 
   /**
-   * Removes the files of crashed processes. Their age is relative to `fresh`, a new file, because
-   * the file system may have another clock.
+   * Deletes the temporary files that are older than `temporaryMaxAgeMs`, which crashed processes
+   * have left. Does so at most once in that time. Ages are measured against the new file `fresh`,
+   * because the file system may have another clock.
    */
-  async #sweep(folder: string, fresh: FileHandle): Promise<void> {
+  async #deleteOldTemporaries(folder: string, fresh: FileHandle): Promise<void> {
     const { temporaryMaxAgeMs } = this.#config;
     const nowMs = this.#clock.monotonicMs();
     if (this.#sweptMs !== undefined && nowMs - this.#sweptMs < temporaryMaxAgeMs) return;
     this.#sweptMs = nowMs;
+
     const { mtimeMs: now } = await fresh.stat();
     for (const name of await readdir(folder)) {
       if (!/^[0-9a-f]{32}$/.test(name)) continue;
       const path = join(folder, name);
       const found = await this.#unlessMissing(stat(path));
-      if (found !== undefined && now - found.mtimeMs > temporaryMaxAgeMs)
+      if (found !== undefined && now - found.mtimeMs > temporaryMaxAgeMs) {
         await this.#unlessMissing(unlink(path));
+      }
     }
   }
 
-  /** Returns undefined for a missing file, but throws if the whole bucket is missing (unmounted). */
+  /**
+   * Returns the result of a file operation, or undefined if the file is missing. Throws if the
+   * whole bucket is missing, for example because it was unmounted.
+   */
   async #unlessMissing<T>(answer: Promise<T>): Promise<T | undefined> {
     try {
       return await answer;
@@ -325,22 +380,30 @@ export class FileBucket implements Bucket {
     }
   }
 
+  /**
+   * Throws `BucketNotFound` if the bucket's root folder is gone, and `BucketUnavailable` if it was
+   * replaced or unmounted since the bucket was opened.
+   */
   async #checkRoot(): Promise<void> {
     const { root } = this.#config;
     const found = await stat(root, { bigint: true }).catch((error: unknown) => {
       if (errnoOf(error) === "ENOENT") return undefined;
       throw error;
     });
-    if (found === undefined)
+    if (found === undefined) {
       throw rootMissing(
         root,
         true,
         "If it was moved, move it back. If it is lost, see docs/operations/recovery.md.",
       );
+    }
     if (found.ino !== this.#rootInode) throw rootReplaced(this.url, root);
   }
 }
 
+/**
+ * Builds the `BucketNotFound` error for a root folder that is `absent`, or else not a directory.
+ */
 function rootMissing(root: string, absent: boolean, advice: string): MetaMasterError {
   const what = absent ? "does not exist" : "is not a directory";
   return new MetaMasterError("BucketNotFound", `The bucket folder ${root} ${what}.`, {
@@ -349,6 +412,7 @@ function rootMissing(root: string, absent: boolean, advice: string): MetaMasterE
   });
 }
 
+/** Builds the `BucketUnavailable` error for a root folder that was replaced or unmounted. */
 function rootReplaced(url: string, root: string): MetaMasterError {
   return new MetaMasterError(
     "BucketUnavailable",
@@ -360,11 +424,13 @@ function rootReplaced(url: string, root: string): MetaMasterError {
 }
 
 /**
- * Returns whether `path` is now a link to our temporary file. Over NFS, link(2) may report EEXIST
- * although it succeeded, because the request was sent twice. The link count is reliable (see O_EXCL
- * in open(2)).
+ * Creates `path` as a hard link to our temporary file. Returns true if that worked, and false if a
+ * regular file already has this path. Throws EISDIR if something else has it.
+ *
+ * Over NFS, link(2) may report EEXIST although it succeeded, because the request was sent twice.
+ * The link count is reliable (see O_EXCL in open(2)).
  */
-async function linkedByUs(temporary: string, path: string): Promise<boolean> {
+async function linkIfAbsent(temporary: string, path: string): Promise<boolean> {
   try {
     await link(temporary, path);
     return true;
@@ -372,12 +438,14 @@ async function linkedByUs(temporary: string, path: string): Promise<boolean> {
     const { nlink } = await stat(temporary);
     if (nlink > 1) return true;
     if (errnoOf(error) !== "EEXIST") throw error;
-    if (!(await stat(path)).isFile())
+    if (!(await stat(path)).isFile()) {
       throw Object.assign(new Error(`${path} is a directory`), { code: "EISDIR" });
+    }
     return false;
   }
 }
 
+/** Returns an open file's size and number of hard links, and whether it is a regular file. */
 async function statOf(
   handle: FileHandle,
 ): Promise<{ size: number; nlink: number; isFile: boolean }> {
@@ -385,6 +453,7 @@ async function statOf(
   return { size: found.size, nlink: found.nlink, isFile: found.isFile() };
 }
 
+/** Writes all of `source` to the open file, 1 MiB at a time, without syncing it. */
 async function copyTo(
   handle: FileHandle,
   source: ByteSource,
@@ -404,6 +473,9 @@ async function copyTo(
   }
 }
 
+/**
+ * Reads `length` bytes from `offset` of an open file. Returns fewer only if the file ends sooner.
+ */
 async function readFully(
   handle: FileHandle,
   offset: number,

@@ -22,8 +22,8 @@ const PARALLEL_STATS = 32;
 export class FileListing {
   readonly #root: string;
   /**
-   * The folders of the last page, for the page after it. Reading a folder with 100,000 files takes
-   * 0.2 s, and a listing of them has 100 pages.
+   * The folders that were read for the last page, cached for the page that starts after the key
+   * `end`. Reading a folder with 100,000 files takes 0.2 s, and a listing of them has 100 pages.
    */
   #last: { readonly prefix: string; readonly end: string; readonly folders: Folders } | undefined;
 
@@ -31,7 +31,10 @@ export class FileListing {
     this.#root = root;
   }
 
-  /** One page in byte order. */
+  /**
+   * Returns one page of objects in byte order. A page that continues the previous one reuses its
+   * cached folder contents, but the last page of a listing is always read from the disk.
+   */
   async page(query: Query, signal: AbortSignal): Promise<ListPage> {
     const last = this.#last;
     const continues = last?.prefix === query.prefix && last.end === query.startAfter;
@@ -42,6 +45,10 @@ export class FileListing {
     return await this.#page(query, new Map(), signal);
   }
 
+  /**
+   * Builds one page of objects from the cache `folders`, and reads the folders that it lacks into
+   * it. Keeps that cache for the next page if more objects follow.
+   */
   async #page(query: Query, folders: Folders, signal: AbortSignal): Promise<ListPage> {
     const { prefix, limit } = query;
     for (let { startAfter } = query; ;) {
@@ -50,17 +57,22 @@ export class FileListing {
         keys.push(key);
         if (keys.length > limit) break;
       }
+
       const more = keys.length > limit;
-      const objects = await this.#sizes(keys.slice(0, limit));
+      const objects = await this.#statFiles(keys.slice(0, limit));
       const end = objects.at(-1)?.key;
-      // Listings with a small limit are not continued.
+      // Callers don't continue a listing with a limit of 1, so it must not replace the cache.
       if (more && end !== undefined && limit > 1) this.#last = { prefix, end, folders };
       if (end !== undefined || !more) return { objects, more };
-      // All of them were deleted in the meantime.
+      // All files of this page were deleted in the meantime, so go on to the next keys.
       startAfter = keys.at(limit - 1);
     }
   }
 
+  /**
+   * Yields the keys of the files below `folder` that match the query, in byte order. Adds each
+   * folder that it reads to the cache `folders`.
+   */
   async *#walk(
     folder: string,
     query: Query,
@@ -77,7 +89,10 @@ export class FileListing {
     }
   }
 
-  /** The entries that this page and the pages after it may need, sorted. */
+  /**
+   * Reads one folder, and returns the sorted keys of its files and subfolders that this page or a
+   * later one may need. The key of a subfolder ends in a slash.
+   */
   async #read(folder: string, query: Query): Promise<readonly string[]> {
     const entries = await readdir(join(this.#root, folder), { withFileTypes: true }).catch(
       (error: unknown) => {
@@ -86,6 +101,7 @@ export class FileListing {
         throw error;
       },
     );
+
     const keys: string[] = [];
     for (const entry of entries) {
       const isFolder = entry.isDirectory();
@@ -97,22 +113,29 @@ export class FileListing {
     return keys.toSorted();
   }
 
-  /** Skips what was deleted in the meantime. */
-  async #sizes(keys: readonly string[]): Promise<ListedObject[]> {
+  /**
+   * Returns each key with its file's size and modification time. Skips files that are gone by now.
+   */
+  async #statFiles(keys: readonly string[]): Promise<ListedObject[]> {
     const objects: ListedObject[] = [];
     for (let from = 0; from < keys.length; from += PARALLEL_STATS) {
       const some = keys.slice(from, from + PARALLEL_STATS);
       const found = await Promise.all(some.map((key) => stat(join(this.#root, key)).catch(absent)));
       for (const [index, key] of some.entries()) {
         const file = found[index];
-        if (file?.isFile() === true)
+        if (file?.isFile() === true) {
           objects.push({ key, size: file.size, modifiedMs: file.mtimeMs });
+        }
       }
     }
     return objects;
   }
 }
 
+/**
+ * Returns whether a file's key has the query's prefix and sorts after `startAfter`. For a folder,
+ * whose key ends in a slash, returns whether it can contain such a file.
+ */
 function mayMatch(key: string, { prefix, startAfter }: Query): boolean {
   if (key.endsWith("/")) {
     // Every key below the folder starts with `key`.
@@ -122,6 +145,7 @@ function mayMatch(key: string, { prefix, startAfter }: Query): boolean {
   return key.startsWith(prefix) && (startAfter === undefined || key > startAfter);
 }
 
+/** Returns undefined if `error` says that a path doesn't exist, and throws any other error. */
 function absent(error: unknown): undefined {
   const errno = errnoOf(error);
   if (errno === "ENOENT" || errno === "ENOTDIR") return undefined;

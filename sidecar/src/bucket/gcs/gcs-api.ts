@@ -27,7 +27,10 @@ export class GcsApi implements ObjectApi {
     this.#transport = transport;
   }
 
-  /** Uploads in one request. The store checks the md5 before the object appears. */
+  /**
+   * Uploads an object in one request. With `ifAbsent`, rejects with status 412 if the key exists.
+   * The store checks the MD5 before the object appears.
+   */
   async putObject({
     key,
     body,
@@ -48,7 +51,8 @@ export class GcsApi implements ObjectApi {
       `--${boundary}\r\ncontent-type: application/octet-stream\r\n\r\n`;
     const parts = [Buffer.from(head), body, Buffer.from(`\r\n--${boundary}--\r\n`)];
     const headers = { "content-type": `multipart/related; boundary=${boundary}` };
-    const created = await this.#json({
+
+    const created = await this.#requestJson({
       method: "POST",
       url,
       headers,
@@ -56,7 +60,9 @@ export class GcsApi implements ObjectApi {
       signal,
       onProgress,
     });
-    if (field(created, "name") !== key) throw new UnexpectedResponse("doesn't name the object");
+    if (field(created, "name") !== key) {
+      throw new UnexpectedResponse("doesn't contain the object's name");
+    }
   }
 
   /** Starts a resumable upload and returns the URL of its session. */
@@ -71,12 +77,16 @@ export class GcsApi implements ObjectApi {
     const answer = await this.#send({ method: "POST", url, headers, body, signal });
     answer.resume();
     const { location } = answer.headers;
-    if (location === undefined)
+    if (location === undefined) {
       throw new StoreRejection(unexpectedAnswer("a session without a location"));
+    }
     return new URL(location);
   }
 
-  /** Returns how many bytes the store has afterwards: `size` when the object is complete. */
+  /**
+   * Sends the chunk at `offset` of a resumable upload of `size` bytes. Returns how many bytes the
+   * store has afterwards, which is `size` when the object is complete.
+   */
   async sendChunk(
     session: URL,
     chunk: Uint8Array,
@@ -86,20 +96,21 @@ export class GcsApi implements ObjectApi {
     onProgress: () => void,
   ): Promise<number> {
     const headers = { "content-range": `bytes ${offset}-${offset + chunk.length - 1}/${size}` };
-    return this.#sessionAnswer(
+    return this.#sendToSession(
       { method: "PUT", url: session, headers, body: [chunk], signal, onProgress },
       size,
     );
   }
 
-  /** How many bytes of the upload the store has. */
+  /** Asks the store how many bytes of a resumable upload it has received. */
   async uploadedBytes(session: URL, size: number, signal: AbortSignal): Promise<number> {
-    return this.#sessionAnswer(
+    return this.#sendToSession(
       { method: "PUT", url: session, headers: { "content-range": `bytes */${size}` }, signal },
       size,
     );
   }
 
+  /** Cancels a resumable upload, and ignores the status of the response. */
   async abortUpload(session: URL, signal: AbortSignal): Promise<void> {
     const answer = await this.#transport.send({
       method: "DELETE",
@@ -110,6 +121,7 @@ export class GcsApi implements ObjectApi {
     answer.resume();
   }
 
+  /** Starts to download an object or a range of it, and returns the unread body with its size. */
   async getObject({
     key,
     range,
@@ -131,17 +143,22 @@ export class GcsApi implements ObjectApi {
     };
   }
 
+  /**
+   * Returns an object's size in bytes from its metadata. Rejects with status 404 if it is missing.
+   */
   async headObject(key: string, signal: AbortSignal): Promise<number> {
     const url = this.#objectUrl(key);
     url.searchParams.set("fields", "size");
     const size = Number(
-      field(await this.#json({ method: "GET", url, headers: {}, signal }), "size"),
+      field(await this.#requestJson({ method: "GET", url, headers: {}, signal }), "size"),
     );
-    if (!Number.isSafeInteger(size))
+    if (!Number.isSafeInteger(size)) {
       throw new StoreRejection(unexpectedAnswer("an object without a size"));
+    }
     return size;
   }
 
+  /** Requests one page of the objects that have the prefix and sort after `startAfter`. */
   async listObjects(request: Request<"listObjects">): Promise<StorePage> {
     const { prefix, startAfter, limit, token, signal } = request;
     const url = new URL(`${this.#auth.endpoint}/storage/v1/b/${this.#bucket}/o`);
@@ -152,12 +169,16 @@ export class GcsApi implements ObjectApi {
     // `a` and `a!`.
     if (startAfter !== undefined) url.searchParams.set("startOffset", `${startAfter}!`);
     if (token !== undefined) url.searchParams.set("pageToken", token);
-    const answer = await this.#json({ method: "GET", url, headers: {}, signal });
-    if (field(answer, "kind") !== "storage#objects")
+
+    const answer = await this.#requestJson({ method: "GET", url, headers: {}, signal });
+    if (field(answer, "kind") !== "storage#objects") {
       throw new UnexpectedResponse("is not a listing");
+    }
     const items: unknown = field(answer, "items") ?? [];
-    if (!Array.isArray(items))
+    if (!Array.isArray(items)) {
       throw new StoreRejection(unexpectedAnswer("a listing without items"));
+    }
+
     const objects = items.map((item: unknown) => ({
       key: String(field(item, "name")),
       size: Number(field(item, "size") ?? 0),
@@ -167,6 +188,7 @@ export class GcsApi implements ObjectApi {
     return { objects, next: typeof next === "string" && next !== "" ? next : undefined };
   }
 
+  /** Deletes an object. Rejects with status 404 if it doesn't exist. */
   async deleteObject(key: string, signal: AbortSignal): Promise<void> {
     const answer = await this.#send({
       method: "DELETE",
@@ -177,6 +199,7 @@ export class GcsApi implements ObjectApi {
     answer.resume();
   }
 
+  /** Closes the connections to the store. */
   close(): void {
     this.#transport.close();
   }
@@ -187,6 +210,7 @@ export class GcsApi implements ObjectApi {
     );
   }
 
+  /** Builds the URL for an upload. `ifAbsent` adds the condition that the object doesn't exist. */
   #uploadUrl(type: "multipart" | "resumable", key: string, ifAbsent: boolean): URL {
     const url = new URL(`${this.#auth.endpoint}/upload/storage/v1/b/${this.#bucket}/o`);
     url.searchParams.set("uploadType", type);
@@ -195,34 +219,48 @@ export class GcsApi implements ObjectApi {
     return url;
   }
 
-  async #sessionAnswer(request: HttpRequest, size: number): Promise<number> {
+  /**
+   * Sends a request within a resumable upload of `size` bytes, and returns how many bytes the store
+   * has afterwards. Rejects with the code `NoSuchUpload` if the session is gone, or if the store
+   * completed the object with another size.
+   */
+  async #sendToSession(request: HttpRequest, size: number): Promise<number> {
     const answer = await this.#send(request, 308).catch((error: unknown) => {
       const status = error instanceof StoreRejection ? error.failure.status : undefined;
       throw status === 404 || status === 410
         ? new StoreRejection(lostUpload(status, "the upload session no longer exists"))
         : error;
     });
+
     if (answer.statusCode !== 308) {
-      // fake-gcs-server mistakes this status request for the end of the upload, and creates the
-      // object from the bytes it has.
+      // The upload is complete. Check its size, because fake-gcs-server mistakes a status request
+      // for the end of the upload, and creates the object from the bytes it has.
       const made = Number(field(parseJson(await readAnswer(answer, answerBytesMax)), "size"));
-      if (made !== size)
+      if (made !== size) {
         throw new StoreRejection(
           lostUpload(410, `the store completed it after ${made} of ${size} bytes`),
         );
+      }
       return size;
     }
+
     answer.resume();
-    // `bytes=0-1234` names the last byte that the store has. Without the header it has none.
+    // `bytes=0-1234` gives the last byte that the store has. Without the header it has no bytes.
     const last = /^bytes=0-(\d+)$/.exec(answer.headers.range ?? "")?.[1];
     return last === undefined ? 0 : Number(last) + 1;
   }
 
-  async #json(request: HttpRequest): Promise<unknown> {
+  /**
+   * Sends an authorized request, and returns its parsed JSON body. Throws unless the status is 2xx.
+   */
+  async #requestJson(request: HttpRequest): Promise<unknown> {
     return parseJson(await readAnswer(await this.#send(request), answerBytesMax));
   }
 
-  /** Throws StoreRejection unless the status is 2xx or `also`. */
+  /**
+   * Sends a request with authorization headers, and returns the response with its body unread.
+   * Throws `StoreRejection` unless the status is 2xx or `also`.
+   */
   async #send(request: HttpRequest, also?: number): Promise<IncomingMessage> {
     const authorization = await this.#auth.headers().catch((error: unknown) => {
       throw authFailure(error);
@@ -238,7 +276,10 @@ export class GcsApi implements ObjectApi {
   }
 }
 
-/** The code is the AWS SDK's, which store-errors.ts recognizes as missing credentials. */
+/**
+ * Converts an error about Google's credentials into a `StoreRejection` with the AWS SDK's code for
+ * missing credentials, which store-errors.ts recognizes. Returns other errors unchanged.
+ */
 function authFailure(error: unknown): unknown {
   const message = error instanceof Error ? error.message : String(error);
   if (/credentials|authenticat|invalid_grant/i.test(message)) {
@@ -247,6 +288,7 @@ function authFailure(error: unknown): unknown {
   return error;
 }
 
+/** Parses the body of a successful response. Throws `UnexpectedResponse` if it is not JSON. */
 function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
@@ -255,15 +297,17 @@ function parseJson(text: string): unknown {
   }
 }
 
-/** The code is that of S3, which store-errors.ts recognizes. */
+/** Builds the failure for an upload that must start over, with S3's code for store-errors.ts. */
 function lostUpload(status: number, message: string): StoreFailure {
   return { status, code: "NoSuchUpload", message };
 }
 
+/** Builds the failure for a malformed response. It has status 400, so the call is not retried. */
 function unexpectedAnswer(what: string): StoreFailure {
   return { status: 400, code: "UnexpectedAnswer", message: `The store answered with ${what}.` };
 }
 
+/** Builds the failure for an error response from its status, its body `text` and its request ID. */
 function failureFrom(
   status: number,
   text: string,
@@ -275,12 +319,15 @@ function failureFrom(
   const reason = field(Array.isArray(errors) ? errors[0] : undefined, "reason");
   const given = field(error, "message");
   const message = typeof given === "string" ? given : text.slice(0, 200);
-  // A missing bucket has the same reason as a missing object. `CloudBucket` knows the code of S3.
-  if (status === 404 && /no such object/i.test(message))
+  // Only the message tells a missing object from a missing bucket. We report a missing object with
+  // the code of S3, which `CloudBucket` knows.
+  if (status === 404 && /no such object/i.test(message)) {
     return { status, code: "NoSuchKey", message, ...requestId };
+  }
   return { status, code: typeof reason === "string" ? reason : "HttpError", message, ...requestId };
 }
 
+/** Reads the body of a response as text. Throws `StoreRejection` if it exceeds `maxBytes`. */
 async function readAnswer(answer: IncomingMessage, maxBytes: number): Promise<string> {
   const text = await readText(answer, maxBytes);
   if (text === undefined) throw new StoreRejection(unexpectedAnswer(`more than ${maxBytes} bytes`));

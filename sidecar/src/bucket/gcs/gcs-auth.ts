@@ -13,34 +13,41 @@ import { withConnectionDeadline } from "../credentials/token-connections.ts";
 
 type AuthHeaders = Readonly<Record<string, string>>;
 
+/** Where to send requests for Google Cloud Storage, and how to authorize them. */
 export interface GcsAuth {
-  /** e.g. `https://storage.googleapis.com`, without a slash at its end. */
+  /** The store's address without a slash at its end, such as `https://storage.googleapis.com`. */
   readonly endpoint: string;
-  /** Headers that authorize a request. */
+  /** Returns the headers that authorize a request, and gets a token first if necessary. */
   headers(): Promise<AuthHeaders>;
 }
 
+/** The options of `openGcsAuth`. */
 export interface GcsAuthOptions {
-  /** Undefined: the SDK's default, which is Google's store or STORAGE_EMULATOR_HOST. */
+  /** A custom endpoint, or undefined for the SDK's default: Google or STORAGE_EMULATOR_HOST. */
   readonly endpoint: string | undefined;
-  /** Send credentials to a custom endpoint. Emulators, and so the SDK, need none. */
+  /** Whether to send credentials to a custom endpoint. The SDK doesn't, as emulators need none. */
   readonly authenticateCustomEndpoint: boolean;
-  /** Undefined: the SDK finds the credentials. */
+  /** The credential files, or undefined to let the SDK find the credentials. */
   readonly files: FileCredentials<GcsCredentials> | undefined;
+  /** The cache for the access tokens that Google issues. */
   readonly tokens: RenewingCredentials;
   readonly clock: Clock;
 }
 
 /**
- * Finds credentials, universe domain and endpoint with @google-cloud/storage. We don't use the SDK
- * for requests: they can't be aborted, a silent server does not time out, and a failed create has
- * several forms (docs/decisions). Only GCS buckets load the SDK.
+ * Returns the endpoint of Google Cloud Storage, and a function that gets the authorization headers
+ * for a request. No token is fetched yet.
+ *
+ * Google's SDK (`@google-cloud/storage`) finds the credentials, universe domain and endpoint, and
+ * only GCS buckets load it. We don't use it for requests, because they can't be aborted, a silent
+ * server does not time out, and a failed create has several forms (docs/decisions).
  */
 export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
   const { endpoint, authenticateCustomEndpoint, files, tokens, clock } = settings;
   const { Storage } = await import("@google-cloud/storage");
   const options = endpoint === undefined ? {} : { apiEndpoint: endpoint };
   const { apiEndpoint, customEndpoint } = new Storage(options);
+
   const issue = async (key: GcsCredentials | undefined): Promise<Issued<AuthHeaders>> => {
     // The library would remember for good that the metadata server did not answer.
     gcpMetadata.resetIsAvailableCache();
@@ -49,6 +56,7 @@ export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
     const expiresWallMs = client.credentials.expiry_date ?? clock.wallMs() + UNKNOWN_LIFE_MS;
     return { credentials: Object.fromEntries(headers.entries()), expiresWallMs };
   };
+
   let made: { key: GcsCredentials | undefined; headers: GcsAuth["headers"] } | undefined;
   const anonymous = customEndpoint && !authenticateCustomEndpoint;
   return {
@@ -68,9 +76,12 @@ export async function openGcsAuth(settings: GcsAuthOptions): Promise<GcsAuth> {
 /** The scope of @google-cloud/storage for objects. */
 const SCOPE = "https://www.googleapis.com/auth/devstorage.read_write";
 
-/** Some of Google's clients don't say when their token expires. It usually lasts an hour. */
+/**
+ * The lifetime that we assume if Google's client reports no expiry. A token usually lasts an hour.
+ */
 const UNKNOWN_LIFE_MS = 600_000;
 
+/** Creates the client of Google's library that gets tokens for this type of credentials. */
 function authClientOf(credentials: GcsCredentials): AuthClient {
   if (credentials.type === "service_account") {
     const { client_email: email, private_key: key, private_key_id: keyId } = credentials;

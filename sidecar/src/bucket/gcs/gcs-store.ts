@@ -2,6 +2,10 @@ import type { CloudStore, LargePut } from "../cloud/cloud-store.ts";
 import { storeError } from "../store-errors.ts";
 import type { GcsApi } from "./gcs-api.ts";
 
+/**
+ * Returns the `CloudStore` for Google Cloud Storage, which sends large objects as resumable
+ * uploads.
+ */
 export function gcsStore(api: GcsApi): CloudStore {
   return {
     api,
@@ -12,7 +16,10 @@ export function gcsStore(api: GcsApi): CloudStore {
   };
 }
 
-/** Sends one chunk after another. The last one completes the object. */
+/**
+ * Uploads a large object as a resumable upload, one chunk after another. The last chunk completes
+ * the object. After a failure, the upload is aborted in the background.
+ */
 async function putResumable(api: GcsApi, put: LargePut): Promise<void> {
   const session = await put.start((signal) => api.startUpload(put.key, put.size, signal));
   try {
@@ -30,7 +37,9 @@ async function putResumable(api: GcsApi, put: LargePut): Promise<void> {
   }
 }
 
-/** Returns how many bytes of the object the store has afterwards. */
+/**
+ * Uploads the chunk at `offset` with retries. Returns how many bytes of the object the store has.
+ */
 function sendChunk(api: GcsApi, put: LargePut, session: URL, offset: number): Promise<number> {
   const length = Math.min(put.partBytes, put.size - offset);
   return put.sendPart<number>(

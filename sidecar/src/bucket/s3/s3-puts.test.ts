@@ -35,15 +35,20 @@ const server = http.createServer((request, response) => {
     });
     const status = statuses.shift() ?? 200;
     const date = new Date(new SystemClock().wallMs() + storeAheadMs).toUTCString();
-    if (status !== 0)
+    if (status !== 0) {
       response
         .writeHead(status, { date, etag: "1", "content-length": responseBody.length })
         .end(responseBody);
+    }
   });
 });
 
 beforeEach(async () => {
-  [received, statuses, accessKeyId, responseBody, storeAheadMs] = [[], [], "first", "", 0];
+  received = [];
+  statuses = [];
+  accessKeyId = "first";
+  responseBody = "";
+  storeAheadMs = 0;
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   api = await openS3Sdk({
     bucket: "bucket",
@@ -92,8 +97,9 @@ test("a later put sends its own key, body, hash and credentials", async () => {
 
 test("the store gets the caller's hash", async () => {
   const sha256 = "ab".repeat(32);
-  for (const key of ["log/1", "log/2"])
+  for (const key of ["log/1", "log/2"]) {
     await api.putObject({ key, body: Buffer.from("one"), sha256, ifAbsent: true, signal: never });
+  }
   expect(received.map(({ headers }) => headers["x-amz-content-sha256"])).toEqual([sha256, sha256]);
 });
 

@@ -6,20 +6,30 @@ interface HttpRequest {
   readonly body?: unknown;
 }
 
+/**
+ * Returns whether a value in the AWS SDK's middleware is an HTTP request, judged by its `headers`.
+ */
 export function isHttpRequest(request: unknown): request is HttpRequest {
   return typeof request === "object" && request !== null && "headers" in request;
 }
 
-/** With this header the SDK does not hash the body for the signature. */
+/**
+ * The header with the body's hash. If it is set, the SDK doesn't hash the body for the signature.
+ */
 const PAYLOAD_HASH = "x-amz-content-sha256";
 
 /**
- * `sha256`: of the body; undefined: with HTTP the SDK computes it. With HTTPS the signature doesn't
- * cover the body then: TLS protects it, and a pass over it only for the signature would cost more.
+ * Sets the request's `x-amz-content-sha256` header to `sha256`, the hash of its body. Without a
+ * hash, an upload over HTTPS is marked as unsigned, because TLS protects the body and hashing it
+ * would cost an extra pass. In all other cases the header is removed, so that the SDK computes the
+ * hash.
  */
 export function setPayloadHash(request: HttpRequest, sha256: string | undefined): void {
-  if (sha256 !== undefined) request.headers[PAYLOAD_HASH] = sha256;
-  else if (request.protocol === "https:" && request.body instanceof Uint8Array)
+  if (sha256 !== undefined) {
+    request.headers[PAYLOAD_HASH] = sha256;
+  } else if (request.protocol === "https:" && request.body instanceof Uint8Array) {
     request.headers[PAYLOAD_HASH] = "UNSIGNED-PAYLOAD";
-  else delete request.headers[PAYLOAD_HASH];
+  } else {
+    delete request.headers[PAYLOAD_HASH];
+  }
 }

@@ -9,6 +9,9 @@ interface HttpResponse {
   readonly body: IncomingMessage;
 }
 
+/**
+ * Returns whether a value in the AWS SDK's middleware is a response with Node's stream as its body.
+ */
 export function isHttpResponse(response: unknown): response is HttpResponse {
   return (
     typeof response === "object" &&
@@ -19,13 +22,15 @@ export function isHttpResponse(response: unknown): response is HttpResponse {
 }
 
 /**
- * Reads the response to a put that has a successful status. Throws unless it has an ETag and no
- * body, as S3 sends it. The SDK would also accept the maintenance page of a proxy, or an error
- * document that ends in a line break.
+ * Reads the successful response to a PUT request to its end. Throws `UnexpectedResponse` unless it
+ * has an ETag and no body, as S3 sends it. The SDK would also accept the maintenance page of a
+ * proxy, or an error document that ends in a line break.
  */
 export async function confirmPut({ body }: HttpResponse): Promise<void> {
   let text = "";
-  body.on("data", (chunk: Buffer) => (text ||= chunk.toString().trim()));
+  body.on("data", (chunk: Buffer) => {
+    text ||= chunk.toString().trim();
+  });
   // The connection is free for the next put only after the response has ended.
   await once(body, "end");
   if (text !== "") throw new UnexpectedResponse(`has a body: ${text.slice(0, 200)}`);

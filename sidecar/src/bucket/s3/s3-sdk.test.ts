@@ -7,11 +7,14 @@ const signal = new AbortController().signal;
 const refused = new WeakSet<Socket>();
 /** Refuses every PUT, and then closes the connection like some releases of MinIO. */
 const server = http.createServer((request, response) => {
-  if (refused.has(request.socket)) request.socket.destroy();
-  else if (request.method === "PUT") {
+  if (refused.has(request.socket)) {
+    request.socket.destroy();
+  } else if (request.method === "PUT") {
     refused.add(request.socket);
     request.resume().once("end", () => response.writeHead(412).end());
-  } else response.writeHead(200, { "content-length": "5" }).end();
+  } else {
+    response.writeHead(200, { "content-length": "5" }).end();
+  }
 });
 
 afterEach(() => new Promise((resolve) => server.close(resolve)));

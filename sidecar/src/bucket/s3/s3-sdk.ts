@@ -14,45 +14,58 @@ import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
 import { confirmPut, isHttpResponse } from "./s3-response.ts";
 import { UnexpectedResponse } from "../store-errors.ts";
 
+/** The options of `openS3Sdk`. */
 export interface S3SdkOptions {
   readonly bucket: string;
-  /** Undefined: the SDK uses AWS_REGION or the profile. */
+  /** The bucket's region, or undefined to let the SDK use AWS_REGION or the profile. */
   readonly region: string | undefined;
   readonly endpoint: string | undefined;
   readonly forcePathStyle: boolean;
-  /** Replaces the system's CAs. */
+  /** The CA to trust instead of the system's CAs. */
   readonly ca: CaFile | undefined;
   readonly maxSockets: number;
   readonly connectMs: number;
-  /** A function that is called before every request, or the SDK's default chain. */
+  /** A function that is called before every request, or the cache for the SDK's default chain. */
   readonly credentials: (() => Promise<S3Credentials>) | RenewingCredentials;
 }
 
-/** Twice a listing of 1,000 keys of the largest length. */
+/** The largest XML response that we read: twice a listing of 1,000 of the longest keys. */
 const DOCUMENT_BYTES_MAX = 4 << 20;
 
 const silent = (): void => undefined;
-/** Without a logger the SDK writes to the console. Our errors contain the same information. */
-const noLog = { trace: silent, debug: silent, info: silent, warn: silent, error: silent };
+/**
+ * A logger that discards everything. Without one the SDK writes to the console, although our errors
+ * contain the same information.
+ */
+const silentLogger = { trace: silent, debug: silent, info: silent, warn: silent, error: silent };
 
 type Sdk = typeof import("@aws-sdk/client-s3");
 
-/** Implements MultipartApi with the AWS SDK. Only S3 buckets load the SDK. */
+/**
+ * Loads the AWS SDK, which only S3 buckets need, and returns a client for one bucket that makes one
+ * attempt per call. Sends no request yet. With a proxy, this also extends `NO_PROXY` in
+ * `process.env` (see `useProxy`).
+ */
 export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
   const sdk = await import("@aws-sdk/client-s3");
   const { defaultProvider } = await import("@aws-sdk/credential-provider-node");
   const { region, endpoint, ca, maxSockets, credentials } = settings;
+
   const agent = { ...connectionOptions(maxSockets), ...useProxy(process.env) };
   const httpsAgent = new SecureAgent(agent);
-  // For new connections. Node does not reuse a connection that was made with another CA.
+  // This affects new connections. Node does not reuse one that was made with another CA.
   ca?.attach((pem) => {
     httpsAgent.options.ca = pem;
   });
   const agents = { httpAgent: new http.Agent(agent), httpsAgent };
   keepBusyConnections(agents.httpAgent);
   keepBusyConnections(agents.httpsAgent);
-  // We can't abort the requests for a token, and unanswered ones would use up the connections.
-  const clientConfig = { requestHandler: { ...agents, socketTimeout: 30_000, logger: noLog } };
+
+  // Requests for a token need a socket timeout, because we can't abort them, and unanswered ones
+  // would use up the connections.
+  const clientConfig = {
+    requestHandler: { ...agents, socketTimeout: 30_000, logger: silentLogger },
+  };
   const client: S3Client = new sdk.S3Client({
     ...(region === undefined ? {} : { region }),
     ...(endpoint === undefined ? {} : { endpoint }),
@@ -75,23 +88,27 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
     maxAttempts: 1,
     // Waiting for "100 Continue" would cost a round trip and a new connection for every small body.
     expectContinueHeader: false,
-    logger: noLog,
+    logger: silentLogger,
     requestHandler: {
       ...agents,
       connectionTimeout: settings.connectMs,
       // We abort late requests ourselves. This timeout would only log a warning.
       requestTimeout: 0,
-      logger: noLog,
+      logger: silentLogger,
     },
   });
+
   client.middlewareStack.add(hashPayload(undefined), { step: "build" });
   limitDocuments(client);
-  endRefusedConnections(client);
+  closeRefusedConnections(client);
   confirmPuts(client);
   return new S3SdkApi(sdk, client, settings.bucket);
 }
 
-/** A step of the SDK. `sha256`: see `setPayloadHash`. */
+/**
+ * Returns an SDK middleware that sets the header with the hash of a request's body, so that the SDK
+ * need not compute it. `setPayloadHash` says what happens without `sha256`.
+ */
 function hashPayload(sha256: string | undefined) {
   return <Step extends { readonly request: unknown }, Result>(next: (step: Step) => Result) =>
     (step: Step): Result => {
@@ -100,10 +117,14 @@ function hashPayload(sha256: string | undefined) {
     };
 }
 
-/** After the request is signed, and before the response is read. */
+/** The position of a middleware that runs after signing, and before the SDK reads the response. */
 const LAST_STEP = { step: "deserialize", priority: "low" } as const;
 
-/** A step of the SDK. Given a stream from the start, the SDK would not sign the body. */
+/**
+ * Returns an SDK middleware that replaces the request's body with a stream of slices of `body`,
+ * which calls `onProgress` while it is sent. If the SDK got a stream from the start, it would not
+ * sign the body.
+ */
 function inSlices(body: Uint8Array, onProgress: () => void) {
   return <Step extends { readonly request: unknown }, Result>(next: (step: Step) => Result) =>
     (step: Step): Result => {
@@ -112,7 +133,10 @@ function inSlices(body: Uint8Array, onProgress: () => void) {
     };
 }
 
-/** The SDK reads every response but an object into memory, however long it is. */
+/**
+ * Adds a middleware to the client that fails any response above 4 MiB, except an object's content.
+ * The SDK reads those responses into memory, however long they are.
+ */
 function limitDocuments(client: S3Client): void {
   client.middlewareStack.add(
     (next, { commandName }) =>
@@ -128,6 +152,7 @@ function limitDocuments(client: S3Client): void {
   );
 }
 
+/** Yields the chunks of a body, and throws once they exceed `DOCUMENT_BYTES_MAX` in total. */
 async function* limited(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let size = 0;
   for await (const chunk of body) {
@@ -138,10 +163,11 @@ async function* limited(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Ar
 }
 
 /**
- * Some releases of MinIO close the connection after they have refused a request with a body, for
- * example with 412, and don't announce it. The next request on this connection would fail.
+ * Adds a middleware to the client that closes the connection after the store has refused an upload,
+ * for example with status 412. Some releases of MinIO close it then without announcing that, so the
+ * next request on this connection would fail.
  */
-function endRefusedConnections(client: S3Client): void {
+function closeRefusedConnections(client: S3Client): void {
   client.middlewareStack.add(
     (next) => async (args) => {
       const result = await next(args);
@@ -162,6 +188,10 @@ function endRefusedConnections(client: S3Client): void {
   );
 }
 
+/**
+ * Adds a middleware to the client that throws `UnexpectedResponse` unless the successful response
+ * to a PUT request has an ETag and no body.
+ */
 function confirmPuts(client: S3Client): void {
   client.middlewareStack.add(
     (next) => async (args) => {
@@ -176,6 +206,9 @@ function confirmPuts(client: S3Client): void {
   );
 }
 
+/**
+ * Returns the objects in S3's listing. Throws `UnexpectedResponse` if the response is no listing.
+ */
 function objectsOf(listing: ListObjectsV2CommandOutput): ListedObject[] {
   const { Contents: contents = [], IsTruncated: more, Name: bucket } = listing;
   // To the SDK, any other document is an empty listing.
@@ -188,6 +221,7 @@ function objectsOf(listing: ListObjectsV2CommandOutput): ListedObject[] {
   }));
 }
 
+/** The calls to one S3 bucket, each as one command of the AWS SDK. */
 class S3SdkApi implements MultipartApi {
   readonly #sdk: Sdk;
   readonly #client: S3Client;
@@ -199,6 +233,9 @@ class S3SdkApi implements MultipartApi {
     this.#bucket = bucket;
   }
 
+  /**
+   * Uploads an object in one request. With `ifAbsent`, rejects with status 412 if the key exists.
+   */
   async putObject({
     key,
     body,
@@ -216,13 +253,15 @@ class S3SdkApi implements MultipartApi {
       ContentType: "application/octet-stream",
       ...(ifAbsent ? { IfNoneMatch: "*" } : {}),
     });
-    // With a low priority, this comes after the client's own step.
-    if (sha256 !== undefined)
+    // The low priority makes this run after the client's own `hashPayload`, and override it.
+    if (sha256 !== undefined) {
       command.middlewareStack.add(hashPayload(sha256), { step: "build", priority: "low" });
+    }
     if (isSliced) command.middlewareStack.add(inSlices(body, onProgress), LAST_STEP);
     await this.#client.send(command, { abortSignal: signal });
   }
 
+  /** Starts to download an object or a range of it, and returns the unread body with its size. */
   async getObject({
     key,
     range,
@@ -246,6 +285,7 @@ class S3SdkApi implements MultipartApi {
     };
   }
 
+  /** Returns an object's size in bytes. Rejects with status 404 if it doesn't exist. */
   async headObject(key: string, signal: AbortSignal): Promise<number> {
     const command = new this.#sdk.HeadObjectCommand({ Bucket: this.#bucket, Key: key });
     const { ContentLength: size } = await this.#client.send(command, { abortSignal: signal });
@@ -253,6 +293,7 @@ class S3SdkApi implements MultipartApi {
     return size;
   }
 
+  /** Requests one page of the objects with the prefix, from `token` or else after `startAfter`. */
   async listObjects(
     request: Parameters<MultipartApi["listObjects"]>[0],
   ): ReturnType<MultipartApi["listObjects"]> {
@@ -268,11 +309,13 @@ class S3SdkApi implements MultipartApi {
     return { objects: objectsOf(answer), next };
   }
 
+  /** Deletes an object with one request. */
   async deleteObject(key: string, signal: AbortSignal): Promise<void> {
     const command = new this.#sdk.DeleteObjectCommand({ Bucket: this.#bucket, Key: key });
     await this.#client.send(command, { abortSignal: signal });
   }
 
+  /** Starts a multipart upload, and returns its ID. */
   async createUpload(key: string, signal: AbortSignal): Promise<string> {
     const command = new this.#sdk.CreateMultipartUploadCommand({
       Bucket: this.#bucket,
@@ -284,6 +327,7 @@ class S3SdkApi implements MultipartApi {
     return id;
   }
 
+  /** Uploads the part with the number `part`, counted from 1, and returns its ETag. */
   async uploadPart(
     { key, id }: MultipartUpload,
     part: number,
@@ -299,13 +343,15 @@ class S3SdkApi implements MultipartApi {
       Body: body,
       ContentLength: body.length,
     });
-    if (onProgress !== undefined)
+    if (onProgress !== undefined) {
       command.middlewareStack.add(inSlices(body, onProgress), LAST_STEP);
+    }
     const { ETag: etag } = await this.#client.send(command, { abortSignal: signal });
     if (etag === undefined) throw new TypeError("The response has no etag.");
     return etag;
   }
 
+  /** Joins the uploaded parts into the object. `etags` must be in the order of the parts. */
   async completeUpload(
     { key, id }: MultipartUpload,
     etags: readonly string[],
@@ -322,6 +368,7 @@ class S3SdkApi implements MultipartApi {
     if (etag === undefined) throw new UnexpectedResponse("has no ETag");
   }
 
+  /** Discards an unfinished multipart upload and its parts. */
   async abortUpload({ key, id }: MultipartUpload, signal: AbortSignal): Promise<void> {
     const command = new this.#sdk.AbortMultipartUploadCommand({
       Bucket: this.#bucket,
@@ -331,6 +378,7 @@ class S3SdkApi implements MultipartApi {
     await this.#client.send(command, { abortSignal: signal });
   }
 
+  /** Destroys the SDK's client, which closes its connections. */
   close(): void {
     this.#client.destroy();
   }

@@ -347,8 +347,9 @@ export function bucketContract(
         expect([key, await codeOf(bucket.delete(key, call))]).toEqual([key, "BucketKeyInvalid"]);
       }
       expect(await codeOf(bucket.list("a//", call))).toBe("BucketKeyInvalid");
-      for (const limit of [0, 1001, 1.5])
+      for (const limit of [0, 1001, 1.5]) {
         expect(await codeOf(bucket.list("", { limit }))).toBe("BucketCallInvalid");
+      }
     });
 
     test("an aborted call throws the caller's reason, before and during the call", async () => {

@@ -8,7 +8,7 @@ import type {
   ListPage,
 } from "../bucket.ts";
 import { readExactly } from "../byte-source.ts";
-import { bucketClosed, keysNest, objectTooLarge } from "../bucket-errors.ts";
+import { bucketClosed, keyFolderConflict, objectTooLarge } from "../bucket-errors.ts";
 import { checkKey, checkKeyPrefix } from "../keys.ts";
 import { checkGet, listLimit } from "../limits.ts";
 
@@ -122,10 +122,10 @@ export class MemoryBucket implements Bucket {
 
   #set(key: string, bytes: Uint8Array): void {
     for (let slash = key.indexOf("/"); slash !== -1; slash = key.indexOf("/", slash + 1)) {
-      if (this.#find(key.slice(0, slash)) !== undefined) throw keysNest(this.url, key);
+      if (this.#find(key.slice(0, slash)) !== undefined) throw keyFolderConflict(this.url, key);
     }
     const inside = this.#objects[this.#firstAtOrAfter(`${key}/`)];
-    if (inside?.key.startsWith(`${key}/`) === true) throw keysNest(this.url, key);
+    if (inside?.key.startsWith(`${key}/`) === true) throw keyFolderConflict(this.url, key);
     this.poke(key, bytes);
   }
 

@@ -3,11 +3,16 @@ import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
 
 /** The first segment of the image path of every file that is not a database's. */
 export const EXTRA_FILES = "@extra";
-/** A database's name is also the name of files, with a suffix. */
+/**
+ * The length limit of a database's name, which must fit into a file name together with a suffix.
+ */
 export const DATABASE_NAME_BYTES_MAX = 200;
 
 const WAL_ROOT = "@wal:";
-/** An image path has no segment ".". */
+/**
+ * The name for the data directory itself. It is an escaped ".", which no image path may contain as
+ * a segment.
+ */
 const DATA_DIRECTORY = "%2E";
 
 /**
@@ -31,12 +36,19 @@ export function databasePath(name: string): string | undefined {
   return isBelow && databaseName(path) === name ? path : undefined;
 }
 
-/** The first segment of the image paths of WALs that have a directory of their own. */
+/**
+ * Returns the folder under which the log stores a database's WALs if they have a directory of their
+ * own: `<database>@wal:<escaped walPath>`.
+ */
 export function walRoot(database: string, walPath: string): string {
   return `${database}${WAL_ROOT}${databaseName(walPath)}`;
 }
 
-/** What the first segment of an image path means. Undefined for extra files, or if it is invalid. */
+/**
+ * Parses the first segment of an image path. Returns the database's name, the directory relative to
+ * the data directory, and whether that is a separate WAL directory. Undefined for extra files, or
+ * if the segment is invalid.
+ */
 export function parseRoot(
   root: string,
 ): { readonly database: string; readonly path: string; readonly walOnly: boolean } | undefined {
@@ -48,17 +60,20 @@ export function parseRoot(
     : { database, path, walOnly: wal !== undefined };
 }
 
-/** The name of the database that a valid image path belongs to; "" for an extra file. */
+/** Returns the name of the database that a valid image path belongs to, or "" for an extra file. */
 export function databaseOf(file: ImagePath): string {
   return file.slice(0, file.search(/[@/]/));
 }
 
-/** What the name of a database's file means to RocksDB. */
+/**
+ * Parses the RocksDB file name in an image path into its type and number. Undefined if the name is
+ * not one of RocksDB's.
+ */
 export function fileNameOf(file: ImagePath): FileName | undefined {
   return parseFileName(file.slice(file.indexOf("/") + 1));
 }
 
-/** The number of a WAL; undefined for other files of a database. */
+/** Returns the file number of a WAL, or undefined for other files of a database. */
 export function walNumberOf(file: ImagePath): number | undefined {
   const name = fileNameOf(file);
   return name?.type === "wal" ? name.number : undefined;

@@ -345,8 +345,9 @@ test("accepts valid bodies of the same kinds", async () => {
     ["wal", Buffer.concat([u(1, 5), text("a/b")])],
     ["trim", Buffer.concat([u(1, 7), u64(4n), u64(4n), u64(0n), u(4, 1), text("tables/1/a/b")])],
   ];
-  for (const [kind, body] of good)
+  for (const [kind, body] of good) {
     expect((await decode(await withBody(kind, body))).operations).toHaveLength(1);
+  }
 });
 
 test("random bodies either throw or decode", async () => {

@@ -1,3 +1,9 @@
+/**
+ * Converts between log entries and their objects in the bucket. An object consists of a fixed
+ * prefix with the sizes, a JSON header, the compressed operations, and a sha256 of all that (see
+ * "Entries" in docs/reference/formats.md). The parameter `key` only identifies the object in
+ * errors.
+ */
 import { BufferPool, type PooledBuffer } from "../../base/buffer-pool.ts";
 import type { Compression } from "../../base/compression.ts";
 import { MetaMasterError, isKind } from "../../base/errors.ts";
@@ -22,7 +28,10 @@ import { decodeOperations, encodeOperations } from "./operation-codec.ts";
 
 const FORMAT_VERSION = FORMAT_VERSIONS.entry;
 
-/** Above zstd's worst case, which is a little more than the input. */
+/**
+ * Returns an upper bound for a body's compressed size. zstd's worst case is a little more than the
+ * input.
+ */
 function compressedBytesMax(bodyBytes: number): number {
   return bodyBytes + Math.ceil(bodyBytes / 128) + 1024;
 }
@@ -30,6 +39,7 @@ function compressedBytesMax(bodyBytes: number): number {
 /** The largest log object. */
 export const ENTRY_OBJECT_BYTES_MAX = objectBytesMax(ENTRY_BODY_BYTES_MAX);
 
+/** Returns an upper bound for the size of an encoded entry with this uncompressed body size. */
 function objectBytesMax(bodyBytes: number): number {
   return PREFIX_BYTES + HEADER_BYTES_MAX + compressedBytesMax(bodyBytes) + DIGEST_BYTES;
 }
@@ -37,11 +47,14 @@ function objectBytesMax(bodyBytes: number): number {
 export interface EncodedEntry extends PooledBuffer {
   /** The sha256 of `bytes`, which the next entry refers to. */
   readonly chain: Digest;
-  /** Before compression. */
+  /** The size of the body before compression. */
   readonly bodyBytes: number;
 }
 
-/** Buffers that a writer reuses for its entries. Entries with a larger body use new ones. */
+/**
+ * Creates a pool of buffers that a writer reuses for encoded entries. An entry whose body is larger
+ * than `bodyBytesMax` gets a new buffer.
+ */
 export function entryBuffers(
   bodyBytesMax: number = ENTRY_BODY_BYTES_MAX,
   pooledBytesMin?: number,
@@ -49,20 +62,27 @@ export function entryBuffers(
   return new BufferPool(objectBytesMax(bodyBytesMax), pooledBytesMin);
 }
 
-/** Throws `EntryTooLarge` or `EntryInvalid` for an entry that no reader would accept. */
+/**
+ * Encodes and compresses an entry into a buffer from `buffers`, which the result's `release` gives
+ * back. Throws `EntryTooLarge` or `EntryInvalid` for an entry that no reader would accept.
+ */
 export async function encodeEntry(
   entry: Entry,
   compression: Compression,
   buffers: BufferPool = entryBuffers(),
 ): Promise<EncodedEntry> {
   const header = encodeHeader(entry.header);
-  if (header.length > HEADER_BYTES_MAX) throw invalid(`a header of ${header.length} bytes`);
+  if (header.length > HEADER_BYTES_MAX) {
+    throw entryInvalidError(`a header of ${header.length} bytes`);
+  }
   // An entry can't be removed from its slot, so we never write one that a reader would reject.
-  decodeHeader(header, invalid);
+  decodeHeader(header, entryInvalidError);
   checkOperations(entry);
+
   const body = encodeOperations(entry.operations);
   const bodyBytes = body.reduce((sum, { length }) => sum + length, 0);
-  if (bodyBytes > ENTRY_BODY_BYTES_MAX) throw tooLarge(bodyBytes);
+  if (bodyBytes > ENTRY_BODY_BYTES_MAX) throw entryTooLargeError(bodyBytes);
+
   const object = buffers.take(
     PREFIX_BYTES + header.length + compressedBytesMax(bodyBytes) + DIGEST_BYTES,
   );
@@ -77,15 +97,21 @@ export async function encodeEntry(
   }
 }
 
-/** As a reader does. The content of a WAL or MANIFEST may be any bytes. */
+/**
+ * Throws `EntryInvalid` if a reader would reject the entry's operations. It encodes and decodes
+ * them without the bytes of appends, because any bytes are valid there.
+ */
 function checkOperations({ header, operations }: Entry): void {
   const withoutContent = operations.map((operation) =>
     operation.type === "append" ? { ...operation, bytes: new Uint8Array(0) } : operation,
   );
-  decodeOperations(header.kind, Buffer.concat(encodeOperations(withoutContent)), invalid);
+  decodeOperations(header.kind, Buffer.concat(encodeOperations(withoutContent)), entryInvalidError);
 }
 
-/** Completes the entry in `object`, which has the compressed body already. */
+/**
+ * Writes the prefix, the header and the checksum around the compressed body that is already in
+ * `object`. Returns a view of the finished entry, and its sha256.
+ */
 function frameEntry(
   header: Uint8Array,
   sizes: FrameSizes,
@@ -100,27 +126,31 @@ function frameEntry(
   return { bytes, chain };
 }
 
-function tooLarge(bytes: number): MetaMasterError {
+function entryTooLargeError(bytes: number): MetaMasterError {
   return new MetaMasterError(
     "EntryTooLarge",
     `The body of an entry would have ${bytes} bytes, and ${ENTRY_BODY_BYTES_MAX} are allowed.`,
   );
 }
 
-function invalid(reason: string): MetaMasterError {
+function entryInvalidError(reason: string): MetaMasterError {
   return new MetaMasterError(
     "EntryInvalid",
     `MetaMaster was about to write an invalid entry: ${reason}.`,
   );
 }
 
-function corrupt(key: string, reason: string, cause?: unknown): MetaMasterError {
+function entryCorruptError(key: string, reason: string, cause?: unknown): MetaMasterError {
   return new MetaMasterError("EntryCorrupt", `${key} is damaged: ${reason}. It was not applied.`, {
     cause,
     details: { key },
   });
 }
 
+/**
+ * The undecoded parts of an entry. `packed` is the compressed body, and `rawBytes` its uncompressed
+ * size.
+ */
 interface Frame {
   readonly chain: Digest;
   readonly header: Uint8Array;
@@ -128,30 +158,45 @@ interface Frame {
   readonly rawBytes: number;
 }
 
+/**
+ * Verifies an entry's magic number, checksum, version and sizes, and returns views of its header
+ * and compressed body. Throws `EntryCorrupt` or `FormatTooNew`.
+ */
 function openFrame(bytes: Buffer, key: string): Frame {
-  if (bytes.length < PREFIX_BYTES + DIGEST_BYTES)
-    throw corrupt(key, `${bytes.length} bytes are too few for an entry`);
-  if (bytes.length > ENTRY_OBJECT_BYTES_MAX)
-    throw corrupt(
+  if (bytes.length < PREFIX_BYTES + DIGEST_BYTES) {
+    throw entryCorruptError(key, `${bytes.length} bytes are too few for an entry`);
+  }
+  if (bytes.length > ENTRY_OBJECT_BYTES_MAX) {
+    throw entryCorruptError(
       key,
       `it has ${bytes.length} bytes, more than the ${ENTRY_OBJECT_BYTES_MAX} of the largest entry`,
     );
-  if (bytes.readUInt32LE(0) !== MAGIC) throw corrupt(key, "it does not start like an entry");
+  }
+  if (bytes.readUInt32LE(0) !== MAGIC) {
+    throw entryCorruptError(key, "it does not start like an entry");
+  }
+
   const version = bytes.readUInt16LE(4);
   const end = bytes.length - DIGEST_BYTES;
   // Check the digest first: a damaged version must not look like a newer release.
   const { digest, chain } = digestsOf(bytes.subarray(0, end));
-  if (!digest.equals(bytes.subarray(end))) throw corrupt(key, "its sha256 doesn't match");
+  if (!digest.equals(bytes.subarray(end))) throw entryCorruptError(key, "its sha256 doesn't match");
   checkVersion("entry", version, key);
-  if (version !== FORMAT_VERSION || bytes.readUInt16LE(6) !== 0)
-    throw corrupt(key, `format ${version} is unknown`);
+  if (version !== FORMAT_VERSION || bytes.readUInt16LE(6) !== 0) {
+    throw entryCorruptError(key, `format ${version} is unknown`);
+  }
+
   const headerBytes = bytes.readUInt32LE(8);
   const rawBytes = bytes.readUInt32LE(12);
   const packedBytes = bytes.readUInt32LE(16);
-  if (headerBytes > HEADER_BYTES_MAX) throw corrupt(key, `a header of ${headerBytes} bytes`);
-  if (rawBytes > ENTRY_BODY_BYTES_MAX) throw corrupt(key, `a body of ${rawBytes} bytes`);
-  if (PREFIX_BYTES + headerBytes + packedBytes !== end)
-    throw corrupt(key, "its lengths don't add up");
+  if (headerBytes > HEADER_BYTES_MAX) {
+    throw entryCorruptError(key, `a header of ${headerBytes} bytes`);
+  }
+  if (rawBytes > ENTRY_BODY_BYTES_MAX) throw entryCorruptError(key, `a body of ${rawBytes} bytes`);
+  if (PREFIX_BYTES + headerBytes + packedBytes !== end) {
+    throw entryCorruptError(key, "its lengths don't add up");
+  }
+
   const bodyAt = PREFIX_BYTES + headerBytes;
   return {
     chain,
@@ -161,6 +206,7 @@ function openFrame(bytes: Buffer, key: string): Frame {
   };
 }
 
+/** Decompresses an entry's body. Throws `EntryCorrupt` if it is damaged. */
 async function unpack(
   { packed, rawBytes }: Frame,
   compression: Compression,
@@ -170,11 +216,14 @@ async function unpack(
     return await compression.decompress(packed, rawBytes);
   } catch (error) {
     if (!isKind(error, "corrupt")) throw error;
-    throw corrupt(key, `its body can't be decompressed (${error.message})`, error);
+    throw entryCorruptError(key, `its body can't be decompressed (${error.message})`, error);
   }
 }
 
-/** Views of `count` entries that fill `bytes`. Only their sizes are checked. */
+/**
+ * Splits concatenated entries into a view of each. Only their sizes are checked: this throws
+ * `EntryCorrupt` unless exactly `count` entries fill `bytes`.
+ */
 export function splitEntries(bytes: Uint8Array, key: string, count: number): Uint8Array[] {
   const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const entries: Uint8Array[] = [];
@@ -184,18 +233,23 @@ export function splitEntries(bytes: Uint8Array, key: string, count: number): Uin
     entries.push(all.subarray(at, at + size));
     at += size;
   }
-  if (entries.length < count || at !== all.length)
-    throw corrupt(key, `it does not consist of ${count} entries`);
+  if (entries.length < count || at !== all.length) {
+    throw entryCorruptError(key, `it does not consist of ${count} entries`);
+  }
   return entries;
 }
 
-/** Throws unless each entry is intact and names the digest of the one before it. */
+/** Throws unless each entry is intact and contains the digest of the one before it. */
 export function checkLinks(entries: readonly Uint8Array[], key: string): void {
   let previous: Digest | undefined;
   for (const bytes of entries) {
     const { header, chain } = decodeEntryLinks(bytes, key);
-    if (previous !== undefined && header.previous !== previous)
-      throw corrupt(key, `its entry of slot ${header.slot} does not follow the one before it`);
+    if (previous !== undefined && header.previous !== previous) {
+      throw entryCorruptError(
+        key,
+        `its entry of slot ${header.slot} does not follow the one before it`,
+      );
+    }
     previous = chain;
   }
 }
@@ -205,13 +259,19 @@ export function decodeEntryHeader(bytes: Uint8Array, key: string): EntryHeader {
   return decodeEntryLinks(bytes, key).header;
 }
 
-/** What links an entry to its neighbors. Its body is not decoded. */
+/**
+ * Verifies an entry's checksum, and returns what links it to its neighbors: its header and its own
+ * digest. The body is not decoded. Throws `EntryCorrupt` or `FormatTooNew`.
+ */
 export function decodeEntryLinks(
   bytes: Uint8Array,
   key: string,
 ): { readonly header: EntryHeader; readonly chain: Digest } {
   const frame = openFrame(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength), key);
-  return { header: decodeHeader(frame.header, (why) => corrupt(key, why)), chain: frame.chain };
+  return {
+    header: decodeHeader(frame.header, (why) => entryCorruptError(key, why)),
+    chain: frame.chain,
+  };
 }
 
 export interface DecodedEntry extends Entry {
@@ -219,19 +279,25 @@ export interface DecodedEntry extends Entry {
   readonly chain: Digest;
 }
 
-/** Verifies the whole object first. The operations refer to the decoded body, not to `bytes`. */
+/**
+ * Verifies a log object, and decodes its header and operations. The operations share no memory with
+ * `bytes`. Throws `EntryCorrupt` or `FormatTooNew`.
+ */
 export async function decodeEntry(
   bytes: Uint8Array,
   key: string,
   compression: Compression,
 ): Promise<DecodedEntry> {
   const frame = openFrame(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength), key);
-  const fail = (reason: string): MetaMasterError => corrupt(key, reason);
+  const fail = (reason: string): MetaMasterError => entryCorruptError(key, reason);
   const header = decodeHeader(frame.header, fail);
+
   if (frame.rawBytes === 0 && frame.packed.length > 0) throw fail("its body should be empty");
   const body = frame.rawBytes === 0 ? frame.packed : await unpack(frame, compression, key);
-  if (body.length !== frame.rawBytes)
+  if (body.length !== frame.rawBytes) {
     throw fail(`its body has ${body.length} bytes instead of ${frame.rawBytes}`);
+  }
+
   const operations: readonly Operation[] = decodeOperations(header.kind, body, fail);
   return { header, operations, chain: frame.chain };
 }

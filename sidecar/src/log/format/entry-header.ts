@@ -35,7 +35,9 @@ const UINT64_MAX = (1n << 64n) - 1n;
 
 type Fail = (reason: string) => MetaMasterError;
 
-/** Encodes a log entry's header as JSON, with the fields in this order. */
+/**
+ * Encodes a log entry's header as JSON, with the fields in the order that the format prescribes.
+ */
 export function encodeHeader(header: EntryHeader): Uint8Array {
   const { version, cluster, slot, epoch, kind, previous, writer, wallTimeMs, more, sequences } =
     header;
@@ -78,42 +80,58 @@ export function encodeHeader(header: EntryHeader): Uint8Array {
   return Buffer.from(JSON.stringify(ordered));
 }
 
+/**
+ * Reads the fields of one JSON object in a header, and throws the error of `fail` for an invalid
+ * one.
+ */
 class Fields {
   readonly #values: ReadonlyMap<string, unknown>;
   readonly #fail: Fail;
   readonly #where: string;
 
-  /** A name that ends with `?` may be missing. */
+  /**
+   * Throws unless `value` is an object with exactly the fields in `names`. A name that ends with
+   * `?` is optional. `where` identifies the object in errors.
+   */
   constructor(value: unknown, names: readonly string[], where: string, fail: Fail) {
     if (!isObject(value)) throw fail(`${where} is not an object`);
     this.#values = new Map(Object.entries(value));
     this.#fail = fail;
     this.#where = where;
-    for (const name of this.#values.keys())
-      if (!names.includes(name) && !names.includes(`${name}?`))
+    for (const name of this.#values.keys()) {
+      if (!names.includes(name) && !names.includes(`${name}?`)) {
         throw fail(`${where} has an unknown field`);
-    for (const name of names)
+      }
+    }
+    for (const name of names) {
       if (!name.endsWith("?") && !this.#values.has(name)) throw fail(`${where} lacks ${name}`);
+    }
   }
 
+  /** Returns a field without checking it, or undefined if it is missing. */
   raw(name: string): unknown {
     return this.#values.get(name);
   }
 
+  /** Returns a field, and throws unless it is a string that `holds` accepts. */
   text(name: string, holds: (text: string) => boolean): string {
     const value = this.raw(name);
-    if (typeof value !== "string" || !holds(value))
+    if (typeof value !== "string" || !holds(value)) {
       throw this.#fail(`${this.#where}.${name} is not valid`);
+    }
     return value;
   }
 
+  /** Returns a field, and throws unless it is a safe integer of at least 0. */
   count(name: string): number {
     const value = this.raw(name);
-    if (typeof value !== "number" || !Number.isSafeInteger(value) || value < 0)
+    if (typeof value !== "number" || !Number.isSafeInteger(value) || value < 0) {
       throw this.#fail(`${this.#where}.${name} is not a count`);
+    }
     return value;
   }
 
+  /** Returns a field, and throws unless it is a boolean. */
   flag(name: string): boolean {
     const value = this.raw(name);
     if (typeof value !== "boolean") throw this.#fail(`${this.#where}.${name} is not true or false`);
@@ -121,6 +139,7 @@ class Fields {
   }
 }
 
+/** Whether the text has 1 to 253 bytes. */
 const isName = (text: string): boolean =>
   text.length > 0 && Buffer.byteLength(text) <= NAME_BYTES_MAX;
 
@@ -128,6 +147,7 @@ function isKindName(text: string): text is EntryKind {
   return KINDS.has(text);
 }
 
+/** Whether the text consists of 32 lowercase hex digits. */
 const isId = (text: string): boolean => HEX_NONCE.test(text);
 
 function parseWriter(value: unknown, where: string, fail: Fail): WriterId {
@@ -154,6 +174,7 @@ function parseSettings(value: unknown, fail: Fail): PrimarySettings {
       : { leaseRenewedWallMs: fields.count("leaseRenewedWallMs") }),
   };
   if (fields.raw("peer") === undefined) return settings;
+
   const peer = new Fields(
     fields.raw("peer"),
     ["address", "fingerprint"],
@@ -173,6 +194,7 @@ function parseSuccessor(value: unknown, fail: Fail): Successor {
     detectionMs: fields.count("detectionMs"),
   };
   if (fields.raw("tails") === undefined) return successor;
+
   const ofTails = ["primary", "successor", "logged", "synced"];
   const raw = new Fields(fields.raw("tails"), ofTails, "header.successor.tails", fail);
   const tails = {
@@ -184,21 +206,26 @@ function parseSuccessor(value: unknown, fail: Fail): Successor {
   return { ...successor, tails };
 }
 
+/**
+ * Validates and returns the header's `acceptedLoss`, which has either both of its fields or none.
+ */
 function parseLoss(value: unknown, fail: Fail): AcceptedLoss {
   const fields = new Fields(value, ["connection?", "logged?"], "header.acceptedLoss", fail);
   if (fields.raw("connection") === undefined && fields.raw("logged") === undefined) return {};
   return { connection: fields.text("connection", isId), logged: fields.count("logged") };
 }
 
+/** Whether the text is a RocksDB sequence number: an unsigned 64-bit number in decimal. */
 const isSequence = (text: string): boolean => DECIMAL.test(text) && BigInt(text) <= UINT64_MAX;
 
 /**
- * Validates the part of an entry's header that has each database's range of sequence numbers.
- * `fail` creates the error.
+ * Validates and returns the header's `sequences`, each database's range of sequence numbers. Throws
+ * the error of `fail` if they are invalid.
  */
 export function parseSequences(value: unknown, fail: Fail): SequenceRange[] {
-  if (!Array.isArray(value) || value.length > DATABASES_MAX)
+  if (!Array.isArray(value) || value.length > DATABASES_MAX) {
     throw fail("header.sequences is not a list");
+  }
   return value.map((item: unknown) => {
     const fields = new Fields(item, ["database", "first", "last"], "header.sequences", fail);
     return {
@@ -237,10 +264,14 @@ export function decodeHeader(bytes: Uint8Array, fail: Fail): EntryHeader {
   if (!isKindName(kind)) throw fail("header.kind is not valid");
   const slot = fields.count("slot");
   const more = fields.flag("more");
-  const [by, settings, successor] = ["by", "settings", "successor"].map((name) => fields.raw(name));
+  const by = fields.raw("by");
+  const settings = fields.raw("settings");
+  const successor = fields.raw("successor");
   const loss = fields.raw("acceptedLoss");
-  if (more && kind !== "wal" && kind !== "checkpoint")
+  if (more && kind !== "wal" && kind !== "checkpoint") {
     throw fail(`an entry of kind ${kind} can't have more to come`);
+  }
+
   return {
     version: 1,
     cluster: fields.text("cluster", isName),

@@ -1,3 +1,8 @@
+/**
+ * The types of log entries, and the keys of the objects in the bucket. An entry has a header and a
+ * list of operations, most of which change a file. Applying all entries in order gives the image:
+ * the state of all files at a slot. docs/reference/formats.md describes how they are stored.
+ */
 import type { Owner } from "../../base/file-system.ts";
 import type { PeerEndpoint } from "../../base/peer-network.ts";
 
@@ -11,6 +16,10 @@ export type ImagePath = string;
 /** A sha256 in hex. */
 export type Digest = string;
 
+/**
+ * A place in one specific log. Each entry contains the digest of the one before it, so `chain`
+ * identifies the whole history up to `slot`.
+ */
 export interface Position {
   /** The slot of the last entry, or -1 before the first. */
   readonly slot: number;
@@ -18,6 +27,7 @@ export interface Position {
   readonly chain: Digest;
 }
 
+/** Identifies one process of a member. */
 export interface WriterId {
   /** The member's configured name. */
   readonly member: string;
@@ -34,39 +44,50 @@ export interface Namespace {
 
 /** The settings of a primary that the other members must know (docs/decisions/0027). */
 export interface PrimarySettings {
-  /** `election.type`. */
+  /** The setting `election.type`. */
   readonly election: string;
   readonly leaseMs: number;
   readonly durability: string;
-  /** Where standbys offer themselves as its successor. Undefined: it names none. */
+  /**
+   * Where standbys connect to become the successor. Undefined if this primary names no successor.
+   */
   readonly peer?: PeerEndpoint | undefined;
   /** The namespace of the Lease that has elected the primary (docs/decisions/0050). */
   readonly namespace?: Namespace | undefined;
-  /** Only while it is without that Lease: the `renewTime` of its last renewal, in ms since 1970. */
+  /**
+   * The `renewTime` of the primary's last renewal of that Lease, in ms since 1970. It is set only
+   * while the primary is without the Lease.
+   */
   readonly leaseRenewedWallMs?: number | undefined;
 }
 
 /** The standby that may release this epoch once the primary is silent (docs/decisions/0047). */
 export interface Successor {
   readonly member: string;
-  /** The ID of its connection to the primary. The right ends with any other connection. */
+  /**
+   * The ID of its connection to the primary. The right to release applies to this connection only.
+   */
   readonly connection: string;
   readonly detectionMs: number;
   /** Acknowledged writes may be only in these tails, so no claim may follow before a release. */
   readonly tails?: NamedTails | undefined;
 }
 
+/** The tails of the primary and its successor. They receive new WAL data as numbered pieces. */
 interface NamedTails {
   /** The IDs of the tails. */
   readonly primary: string;
   readonly successor: string;
-  /** The log has all pieces up to this number, with this entry. */
+  /** The number of the last piece in the log, including this entry. */
   readonly logged: number;
   /** Both tails had synced the pieces up to this number. A tail with fewer has lost some. */
   readonly synced: number;
 }
 
-/** A person has given up the named tails. Empty if the entry that may name them was damaged. */
+/**
+ * Records that a person has accepted the loss of the writes that were only in the tails. It is
+ * empty if the entry that may have listed the tails was damaged.
+ */
 export interface AcceptedLoss {
   readonly connection?: string | undefined;
   /** The log has the pieces up to this number. */
@@ -74,7 +95,7 @@ export interface AcceptedLoss {
 }
 
 export type EntryKind =
-  /** Starts an epoch, in which only `writer` writes. Has no operations and is never deleted. */
+  /** Starts the epoch of `writer`. Has no operations and is never deleted. */
   | "claim"
   /** WAL data, and the MANIFEST edits that it depends on. */
   | "wal"
@@ -109,9 +130,9 @@ export interface EntryHeader {
   readonly kind: EntryKind;
   /** The sha256 of the previous entry, or "" in slot 0. */
   readonly previous: Digest;
-  /** The run that has claimed the epoch. */
+  /** The process that has claimed the epoch. */
   readonly writer: WriterId;
-  /** The run that wrote the entry in place of `writer`, whose master has ended by then. */
+  /** The process that wrote the entry in place of `writer`, whose master has exited by then. */
   readonly by?: WriterId | undefined;
   readonly wallTimeMs: number;
   /**
@@ -124,14 +145,18 @@ export interface EntryHeader {
   readonly more: boolean;
   /** The sequence numbers of the WAL records, per database, as decimal strings (uint64). */
   readonly sequences: readonly SequenceRange[];
-  /** In every entry of a member, so that the last one is enough to decide on a takeover. */
+  /**
+   * The primary's settings. Each entry repeats them, so that the last one is enough to decide on a
+   * takeover.
+   */
   readonly settings?: PrimarySettings | undefined;
-  /** In every entry for as long as there is one, for the same reason. */
+  /** The current successor, if any. Each entry repeats it, for the same reason. */
   readonly successor?: Successor | undefined;
-  /** In the release that gives up the tails, and in the next claim, which is never deleted. */
+  /** Set in the release that gives up the tails, and in the next claim, which is never deleted. */
   readonly acceptedLoss?: AcceptedLoss | undefined;
 }
 
+/** An inclusive range of one database's RocksDB sequence numbers, as decimal strings. */
 export interface SequenceRange {
   readonly database: string;
   readonly first: string;
@@ -139,7 +164,10 @@ export interface SequenceRange {
 }
 
 /** Joins two ranges of sequence numbers into the smallest range that covers both. */
-export function widened(known: SequenceRange | undefined, range: SequenceRange): SequenceRange {
+export function joinSequenceRanges(
+  known: SequenceRange | undefined,
+  range: SequenceRange,
+): SequenceRange {
   if (known === undefined) return range;
   return {
     database: range.database,
@@ -148,7 +176,10 @@ export function widened(known: SequenceRange | undefined, range: SequenceRange):
   };
 }
 
-/** Who may use a file. What is undefined stays as it is, or as a new file has it. */
+/**
+ * The permissions and owner of a file. An undefined field keeps its value, or the default of a new
+ * file.
+ */
 export interface Access {
   /** Permission bits, e.g. 0o644. */
   readonly permissions?: number | undefined;
@@ -162,6 +193,7 @@ export interface StoredPart {
   readonly sha256: Digest;
 }
 
+/** Bytes that overwrite a part of a chunk. */
 export interface Patch {
   /** From the start of the chunk. */
   readonly offset: number;
@@ -171,8 +203,8 @@ export interface Patch {
 /** A part of an extra file: zeros, overwritten by `object` and then by each patch. */
 export interface Chunk {
   /**
-   * The digest of the content, see `BlockDigests`. So a disk is compared without reading the
-   * object.
+   * The digest of the content (see `BlockDigests`). It lets a member check its local file without
+   * downloading the object.
    */
   readonly digest: Digest;
   readonly object?: StoredPart | undefined;
@@ -203,7 +235,7 @@ export interface PatchOperation {
 
 /** The target of a restore in place. */
 export interface UndoneTo {
-  /** With `backup` it may be a slot of an earlier log. */
+  /** The slot that is restored. With `backup` it may be a slot of an earlier log. */
   readonly slot: number;
   readonly backup?: RestoredBackup | undefined;
 }
@@ -215,6 +247,7 @@ export interface RestoredBackup {
   readonly name?: string | undefined;
 }
 
+/** One item in the body of an entry. */
 export type Operation =
   | PatchOperation
   /** Appends to a WAL or MANIFEST. `offset` is its current size; 0 creates the file. */
@@ -225,7 +258,10 @@ export type Operation =
       readonly owner?: Owner | undefined;
       readonly offset: number;
       readonly bytes: Uint8Array;
-      /** The CRC32C of `bytes`, if they are released before an image gets them. It isn't stored. */
+      /**
+       * The CRC32C of `bytes`, which is not stored. It is set if their memory is reused before an
+       * image applies the operation.
+       */
       readonly crc32c?: number;
     }
   /** Replaces a small file atomically (CURRENT, OPTIONS, IDENTITY, a small extra file). */
@@ -287,9 +323,10 @@ export type Operation =
    */
   | ({ readonly type: "undo"; readonly replaced: number } & UndoneTo)
   /**
-   * In `trim` entries. Schedules for deletion: the slots from `fromSlot` to `throughSlot` except
-   * claims (none if `throughSlot` is fromSlot - 1), and the objects `keys`, which are tables and
-   * snapshots. The deletions of `trim` entries up to slot `executedThrough` are done (-1: none).
+   * In `trim` entries. Schedules for deletion the slots from `fromSlot` to `throughSlot` (none if
+   * `throughSlot` is fromSlot - 1), and the objects `keys`, which are tables and snapshots. Claims
+   * and entries with `by` stay. The deletions of `trim` entries up to slot `executedThrough` are
+   * done (-1: none).
    */
   | {
       readonly type: "trim";
@@ -329,27 +366,30 @@ export const SNAPSHOT_PREFIX = "snapshots/";
 export const TABLE_PREFIX = "tables/";
 export const STANDBY_PREFIX = "standbys/";
 
-/** The key in the bucket of the log entry in this slot. */
+/** Returns the key in the bucket of the log entry in this slot. */
 export function logKey(slot: number): string {
   return `${LOG_PREFIX}${slotText(slot)}`;
 }
 
-/** The key of the segment that begins at this slot. A segment has copies of consecutive entries. */
+/**
+ * Returns the key of the segment that begins at this slot. A segment has copies of consecutive
+ * entries.
+ */
 export function segmentKey(firstSlot: number): string {
   return `${SEGMENT_PREFIX}${slotText(firstSlot)}`;
 }
 
-/** The key in the bucket of the snapshot that lists all files at this slot. */
+/** Returns the key in the bucket of the snapshot that lists all files at this slot. */
 export function snapshotKey(slot: number): string {
   return `${SNAPSHOT_PREFIX}${slotText(slot)}.json`;
 }
 
-/** The folder of the answers to the handover in `slot`. */
+/** Returns the key prefix of the standbys' answers to the handover entry in `slot`. */
 export function standbyFolder(slot: number): string {
   return `${STANDBY_PREFIX}${slotText(slot)}/`;
 }
 
-/** Padded, so that keys sort by slot. */
+/** Pads a slot with zeros to 20 digits, so that keys sort by slot. */
 function slotText(slot: number): string {
   return String(slot).padStart(20, "0");
 }

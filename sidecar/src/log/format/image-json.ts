@@ -25,6 +25,7 @@ const PERMISSIONS_MAX = 0o7777;
 const ID_MAX = 0xffff_fffe;
 const CLAIMS_MAX = 10_000_000;
 
+/** Compares two map entries by their keys, which must differ. */
 const byName = ([a]: readonly [string, unknown], [b]: readonly [string, unknown]): number =>
   a < b ? -1 : 1;
 
@@ -61,14 +62,18 @@ export async function encodeImage(image: ImageState): Promise<Buffer> {
   return Buffer.concat([Buffer.from(start), ...files, Buffer.from(end)]);
 }
 
-/** Joins the texts of many items with commas, without blocking the event loop for long. */
+/**
+ * Joins the texts of many items with commas, without blocking the event loop for long. Returns the
+ * result as consecutive buffers.
+ */
 export async function joinInSlices<T>(
   items: readonly T[],
   toText: (item: T) => string,
 ): Promise<Buffer[]> {
   const parts: Buffer[] = [];
   await inSlices(items, (slice) => {
-    parts.push(Buffer.from(`${parts.length === 0 ? "" : ","}${slice.map(toText).join(",")}`));
+    const separator = parts.length === 0 ? "" : ",";
+    parts.push(Buffer.from(separator + slice.map(toText).join(",")));
   });
   return parts;
 }
@@ -136,6 +141,7 @@ export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageSt
   const raw = check.object(value, "the image");
   const position = check.object(raw["position"], "position");
   const slot = check.count(position["slot"], "position.slot", -1);
+
   const files = new Map<ImagePath, ImageFile>();
   await inSlices(check.list(raw["files"], "files"), (slice) => {
     for (const item of slice) {
@@ -145,6 +151,7 @@ export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageSt
       files.set(path, fileFromJson(file, path, check, slot));
     }
   });
+
   return {
     position: {
       slot,
@@ -152,10 +159,10 @@ export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageSt
     },
     epoch: check.count(raw["epoch"], "epoch"),
     files,
-    sequences: pairs(raw["sequences"], "sequences", check, (item, what) =>
+    sequences: mapFromJson(raw["sequences"], "sequences", check, (item, what) =>
       check.text(item, what, SEQUENCE),
     ),
-    garbage: pairs(raw["garbage"], "garbage", check, (item, what) =>
+    garbage: mapFromJson(raw["garbage"], "garbage", check, (item, what) =>
       check.count(item, what, 0, slot),
     ),
     uploads: new Map(
@@ -168,7 +175,11 @@ export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageSt
   };
 }
 
-function pairs<V>(
+/**
+ * Turns a JSON list of `[key, value]` pairs into a map, and checks each value with `parse`. Throws
+ * for a malformed pair or a repeated key.
+ */
+function mapFromJson<V>(
   value: unknown,
   what: string,
   check: Check,
@@ -185,6 +196,9 @@ function pairs<V>(
   return result;
 }
 
+/**
+ * Validates and returns the slots of an image's claims, which must ascend and be at most `slot`.
+ */
 function claimsFromJson(value: unknown, check: Check, slot: number): number[] {
   const claims = check.list(value, "claims");
   if (claims.length > CLAIMS_MAX) throw check.fail("there are too many claims");
@@ -195,12 +209,14 @@ function claimsFromJson(value: unknown, check: Check, slot: number): number[] {
   });
 }
 
+/** Validates a pending upload, and returns it with its key. `last` is the image's slot. */
 function uploadFromJson(value: unknown, check: Check, last: number): [string, PendingUpload] {
   const part = partFromJson(value, "uploads[]", check);
   const slot = check.count(check.object(value, "uploads[]")["slot"], "uploads[].slot", 0, last);
   return [part.key, { ...part, slot }];
 }
 
+/** Validates and returns a pending trim. `last` is the image's slot. */
 function trimFromJson(value: unknown, check: Check, last: number): PendingTrim {
   const raw = check.object(value, "trims[]");
   return {
@@ -222,6 +238,7 @@ function undoFromJson(value: unknown, check: Check): Undo {
     epoch: count("epoch"),
     wallTimeMs: count("wallTimeMs"),
   };
+
   if (raw["backup"] === undefined) return undo;
   const { chain, wallTimeMs, name } = check.object(raw["backup"], "lastUndo.backup");
   const backup = {
@@ -232,6 +249,7 @@ function undoFromJson(value: unknown, check: Check): Undo {
   return { ...undo, backup };
 }
 
+/** Validates and returns one file of an image. `last` is the image's slot. */
 function fileFromJson(raw: Raw, path: string, check: Check, last: number): ImageFile {
   const count = (name: string, most?: number): number =>
     check.count(raw[name], `${path}: ${name}`, 0, most);
@@ -242,7 +260,7 @@ function fileFromJson(raw: Raw, path: string, check: Check, last: number): Image
       : { owner: { uid: count("uid", ID_MAX), gid: count("gid", ID_MAX) } };
   switch (raw["kind"]) {
     case "append": {
-      // If the base was made at the position, the first slot is the next one.
+      // `firstSlot` may be the slot after the image, if the base was stored at the image's slot.
       const file = {
         kind: "append" as const,
         ...(raw["permissions"] === undefined ? {} : { permissions: permissions() }),
@@ -289,6 +307,7 @@ function fileFromJson(raw: Raw, path: string, check: Check, last: number): Image
   }
 }
 
+/** Validates one chunk of an extra file, and returns it with its index. */
 function chunkFromJson(value: unknown, what: string, check: Check): [number, Chunk] {
   const raw = check.object(value, what);
   const digest = check.text(raw["digest"], `${what}.digest`, DIGEST);
@@ -306,6 +325,7 @@ function chunkFromJson(value: unknown, what: string, check: Check): [number, Chu
   return [check.count(raw["index"], `${what}.index`), { digest, ...object, patches }];
 }
 
+/** Validates and returns the key, size and sha256 of an object in the bucket. */
 function partFromJson(value: unknown, what: string, check: Check, sizeMax?: number): StoredPart {
   const raw = check.object(value, what);
   return {
@@ -315,6 +335,10 @@ function partFromJson(value: unknown, what: string, check: Check, sizeMax?: numb
   };
 }
 
+/**
+ * Validates and returns the objects that hold the first bytes of a WAL or MANIFEST. There must be
+ * at least one, and together they may have at most `sizeMax` bytes.
+ */
 function baseFromJson(value: unknown, path: string, check: Check, sizeMax: number): Base {
   let size = 0;
   const parts = check.list(value, `${path}: base`).map((item) => {
@@ -326,7 +350,10 @@ function baseFromJson(value: unknown, path: string, check: Check, sizeMax: numbe
   return { size, parts };
 }
 
-/** Checks the types and ranges of values from `JSON.parse`, and throws the error of `fail`. */
+/**
+ * Checks the types and ranges of values from `JSON.parse`, and throws the error of `fail`. In each
+ * method, `what` identifies the value in that error.
+ */
 export class Check {
   readonly fail: Fail;
 
@@ -334,21 +361,25 @@ export class Check {
     this.fail = fail;
   }
 
+  /** Returns the value, and throws unless it is a JSON object. */
   object(value: unknown, what: string): Raw {
     if (!isObject(value)) throw this.fail(`${what} is not an object`);
     return value;
   }
 
+  /** Returns the value, and throws unless it is an array. */
   list(value: unknown, what: string): readonly unknown[] {
     if (!Array.isArray(value)) throw this.fail(`${what} is not a list`);
     return value;
   }
 
+  /** Returns the value, and throws unless it is a string that matches `pattern`. */
   text(value: unknown, what: string, pattern: RegExp): string {
     if (typeof value !== "string" || !pattern.test(value)) throw this.fail(`${what} is not valid`);
     return value;
   }
 
+  /** Decodes a string of canonical base64, and throws for any other value. */
   bytes(value: unknown, what: string): Uint8Array {
     const text = this.text(value, what, BASE64);
     const bytes = Buffer.from(text, "base64");
@@ -356,6 +387,7 @@ export class Check {
     return bytes;
   }
 
+  /** Returns the value, and throws unless it is an integer from `least` to `most`. */
   count(value: unknown, what: string, least = 0, most = Number.MAX_SAFE_INTEGER): number {
     if (
       typeof value !== "number" ||
@@ -368,17 +400,19 @@ export class Check {
     return value;
   }
 
+  /** Returns the value, and throws unless it is a valid `ImagePath`. */
   path(value: unknown): string {
     if (typeof value !== "string") throw this.fail("files[].path is not valid");
     const fault = imagePathFault(value);
-    if (fault !== undefined)
+    if (fault !== undefined) {
       throw this.fail(`the file name ${JSON.stringify(value.slice(0, 200))} ${fault}`);
+    }
     return value;
   }
 }
 
 /**
- * Parses stored bytes as JSON in UTF-8. Otherwise it throws the error of `fail`, which names
+ * Parses bytes as JSON in UTF-8. If they are invalid, it throws the error of `fail`, which mentions
  * `what`.
  */
 export function parseJson(bytes: Uint8Array, what: string, fail: Fail): unknown {

@@ -22,7 +22,7 @@ export type ImageFile =
       readonly owner?: Owner | undefined;
       readonly size: number;
       /**
-       * The checksum of all `size` bytes. So a disk is compared with the log without reading the
+       * The checksum of all `size` bytes. It lets a member check its local file without reading the
        * log.
        */
       readonly crc32c: number;
@@ -43,7 +43,7 @@ export type ImageFile =
       readonly owner?: Owner | undefined;
       readonly size: number;
       readonly chunkBytes: number;
-      /** By index. The others are zeros. */
+      /** The chunks by index. A missing chunk consists of zeros. */
       readonly chunks: ReadonlyMap<number, Chunk>;
     }
   | {
@@ -67,6 +67,10 @@ export type ChunkedFile = Extract<ImageFile, { kind: "chunked" }>;
 /** A WAL or a MANIFEST. */
 export type AppendFile = Extract<ImageFile, { kind: "append" }>;
 
+/**
+ * An image: the state of all files at a position of the log, with what garbage collection must know
+ * about the objects in the bucket. A snapshot stores one.
+ */
 export interface ImageState {
   readonly position: Position;
   readonly epoch: number;
@@ -82,22 +86,29 @@ export interface ImageState {
   readonly uploads: ReadonlyMap<string, PendingUpload>;
   /** The slots of all claims, ascending. Claims are never deleted. */
   readonly claims: readonly number[];
-  /** All slots up to this one, except claims, are deleted or scheduled for deletion; -1: none. */
+  /**
+   * The last trimmed slot, or -1. Trimmed entries are deleted or scheduled for deletion, except
+   * claims and entries with `by`.
+   */
   readonly trimmedThrough: number;
   /**
    * Trims whose deletions may not be done yet, ascending by slot. Their objects are never used
    * again.
    */
   readonly trims: readonly PendingTrim[];
-  /** It outlives its entry, so every member can report it. */
+  /**
+   * The most recent undo. It stays after its entry is trimmed, so that every member can report it.
+   */
   readonly lastUndo?: Undo | undefined;
 }
 
+/** A table that is in the bucket, but that no file uses yet. */
 export interface PendingUpload extends StoredPart {
   /** The slot of the `upload` entry. */
   readonly slot: number;
 }
 
+/** Slots and objects that are marked for deletion, and may still exist. */
 export interface PendingTrim {
   /** The slot of the `trim` entry. */
   readonly slot: number;
@@ -105,6 +116,7 @@ export interface PendingTrim {
   readonly keys: readonly string[];
 }
 
+/** The image before the first entry of a log. */
 export const EMPTY_IMAGE: ImageState = {
   position: { slot: -1, chain: "" },
   epoch: 0,
@@ -121,12 +133,12 @@ export const EMPTY_IMAGE: ImageState = {
  * Recognizes a database in an image by its `CURRENT` file, and returns the database's name.
  * Undefined for other files.
  */
-export function databaseWith(file: ImagePath): string | undefined {
+export function databaseOfCurrentFile(file: ImagePath): string | undefined {
   const database = databaseOf(file);
   return file === `${database}/CURRENT` ? database : undefined;
 }
 
 /** Lists the names of an image's databases, sorted. */
 export function databaseNames({ files }: Pick<ImageState, "files">): string[] {
-  return [...files.keys()].flatMap((file) => databaseWith(file) ?? []).toSorted();
+  return [...files.keys()].flatMap((file) => databaseOfCurrentFile(file) ?? []).toSorted();
 }

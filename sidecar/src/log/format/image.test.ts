@@ -360,9 +360,11 @@ test("random logs: continuing from the state at any position gives the same imag
       const file = `db/${next(4)}.log`;
       const size = sizes.get(file) ?? 0;
       const dice = next(10);
-      if (dice === 0 && !open) lines.push(claim);
-      else if (dice === 1) lines.push(heartbeat);
-      else if (dice === 2 && size > 0) {
+      if (dice === 0 && !open) {
+        lines.push(claim);
+      } else if (dice === 1) {
+        lines.push(heartbeat);
+      } else if (dice === 2 && size > 0) {
         lines.push({ ...wal(remove(file)), more: open });
         sizes.delete(file);
       } else {

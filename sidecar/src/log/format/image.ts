@@ -13,7 +13,7 @@ import type {
   StoredPart,
 } from "./entry.ts";
 import {
-  databaseWith,
+  databaseOfCurrentFile,
   type ImageFile,
   type ImageState,
   type PendingTrim,
@@ -23,7 +23,7 @@ import { undoIn, type Undo } from "./undos.ts";
 
 type OperationOf<T extends Operation["type"]> = Extract<Operation, { readonly type: T }>;
 
-function invalid(slot: number, reason: string): MetaMasterError {
+function historyInvalidError(slot: number, reason: string): MetaMasterError {
   return new MetaMasterError(
     "HistoryInvalid",
     `The entry in slot ${slot} does not fit the entries before it: ${reason}.`,
@@ -32,8 +32,12 @@ function invalid(slot: number, reason: string): MetaMasterError {
 }
 
 /**
- * The state of all files, computed from the log entry by entry (docs/decisions/0004). It checks
- * every operation against the current state. An invalid entry, or group, changes nothing.
+ * The state of all files, computed in memory from the log entry by entry (docs/decisions/0004). It
+ * touches neither the disk nor the bucket.
+ *
+ * A change may span several entries, a group, which takes effect as a whole with its last entry.
+ * Until then the group is open. Every operation is checked against the current state, and an
+ * invalid entry or group is rolled back.
  */
 export class Image {
   #position: Position;
@@ -49,13 +53,17 @@ export class Image {
   readonly #garbage: Map<string, number>;
   readonly #uploads: Map<string, PendingUpload>;
   /** How many files use an object. */
-  readonly #users = new Map<string, number>();
+  readonly #referenceCounts = new Map<string, number>();
   readonly #trimmedKeys = new Set<string>();
   readonly #group = new GroupAssembler();
-  /** Trims and uploads inside an open group take effect with it, because `position` is before it. */
+  /**
+   * The trims and uploads that arrived inside the open group. They take effect when it ends,
+   * because `position` stays before the group until then.
+   */
   #waiting: ReadEntry[] = [];
-  #undo: (() => void)[] = [];
-  /** The files for which `#undo` has the state before a patch. */
+  /** The steps that roll back the entries which are being applied. */
+  #rollbackSteps: (() => void)[] = [];
+  /** The files for which `#rollbackSteps` has the state before a patch. */
   readonly #patched = new Set<ImagePath>();
 
   constructor(state: ImageState) {
@@ -71,28 +79,35 @@ export class Image {
     this.#garbage = new Map(state.garbage);
     this.#uploads = new Map(state.uploads);
     for (const { keys } of state.trims) for (const key of keys) this.#trimmedKeys.add(key);
-    for (const { key } of [...this.#files.values()].flatMap(trackedObjectsOf))
-      this.#users.set(key, (this.#users.get(key) ?? 0) + 1);
+    for (const { key } of [...this.#files.values()].flatMap(trackedObjectsOf)) {
+      this.#referenceCounts.set(key, (this.#referenceCounts.get(key) ?? 0) + 1);
+    }
   }
 
-  /** The last entry that took effect. It does not advance inside an open group. */
+  /**
+   * Returns the position of the last entry that took effect. It does not advance inside an open
+   * group.
+   */
   get position(): Position {
     return this.#position;
   }
 
+  /** Returns the epoch of the last claim. */
   get epoch(): number {
     return this.#epoch;
   }
 
+  /** Returns all files by path, as a live view that later entries change. */
   get files(): ReadonlyMap<ImagePath, ImageFile> {
     return this.#files;
   }
 
+  /** Returns the uploaded tables that no file uses yet, by key, as a live view. */
   get uploads(): ReadonlyMap<string, PendingUpload> {
     return this.#uploads;
   }
 
-  /** A copy that later entries don't change. */
+  /** Returns a copy of the current state, which later entries don't change. */
   state(): ImageState {
     return {
       position: this.#position,
@@ -109,22 +124,31 @@ export class Image {
   }
 
   /**
-   * Applies the next entry. Returns the entries that took effect: none inside a group, all of the
-   * group at its end. Throws `HistoryInvalid` (corrupt) and keeps the files unchanged, but drops an
-   * open group: continue from `state()`.
+   * Applies the next log entry, and returns the entries that are complete now. The entries of a
+   * group are held back, and are applied and returned with its last one. A claim discards the open
+   * group and returns []. A `trim` or `upload` entry inside a group is returned at once, but is
+   * applied only when the group ends.
+   *
+   * Throws `HistoryInvalid` (corrupt) if an entry doesn't fit the state. The files are then
+   * unchanged, but the open group is lost, so continue with a new image from `state()`.
    */
   push(entry: ReadEntry): readonly ReadEntry[] {
     const { slot, epoch, kind } = entry.header;
-    if (slot <= this.#seen) throw invalid(slot, `slot ${this.#seen} was already applied`);
-    if (kind === "claim" ? epoch !== this.#epoch + 1 : epoch !== this.#epoch) {
-      throw invalid(slot, `epoch ${epoch} (${kind}) follows epoch ${this.#epoch}`);
+    if (slot <= this.#seen) {
+      throw historyInvalidError(slot, `slot ${this.#seen} was already applied`);
     }
+    const expectedEpoch = kind === "claim" ? this.#epoch + 1 : this.#epoch;
+    if (epoch !== expectedEpoch) {
+      throw historyInvalidError(slot, `epoch ${epoch} (${kind}) follows epoch ${this.#epoch}`);
+    }
+
     const effective = this.#group.push(entry);
     this.#seen = slot;
     if (this.#group.open) {
       if (isAboutObjects(kind)) this.#waiting.push(entry);
       return effective;
     }
+
     const due = [...this.#waiting, ...effective].toSorted((a, b) => a.header.slot - b.header.slot);
     this.#waiting = [];
     this.#applyAll(due);
@@ -135,23 +159,32 @@ export class Image {
     return effective;
   }
 
+  /**
+   * Applies the entries' operations and sequence numbers. On an error it rolls them all back and
+   * rethrows.
+   */
   #applyAll(entries: readonly ReadEntry[]): void {
-    this.#undo = [];
+    this.#rollbackSteps = [];
     try {
       for (const { header, operations } of entries) {
         for (const operation of operations) this.#apply(operation, header.slot);
-        for (const { database, last } of header.sequences)
+        for (const { database, last } of header.sequences) {
           this.#put(this.#sequences, database, last);
+        }
       }
     } catch (error) {
-      for (const step of this.#undo.toReversed()) step();
+      for (const step of this.#rollbackSteps.toReversed()) step();
       throw error;
     } finally {
-      this.#undo = [];
+      this.#rollbackSteps = [];
       this.#patched.clear();
     }
   }
 
+  /**
+   * Applies one operation of the entry in `slot`. Throws `HistoryInvalid` if it doesn't fit the
+   * state.
+   */
   #apply(operation: Operation, slot: number): void {
     switch (operation.type) {
       case "append":
@@ -162,7 +195,7 @@ export class Image {
         return this.#replace(file, { ...small, bytes: new Uint8Array(bytes) }, slot);
       }
       case "table":
-        return this.#table(operation, slot);
+        return this.#addTable(operation, slot);
       case "patch":
         return this.#patch(operation, slot);
       case "directory":
@@ -172,11 +205,12 @@ export class Image {
           slot,
         );
       case "remove":
-        if (!this.#files.has(operation.file))
-          throw invalid(slot, `it removes ${operation.file}, which does not exist`);
+        if (!this.#files.has(operation.file)) {
+          throw historyInvalidError(slot, `it removes ${operation.file}, which does not exist`);
+        }
         return this.#remove(operation.file, slot);
       case "upload":
-        return this.#upload(operation, slot);
+        return this.#recordUpload(operation, slot);
       case "discard":
         return this.#put(this.#uploads, operation.key, undefined);
       case "trim":
@@ -188,17 +222,26 @@ export class Image {
     }
   }
 
+  /**
+   * Creates or extends a WAL or MANIFEST in the image, which keeps its size and checksum but not
+   * its bytes. Throws `HistoryInvalid` unless the offset is the end of the file.
+   */
   #append(operation: OperationOf<"append">, slot: number): void {
     const { file, offset, bytes } = operation;
     const known = this.#files.get(file);
     if (known !== undefined && known.kind !== "append") {
-      throw invalid(slot, `it appends to ${file}, which is not a WAL or MANIFEST`);
+      throw historyInvalidError(slot, `it appends to ${file}, which is not a WAL or MANIFEST`);
     }
     const size = known?.size ?? 0;
-    if (offset !== size)
-      throw invalid(slot, `it appends to ${file} at ${offset}, which has ${size} bytes`);
+    if (offset !== size) {
+      throw historyInvalidError(
+        slot,
+        `it appends to ${file} at ${offset}, which has ${size} bytes`,
+      );
+    }
     const grown = size + bytes.length;
-    if (!Number.isSafeInteger(grown)) throw invalid(slot, `${file} becomes too large`);
+    if (!Number.isSafeInteger(grown)) throw historyInvalidError(slot, `${file} becomes too large`);
+
     const next = known ?? { kind: "append", firstSlot: slot };
     const before = known?.crc32c ?? 0;
     const crc32c =
@@ -208,13 +251,18 @@ export class Image {
     this.#put(this.#files, file, { ...next, ...accessOf(operation), size: grown, crc32c });
   }
 
-  #table(operation: OperationOf<"table">, slot: number): void {
+  /** Adds or replaces an immutable file, and counts the reference to its object. */
+  #addTable(operation: OperationOf<"table">, slot: number): void {
     const { file, size, sha256, key } = operation;
     const table: ImageFile = { kind: "table", size, sha256, key, ...fullAccessOf(operation) };
     this.#replace(file, table, slot);
-    this.#use(key, slot);
+    this.#addReference(key, slot);
   }
 
+  /**
+   * Creates, resizes or changes a chunked extra file, and updates the reference counts of its
+   * chunks' objects. Throws `HistoryInvalid` if the patch doesn't fit the file.
+   */
   #patch(operation: PatchOperation, slot: number): void {
     const { file: path, creates, size, chunkBytes } = operation;
     if (creates) {
@@ -222,86 +270,136 @@ export class Image {
       this.#replace(path, { kind: "chunked", ...empty }, slot);
     }
     const known = this.#files.get(path);
-    if (known?.kind !== "chunked" || known.chunkBytes !== chunkBytes)
-      throw invalid(slot, `it patches ${path}, which has no chunks of ${chunkBytes} bytes`);
+    if (known?.kind !== "chunked" || known.chunkBytes !== chunkBytes) {
+      throw historyInvalidError(
+        slot,
+        `it patches ${path}, which has no chunks of ${chunkBytes} bytes`,
+      );
+    }
+
     const chunks = patchedChunks(known, operation);
     const file = { kind: known.kind, size, chunkBytes, chunks, ...fullAccessOf(operation) };
     const changed = new Set(operation.changes.map(({ index }) => index));
-    if (size < known.size)
-      for (const index of known.chunks.keys())
+    if (size < known.size) {
+      for (const index of known.chunks.keys()) {
         if (index >= chunkCount(file) - 1) changed.add(index);
+      }
+    }
     const among = (all: ReadonlyMap<number, Chunk>): [number, Chunk][] =>
       [...changed].flatMap((index) => {
         const chunk = all.get(index);
         return chunk === undefined ? [] : [[index, chunk]];
       });
+
     const fault = chunksFault(file, among(chunks));
-    if (fault !== undefined) throw invalid(slot, `${path} ${fault}`);
-    for (const [, { object }] of among(chunks)) if (object) this.#use(object.key, slot);
-    for (const [, { object }] of among(known.chunks)) if (object) this.#release(object.key, slot);
-    // Each version has its own list of chunks, so keeping them all would take quadratic memory.
+    if (fault !== undefined) throw historyInvalidError(slot, `${path} ${fault}`);
+
+    for (const [, { object }] of among(chunks)) if (object) this.#addReference(object.key, slot);
+    for (const [, { object }] of among(known.chunks)) {
+      if (object) this.#removeReference(object.key, slot);
+    }
+
+    // Record only the file's first version for a rollback. Each version has its own list of chunks,
+    // so keeping them all would take quadratic memory.
     if (this.#patched.has(path)) this.#files.set(path, file);
     else this.#put(this.#files, path, file);
     this.#patched.add(path);
   }
 
-  /** An entry of the same group may have used the key already. */
-  #upload({ key, size, sha256 }: StoredPart, slot: number): void {
-    if (this.#users.has(key) || this.#garbage.has(key) || this.#trimmedKeys.has(key)) return;
+  /**
+   * Records an uploaded table that no file uses yet. It ignores a key that is in use, garbage or
+   * trimmed, because an entry of the same group may have used the key already.
+   */
+  #recordUpload({ key, size, sha256 }: StoredPart, slot: number): void {
+    if (this.#referenceCounts.has(key) || this.#garbage.has(key) || this.#trimmedKeys.has(key)) {
+      return;
+    }
     this.#put(this.#uploads, key, { key, size, sha256, slot });
   }
 
-  #use(key: string, slot: number): void {
-    if (this.#trimmedKeys.has(key))
-      throw invalid(slot, `it refers to ${key}, which is scheduled for deletion`);
-    this.#put(this.#users, key, (this.#users.get(key) ?? 0) + 1);
+  /**
+   * Counts one more reference to an object, and removes it from the garbage and the pending
+   * uploads. Throws `HistoryInvalid` if it is marked for deletion.
+   */
+  #addReference(key: string, slot: number): void {
+    if (this.#trimmedKeys.has(key)) {
+      throw historyInvalidError(slot, `it refers to ${key}, which is scheduled for deletion`);
+    }
+    this.#put(this.#referenceCounts, key, (this.#referenceCounts.get(key) ?? 0) + 1);
     this.#put(this.#garbage, key, undefined);
     this.#put(this.#uploads, key, undefined);
   }
 
+  /**
+   * Sets the file at `path`, and releases the objects of the file that was there. Throws
+   * `HistoryInvalid` if that was a WAL or MANIFEST.
+   */
   #replace(path: ImagePath, file: ImageFile, slot: number): void {
     const known = this.#files.get(path);
-    if (known?.kind === "append") throw invalid(slot, `it replaces ${path}, which can only grow`);
+    if (known?.kind === "append") {
+      throw historyInvalidError(slot, `it replaces ${path}, which can only grow`);
+    }
     if (known !== undefined) this.#drop(path, slot);
     this.#put(this.#files, path, file);
   }
 
+  /**
+   * Removes a file and releases its objects. For `CURRENT` it also forgets the database's sequence
+   * number.
+   */
   #remove(path: ImagePath, slot: number): void {
-    const database = databaseWith(path);
+    const database = databaseOfCurrentFile(path);
     if (database !== undefined) this.#put(this.#sequences, database, undefined);
     this.#drop(path, slot);
   }
 
+  /** Removes a file from the image, and releases its references to objects. */
   #drop(path: ImagePath, slot: number): void {
     const file = this.#files.get(path);
     this.#put(this.#files, path, undefined);
-    for (const { key } of file === undefined ? [] : trackedObjectsOf(file))
-      this.#release(key, slot);
+    for (const { key } of file === undefined ? [] : trackedObjectsOf(file)) {
+      this.#removeReference(key, slot);
+    }
   }
 
-  #release(key: string, slot: number): void {
-    const users = (this.#users.get(key) ?? 0) - 1;
-    this.#put(this.#users, key, users > 0 ? users : undefined);
+  /**
+   * Counts one reference less to an object. After the last one, the object is garbage as of `slot`.
+   */
+  #removeReference(key: string, slot: number): void {
+    const users = (this.#referenceCounts.get(key) ?? 0) - 1;
+    this.#put(this.#referenceCounts, key, users > 0 ? users : undefined);
     if (users <= 0) this.#put(this.#garbage, key, slot);
   }
 
+  /**
+   * Records that slots and objects are marked for deletion, and forgets the earlier trims that this
+   * one reports as executed. Throws `HistoryInvalid` if the range is invalid or an object is in
+   * use.
+   */
   #trim({ fromSlot, throughSlot, keys, executedThrough }: OperationOf<"trim">, slot: number): void {
     if (throughSlot >= slot || fromSlot > throughSlot + 1) {
-      throw invalid(slot, `it trims slots ${fromSlot} to ${throughSlot}`);
+      throw historyInvalidError(slot, `it trims slots ${fromSlot} to ${throughSlot}`);
     }
-    const [trims, through, trimmed] = [this.#trims, this.#trimmedThrough, [...keys]];
+
+    const trims = this.#trims;
+    const through = this.#trimmedThrough;
+    const trimmed = [...keys];
     for (const key of keys) {
-      if (this.#users.has(key)) throw invalid(slot, `it deletes ${key}, which is in use`);
+      if (this.#referenceCounts.has(key)) {
+        throw historyInvalidError(slot, `it deletes ${key}, which is in use`);
+      }
       this.#put(this.#garbage, key, undefined);
       this.#put(this.#uploads, key, undefined);
     }
+
     const executed = trims.filter((each) => each.slot <= executedThrough);
-    this.#undo.push(() => {
+    this.#rollbackSteps.push(() => {
       this.#trims = trims;
       this.#trimmedThrough = through;
       for (const key of trimmed) this.#trimmedKeys.delete(key);
       for (const each of executed) for (const key of each.keys) this.#trimmedKeys.add(key);
     });
+
     for (const each of executed) for (const key of each.keys) this.#trimmedKeys.delete(key);
     for (const key of keys) this.#trimmedKeys.add(key);
     this.#trims = [
@@ -311,10 +409,13 @@ export class Image {
     this.#trimmedThrough = Math.max(through, throughSlot);
   }
 
-  /** Sets or deletes (undefined) a value, and records how to undo it. */
+  /**
+   * Sets a value in the map, or deletes it if `value` is undefined, and records how to roll that
+   * back.
+   */
   #put<V>(map: Map<string, V>, key: string, value: V | undefined): void {
     const before = map.get(key);
-    this.#undo.push(() => (before === undefined ? map.delete(key) : map.set(key, before)));
+    this.#rollbackSteps.push(() => (before === undefined ? map.delete(key) : map.set(key, before)));
     if (value === undefined) map.delete(key);
     else map.set(key, value);
   }
@@ -329,8 +430,8 @@ export function isAboutObjects(kind: EntryKind): boolean {
 }
 
 /**
- * Adds the CRC32C of its bytes to an append operation, and leaves other operations as they are. An
- * image can apply the result after the memory of its bytes was used again.
+ * Returns a copy of an append operation with the CRC32C of its bytes, or any other operation as it
+ * is. An image can apply the result even after the memory of those bytes was reused.
  */
 export function withChecksum(operation: Operation): Operation {
   if (operation.type !== "append") return operation;
@@ -345,6 +446,10 @@ export function accessOf({ permissions, owner }: Access): Access {
   };
 }
 
+/**
+ * Picks the permissions, and the owner if there is one, from an operation that always has
+ * permissions.
+ */
 function fullAccessOf<T extends Access>(access: T): Pick<T, "permissions" | "owner"> {
   const { permissions, owner } = access;
   return owner === undefined ? { permissions } : { permissions, owner };
@@ -357,10 +462,16 @@ function fullAccessOf<T extends Access>(access: T): Pick<T, "permissions" | "own
 export class GroupAssembler {
   #pending: ReadEntry[] = [];
 
+  /** Whether a group has begun, and its last entry is still to come. */
   get open(): boolean {
     return this.#pending.length > 0;
   }
 
+  /**
+   * Takes the next entry, and returns the entries that are complete now. A `wal` or `checkpoint`
+   * entry is held back until the last one of its group. A claim discards the open group and returns
+   * []. Any other entry is returned at once.
+   */
   push(entry: ReadEntry): readonly ReadEntry[] {
     const { kind, more } = entry.header;
     if (kind === "claim") {
@@ -376,7 +487,10 @@ export class GroupAssembler {
   }
 }
 
-/** The first slot that is needed to build this image's files, or the next slot if none is. */
+/**
+ * Returns the first slot that a restore must read to build this image's WALs and MANIFESTs. If it
+ * needs none, this returns the slot after the image.
+ */
 export function oldestSlotNeeded(image: Pick<ImageState, "files" | "position">): number {
   let oldest = image.position.slot + 1;
   for (const file of image.files.values()) {
@@ -387,54 +501,67 @@ export function oldestSlotNeeded(image: Pick<ImageState, "files" | "position">):
   return oldest;
 }
 
-/** The objects with the first bytes of a WAL or a MANIFEST. */
+/** Returns the objects with the first bytes of a WAL or MANIFEST, or [] for any other file. */
 export function partsOf(file: ImageFile): readonly StoredPart[] {
   return file.kind === "append" ? (file.base?.parts ?? []) : [];
 }
 
-/** The objects of a file that entries refer to. The image counts their users. */
+/**
+ * Returns the object of a table, or the objects of a file's chunks, and [] for other files. Log
+ * entries refer to these objects, and the image counts their references.
+ */
 export function trackedObjectsOf(file: ImageFile): readonly StoredPart[] {
   if (file.kind === "table") return [file];
   if (file.kind !== "chunked") return [];
   return [...file.chunks.values()].flatMap(({ object }) => object ?? []);
 }
 
-/** The objects to which an operation refers. */
+/**
+ * Returns the objects in the bucket that a `table` or `patch` operation uses, or [] for any other.
+ */
 export function objectsIn(operation: Operation): readonly StoredPart[] {
   if (operation.type === "table") return [operation];
   return operation.type === "patch" ? operation.changes.flatMap(({ object }) => object ?? []) : [];
 }
 
-/** All objects that a file uses. */
+/** Returns all objects in the bucket that hold content of the file. */
 export function objectsOf(file: ImageFile): readonly StoredPart[] {
   return [...trackedObjectsOf(file), ...partsOf(file)];
 }
 
-/** The keys of all objects that the image's files use. */
+/** Returns the keys of all objects that the image's files use. */
 export function objectKeysOf(image: Pick<ImageState, "files">): Set<string> {
   return new Set([...image.files.values()].flatMap(objectsOf).map(({ key }) => key));
 }
 
-/** The files that only one of the images has, or that have other content. */
+/**
+ * Returns the paths of the files that only one image has, or whose content differs. Permissions
+ * count too, except those of WALs and MANIFESTs.
+ */
 export function differentFiles(
   left: Pick<ImageState, "files">,
   right: Pick<ImageState, "files">,
 ): ImagePath[] {
   return [...new Set([...left.files.keys(), ...right.files.keys()])].filter((path) => {
-    const [one, two] = [left.files.get(path), right.files.get(path)];
-    return one === undefined || two === undefined || describe(one) !== describe(two);
+    const one = left.files.get(path);
+    const two = right.files.get(path);
+    return one === undefined || two === undefined || fileFingerprint(one) !== fileFingerprint(two);
   });
 }
 
-/** Two files are equal if their descriptions are. */
-function describe(file: ImageFile): string {
+/**
+ * Returns a string by which files are compared. It covers the kind, the content and, except for a
+ * WAL or MANIFEST, the permissions.
+ */
+function fileFingerprint(file: ImageFile): string {
   if (file.kind === "append") return `append ${file.size} ${file.crc32c}`;
   if (file.kind === "table") return `table ${file.size} ${file.sha256} ${file.permissions}`;
   if (file.kind === "chunked") {
     const chunks = [...file.chunks].map(([index, { digest }]) => `${index}:${digest}`);
     return `chunked ${file.size} ${file.permissions} ${chunks.toSorted().join()}`;
   }
-  if (file.kind === "small")
+  if (file.kind === "small") {
     return `small ${file.permissions} ${Buffer.from(file.bytes).toString("base64")}`;
+  }
   return `directory ${file.permissions}`;
 }

@@ -35,8 +35,8 @@ const STRING_BYTES_MAX = 0xffff;
 /** The most keys in one `trim` operation. */
 export const TRIM_KEYS_MAX = 10_000;
 /**
- * Operations, chunks, patches and trimmed keys of one entry. The shipper counts 256 bytes for each,
- * so it writes at most half as many.
+ * The limit on the operations, chunks, patches and trimmed keys of one entry together. The shipper
+ * counts 256 bytes for each, so it writes at most half as many.
  */
 const ITEMS_MAX = 65_536;
 /** What a change of a chunk starts from. */
@@ -53,34 +53,41 @@ const COPIED_BYTES_MAX = 4 * 1024;
 const PART_BYTES_MIN = 256;
 const PART_BYTES_MAX = 64 * 1024;
 
+/**
+ * Builds an entry's body as a list of buffers. Small values are copied into shared buffers, while
+ * large byte arrays join the list without a copy. Numbers are little-endian.
+ */
 class Writer {
   readonly #parts: Uint8Array[] = [];
   #shared = Buffer.allocUnsafe(PART_BYTES_MIN);
   #sharedBytes = PART_BYTES_MIN;
   #used = 0;
 
+  /** Writes an unsigned integer of `size` bytes. */
   number(value: number, size: 1 | 2 | 4): this {
-    const at = this.#room(size);
+    const at = this.#reserve(size);
     this.#shared.writeUIntLE(value, at, size);
     return this;
   }
 
   /** Writes a u64. */
   count(value: number): this {
-    const at = this.#room(8);
+    const at = this.#reserve(8);
     this.#shared.writeBigUInt64LE(BigInt(value), at);
     return this;
   }
 
+  /** Writes a string as a u16 length and UTF-8. Throws a `RangeError` if it is too long. */
   text(value: string): this {
     const bytes = Buffer.from(value);
     if (bytes.length > STRING_BYTES_MAX) throw new RangeError(`a string of ${bytes.length} bytes`);
     return this.number(bytes.length, 2).raw(bytes);
   }
 
+  /** Writes bytes without a length. More than 4 KiB are referenced instead of copied. */
   raw(bytes: Uint8Array): this {
     if (bytes.length <= COPIED_BYTES_MAX) {
-      const at = this.#room(bytes.length);
+      const at = this.#reserve(bytes.length);
       this.#shared.set(bytes, at);
     } else {
       this.#endPart();
@@ -89,22 +96,29 @@ class Writer {
     return this;
   }
 
+  /** Writes a file's permissions, uid and gid. A missing value has all bits set. */
   access({ permissions, owner }: Access): this {
     return this.number(permissions ?? NO_PERMISSIONS, 2)
       .number(owner?.uid ?? NO_ID, 4)
       .number(owner?.gid ?? NO_ID, 4);
   }
 
+  /** Writes the size, sha256 and key of an object in the bucket. */
   object({ size, sha256, key }: StoredPart): this {
     return this.count(size).raw(Buffer.from(sha256, "hex")).text(key);
   }
 
+  /** Ends the last part, and returns the buffers that make up the body, in order. */
   finish(): readonly Uint8Array[] {
     this.#endPart();
     return this.#parts;
   }
 
-  #room(size: number): number {
+  /**
+   * Reserves `size` bytes in the shared buffer and returns their offset. It replaces a buffer that
+   * is too full, so read `#shared` only after the call.
+   */
+  #reserve(size: number): number {
     if (this.#used + size > this.#shared.length) {
       this.#endPart();
       this.#sharedBytes = Math.min(PART_BYTES_MAX, 4 * this.#sharedBytes);
@@ -115,6 +129,10 @@ class Writer {
     return at;
   }
 
+  /**
+   * Adds the written bytes of the shared buffer to the parts, and keeps its unused rest for later
+   * writes.
+   */
   #endPart(): void {
     if (this.#used > 0) this.#parts.push(this.#shared.subarray(0, this.#used));
     this.#shared = this.#shared.subarray(this.#used);
@@ -122,6 +140,7 @@ class Writer {
   }
 }
 
+/** Writes one operation: its tag, and then its fields. */
 function encodeOne(writer: Writer, operation: Operation): void {
   writer.number(TAG[operation.type], 1);
   switch (operation.type) {
@@ -192,6 +211,7 @@ function encodeOne(writer: Writer, operation: Operation): void {
   }
 }
 
+/** Writes whether an undo restores a backup and, if so, the backup's digest, time and name. */
 function encodeBackup(writer: Writer, backup: RestoredBackup | undefined): void {
   writer.number(Number(backup !== undefined), 1);
   if (backup === undefined) return;
@@ -199,18 +219,21 @@ function encodeBackup(writer: Writer, backup: RestoredBackup | undefined): void 
   writer.text(backup.name ?? "");
 }
 
+/** Writes the change of one chunk in a `patch` operation. */
 function encodeChange(writer: Writer, change: ChunkChange): void {
   const { index, digest, replaces, object, patches } = change;
   writer.number(index, 4).raw(Buffer.from(digest, "hex"));
   if (object === undefined) writer.number(replaces ? START.zeros : START.kept, 1);
   else writer.number(START.object, 1).object(object);
   writer.number(patches.length, 1);
-  for (const { offset, bytes } of patches)
+  for (const { offset, bytes } of patches) {
     writer.number(offset, 4).number(bytes.length, 4).raw(bytes);
+  }
 }
 
 /**
- * Encodes operations as the parts of an entry's body. Larger ones are the operations' own bytes.
+ * Encodes operations as the uncompressed body of an entry, in several buffers. Large contents are
+ * not copied, so the result may share memory with the operations.
  */
 export function encodeOperations(operations: readonly Operation[]): readonly Uint8Array[] {
   const writer = new Writer();
@@ -218,6 +241,10 @@ export function encodeOperations(operations: readonly Operation[]): readonly Uin
   return writer.finish();
 }
 
+/**
+ * Reads the values of an entry's body in order. Each read advances, and throws the error of `fail`
+ * if the value is cut off or invalid.
+ */
 class Reader {
   readonly #bytes: Buffer;
   readonly #fail: Fail;
@@ -229,24 +256,29 @@ class Reader {
     this.#fail = fail;
   }
 
+  /** Whether the whole body has been read. */
   get done(): boolean {
     return this.#at === this.#bytes.length;
   }
 
+  /** Builds an error that includes the current offset in the body. The caller throws it. */
   fail(reason: string): MetaMasterError {
     return this.#fail(`${reason} (byte ${this.#at} of its body)`);
   }
 
+  /** Reads an unsigned little-endian integer of `size` bytes. */
   number(size: 1 | 2 | 4): number {
     return this.#bytes.readUIntLE(this.#take(size), size);
   }
 
+  /** Reads a u64, and throws if it is above 2^53 - 1. */
   count(): number {
     const value = Number(this.#bytes.readBigUInt64LE(this.#take(8)));
     if (!Number.isSafeInteger(value)) throw this.fail("a number is too large");
     return value;
   }
 
+  /** Reads a string: a u16 length, followed by UTF-8. */
   text(): string {
     const bytes = this.raw(this.number(2));
     try {
@@ -256,6 +288,7 @@ class Reader {
     }
   }
 
+  /** Reads a file's path, and throws unless it is a valid `ImagePath`. */
   file(): string {
     const path = this.text();
     const fault = imagePathFault(path);
@@ -263,8 +296,11 @@ class Reader {
     return path;
   }
 
+  /** Reads a file's permissions and owner, and leaves out those that are encoded as missing. */
   access(): Access {
-    const [permissions, uid, gid] = [this.number(2), this.number(4), this.number(4)];
+    const permissions = this.number(2);
+    const uid = this.number(4);
+    const gid = this.number(4);
     const owner: Owner | undefined = uid === NO_ID || gid === NO_ID ? undefined : { uid, gid };
     const owned = owner === undefined ? {} : { owner };
     if (permissions === NO_PERMISSIONS) return owned;
@@ -272,33 +308,43 @@ class Reader {
     return { permissions, ...owned };
   }
 
-  /** For files that always have permissions. */
+  /** Reads a file's permissions and owner, and throws if the permissions are missing. */
   fullAccess(): Access & { readonly permissions: number } {
     const { permissions, ...rest } = this.access();
     if (permissions === undefined) throw this.fail("permissions are missing");
     return { permissions, ...rest };
   }
 
+  /** Reads a sha256 of 32 bytes, and returns it in hex. */
   digest(): string {
     return Buffer.from(this.raw(32)).toString("hex");
   }
 
+  /** Reads the size, sha256 and key of an object in the bucket. */
   object(): StoredPart {
     return { size: this.count(), sha256: this.digest(), key: this.text() };
   }
 
-  /** Counts what takes far more memory than bytes in the body. */
-  items(count: number): number {
+  /**
+   * Adds `count` to the number of decoded items, and returns `count`. Throws above `ITEMS_MAX`,
+   * because an item takes far more memory than bytes in the body.
+   */
+  countItems(count: number): number {
     this.#items += count;
     if (this.#items > ITEMS_MAX) throw this.fail(`more than ${ITEMS_MAX} operations`);
     return count;
   }
 
+  /** Reads `length` bytes as a view of the body, without a copy. */
   raw(length: number): Uint8Array {
     const at = this.#take(length);
     return this.#bytes.subarray(at, at + length);
   }
 
+  /**
+   * Advances by `length` bytes, and returns the offset at which they begin. Throws if fewer are
+   * left.
+   */
   #take(length: number): number {
     if (length > this.#bytes.length - this.#at) throw this.fail("an operation is cut off");
     const at = this.#at;
@@ -307,37 +353,42 @@ class Reader {
   }
 }
 
+/** Reads the fields of a `trim` operation. Throws if it lists anything but tables and snapshots. */
 function decodeTrim(reader: Reader): Operation {
-  const [fromSlot, through, executed, count] = [
-    reader.count(),
-    reader.count(),
-    reader.count(),
-    reader.number(4),
-  ];
+  const fromSlot = reader.count();
+  const through = reader.count();
+  const executed = reader.count();
+  const count = reader.number(4);
   if (count > TRIM_KEYS_MAX) throw reader.fail(`a trim of ${count} keys`);
   if (fromSlot > through) throw reader.fail("a trim with a negative range");
+
   const keys: string[] = [];
   for (let i = 0; i < count; i++) {
     const key = reader.text();
     // A member deletes these objects, so log entries and `cluster.json` must never be among them.
-    if (!key.startsWith(TABLE_PREFIX) && !key.startsWith(SNAPSHOT_PREFIX))
+    if (!key.startsWith(TABLE_PREFIX) && !key.startsWith(SNAPSHOT_PREFIX)) {
       throw reader.fail("a trim of an object that is not a table or snapshot");
+    }
     keys.push(key);
   }
   return { type: "trim", fromSlot, throughSlot: through - 1, keys, executedThrough: executed - 1 };
 }
 
+/** Reads the change of one chunk in a `patch` operation. */
 function decodeChange(reader: Reader): ChunkChange {
-  const [index, digest, start] = [reader.number(4), reader.digest(), reader.number(1)];
+  const index = reader.number(4);
+  const digest = reader.digest();
+  const start = reader.number(1);
   if (start > START.object) throw reader.fail(`a chunk that starts from ${start}`);
   const object = start === START.object ? { object: reader.object() } : {};
-  const patches = Array.from({ length: reader.items(reader.number(1)) }, (): Patch => ({
+  const patches = Array.from({ length: reader.countItems(reader.number(1)) }, (): Patch => ({
     offset: reader.number(4),
     bytes: reader.raw(reader.number(4)),
   }));
   return { index, digest, replaces: start !== START.kept, ...object, patches };
 }
 
+/** Reads the next operation. Throws if its tag is unknown or a field is invalid. */
 function decodeOne(reader: Reader): Operation {
   const tag = reader.number(1);
   switch (tag) {
@@ -350,7 +401,9 @@ function decodeOne(reader: Reader): Operation {
         bytes: reader.raw(reader.number(4)),
       };
     case TAG.write: {
-      const [file, access, length] = [reader.file(), reader.fullAccess(), reader.number(4)];
+      const file = reader.file();
+      const access = reader.fullAccess();
+      const length = reader.number(4);
       if (length > WRITE_BYTES_MAX) throw reader.fail(`a small file of ${length} bytes`);
       return { type: "write", file, ...access, bytes: reader.raw(length) };
     }
@@ -364,7 +417,9 @@ function decodeOne(reader: Reader): Operation {
         creates: reader.number(1) !== 0,
         size: reader.count(),
         chunkBytes: reader.number(4),
-        changes: Array.from({ length: reader.items(reader.number(2)) }, () => decodeChange(reader)),
+        changes: Array.from({ length: reader.countItems(reader.number(2)) }, () =>
+          decodeChange(reader),
+        ),
       };
     case TAG.directory:
       return { type: "directory", file: reader.file(), ...reader.fullAccess() };
@@ -398,11 +453,14 @@ function decodeOne(reader: Reader): Operation {
 function decodeUndo(reader: Reader): Operation {
   const undo = { type: "undo", slot: reader.count(), replaced: reader.count() } as const;
   if (reader.number(1) === 0) return undo;
-  const [chain, wallTimeMs, name] = [reader.digest(), reader.count(), reader.text()];
+  const chain = reader.digest();
+  const wallTimeMs = reader.count();
+  const name = reader.text();
   if (name !== "" && !isBackupName(name)) throw reader.fail("a backup with an invalid name");
   return { ...undo, backup: { chain, wallTimeMs, ...(name !== "" && { name }) } };
 }
 
+/** The operations that each kind of entry may have. */
 const ALLOWED: Readonly<Record<EntryKind, ReadonlySet<Operation["type"]>>> = {
   claim: new Set(),
   heartbeat: new Set(),
@@ -426,9 +484,10 @@ export function decodeOperations(kind: EntryKind, body: Uint8Array, fail: Fail):
   const operations: Operation[] = [];
   while (!reader.done) {
     const operation = decodeOne(reader);
-    reader.items(operation.type === "trim" ? 1 + operation.keys.length : 1);
-    if (!ALLOWED[kind].has(operation.type))
+    reader.countItems(operation.type === "trim" ? 1 + operation.keys.length : 1);
+    if (!ALLOWED[kind].has(operation.type)) {
       throw reader.fail(`an entry of kind ${kind} with ${operation.type}`);
+    }
     operations.push(operation);
   }
   return operations;

@@ -5,13 +5,17 @@ import { sha256Hex } from "../../base/sha256.ts";
 
 const FIELD_BYTES = checksumField(new Uint8Array(0)).length;
 
+/**
+ * Returns the text that ends a sealed object: a field with the sha256 of `before`, the closing
+ * brace and a newline.
+ */
 function checksumField(before: Uint8Array): string {
   return `,"sha256":"${sha256Hex(before)}"}\n`;
 }
 
 /**
- * Ends a JSON object with a checksum field, so that a reader notices damage. `open`: a JSON object
- * without its closing brace.
+ * Returns `open`, a JSON object without its closing brace, completed with a checksum field so that
+ * a reader notices damage.
  */
 export function seal(open: Uint8Array): Uint8Array {
   return Buffer.concat([open, Buffer.from(checksumField(open))]);

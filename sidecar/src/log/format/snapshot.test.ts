@@ -166,8 +166,9 @@ test.each([
 
 test("a snapshot of many similar files is readable, although it would expand too much", async () => {
   const files = new Map<string, ImageFile>();
-  for (let number = 0; number < 40_000; number++)
+  for (let number = 0; number < 40_000; number++) {
     files.set(`@extra/${number}`, { kind: "directory", permissions: 0o755 });
+  }
   const decoded = await decode(await encodeSnapshot({ ...snapshot, files }, compression));
   expect(decoded.files.size).toBe(files.size);
 });

@@ -14,17 +14,23 @@ const PLAIN_BYTES_MAX = 64 * 1024;
  * six times as large as the object. One that would exceed a limit is not compressed.
  */
 const EXPANSION = { bytes: 16, values: 1, freeBytes: 64 * 1024 };
-/** A parsed value takes up to 100 bytes, and `{},` only 3. A table has 7 values. */
+/**
+ * The most JSON values in a snapshot, where a table has 7. Limiting the bytes is not enough,
+ * because a parsed value takes up to 100 bytes of memory, while `{},` is only 3 bytes of JSON.
+ */
 const VALUES_MAX = 8_000_000;
 const HEAD_BYTES_MAX = 1024;
 /** "\n", 64 hex digits, "\n". */
 const TAIL_BYTES = 66;
 const PRINTABLE = /^[\x21-\x7e]{1,253}$/;
 
+/**
+ * The state of all files at one slot, as it is stored in the bucket. A backup has the same form.
+ */
 export interface Snapshot extends ImageState {
   readonly cluster: string;
   readonly wallTimeMs: number;
-  /** Only for a named backup, so that an object under another name is noticed. */
+  /** The name of a named backup. It reveals an object that was copied to another name. */
   readonly name?: string;
   /** Only for a backup in a later timeline: the uid of its prefix, and the timeline. */
   readonly continues?: { readonly backups: string; readonly timeline: number } | undefined;
@@ -33,7 +39,7 @@ export interface Snapshot extends ImageState {
 /**
  * Encodes a snapshot as the object that is stored in the bucket. The object has a first line with
  * the version, then the JSON, plain or as a zstd frame, and a last line with the sha256 of
- * everything before it.
+ * everything before it. Throws `SnapshotTooLarge` if a reader would reject it for its size.
  */
 export async function encodeSnapshot(
   snapshot: Snapshot,
@@ -46,13 +52,16 @@ export async function encodeSnapshot(
   };
   const fields = `${JSON.stringify({ cluster, wallTimeMs, name, continues }).slice(0, -1)},`;
   const json = Buffer.concat([Buffer.from(fields), (await encodeImage(snapshot)).subarray(1)]);
+
   const values = countValues(json);
   const packed = json.length <= PLAIN_BYTES_MAX ? undefined : await compression.compress(json);
   const isPacked =
     packed !== undefined &&
-    json.length <= mostOf("bytes", packed) &&
-    values <= mostOf("values", packed);
-  const [encoding, body] = isPacked ? ["zstd", packed] : ["json", json];
+    json.length <= expansionLimit("bytes", packed) &&
+    values <= expansionLimit("values", packed);
+  const encoding = isPacked ? "zstd" : "json";
+  const body = isPacked ? packed : json;
+
   const head = {
     metamaster: "snapshot",
     version: FORMAT_VERSIONS.snapshot,
@@ -63,7 +72,7 @@ export async function encodeSnapshot(
   if (Math.max(json.length, all.length + TAIL_BYTES) > SNAPSHOT_BYTES_MAX || values > VALUES_MAX) {
     throw new MetaMasterError(
       "SnapshotTooLarge",
-      `A snapshot of ${snapshot.files.size} files would have ${json.length} bytes and ${values} values, and ${SNAPSHOT_BYTES_MAX} and ${VALUES_MAX} are allowed.`,
+      `A snapshot of ${snapshot.files.size} files would have ${json.length} bytes and ${values} values, but the limits are ${SNAPSHOT_BYTES_MAX} bytes and ${VALUES_MAX} values.`,
     );
   }
   return Buffer.concat([all, Buffer.from(`\n${sha256Hex(all)}\n`)]);
@@ -83,6 +92,7 @@ export async function decodeSnapshot(
       cause,
       details: { key },
     });
+
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   if (buffer.length > SNAPSHOT_BYTES_MAX) throw fail(`it has ${buffer.length} bytes`);
   const lineEnd = buffer.subarray(0, HEAD_BYTES_MAX).indexOf(10);
@@ -90,8 +100,10 @@ export async function decodeSnapshot(
   if (lineEnd < 0 || bodyEnd <= lineEnd) throw fail("it does not look like a snapshot");
   const all = buffer.subarray(0, bodyEnd);
   // Check the digest first: a damaged version must not look like a newer release.
-  if (buffer.subarray(bodyEnd).toString("latin1") !== `\n${sha256Hex(all)}\n`)
+  if (buffer.subarray(bodyEnd).toString("latin1") !== `\n${sha256Hex(all)}\n`) {
     throw fail("its sha256 doesn't match");
+  }
+
   const check = new Check(fail);
   const head = check.object(
     parseJson(all.subarray(0, lineEnd), "its first line", fail),
@@ -101,14 +113,20 @@ export async function decodeSnapshot(
   checkVersion("snapshot", check.count(head["version"], "version", 1), key);
   const length = check.count(head["bytes"], "bytes", 0, SNAPSHOT_BYTES_MAX);
   const encoding = check.text(head["encoding"], "encoding", /^(json|zstd)$/);
+
   const body = all.subarray(lineEnd + 1);
-  if (length > mostOf("bytes", body)) throw fail(`${body.length} bytes would expand to ${length}`);
+  if (length > expansionLimit("bytes", body)) {
+    throw fail(`${body.length} bytes would expand to ${length}`);
+  }
   const json = encoding === "json" ? body : await unpack(body, length, compression, fail);
-  if (json.length !== length)
+  if (json.length !== length) {
     throw fail(`it has ${json.length} bytes of JSON instead of ${length}`);
+  }
   const values = countValues(json);
-  if (values > Math.min(VALUES_MAX, mostOf("values", body)))
+  if (values > Math.min(VALUES_MAX, expansionLimit("values", body))) {
     throw fail(`${body.length} bytes would expand to ${values} values`);
+  }
+
   const value = parseJson(json, "it", fail);
   const raw = check.object(value, "the snapshot");
   const origin =
@@ -127,11 +145,15 @@ export async function decodeSnapshot(
   };
 }
 
-function mostOf(what: "bytes" | "values", body: Uint8Array): number {
+/** Returns how many bytes or JSON values a snapshot's stored body may expand to. */
+function expansionLimit(what: "bytes" | "values", body: Uint8Array): number {
   return EXPANSION[what] * (body.length + EXPANSION.freeBytes);
 }
 
-/** No fewer than the JSON has: each value but the first follows a comma or an opening bracket. */
+/**
+ * Returns an upper bound for the number of values in the JSON, without parsing it. Each value but
+ * the first follows a comma or an opening bracket, so it counts those.
+ */
 function countValues(json: Uint8Array): number {
   let count = 1;
   for (let at = 0; at < json.length; at++) {
@@ -141,6 +163,9 @@ function countValues(json: Uint8Array): number {
   return count;
 }
 
+/**
+ * Decompresses a snapshot's body to `length` bytes. Throws the error of `fail` if it is damaged.
+ */
 async function unpack(
   body: Uint8Array,
   length: number,

@@ -2,7 +2,7 @@ import type { Entry, UndoneTo } from "./entry.ts";
 
 /** A restore in place that has taken effect. */
 export interface Undo extends UndoneTo {
-  /** The slot that takes it back. */
+  /** The slot with the files that the undo has replaced. An undo to that slot reverts this one. */
   readonly replaced: number;
   /** The slot at which it took effect. */
   readonly at: number;
@@ -27,8 +27,11 @@ export function isSameTarget(one: UndoneTo, other: UndoneTo): boolean {
   return one.slot === other.slot && one.backup?.chain === other.backup?.chain;
 }
 
-/** Names the target of an undo for a message, like "slot 717" or "the backup before-upgrade". */
+/**
+ * Describes the target of an undo for a message, like "slot 717" or "the backup before-upgrade".
+ */
 export function targetText({ slot, backup }: UndoneTo): string {
   if (backup === undefined) return `slot ${slot}`;
-  return `the backup ${backup.name ?? `of ${new Date(backup.wallTimeMs).toISOString()}`}`;
+  const label = backup.name ?? `of ${new Date(backup.wallTimeMs).toISOString()}`;
+  return `the backup ${label}`;
 }

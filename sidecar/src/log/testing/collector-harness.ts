@@ -159,8 +159,9 @@ export async function expectWhole(
     const snapshot = await primary.snapshots.read(slot, never);
     if (snapshot === undefined) throw new Error("the snapshot is gone");
     for (const key of objectKeysOf(snapshot)) expect(all).toContain(key);
-    for (let needed = oldestSlotNeeded(snapshot); needed <= position.slot; needed++)
+    for (let needed = oldestSlotNeeded(snapshot); needed <= position.slot; needed++) {
       expect(all).toContain(logKey(needed));
+    }
   }
 }
 

@@ -121,10 +121,12 @@ export class FaultyBucket implements Bucket {
     const fate = this.fate(call, key);
     const work = async (): Promise<T> => {
       await this.gate(call, key);
-      if (fate === "failed")
+      if (fate === "failed") {
         throw new MetaMasterError("BucketUnavailable", `${call} ${key} failed.`);
-      if (fate === "denied")
+      }
+      if (fate === "denied") {
         throw new MetaMasterError("BucketAccessDenied", `${call} ${key} is denied.`);
+      }
       const result = await effect();
       if (fate === "lost") throw new MetaMasterError("BucketTimeout", `${call} ${key}: no answer.`);
       return result;

@@ -2,46 +2,60 @@ import { isKind, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import { isForeignHolder } from "./lease-record.ts";
 
+/** Wraps a failed request to the API server in a `LeaseUnreachable` error, and keeps its hint. */
 export function leaseUnreachable(cause: unknown): MetaMasterError {
   const message = `It can't read or take the Lease: ${messageOf(cause)}`;
   const hint = cause instanceof MetaMasterError ? cause.hint : undefined;
   return new MetaMasterError("LeaseUnreachable", message, { cause, hint });
 }
 
-/** What keeps a candidate from the Lease. */
+/**
+ * Reports why a candidate can't take the Lease: its requests to the API server fail, or another
+ * program holds the Lease.
+ */
 export class CandidateProblems {
   readonly #requests: Problems;
   readonly #holder: Problems;
   #hasFailed: boolean;
-  /** Set from the second failure in a row. */
+  /** The `LeaseUnreachable` error. It is set from the second failed request in a row. */
   unreachable: Error | undefined;
 
-  /** `problems` must end with the candidate. */
+  /**
+   * `problems` must be scoped to the candidate's lifetime. `unreachable` is the error of the
+   * previous candidate, which applies until a request succeeds.
+   */
   constructor(problems: Problems, unreachable?: Error) {
     this.unreachable = unreachable;
     this.#hasFailed = unreachable !== undefined;
-    this.#requests = problems.until();
-    this.#holder = problems.until();
+    this.#requests = problems.childUntil();
+    this.#holder = problems.childUntil();
   }
 
-  failed(error: unknown): void {
+  /**
+   * Records a failed request to the API server, and reports it as a problem unless it is a first,
+   * transient failure. The second failure in a row also sets `unreachable`.
+   */
+  recordFailure(error: unknown): void {
     if (this.#hasFailed) this.unreachable = leaseUnreachable(error);
-    if (this.#hasFailed || !isKind(error, "transient"))
+    if (this.#hasFailed || !isKind(error, "transient")) {
       this.#requests.set("Election", error, "Can't read or take the Lease, retrying");
+    }
     this.#hasFailed = true;
   }
 
-  succeeded(): void {
+  /** Records a successful request, which clears `unreachable` and the reported request failure. */
+  recordSuccess(): void {
     this.#hasFailed = false;
     this.unreachable = undefined;
     this.#requests.clear("Election");
   }
 
   /**
-   * No member can become primary while another program renews the Lease, though everything else
+   * Reports a problem if the Lease's holder is another program, and clears that problem otherwise.
+   * No member can become primary while that program renews the Lease, although everything else
    * looks healthy.
    */
-  heldBy(holder: string): void {
+  recordHolder(holder: string): void {
     if (!isForeignHolder(holder)) return this.#holder.clear("Election");
     const message = `The Lease is held by ${holder}, which is not a member. No member can become primary while it renews the Lease.`;
     this.#holder.set(

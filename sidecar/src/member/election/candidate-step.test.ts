@@ -11,7 +11,7 @@ import {
   wantsHandover,
   type CandidateEvent,
   type CandidateState,
-  type Now,
+  type CurrentFacts,
   type Step,
 } from "./candidate-step.ts";
 import type { StandbyStart } from "./election.ts";
@@ -20,7 +20,7 @@ import type { StandbyStart } from "./election.ts";
 const config = { member: "b", self: { uid: "pod-b", nonce: "b" }, leaseMs: 15_000 };
 
 /** An event at a time, and the facts that differ from the usual ones. */
-type Timed = readonly [number, CandidateEvent, Partial<Now>?];
+type Timed = readonly [number, CandidateEvent, Partial<CurrentFacts>?];
 
 function entryOf(kind: EntryKind, nonce = "a"): ReadEntry {
   const writer = { member: "a", nonce };
@@ -38,12 +38,10 @@ function leaseOf(holder: string): StoredLease {
   return { resourceVersion: holder, record, object: {} };
 }
 
-const [ofA, ofEarlierRun, own, free] = [
-  leaseOf("pod-a_a"),
-  leaseOf("pod-b_old"),
-  leaseOf("pod-b_b"),
-  leaseOf(""),
-];
+const ofA = leaseOf("pod-a_a");
+const ofEarlierRun = leaseOf("pod-b_old");
+const own = leaseOf("pod-b_b");
+const free = leaseOf("");
 
 const tick: CandidateEvent = { kind: "Tick" };
 const stop: CandidateEvent = { kind: "Stop" };
@@ -59,14 +57,14 @@ function read(
   sentMs: number,
   stored: StoredLease,
   more: { writtenMs?: number; afterConflict?: boolean } = {},
-  facts: Partial<Now> = {},
+  facts: Partial<CurrentFacts> = {},
 ): Timed {
   const usual = { writtenMs: undefined, afterConflict: false };
   return [sentMs, { kind: "LeaseRead", stored, sentMs, ...usual, ...more }, facts];
 }
 
 /** A Lease that was taken at 15 000. */
-function held(changes: Partial<NonNullable<Now["held"]>> = {}): Partial<Now> {
+function held(changes: Partial<NonNullable<CurrentFacts["held"]>> = {}): Partial<CurrentFacts> {
   return { held: { sinceMs: 15_010, dueMs: 17_000, untilMs: 25_000, lost: undefined, ...changes } };
 }
 
@@ -75,7 +73,7 @@ const watching = [polled(0), wanted(0), read(0, ofA)];
 const taking = [...watching, read(2000, ofA), wanted(14_000), read(15_000, ofA)];
 const holding: Timed[] = [...taking, [15_010, { kind: "Taken", stored: own, sentMs: 15_000 }]];
 
-function nowOf(ms: number, facts: Partial<Now> = {}): Now {
+function nowOf(ms: number, facts: Partial<CurrentFacts> = {}): CurrentFacts {
   return { ms, foreignUntilMs: -Infinity, held: undefined, ...facts };
 }
 
@@ -83,8 +81,9 @@ function nowOf(ms: number, facts: Partial<Now> = {}): Now {
 function play(events: readonly Timed[], changes: Partial<StandbyStart> = {}): Step {
   const start = { slot: 0, last: entryOf("claim"), ownEpoch: false, atMs: 0, ...changes };
   let last: Step = { state: startCandidate(config, start, 0), actions: [] };
-  for (const [ms, event, facts] of events)
+  for (const [ms, event, facts] of events) {
     last = step(Object.freeze<CandidateState>(last.state), event, nowOf(ms, facts));
+  }
   return last;
 }
 
@@ -235,7 +234,7 @@ describe("a candidate with the Lease", () => {
     expect(kindsOf(play([...holding, [16_000, stop, held()]], { ownEpoch: true }))).toBe("");
   });
 
-  test.each<[string, readonly Timed[], Now, boolean]>([
+  test.each<[string, readonly Timed[], CurrentFacts, boolean]>([
     ["after a poll that was sent after the win", [polled(15_010)], nowOf(16_000, held()), true],
     ["after an older poll", [polled(15_009)], nowOf(16_000, held()), false],
     ["after a new entry", [polled(15_010), entry(15_020, "wal")], nowOf(16_000, held()), false],
@@ -317,7 +316,7 @@ test.each([
   expect([mayClaim(Math.max(0, waitMs - 1)), mayClaim(waitMs)]).toEqual([waitMs === 0, true]);
 });
 
-test.each<[string, readonly Timed[], Now, number]>([
+test.each<[string, readonly Timed[], CurrentFacts, number]>([
   ["after a retry period", watching, nowOf(0), 2000],
   ["when the Lease expires", watching, nowOf(14_500), 500],
   ["after the pause that follows a failure", [[0, { kind: "Failed" }]], nowOf(100), 900],

@@ -1,7 +1,9 @@
 /**
- * When is a master killed? A primary leads because it has a proof: a write to the Lease or to the
- * log that is known to have succeeded. Time counts from when the last one was SENT, so before any
- * other member could read it. Either proof is enough, because a standby waits for both to expire.
+ * The times at which a primary must renew its leadership, and at which its master is killed.
+ *
+ * A primary leads because it has a "proof": a write to the Lease or to the log that is known to
+ * have succeeded. Time counts from when the last such write was SENT, which is before any other
+ * member could read it. Either proof is enough, because a standby waits for both to expire.
  *
  *     sent              2/3 of the lease        5/6             the whole lease
  *      |-- leads, renews --|-- the member kills --|-- margin --|-- another member may claim
@@ -16,10 +18,11 @@
  * While the log may name a successor, the primary also needs a grant: the successor's answer to a
  * ping. The same picture holds for it, with `failover.detection` in place of the lease.
  *
- * While its master is unhealthy, a primary writes no heartbeats and doesn't renew the Lease. All
- * times are monotonic ms of this process.
+ * A primary stops writing heartbeats and renewing the Lease when its current phase, such as the
+ * restart of a failed master, exceeds its time limit (rules/term-phases.ts). All times are
+ * monotonic ms of this process.
  *
- * These end a master before its deadline:
+ * A master is stopped before its deadline in these cases:
  *
  * - Another member has claimed, the cluster is gone, or shipping can't continue (the calls of `lose`
  *   in term/term.ts).
@@ -30,31 +33,44 @@
  * - The watchdog has lost its connection to this process.
  */
 export interface Deadlines {
-  /** The watchdog counts from here. */
+  /** The time from which the watchdog counts. */
   readonly fromMs: number;
+  /** When the primary stops acknowledging writes and kills its master. */
   readonly stopMs: number;
+  /** When the watchdog kills the master. */
   readonly deadMs: number;
-  /** Infinity without a Lease. */
+  /** When the next renewal of the Lease is due. Infinity without a Lease. */
   readonly renewLeaseMs: number;
-  /** Never reached while the renewals of the Lease succeed. */
+  /**
+   * When a heartbeat in the log is due. It is never reached while renewals of the Lease succeed.
+   */
   readonly heartbeatMs: number;
 }
 
+/** The successor's answer to a ping, which promises not to take over for `detectionMs`. */
 export interface Grant {
-  /** When the newest ping with an answer was sent. Infinity: the successor has left. */
+  /** When the newest answered ping was sent. Infinity if the successor has given up its role. */
   readonly sentMs: number;
   readonly detectionMs: number;
 }
 
+/** The latest confirmed writes and answers that allow a primary to lead. */
 export interface Proofs {
-  /** Undefined: none is needed. */
+  /**
+   * The successor's latest grant. Undefined if there is no successor, so that no grant is needed.
+   */
   readonly grant?: Grant | undefined;
   /** When the last confirmed write to the Lease was sent. Undefined with `election.type: Log`. */
   readonly leaseSentMs: number | undefined;
-  /** When the put of the last durable entry was sent. */
+  /** When the PUT request of the last durable entry was sent. */
   readonly logSentMs: number;
 }
 
+/**
+ * Computes when a primary must renew its leadership, and when its master must stop (rules 5 and 22
+ * in docs/protocol.md). The later of its last writes to the Lease and to the log counts. A
+ * successor's grant can only make the master stop earlier.
+ */
 export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
   const { leaseSentMs, logSentMs, grant } = proofs;
   const provenMs = Math.max(leaseSentMs ?? -Infinity, logSentMs);
@@ -68,17 +84,24 @@ export function deadlinesOf(leaseMs: number, proofs: Proofs): Deadlines {
   };
 }
 
+/**
+ * Returns when the sidecar and the watchdog must kill the master: after 2/3 and 5/6 of the duration
+ * `ms`, counted from `sentMs`.
+ */
 function limitsOf(sentMs: number, ms: number): Pick<Deadlines, "fromMs" | "stopMs" | "deadMs"> {
   const deadMs = sentMs + Math.floor((ms * 5) / 6);
   return { fromMs: sentMs, stopMs: sentMs + stopAfterMs(ms), deadMs };
 }
 
-/** Kubernetes calls it the renew deadline. */
+/**
+ * Returns how long a primary may lead after it sent its last confirmed renewal: 2/3 of the lease.
+ * Kubernetes calls this the renew deadline.
+ */
 export function stopAfterMs(leaseMs: number): number {
   return Math.floor((leaseMs * 2) / 3);
 }
 
-/** Between renewals of the Lease, and between a candidate's reads of it. */
+/** Returns the time between renewals of the Lease, and between a candidate's reads of it. */
 export function retryPeriodMs(leaseMs: number): number {
   return Math.floor(stopAfterMs(leaseMs) / 5);
 }

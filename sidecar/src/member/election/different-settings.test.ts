@@ -36,12 +36,13 @@ test.each<[string, number, EntryKind, number, string | undefined]>([
         random: new SystemRandom(),
         logger: silent,
       });
-      const [atMs, last] = [clock.monotonicMs(), lastEntry(kind, type, leaseMs, clock.wallMs())];
+      const atMs = clock.monotonicMs();
+      const last = lastEntry(kind, type, leaseMs, clock.wallMs());
       election.startStandby({ slot: 0, last: isFirst ? last : undefined, ownEpoch: false, atMs });
-      if (!isFirst) election.observed(last, atMs);
+      if (!isFirst) election.recordEntry(last, atMs);
       expect(election.ineligibleReason).toEqual(code && expect.objectContaining({ code }));
       const mayClaim = (afterMs: number): boolean => {
-        election.observedEnd(atMs + afterMs);
+        election.recordEmptyPoll(atMs + afterMs);
         return election.candidacy(atMs + afterMs) !== undefined;
       };
       expect([mayClaim(waitMs - 1), mayClaim(waitMs * 1.04)]).toEqual([false, true]);
@@ -58,11 +59,37 @@ test.each<[EntryKind, boolean]>([
   const clock = new ManualClock();
   const config = { member: "b", leaseMs: LEASE_MS };
   const election = new LogElection(config, { clock, random: new SystemRandom(), logger: silent });
-  const [atMs, last] = [clock.monotonicMs(), lastEntry(kind, "Lease", LEASE_MS, clock.wallMs())];
+  const atMs = clock.monotonicMs();
+  const last = lastEntry(kind, "Lease", LEASE_MS, clock.wallMs());
   election.startStandby({ slot: 0, last, ownEpoch, atMs });
-  election.observedEnd(atMs + 1000 * LEASE_MS);
+  election.recordEmptyPoll(atMs + 1000 * LEASE_MS);
   expect(election.candidacy(atMs + 1000 * LEASE_MS)).toBeUndefined();
   expect(election.ineligibleReason).toMatchObject({ code: "ElectionDiffers" });
+});
+
+test("a standby with Log that can't read the last entry learns from the claim that the primary has a Lease", () => {
+  const clock = new ManualClock();
+  const config = { member: "b", leaseMs: LEASE_MS };
+  const election = new LogElection(config, { clock, random: new SystemRandom(), logger: silent });
+  const atMs = clock.monotonicMs();
+  const claim = lastEntry("claim", "Lease", LEASE_MS, clock.wallMs());
+  election.startStandby({ slot: 1, last: undefined, claim, ownEpoch: false, atMs });
+  election.recordEmptyPoll(atMs + 1000 * LEASE_MS);
+  expect(election.candidacy(atMs + 1000 * LEASE_MS)).toBeUndefined();
+  expect(election.ineligibleReason).toMatchObject({ code: "ElectionDiffers" });
+});
+
+test("a standby that can't read the last entry waits for the longer lease that the claim gives", () => {
+  const clock = new ManualClock();
+  const config = { member: "b", leaseMs: LEASE_MS };
+  const election = new LogElection(config, { clock, random: new SystemRandom(), logger: silent });
+  const atMs = clock.monotonicMs();
+  const claim = lastEntry("claim", "Log", 15_000, clock.wallMs());
+  election.startStandby({ slot: 1, last: undefined, claim, ownEpoch: false, atMs });
+  election.recordEmptyPoll(atMs + 14_999);
+  expect(election.candidacy(atMs + 14_999)).toBeUndefined();
+  election.recordEmptyPoll(atMs + 16_000);
+  expect(election.candidacy(atMs + 16_000)).toBeDefined();
 });
 
 test.each<[string, number, number[], number]>([
@@ -73,10 +100,10 @@ test.each<[string, number, number[], number]>([
   const foreign = new ForeignPrimary(LEASE_MS, "Lease");
   const entry = lastEntry("heartbeat", "Lease", LEASE_MS, entryMs);
   const holder = { uid: "pod", nonce: entry.header.writer.nonce };
-  foreign.observed(entry, 0);
+  foreign.recordEntry(entry, 0);
   for (const wallMs of renewals) {
     const record = takenBy(holder, LEASE_MS, uniqueTime(wallMs, 1), undefined);
-    foreign.leaseRead({ record, resourceVersion: "1", object: {} }, 1);
+    foreign.recordLeaseRead({ record, resourceVersion: "1", object: {} }, 1);
   }
   expect(foreign.waitUntilMs).toBe(waitMs);
 });
@@ -89,8 +116,8 @@ test.each<[string, number, EntryKind, number, string | undefined]>([
   "if a primary elsewhere has %s and %i ms, a standby with Lease and 3000 ms waits after a %s for %i ms",
   (type, leaseMs, kind, waitMs, code) => {
     const foreign = new ForeignPrimary(LEASE_MS, "Lease");
-    foreign.observed(lastEntry(kind, type, leaseMs, 0), 0);
-    foreign.leaseRead(undefined, 1);
+    foreign.recordEntry(lastEntry(kind, type, leaseMs, 0), 0);
+    foreign.recordLeaseRead(undefined, 1);
     expect([foreign.waitUntilMs, foreign.reason(1)?.code]).toEqual([waitMs, code]);
   },
 );

@@ -12,30 +12,31 @@ export interface Candidacy {
     | "OwnEpoch"
     | "Evidence"
     | "PrimarySilent";
-  /**
-   * Milliseconds from the old primary's last sign of life until its absence was noticed, and from
-   * then until this member may claim.
-   */
+  /** Milliseconds from the old primary's last sign of life until its absence was noticed. */
   readonly detectMs: number;
+  /** Milliseconds from the end of `detectMs` until this member was allowed to claim. */
   readonly leaseMs: number;
 }
 
 /** What is known when a member becomes a standby. */
 export interface StandbyStart {
-  /** The last slot of the log; -1: there is no history yet. */
+  /** The last slot of the log, or -1 if the log is empty. */
   readonly slot: number;
   /** The entry in that slot, if it still exists. */
   readonly last: ReadEntry | undefined;
-  /** The last claim. Only if `last` is missing, because it also names the primary. */
+  /** The last claim, which also identifies the primary. It is only set if `last` is missing. */
   readonly claim?: ReadEntry | undefined;
   /**
-   * The last claim came from an earlier run in this data directory, which has ended. So there is no
-   * primary to wait for.
+   * The last claim came from an earlier sidecar process (a "run") in this data directory. That run
+   * has exited, so there is no primary to wait for.
    */
   readonly ownEpoch: boolean;
-  /** With `ownEpoch`: that run may have used the original of this disk, and may still be alive. */
+  /**
+   * Qualifies `ownEpoch`: this disk may be a clone, and that run may still be alive on the
+   * original.
+   */
   readonly mayBeClone?: boolean | undefined;
-  /** Monotonic ms. */
+  /** When the standby joined the election, in monotonic milliseconds. */
   readonly atMs: number;
 }
 
@@ -46,78 +47,104 @@ export interface StandbyStart {
  * what it makes durable. All times are monotonic milliseconds of this process.
  */
 export interface Election {
-  /** Finds out `namespace`. Call it before `startStandby`. Does not take long and never rejects. */
+  /**
+   * Looks up and stores `namespace`. Call it before `startStandby`. Does not take long and never
+   * rejects.
+   */
   locate(signal: AbortSignal): Promise<void>;
-  /** Of the Lease, for the claim. It is known whenever there is a candidacy. */
+  /**
+   * The Kubernetes namespace of the Lease, which the claim records. With a Lease, it is known
+   * whenever there is a candidacy.
+   */
   readonly namespace: Namespace | undefined;
-  /** Forgets all earlier observations. */
+  /**
+   * Joins the election as a standby, and restarts the wait for the primary. It keeps what it knows
+   * about a primary that was elected elsewhere, and a Lease that was won and not used.
+   */
   startStandby(start: StandbyStart): void;
   /**
-   * The standby did not get to `lead`, so a lease that it has won is given back. Does not take long
-   * and never rejects. Does nothing without `startStandby`. `Expire` lets the lease run out
-   * instead.
+   * Leaves the election without having become primary. A Lease that the standby has won is given
+   * back, or with `Expire` left to run out. It is also left to run out if this disk may hold writes
+   * that the log lacks. Does nothing without `startStandby`. Does not take long and never rejects.
    */
   endStandby(lease?: "GiveBack" | "Expire"): Promise<void>;
   /** Why a standby can't take over, whatever the lease says. */
   readonly ineligibleReason: Error | undefined;
   /** This primary's Lease has run out, and only its entries in the log keep it alive. */
   readonly isWithoutLease: boolean;
-  /** See `PrimarySettings`. Undefined unless the Lease that this run has won has run out. */
+  /**
+   * When this run last renewed its Lease, in ms since 1970, for `PrimarySettings`. Undefined unless
+   * that Lease has run out.
+   */
   readonly leaseRenewedWallMs: number | undefined;
-  /** It is without its Lease because its requests to the API server fail. */
+  /** This primary's Lease has run out because its requests to the API server fail. */
   readonly isCutOff: boolean;
-  /** This standby has won the Lease from a primary that continues by the log. */
+  /**
+   * This standby should ask for a switchover, because it has won the Lease from a primary that
+   * stays alive through the log.
+   */
   readonly wantsHandover: boolean;
-  /** False: its writer is not one of the members that take part in this election. */
+  /** Returns whether the entry's writer is one of the members that take part in this election. */
   isElectedHere(header: EntryHeader): boolean;
   /** Notified when `candidacy` may have changed without a new observation. */
   readonly changed: Notify;
-  /** A standby has read this entry; entries come in order. `atMs`: after the read. */
-  observed(entry: ReadEntry, atMs: number): void;
-  /** A standby has found no new entry. `atMs`: before the read was sent. */
-  observedEnd(atMs: number): void;
+  /** Records an entry that the standby has read, in log order. `atMs` is taken after the read. */
+  recordEntry(entry: ReadEntry, atMs: number): void;
+  /** Records that a poll found no new entry. `atMs` is taken before the poll was sent. */
+  recordEmptyPoll(atMs: number): void;
   /**
-   * This member would claim if it may. Only then does it take the Lease, which blocks the others.
-   * It counts for half a lease, so call it after each poll and each step of a claim.
+   * Declares that this member would claim if it were allowed to. Only then does it take the Lease,
+   * which blocks the others. The declaration lasts half a lease, so repeat it after each poll and
+   * each step of a claim.
    */
   wantToLead(nowMs: number): void;
-  /** Undefined: this member may not claim yet. Asking changes nothing. */
+  /** Returns why this member may claim now, or undefined if it may not. Changes nothing. */
   candidacy(nowMs: number): Candidacy | undefined;
-  /** There is no primary to wait for, whether or not this member wants to lead. */
+  /** Returns whether there is no primary to wait for, even if this member doesn't want to lead. */
   isVacant(nowMs: number): boolean;
   /**
-   * When to poll the log next, in ms from now: soon if a handover is announced, otherwise after a
-   * fraction of the lease.
+   * Returns how many milliseconds to wait before the next poll of the log: only a few if a handover
+   * is announced, otherwise a fraction of the lease.
    */
   pollDelayMs(nowMs: number): number;
   /**
-   * A term that began now would have as long for its first renewal as for any other. `logSentMs`:
-   * when the last entry of its epoch was sent.
+   * Returns whether a primary that began to lead now would have as much time for its first renewal
+   * as for any later one. `logSentMs` is when the last entry of its epoch was sent.
    */
   hasTimeToLead(logSentMs: number, nowMs: number): boolean;
-  /** An entry of this primary is durable, or its grant has changed. */
-  durable(): void;
   /**
-   * The release is durable: the master has ended and its last writes are in the bucket. Call it
-   * before `lead`'s signal aborts.
+   * Recomputes the primary's deadlines. Call it when one of its entries has become durable, or its
+   * successor's grant has changed.
    */
-  released(): void;
+  updateDeadlines(): void;
   /**
-   * Keeps leadership while `mayRenew()` is true. Resolves when it is lost or when `signal` aborts;
-   * after `released`, only once the lease is given up. Never rejects.
+   * Starts giving up the Lease, if there is one. Call it once the release is durable, when the
+   * master has exited and its last writes are in the bucket, and before the signal of `lead`
+   * aborts.
+   */
+  giveUpLease(): void;
+  /**
+   * Renews this primary's leadership while `mayRenew()` is true. Resolves when leadership is lost
+   * or `signal` aborts. After `giveUpLease`, it also waits until the lease is given up. Never
+   * rejects.
    */
   lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd>;
 }
 
+/** What the election needs from a term, which is one member's time as primary. */
 export interface LeadershipTerm {
   readonly writer: LogWriter;
-  /** The master is healthy, or is being opened or restarted within its time limit. */
+  /**
+   * Returns whether the master is healthy, or is being opened or restarted within its time limit.
+   */
   readonly mayRenew: () => boolean;
+  /** Returns the successor's latest grant, or undefined if the primary needs no grant. */
   readonly grant?: () => Grant | undefined;
-  /** Reports the present deadlines; deadlines.ts explains them. */
-  readonly extended: (fromMs: number, stopMs: number, deadMs: number) => void;
+  /** Receives the current deadlines, which deadlines.ts explains. */
+  readonly onDeadlines: (fromMs: number, stopMs: number, deadMs: number) => void;
 }
 
+/** Why a primary no longer leads. */
 export type LeadershipEnd = {
   readonly reason: "Fenced" | "LeaseLost" | "GrantExpired" | "Stopped";
   readonly cause?: unknown;

@@ -59,19 +59,19 @@ test.each(cells)(
   "if the Lease $lease and the log $log, a member waits for a foreign primary: $waits",
   ({ records, entries, waits }) => {
     const foreign = new ForeignPrimary(leaseMs, "Lease");
-    for (const record of records) foreign.leaseRead(stored(record), 0);
-    for (const each of entries) foreign.observed(each, 0);
+    for (const record of records) foreign.recordLeaseRead(stored(record), 0);
+    for (const each of entries) foreign.recordEntry(each, 0);
     expect(foreign.waitUntilMs > 0).toBe(waits);
   },
 );
 
 test("a primary that has its Lease back counts as foreign only after another read", () => {
   const foreign = new ForeignPrimary(leaseMs, "Lease");
-  foreign.observed(withoutLease, 0);
-  foreign.leaseRead(stored(ofPrimary), 1);
-  foreign.observed(entry(10), 2);
+  foreign.recordEntry(withoutLease, 0);
+  foreign.recordLeaseRead(stored(ofPrimary), 1);
+  foreign.recordEntry(entry(10), 2);
   expect(foreign.reason(3)).toBeUndefined();
-  foreign.leaseRead(stored(ofPrimary), 3);
-  foreign.observed(entry(11), 4);
+  foreign.recordLeaseRead(stored(ofPrimary), 3);
+  foreign.recordEntry(entry(11), 4);
   expect(foreign.reason(5)?.code).toBe("LedElsewhere");
 });

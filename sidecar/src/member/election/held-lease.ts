@@ -1,21 +1,30 @@
-import { explained, hasCode, isKind, messageOf, MetaMasterError } from "../../base/errors.ts";
+import {
+  errorWithContext,
+  hasCode,
+  isKind,
+  messageOf,
+  MetaMasterError,
+} from "../../base/errors.ts";
 import type { StoredLease } from "./lease-store.ts";
 import { deadlinesOf, stopAfterMs, type Deadlines } from "./deadlines.ts";
 import type { LeaseClient } from "./lease-client.ts";
-import { afterExpiry, observeLease, type LeaseObservation } from "./lease-observation.ts";
+import { mayTakeAfterExpiry, observeLease, type LeaseObservation } from "./lease-observation.ts";
 import { holderText, released, renewed, takenBy, wallMsOf } from "./lease-record.ts";
 import { retryDelayMs, callTimeoutMs } from "./lease-times.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 
 /**
- * The longest pause that the API server can ask for (Retry-After), as a part of the renew deadline.
+ * The longest pause that the API server can ask for (Retry-After), as a fraction of the renew
+ * deadline.
  */
 const retryAfterOfDeadline = 1 / 5;
 
 /**
- * A Lease that this run has won. A renewal counts from the moment its request was SENT, once an
- * answer or a later read confirms it. If the Lease is lost, further renewals watch it and take it
- * back once it has expired: a primary continues by the log in the meantime.
+ * Renews and releases a Lease that this sidecar process (this "run") has won. A renewal counts from
+ * the moment its request was SENT, once an answer or a later read confirms it.
+ *
+ * If the Lease is lost, further renewals only read it, and take it back once it has expired. In the
+ * meantime, a primary stays alive through its log entries (rule 8 in docs/protocol.md).
  */
 export class HeldLease {
   readonly #client: LeaseClient;
@@ -30,13 +39,16 @@ export class HeldLease {
   #isUncertain = false;
   #renewal: Promise<void> | undefined;
   #lost: MetaMasterError | undefined;
-  /** What is in the Lease while it is lost. */
+  /** What this run has read from the Lease while it is lost. */
   #other: LeaseObservation | undefined;
   #hasClaimed = false;
-  /** Of the last renewal, if it has failed. */
+  /** The error of the last renewal, or undefined if it had none. */
   lastError: unknown;
 
-  /** `sentMs`: before the request that won the Lease. `onChange`: called after each renewal. */
+  /**
+   * Starts from the write that won the Lease, which was sent at `sentMs`. `onChange` is called
+   * after each attempt to renew.
+   */
   constructor(client: LeaseClient, stored: StoredLease, sentMs: number, onChange: () => void) {
     this.#client = client;
     this.#stored = stored;
@@ -46,50 +58,60 @@ export class HeldLease {
     this.#onChange = onChange;
   }
 
-  /** When the last confirmed renewal was sent. */
+  /** Returns when the last confirmed renewal was sent, in monotonic milliseconds. */
   get renewedMs(): number {
     return this.#renewedMs;
   }
 
-  /** The time that this renewal has put into the Lease, in ms since 1970. */
+  /** Returns the time that the last confirmed renewal wrote into the Lease, in ms since 1970. */
   get renewedWallMs(): number {
     return wallMsOf(this.#record.renewTime);
   }
 
+  /**
+   * Returns the renew deadline: the monotonic time until which the Lease alone lets this run lead.
+   */
   get untilMs(): number {
     return this.#deadlines().stopMs;
   }
 
+  /** Returns whether the renew deadline has passed without a confirmed renewal. */
   get hasRunOut(): boolean {
     return this.#client.clock.monotonicMs() >= this.untilMs;
   }
 
-  /** It has run out because the requests to the API server fail. */
+  /**
+   * Returns whether the Lease has run out and the last attempt to renew it failed with an error.
+   */
   get isCutOff(): boolean {
     return this.hasRunOut && this.lastError !== undefined;
   }
 
-  /** Since when this run has held the Lease without a gap. */
+  /** Returns the monotonic time since which this run has held the Lease without a gap. */
   get sinceMs(): number {
     return this.#sinceMs;
   }
 
-  /** Set while it is certain that another holder, or none, is in the Lease. */
+  /** Returns a `LeaseTaken` error while the Lease is known to have another holder, or no holder. */
   get lost(): MetaMasterError | undefined {
     return this.#lost;
   }
 
-  /** When to renew next; Infinity during a renewal. */
+  /** Returns the monotonic time at which the next renewal is due, or Infinity during a renewal. */
   get dueMs(): number {
     if (this.#renewal !== undefined) return Infinity;
     return Math.max(this.#deadlines().renewLeaseMs, this.#notBeforeMs);
   }
 
+  /** Returns whether `close` or `release` has stopped the renewals. */
   get isClosed(): boolean {
     return this.#scope.signal.aborted;
   }
 
-  /** Starts a renewal unless one is running. */
+  /**
+   * Starts a renewal in the background, unless one is running or the renewals were stopped. If the
+   * Lease is lost, the attempt only reads it, or takes it back once it has expired.
+   */
   renew(): void {
     if (this.#renewal !== undefined || this.isClosed) return;
     this.#notBeforeMs = this.#client.clock.monotonicMs() + retryDelayMs(this.#client.leaseMs);
@@ -99,8 +121,11 @@ export class HeldLease {
     });
   }
 
-  /** The cluster is here now. A request to move it would take it back after the next move. */
-  claimed(): void {
+  /**
+   * Records that this run has claimed, so that later writes remove the move request from the Lease.
+   * The cluster is here now, and a leftover request would pull it back after its next move.
+   */
+  markClaimed(): void {
     this.#hasClaimed = true;
   }
 
@@ -110,12 +135,14 @@ export class HeldLease {
   }
 
   /**
-   * Stops renewing and clears the holder, so that another member can take the Lease at once. False:
-   * it failed within the time of two calls, and the Lease expires by itself.
+   * Stops renewing and clears the holder, so that another member can take the Lease at once.
+   * Returns true if this run no longer holds it. If retries fail for two call timeouts, it logs a
+   * warning and returns false, and the Lease expires by itself.
    */
   async release(): Promise<boolean> {
     this.close();
     await this.#renewal;
+
     const { clock, logger, leaseMs } = this.#client;
     const { signal } = new AbortController();
     const endMs = clock.monotonicMs() + 2 * callTimeoutMs(leaseMs);
@@ -124,13 +151,14 @@ export class HeldLease {
       try {
         if (this.#isUncertain) await this.#reload(signal);
         if (this.#lost !== undefined || this.#stored === undefined) return true;
-        await this.#write(released(this.#record, this.#client.attempt().stamp), signal);
+        await this.#write(released(this.#record, this.#client.registerWrite().stamp), signal);
         return true;
       } catch (error) {
         last = error;
         await clock.sleep(retryDelayMs(leaseMs) / 2);
       }
     }
+
     if (this.#lost !== undefined) return true;
     logger.warn(
       { err: last },
@@ -139,7 +167,7 @@ export class HeldLease {
     return false;
   }
 
-  /** What the Lease alone proves. */
+  /** Returns the deadlines that follow from the Lease alone, without the log. */
   #deadlines(): Deadlines {
     return deadlinesOf(this.#client.leaseMs, {
       leaseSentMs: this.#renewedMs,
@@ -147,12 +175,15 @@ export class HeldLease {
     });
   }
 
-  /** Why the Lease is not renewed at the moment. */
+  /**
+   * Returns an error that says why the Lease is not being renewed, or undefined if renewals work.
+   */
   get problem(): Error | undefined {
     const cause = this.lastError ?? this.#lost;
     if (cause === undefined) return undefined;
-    if (!this.#hasClaimed || !this.hasRunOut)
-      return explained("Can't renew the Lease, retrying", cause);
+    if (!this.#hasClaimed || !this.hasRunOut) {
+      return errorWithContext("Can't renew the Lease, retrying", cause);
+    }
     return new MetaMasterError(
       "LeaseNotRenewed",
       `The Lease is not renewed, so only the log keeps this member primary: ${messageOf(cause)}`,
@@ -160,7 +191,11 @@ export class HeldLease {
     );
   }
 
-  /** Never rejects. */
+  /**
+   * Makes one attempt to renew the Lease, or to take it back if it is lost, and updates the
+   * reported problems. Never rejects: a failure goes to `lastError`, and its Retry-After delays the
+   * next attempt.
+   */
   async #renewOnce(): Promise<void> {
     const { signal } = this.#scope;
     const { clock, leaseMs } = this.#client;
@@ -180,9 +215,13 @@ export class HeldLease {
     this.#client.problems.update();
   }
 
+  /**
+   * Writes a renewal and records it. After a conflict, it reads the Lease, and tries once more if
+   * that is still needed. Throws other errors of the API server.
+   */
   async #renew(signal: AbortSignal): Promise<void> {
     for (let tries = 1; tries <= 2; tries++) {
-      const attempt = this.#client.attempt();
+      const attempt = this.#client.registerWrite();
       try {
         const stored = await this.#write(
           renewed(this.#record, this.#client.leaseMs, attempt.stamp),
@@ -202,15 +241,21 @@ export class HeldLease {
   }
 
   /**
-   * The write is sent in the turn that called `renew`, in which the primary still had a proof. A
-   * Lease that was won after a gap would prove nothing: another member may have claimed in it.
+   * Takes a lost Lease back if earlier reads show that it has expired, and otherwise reads it
+   * again.
+   *
+   * Nothing may be awaited between `renew` and this write, because the primary is only known to
+   * lead at the time of that call. A Lease that was won after a gap in its leadership would prove
+   * nothing, because another member may have claimed in the gap.
    */
   async #takeBack(signal: AbortSignal): Promise<void> {
     const { self, leaseMs } = this.#client;
     const other = this.#other;
-    if (other === undefined || !afterExpiry(other, { leaseMs, jitter: 0 }).may)
+    if (other === undefined || !mayTakeAfterExpiry(other, { leaseMs, jitter: 0 }).may) {
       return await this.#reload(signal);
-    const attempt = this.#client.attempt();
+    }
+
+    const attempt = this.#client.registerWrite();
     const record = takenBy(self, leaseMs, attempt.stamp, other.stored);
     // Whatever the outcome, the next attempt reads first.
     this.#other = { ...other, lastUnchangedMs: undefined };
@@ -223,6 +268,11 @@ export class HeldLease {
     }
   }
 
+  /**
+   * Writes `record` to the Lease, and creates the Lease again if it was deleted. After a claim, it
+   * leaves out the move request. If it throws, the stored Lease counts as unknown until the next
+   * read.
+   */
   async #write(record: StoredLease["record"], signal: AbortSignal): Promise<StoredLease> {
     const from = this.#stored;
     const written = this.#hasClaimed ? { ...record, moveTo: undefined } : record;
@@ -240,12 +290,16 @@ export class HeldLease {
     }
   }
 
-  /** Reads the Lease and finds out whether this run still holds it. */
+  /**
+   * Reads the Lease, and records whether this run still holds it. This confirms a write whose
+   * answer was lost, or sets `lost` if the holder has changed.
+   */
   async #reload(signal: AbortSignal): Promise<void> {
     const { clock, self } = this.#client;
     const readSentMs = clock.monotonicMs();
     const stored = await this.#client.read(signal);
     this.#isUncertain = false;
+
     const holder = stored?.record.holder;
     const isOwn = stored !== undefined && holder === holderText(self);
     const sentMs = isOwn ? this.#client.sentMs(stored.record.renewTime) : undefined;
@@ -254,12 +308,17 @@ export class HeldLease {
       this.#stored = stored;
       return;
     }
+
     const times = { sentMs: readSentMs, readMs: clock.monotonicMs() };
     this.#other = observeLease(this.#other, stored, times);
     const by = holder === undefined || holder === "" ? "no member" : holder;
     this.#lost = new MetaMasterError("LeaseTaken", `The Lease is held by ${by}.`);
   }
 
+  /**
+   * Records that the write sent at `sentMs` has succeeded, which extends the Lease and clears
+   * `lost`. If the Lease had run out, `sinceMs` starts again.
+   */
   #confirm(stored: StoredLease, sentMs: number): void {
     const nowMs = this.#client.clock.monotonicMs();
     if (nowMs >= this.untilMs) this.#sinceMs = nowMs;

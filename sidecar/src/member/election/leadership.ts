@@ -8,12 +8,15 @@ import type { LeadershipEnd, LeadershipTerm } from "./election.ts";
 import { idleHeartbeatLeases } from "./foreign-primary.ts";
 import type { HeldLease } from "./held-lease.ts";
 
-/** Only shows that its writer is alive. */
+/** An empty log entry that only shows that its writer is alive. */
 export const heartbeat: Draft = { kind: "heartbeat", operations: [], sequences: [], more: false };
 
-/** How often an overdue renewal is considered again: the master may have become healthy. */
+/**
+ * How often an overdue renewal is considered again, as a fraction of the lease. The master may have
+ * become healthy in the meantime.
+ */
 const pollOfLease = 1 / 30;
-/** The shortest time between two heartbeats that renew. */
+/** The shortest time between two heartbeats that renew leadership, as a fraction of the lease. */
 const heartbeatPauseOfLease = 1 / 20;
 
 export interface LeadershipConfig {
@@ -31,14 +34,23 @@ export interface LeadershipDeps {
   readonly wake: Notify;
 }
 
-/** Makes the proofs of one term, and reports the deadlines that follow from them (deadlines.ts). */
+/**
+ * Keeps a member primary for one term. It renews the Lease, appends heartbeats to the log, and
+ * reports the resulting deadlines to the term (see deadlines.ts).
+ */
 export class Leadership {
   readonly #config: LeadershipConfig;
   readonly #deps: LeadershipDeps;
-  /** No heartbeat and no check of the idle log starts before. Infinity while one runs. */
+  /**
+   * The earliest times for the next heartbeat and the next check of the idle log. Each is Infinity
+   * while that work runs.
+   */
   readonly #notBeforeMs = { heartbeat: -Infinity, check: -Infinity };
   #heartbeatError: unknown;
-  /** The `sinceMs` of the Lease that an entry of the log shows as held. */
+  /**
+   * The Lease's `sinceMs` at the claim or the last heartbeat. If it differs now, the log may not
+   * show yet that the Lease is held again.
+   */
   #loggedSinceMs: number | undefined;
 
   constructor(config: LeadershipConfig, deps: LeadershipDeps) {
@@ -47,30 +59,34 @@ export class Leadership {
     this.#loggedSinceMs = deps.lease?.sinceMs;
   }
 
-  /** Extends the term at once, so that a barrier that waits for this entry can succeed. */
-  durable(): void {
+  /**
+   * Reports the current deadlines to the term and wakes the loop, after an entry has become durable
+   * or the grant has changed. This is synchronous, so that a barrier that waits for the entry can
+   * succeed.
+   */
+  updateDeadlines(): void {
     this.#extend(this.#deadlines());
     this.#deps.wake.notify();
   }
 
-  /** Resolves when leadership is lost or the signal aborts. Never rejects. */
+  /**
+   * Renews leadership while `term.mayRenew()` is true, reports its deadlines, and checks an idle
+   * log for another member's claim. Resolves with the reason when the primary is fenced, its
+   * `stopMs` passes or the signal aborts. Never rejects.
+   */
   async run(): Promise<LeadershipEnd> {
-    const { clock, term, signal, lease, wake } = this.#deps;
+    const { clock, term, signal, wake } = this.#deps;
     const { writer } = term;
     for (;;) {
       const since = wake.count;
       if (signal.aborted) return { reason: "Stopped" };
       if (writer.fenced !== undefined) return { reason: "Fenced", cause: writer.fenced };
+
       const nowMs = clock.monotonicMs();
       const mayRenew = term.mayRenew();
       const deadlines = this.#deadlines();
-      if (nowMs >= deadlines.stopMs) {
-        const ofLog = this.#heartbeatError ?? writer.lastError;
-        const grant = term.grant?.();
-        if (grant !== undefined && nowMs >= grant.sentMs + stopAfterMs(grant.detectionMs))
-          return { reason: "GrantExpired", cause: writer.lastError };
-        return { reason: "LeaseLost", cause: ofLog ?? lease?.lastError ?? lease?.lost };
-      }
+      if (nowMs >= deadlines.stopMs) return this.#whyExpired(nowMs);
+
       this.#extend(deadlines);
       if (mayRenew) this.#renew(deadlines, nowMs);
       if (nowMs >= this.#checkDueMs()) void this.#checkIdleLog(nowMs);
@@ -78,6 +94,22 @@ export class Leadership {
     }
   }
 
+  /**
+   * Returns why leadership has run out, with the error that probably caused it: `GrantExpired` if
+   * the successor's last answer to a ping is too old, and otherwise `LeaseLost`.
+   */
+  #whyExpired(nowMs: number): LeadershipEnd {
+    const { term, lease } = this.#deps;
+    const { writer } = term;
+    const logError = this.#heartbeatError ?? writer.lastError;
+    const grant = term.grant?.();
+    if (grant !== undefined && nowMs >= grant.sentMs + stopAfterMs(grant.detectionMs)) {
+      return { reason: "GrantExpired", cause: writer.lastError };
+    }
+    return { reason: "LeaseLost", cause: logError ?? lease?.lastError ?? lease?.lost };
+  }
+
+  /** Computes the deadlines from the last renewal, the last entry and the successor's grant. */
   #deadlines(): Deadlines {
     const { term, lease } = this.#deps;
     return deadlinesOf(this.#config.leaseMs, {
@@ -87,21 +119,26 @@ export class Leadership {
     });
   }
 
+  /** Reports the deadlines to the term, which enforces them. */
   #extend({ fromMs, stopMs, deadMs }: Deadlines): void {
-    this.#deps.term.extended(fromMs, stopMs, deadMs);
+    this.#deps.term.onDeadlines(fromMs, stopMs, deadMs);
   }
 
+  /** Starts a renewal of the Lease and a heartbeat in the background, each only if it is due. */
   #renew({ heartbeatMs }: Deadlines, nowMs: number): void {
     const { lease } = this.#deps;
     if (lease !== undefined && nowMs >= lease.dueMs) lease.renew();
-    // An entry may say that the Lease has run out, also one that is not sent yet. If it stayed the
-    // last one, a copy of that Lease would look current.
+    // A heartbeat is also due once the Lease is held again. An earlier entry, even one that is not
+    // sent yet, may say that the Lease has run out. If that stayed the last entry, an old copy of
+    // the Lease would look current.
     const hasLeaseBack =
       lease !== undefined && lease.sinceMs !== this.#loggedSinceMs && nowMs < lease.untilMs;
-    if ((hasLeaseBack || nowMs >= heartbeatMs) && nowMs >= this.#notBeforeMs.heartbeat)
+    if ((hasLeaseBack || nowMs >= heartbeatMs) && nowMs >= this.#notBeforeMs.heartbeat) {
       void this.#renewInLog(nowMs);
+    }
   }
 
+  /** Returns how long the loop may sleep until the next renewal, check or deadline. */
   #waitMs({ renewLeaseMs, heartbeatMs, stopMs }: Deadlines, nowMs: number): number {
     const isOverdue = nowMs >= Math.min(renewLeaseMs, heartbeatMs);
     const times = [
@@ -114,6 +151,10 @@ export class Leadership {
     return Math.max(1, Math.min(...times.filter((ms) => ms > nowMs)) - nowMs);
   }
 
+  /**
+   * Appends a heartbeat, and then wakes the loop. The next such heartbeat must wait for this one,
+   * and for a minimum pause. Never rejects.
+   */
   async #renewInLog(nowMs: number): Promise<void> {
     this.#notBeforeMs.heartbeat = Infinity;
     await this.#appendHeartbeat();
@@ -121,19 +162,25 @@ export class Leadership {
     this.#deps.wake.notify();
   }
 
-  /** Longer than between two heartbeats that renew, because those notice a claim too. */
+  /**
+   * Returns the time between two checks of an idle log. It is longer than the time between two
+   * heartbeats that renew leadership, because those also notice another member's claim.
+   */
   get #checkEveryMs(): number {
     return Math.max(1000, Math.round(this.#config.leaseMs * 0.4));
   }
 
+  /** Returns when the idle log must be checked next, or Infinity during a check. */
   #checkDueMs(): number {
     const { lastSentMs } = this.#deps.term.writer;
     return Math.max(lastSentMs + this.#checkEveryMs, this.#notBeforeMs.check);
   }
 
   /**
-   * A primary that appends nothing would not notice a claim of another member, and another
-   * Kubernetes cluster would take it for dead. Never rejects.
+   * Checks the next slot for another member's claim, which a primary that appends nothing would not
+   * notice. After a long silence it appends a heartbeat instead, so that members in another
+   * Kubernetes cluster don't take this primary for dead. Then it schedules the next check. Never
+   * rejects.
    */
   async #checkIdleLog(nowMs: number): Promise<void> {
     const { term, signal, logger, wake } = this.#deps;
@@ -142,14 +189,18 @@ export class Leadership {
       const isSilent = nowMs - term.writer.lastSentMs >= this.#config.leaseMs * idleHeartbeatLeases;
       await (isSilent ? this.#appendHeartbeat() : term.writer.checkFence(signal));
     } catch (error) {
-      if (!signal.aborted && term.writer.fenced === undefined)
+      if (!signal.aborted && term.writer.fenced === undefined) {
         logger.debug({ err: error }, `Can't check the next slot for a claim: ${messageOf(error)}`);
+      }
     }
     this.#notBeforeMs.check = nowMs + this.#checkEveryMs;
     wake.notify();
   }
 
-  /** Never rejects. A failure shows as a fenced writer, or as a lease that runs out. */
+  /**
+   * Appends a heartbeat to the log. Never rejects: it remembers and logs a failure, which later
+   * shows as a fenced writer or as a lease that runs out.
+   */
   async #appendHeartbeat(): Promise<void> {
     const { term, signal, logger, lease } = this.#deps;
     const sinceMs = lease?.sinceMs;
@@ -159,8 +210,9 @@ export class Leadership {
       this.#heartbeatError = undefined;
     } catch (error) {
       this.#heartbeatError = error;
-      if (!signal.aborted && !isKind(error, "fenced"))
+      if (!signal.aborted && !isKind(error, "fenced")) {
         logger.warn({ err: error }, `Can't write a heartbeat: ${messageOf(error)}`);
+      }
     }
   }
 }

@@ -19,7 +19,7 @@ import {
   type CandidateEvent,
   type CandidateRequest,
   type CandidateState,
-  type Now,
+  type CurrentFacts,
 } from "./candidate-step.ts";
 import type { Candidacy, StandbyStart } from "./election.ts";
 import type { ForeignPrimary } from "./foreign-primary.ts";
@@ -27,13 +27,13 @@ import { HeldLease } from "./held-lease.ts";
 import type { LeaseClient } from "./lease-client.ts";
 import { holderText, takenBy, unheld, type Holder } from "./lease-record.ts";
 
-/** Checks that allow to take a Lease before it has expired. An error counts as false. */
+/** Checks that let a candidate take a Lease before it has expired. An error counts as false. */
 export interface HolderCheck {
-  /** The Lease belongs to an earlier run in this pod. True once its master has ended. */
+  /** Returns whether the master of `holder`, an earlier sidecar process in this pod, has exited. */
   ownMasterEnded(holder: Holder, signal: AbortSignal): Promise<boolean>;
   /**
-   * True if this holder's master has ended and can't start again without the Lease. An unreachable
-   * holder is no proof.
+   * Returns whether this holder's master has exited and can't start again without the Lease. An
+   * unreachable holder is no proof.
    */
   hasEnded(holder: Holder, signal: AbortSignal): Promise<boolean>;
 }
@@ -44,16 +44,21 @@ export interface CandidateDeps {
   readonly holderCheck: HolderCheck;
   /** Notified when the member should poll the log and ask for its candidacy. */
   readonly changed: Notify;
+  /** Ends the sleep of the candidate's own loop. */
   readonly wake: Notify;
   readonly foreignPrimary: ForeignPrimary;
 }
 
+/** A Lease that a candidate has won, and why it was allowed to take it. */
 export interface WonLease {
   readonly hold: HeldLease;
   readonly candidacy: Candidacy;
 }
 
-/** Sends the requests of candidate-step.ts, which makes all decisions, and feeds it the answers. */
+/**
+ * Competes for the Lease on behalf of a standby. The state machine in candidate-step.ts makes all
+ * decisions. This class sends its requests, and feeds it the answers.
+ */
 export class LeaseCandidate {
   readonly #deps: CandidateDeps;
   readonly #scope = new Scope();
@@ -61,12 +66,12 @@ export class LeaseCandidate {
   readonly #running: Promise<void>;
   #state: CandidateState;
   #hold: HeldLease | undefined;
-  /** Also after it was lost or given back. */
+  /** The Lease that was won last. It stays set after that Lease was lost or given back. */
   lastHold: HeldLease | undefined;
 
   /**
-   * `before`: a Lease that an earlier attempt has won and not used. `unreachable`: that of the
-   * previous candidate.
+   * Starts competing in the background. `before` is a Lease that the previous candidate has won and
+   * not used, and `unreachable` is that candidate's `LeaseUnreachable` error.
    */
   constructor(
     config: CandidateConfig,
@@ -76,98 +81,136 @@ export class LeaseCandidate {
     unreachable?: Error,
   ) {
     this.#deps = deps;
-    const problems = deps.client.problems.until(this.#scope.signal);
+    const problems = deps.client.problems.childUntil(this.#scope.signal);
     problems.watch("Election", () => this.#hold?.problem);
     this.#problems = new CandidateProblems(problems, unreachable);
     this.#state = startCandidate(config, start, deps.random.float(), before?.candidacy);
-    this.#hold = this.lastHold = before?.hold;
+    this.lastHold = before?.hold;
+    this.#hold = this.lastHold;
+
     if (start.last !== undefined) {
       // A wrong clock leads to one unnecessary failover, or to a longer wait.
       const ageMs = deps.client.clock.wallMs() - start.last.header.wallTimeMs;
-      deps.foreignPrimary.observed(start.last, start.atMs, ageMs);
-    } else if (start.claim !== undefined) deps.foreignPrimary.observed(start.claim, start.atMs);
+      deps.foreignPrimary.recordEntry(start.last, start.atMs, ageMs);
+    } else if (start.claim !== undefined) {
+      deps.foreignPrimary.recordEntry(start.claim, start.atMs);
+    }
+
     this.#running = this.#run();
   }
 
-  observed(entry: ReadEntry, atMs: number): void {
-    this.#deps.foreignPrimary.observed(entry, atMs);
+  /** Records an entry that the standby has read. `atMs` is taken after the read. */
+  recordEntry(entry: ReadEntry, atMs: number): void {
+    this.#deps.foreignPrimary.recordEntry(entry, atMs);
     this.#step({ kind: "Entry", entry, atMs, jitter: this.#deps.random.float() });
   }
 
-  observedEnd(atMs: number): void {
+  /** Records that a poll of the log, sent at `atMs`, found no new entry. */
+  recordEmptyPoll(atMs: number): void {
     this.#step({ kind: "EndOfLog", atMs });
   }
 
+  /** Allows this candidate to take the Lease during the next half lease. */
   wantToLead(atMs: number): void {
     this.#step({ kind: "Wanted", atMs });
   }
 
+  /** Returns why this member may claim now, or undefined if it may not. */
   candidacy(nowMs: number): Candidacy | undefined {
-    return candidacyOf(this.#state, { ...this.#now(), ms: nowMs });
+    return candidacyOf(this.#state, { ...this.#currentFacts(), ms: nowMs });
   }
 
+  /** Returns whether neither the Lease nor the log shows a primary to wait for. */
   isVacant(nowMs: number): boolean {
-    return isVacant(this.#state, { ...this.#now(), ms: nowMs });
+    return isVacant(this.#state, { ...this.#currentFacts(), ms: nowMs });
   }
 
+  /** Returns how many milliseconds to wait before the next poll of the log. */
   pollDelayMs(nowMs: number): number {
     return logPollDelayMs(this.#state, nowMs);
   }
 
+  /**
+   * Returns whether to ask for a switchover, because this member holds the Lease while the primary
+   * stays alive through the log.
+   */
   get wantsHandover(): boolean {
-    return wantsHandover(this.#state, this.#now());
+    return wantsHandover(this.#state, this.#currentFacts());
   }
 
+  /**
+   * Returns a `LeaseUnreachable` error if the last two or more requests for the Lease have failed.
+   */
   get unreachable(): Error | undefined {
     return this.#problems.unreachable;
   }
 
+  /**
+   * Returns why this member can't take over, if it can't reach the Lease or must wait for a primary
+   * that was elected elsewhere.
+   */
   get ineligibleReason(): Error | undefined {
     return this.unreachable ?? this.#ledElsewhere;
   }
 
+  /**
+   * Returns the error to report while this member waits for a primary that was elected elsewhere.
+   */
   get #ledElsewhere(): Error | undefined {
-    const now = this.#now();
+    const now = this.#currentFacts();
     if (now.ms >= waitUntilMs(this.#state, now)) return undefined;
     return this.#deps.foreignPrimary.reason(now.ms);
   }
 
-  /** Ends the candidacy and passes the Lease on, for leadership. */
+  /**
+   * Stops this candidate without releasing the Lease, and returns the Lease for the primary or the
+   * next candidate to use. Returns undefined if it holds no Lease.
+   */
   transfer(): WonLease | undefined {
     this.#abort();
-    const [hold, candidacy] = [this.#takeHold(), this.#state.won];
+    const hold = this.#detachHold();
+    const candidacy = this.#state.won;
     return hold === undefined || candidacy === undefined ? undefined : { hold, candidacy };
   }
 
   /**
-   * Ends the candidacy and gives the Lease back, unless this disk holds writes that the log lacks.
-   * Does not take long and never rejects.
+   * Stops this candidate and its renewals. With `GiveBack` it also releases the Lease, unless this
+   * disk may hold writes that the log lacks. Does not take long and never rejects.
    */
   async end(lease: "GiveBack" | "Expire"): Promise<void> {
     this.#abort();
     await this.#running;
     if (lease === "GiveBack") await this.#send(this.#step({ kind: "Stop" }));
-    this.#takeHold()?.close();
+    this.#detachHold()?.close();
   }
 
+  /** Stops the background loop, and cancels its request. */
   #abort(): void {
     this.#scope.abort(new Error("this member is no longer a candidate"));
   }
 
-  #takeHold(): HeldLease | undefined {
+  /** Removes the held Lease from this candidate and returns it. Sends no request. */
+  #detachHold(): HeldLease | undefined {
     const hold = this.#hold;
     this.#hold = undefined;
     return hold;
   }
 
-  #now(): Now {
+  /**
+   * Returns the current time, the held Lease and the wait for a foreign primary, as input for
+   * `step`.
+   */
+  #currentFacts(): CurrentFacts {
     const { client, foreignPrimary } = this.#deps;
     const ms = client.clock.monotonicMs();
     const { waitUntilMs: foreignUntilMs, isInOtherNamespace } = foreignPrimary;
     return { ms, foreignUntilMs, isInOtherNamespace, held: this.#hold };
   }
 
-  /** Never rejects. */
+  /**
+   * Ticks the state machine and sends its requests, until the candidate stops. Reports failed
+   * requests as problems, and never rejects.
+   */
   async #run(): Promise<void> {
     const { client, wake } = this.#deps;
     const { signal } = this.#scope;
@@ -176,25 +219,32 @@ export class LeaseCandidate {
       try {
         const request = this.#step({ kind: "Tick" });
         await this.#send(request);
-        if (request !== undefined) this.#problems.succeeded();
+        if (request !== undefined) this.#problems.recordSuccess();
       } catch (error) {
         if (signal.aborted) return;
         this.#step({ kind: "Failed" });
-        this.#problems.failed(error);
+        this.#problems.recordFailure(error);
       }
-      const ms = pauseMs(this.#state, this.#now());
+      const ms = pauseMs(this.#state, this.#currentFacts());
       await sleepOrNotified(client.clock, ms, { notify: wake, since }, signal);
     }
   }
 
-  /** Carries out the actions at once, so that they agree with the state. */
+  /**
+   * Applies an event to the state, and returns the request to send next, if any. It carries out the
+   * resulting actions at once, so that they agree with the state.
+   */
   #step(event: CandidateEvent): CandidateRequest | undefined {
-    const { state, actions, request } = step(this.#state, event, this.#now());
+    const { state, actions, request } = step(this.#state, event, this.#currentFacts());
     this.#state = state;
     for (const action of actions) this.#act(action);
     return request;
   }
 
+  /**
+   * Carries out one action of the state machine: wakes a loop, or starts to hold, renews or forgets
+   * the Lease.
+   */
   #act(action: CandidateAction): void {
     const { client, changed, wake, foreignPrimary } = this.#deps;
     switch (action.kind) {
@@ -205,23 +255,25 @@ export class LeaseCandidate {
       case "Renew":
         return this.#hold?.renew();
       case "Forget": {
-        const lost = this.#takeHold()?.lost;
+        const lost = this.#detachHold()?.lost;
         const message = `Lost the Lease before this member became primary: ${messageOf(lost)}`;
         return client.logger.warn({ err: lost }, message);
       }
       case "Keep":
         break;
     }
+
     const { stored, sentMs, reason } = action;
-    foreignPrimary.leaseRead(stored, sentMs);
+    foreignPrimary.recordLeaseRead(stored, sentMs);
     client.logger.info(
       { reason, transitions: stored.record.transitions },
       `Took the Lease: ${reason}`,
     );
-    this.#hold = this.lastHold = new HeldLease(client, stored, sentMs, () => {
+    this.lastHold = new HeldLease(client, stored, sentMs, () => {
       changed.notify();
       wake.notify();
     });
+    this.#hold = this.lastHold;
   }
 
   /** Sends this request, and those that follow from its answer. */
@@ -234,31 +286,42 @@ export class LeaseCandidate {
         return await this.#send(this.#step({ kind: "HolderEnded", check: request.check }));
       case "Take":
         return await this.#send(await this.#take(request.from));
-      case "GiveBack":
-        await (this.#takeHold() ?? (await this.#findUnconfirmed()))?.release();
+      case "GiveBack": {
+        const hold = this.#detachHold() ?? (await this.#findUnconfirmed());
+        await hold?.release();
         return;
+      }
       case undefined:
         return;
     }
   }
 
+  /**
+   * Reads the Lease, records the result, and returns the state machine's next request, if any. If
+   * the Lease is missing and the cluster belongs to another namespace, it creates one without a
+   * holder.
+   */
   async #read(afterConflict: boolean): Promise<CandidateRequest | undefined> {
     const { client, foreignPrimary } = this.#deps;
     const { signal } = this.#scope;
-    foreignPrimary.located(client.location ?? (await client.locate(signal)));
+    foreignPrimary.setLocation(client.location ?? (await client.locate(signal)));
     const sentMs = client.clock.monotonicMs();
     const stored = await client.read(signal);
     if (stored === undefined && foreignPrimary.isInOtherNamespace) await this.#createUnheld();
-    foreignPrimary.leaseRead(stored, sentMs);
-    this.#problems.heldBy(stored?.record.holder ?? "");
+
+    foreignPrimary.recordLeaseRead(stored, sentMs);
+    this.#problems.recordHolder(stored?.record.holder ?? "");
     const writtenMs = stored === undefined ? undefined : client.sentMs(stored.record.renewTime);
     return this.#step({ kind: "LeaseRead", stored, sentMs, writtenMs, afterConflict });
   }
 
-  /** A person needs a Lease to request a move. */
+  /**
+   * Creates a Lease without a holder, because a person requests a move by annotating the Lease.
+   * Does nothing if another member was faster.
+   */
   async #createUnheld(): Promise<void> {
     const { client } = this.#deps;
-    const record = unheld(client.attempt().stamp);
+    const record = unheld(client.registerWrite().stamp);
     try {
       await client.write("creating the Lease", undefined, record, this.#scope.signal);
     } catch (error) {
@@ -266,9 +329,13 @@ export class LeaseCandidate {
     }
   }
 
+  /**
+   * Tries to write this run into the Lease as its holder, replacing the version `from`. Reports the
+   * win or the conflict to the state machine, and returns its next request, if any.
+   */
   async #take(from: StoredLease | undefined): Promise<CandidateRequest | undefined> {
     const { client } = this.#deps;
-    const attempt = client.attempt();
+    const attempt = client.registerWrite();
     const record = takenBy(client.self, client.leaseMs, attempt.stamp, from);
     try {
       const stored = await client.write("taking the Lease", from, record, this.#scope.signal);
@@ -279,6 +346,10 @@ export class LeaseCandidate {
     }
   }
 
+  /**
+   * Returns whether the holder's master is known to have exited. A failed check of another pod
+   * counts as false, while a failed check in this pod throws.
+   */
   async #hasEnded({ check, holder }: CandidateRequest & { kind: "Check" }): Promise<boolean> {
     const { client, holderCheck } = this.#deps;
     const { signal } = this.#scope;
@@ -287,6 +358,7 @@ export class LeaseCandidate {
         holderCheck.ownMasterEnded(holder, inner),
       );
     }
+
     try {
       return await client.call("asking Kubernetes for the holder's pod", signal, (inner) =>
         holderCheck.hasEnded(holder, inner),
@@ -301,7 +373,10 @@ export class LeaseCandidate {
     }
   }
 
-  /** An attempt without an answer may have won the Lease. */
+  /**
+   * Reads the Lease and returns it if this run is its holder, because an attempt that got no answer
+   * may have won it. Returns undefined otherwise, or if the read fails.
+   */
   async #findUnconfirmed(): Promise<HeldLease | undefined> {
     const { client } = this.#deps;
     try {

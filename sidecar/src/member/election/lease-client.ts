@@ -9,17 +9,21 @@ import type { Problems } from "../../base/problems.ts";
 
 /** A write whose outcome is not known yet: it may have happened, or still happen. */
 export interface LeaseWrite {
+  /** The unique timestamp that the write puts into the Lease. */
   readonly stamp: string;
-  /** Monotonic ms. */
+  /** When the write was sent, in monotonic milliseconds. */
   readonly sentMs: number;
 }
 
-/** More than can be in flight. A forgotten write can't be confirmed later. */
+/**
+ * How many recent writes are remembered. This is more than can be in flight, because a forgotten
+ * write can't be confirmed later.
+ */
 const writesMax = 32;
 
 /**
- * Access to the Lease of one run, with a deadline for each call. It remembers recent writes by
- * their timestamp, to recognize them when an answer was lost.
+ * Reads and writes the Lease for one sidecar process, with a timeout for each call. It remembers
+ * recent writes by their timestamp, to recognize them when an answer was lost.
  */
 export class LeaseClient {
   readonly #store: LeaseStore;
@@ -50,8 +54,11 @@ export class LeaseClient {
     this.problems = components.problems;
   }
 
-  /** Call it just before a write is sent. */
-  attempt(): LeaseWrite {
+  /**
+   * Creates and remembers the unique timestamp and the send time of a write. It sends nothing, so
+   * call it just before the write is sent.
+   */
+  registerWrite(): LeaseWrite {
     const attempt = {
       stamp: uniqueTime(this.clock.wallMs(), this.#writeCount++),
       sentMs: this.clock.monotonicMs(),
@@ -60,28 +67,40 @@ export class LeaseClient {
     return attempt;
   }
 
-  /** When the write with this timestamp was sent, if this run sent it. */
+  /**
+   * Returns when this process sent the write with this timestamp, or undefined if it is not one of
+   * its recent writes.
+   */
   sentMs(stamp: string): number | undefined {
     return this.#writes.find((attempt) => attempt.stamp === stamp)?.sentMs;
   }
 
-  /** Undefined until `locate` has succeeded. */
+  /** Returns the Lease's name and namespace, or undefined until `locate` has succeeded. */
   get location(): LeaseLocation | undefined {
     return this.#location;
   }
 
-  /** Asks only once, because a pod doesn't outlive its namespace. */
+  /**
+   * Looks up the Lease's name and namespace. The result is cached, because a pod doesn't outlive
+   * its namespace.
+   */
   async locate(signal: AbortSignal): Promise<LeaseLocation> {
-    return (this.#location ??= await this.call("reading the namespace", signal, (inner) =>
+    this.#location ??= await this.call("reading the namespace", signal, (inner) =>
       this.#store.locate(inner),
-    ));
+    );
+    return this.#location;
   }
 
+  /** Reads the Lease from the API server. Returns undefined if it doesn't exist. */
   read(signal: AbortSignal): Promise<StoredLease | undefined> {
     return this.call("reading the Lease", signal, (inner) => this.#store.read(inner));
   }
 
-  /** `from`: the version to replace; undefined creates the Lease. */
+  /**
+   * Replaces the version `from` of the Lease with `record`, or creates the Lease if `from` is
+   * undefined. Rejects with `KubeConflict` if another write was faster. `what` describes the call
+   * in a timeout error.
+   */
   write(
     what: string,
     from: StoredLease | undefined,
@@ -96,9 +115,11 @@ export class LeaseClient {
   }
 
   /**
-   * Repeats a slow call while it still runs. Only one of several equal writes succeeds, because
-   * each names the version that it replaces. The conflict of another one may come first: the caller
-   * reads the Lease then, and finds its own timestamp.
+   * Runs `work` with a timeout, and starts it again in parallel if it is slow.
+   *
+   * Only one of several equal writes succeeds, because each specifies the version that it replaces.
+   * The conflict of a duplicate may arrive before that success. The caller then reads the Lease,
+   * and finds its own timestamp.
    */
   async call<T>(
     what: string,

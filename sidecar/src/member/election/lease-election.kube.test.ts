@@ -61,7 +61,8 @@ electionContract("through a lease of a real API server", world);
 describe("a real API server", () => {
   test("an outage changes nothing, and a takeover waits for its end", async () => {
     const elections = world();
-    const [a, b] = [elections.contender("a"), elections.contender("b")];
+    const a = elections.contender("a");
+    const b = elections.contender("b");
     a.stand();
     await elections.until(() => a.leads);
     b.stand();

@@ -30,7 +30,8 @@ electionContract(
 
 async function led(): Promise<{ world: LeaseWorld; a: SimulatedContender; b: SimulatedContender }> {
   const world = new LeaseWorld();
-  const [a, b] = [world.contender("a"), world.contender("b")];
+  const a = world.contender("a");
+  const b = world.contender("b");
   a.stand();
   await world.until(() => a.leads);
   b.stand();
@@ -43,7 +44,9 @@ describe("the Lease", () => {
     const won: string[] = [];
     for (let offset = 0; offset < 40; offset++) {
       const world = new LeaseWorld();
-      const [a, b, c] = [world.contender("a"), world.contender("b"), world.contender("c")];
+      const a = world.contender("a");
+      const b = world.contender("b");
+      const c = world.contender("c");
       a.stand();
       await world.until(() => a.leads);
       for (const other of [b, c]) other.stand();
@@ -184,11 +187,11 @@ describe("the Lease", () => {
     const a = world.contender("a");
     a.election.startStandby({ slot: -1, last: undefined, ownEpoch: false, atMs: 0 });
     await world.pass(50);
-    a.election.observedEnd(97_000 + world.nowMs);
+    a.election.recordEmptyPoll(97_000 + world.nowMs);
     for (let asked = 0; asked < 20 && world.server.stored === undefined; asked++) {
       a.election.wantToLead(97_000 + world.nowMs);
       await world.pass(20);
-      a.election.observedEnd(97_000 + world.nowMs);
+      a.election.recordEmptyPoll(97_000 + world.nowMs);
     }
     expect(world.server.stored?.record.holder).toBe("uid-a_a");
     void a.election.endStandby();

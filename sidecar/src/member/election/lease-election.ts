@@ -33,9 +33,10 @@ export interface LeaseElectionDeps {
 
 /**
  * Election through a Kubernetes Lease (docs/decisions/0011). The Lease only says which member
- * should try; after winning it, the member must still find the end of the log and claim. A primary
- * without a bucket keeps its Lease, and its barriers just fail. A primary without the API server
- * continues by the log (docs/decisions/0036).
+ * should try. After winning it, the member must still find the end of the log and claim.
+ *
+ * A primary that can't reach the bucket keeps its Lease, and its barriers fail. A primary that
+ * can't reach the API server stays alive through its log entries (docs/decisions/0036).
  */
 export class LeaseElection implements Election {
   readonly changed = new Notify();
@@ -49,7 +50,10 @@ export class LeaseElection implements Election {
   #leadership: Leadership | undefined;
   #releasing: Promise<boolean> | undefined;
   #locateError: unknown;
-  /** Passed to the next candidate: joining again doesn't bring the API server back. */
+  /**
+   * The last candidate's `LeaseUnreachable` error. The next candidate inherits it, because joining
+   * again doesn't bring the API server back.
+   */
   #unreachable: Error | undefined;
 
   constructor(config: CandidateConfig, deps: LeaseElectionDeps) {
@@ -59,50 +63,70 @@ export class LeaseElection implements Election {
     this.#foreignPrimary = new ForeignPrimary(config.leaseMs, "Lease");
   }
 
+  /** Returns whether this member is a primary whose Lease has run out. */
   get isWithoutLease(): boolean {
     return this.#hold?.hasRunOut ?? false;
   }
 
+  /** Returns when the Lease was last renewed, in ms since 1970, but only if it has run out. */
   get leaseRenewedWallMs(): number | undefined {
-    // A member that stalls before its claim writes that without a Lease too.
+    // A candidate's Lease counts too, because it may run out if the member stalls before its claim.
     const hold = this.#hold ?? this.#candidate?.lastHold;
     return hold?.hasRunOut === true ? hold.renewedWallMs : undefined;
   }
 
+  /**
+   * Returns whether this primary's Lease has run out because its requests to the API server fail.
+   */
   get isCutOff(): boolean {
     return this.#hold?.isCutOff ?? false;
   }
 
+  /**
+   * Returns whether this standby should ask for a switchover, because it has won the Lease from a
+   * primary that is still alive.
+   */
   get wantsHandover(): boolean {
     return this.#candidate?.wantsHandover ?? false;
   }
 
+  /**
+   * Returns why this standby can't take over, if it can't reach the Lease or the cluster is led
+   * elsewhere. Returns undefined while the member is not a candidate.
+   */
   get ineligibleReason(): Error | undefined {
-    // Only a candidate tries again, so the error would be stale while a long log is read.
+    // Only a candidate retries the lookup, so its error would be stale while a long log is read.
     if (this.#candidate === undefined) return undefined;
     const reason = this.#candidate.ineligibleReason;
     if (reason !== undefined || this.namespace !== undefined) return reason;
-    // It may be a copy, so it must not offer itself to the primary.
+    // A member that doesn't know its namespace may be a copy, so it must not offer itself as the
+    // successor.
     return this.#locateError === undefined ? undefined : leaseUnreachable(this.#locateError);
   }
 
+  /** Returns the Lease's namespace, or undefined until it was looked up. */
   get namespace(): Namespace | undefined {
     return this.#client.location?.namespace;
   }
 
+  /** Looks up and stores the Lease's namespace. Remembers a failure instead of rejecting. */
   async locate(signal: AbortSignal): Promise<void> {
     try {
-      this.#foreignPrimary.located(await this.#client.locate(signal));
+      this.#foreignPrimary.setLocation(await this.#client.locate(signal));
     } catch (error) {
       // The candidate tries again, and logs the error.
       this.#locateError = error;
     }
   }
 
+  /** Returns whether the entry's writer was elected through this member's Lease. */
   isElectedHere(header: EntryHeader): boolean {
     return this.#foreignPrimary.isElectedHere(header);
   }
 
+  /**
+   * Starts a new candidate in the background. It replaces any previous one, and inherits its Lease.
+   */
   startStandby(start: StandbyStart): void {
     const { random, holderCheck } = this.#deps;
     // After a failed promotion the old candidate is still there and may hold the Lease.
@@ -119,6 +143,10 @@ export class LeaseElection implements Election {
     this.#unreachable = undefined;
   }
 
+  /**
+   * Stops the candidate, if any. With `GiveBack` it releases the candidate's Lease, unless this
+   * disk may hold writes that the log lacks. Otherwise the Lease is left to expire. Never rejects.
+   */
   async endStandby(lease: "GiveBack" | "Expire" = "GiveBack"): Promise<void> {
     const candidate = this.#candidate;
     this.#candidate = undefined;
@@ -126,44 +154,63 @@ export class LeaseElection implements Election {
     await candidate?.end(lease);
   }
 
-  observed(entry: ReadEntry, atMs: number): void {
-    this.#candidate?.observed(entry, atMs);
+  /** Tells the candidate about an entry that the standby has read. */
+  recordEntry(entry: ReadEntry, atMs: number): void {
+    this.#candidate?.recordEntry(entry, atMs);
   }
 
-  observedEnd(atMs: number): void {
-    this.#candidate?.observedEnd(atMs);
+  /** Tells the candidate that a poll of the log, sent at `atMs`, found no new entry. */
+  recordEmptyPoll(atMs: number): void {
+    this.#candidate?.recordEmptyPoll(atMs);
   }
 
+  /** Allows the candidate to take the Lease during the next half lease. */
   wantToLead(nowMs: number): void {
     this.#candidate?.wantToLead(nowMs);
   }
 
+  /** Returns why this member may claim now, or undefined if it may not. */
   candidacy(nowMs: number): Candidacy | undefined {
     return this.#candidate?.candidacy(nowMs);
   }
 
+  /** Returns whether this member is a candidate that sees no primary to wait for. */
   isVacant(nowMs: number): boolean {
     return this.#candidate?.isVacant(nowMs) ?? false;
   }
 
+  /** Returns how many milliseconds to wait before the next poll of the log. */
   pollDelayMs(nowMs: number): number {
     return this.#candidate?.pollDelayMs(nowMs) ?? retryPeriodMs(this.#config.leaseMs);
   }
 
+  /**
+   * Returns whether this member can begin to lead without another heartbeat. It must have won the
+   * Lease before it sent its last entry at `logSentMs`, and that entry or its last renewal must be
+   * less than a third of a lease old.
+   */
   hasTimeToLead(logSentMs: number, nowMs: number): boolean {
     const hold = this.#holdFor(logSentMs);
     const proofs = { leaseSentMs: hold?.renewedMs, logSentMs };
     return hold !== undefined && nowMs < deadlinesOf(this.#config.leaseMs, proofs).heartbeatMs;
   }
 
-  durable(): void {
-    this.#leadership?.durable();
+  /** Updates the primary's deadlines after a durable entry or a change of the successor's grant. */
+  updateDeadlines(): void {
+    this.#leadership?.updateDeadlines();
   }
 
-  released(): void {
+  /** Starts giving the Lease back in the background. Call it once the release entry is durable. */
+  giveUpLease(): void {
     this.#releasing ??= this.#hold?.release();
   }
 
+  /**
+   * Takes over the candidate's Lease, and renews leadership while `term.mayRenew()` is true.
+   * Resolves with the reason when leadership is lost or `signal` aborts. That is `LeaseLost` at
+   * once if no Lease was won before the last entry was sent. After `giveUpLease`, it also waits for
+   * that attempt to finish.
+   */
   async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
     const hold = this.#holdFor(term.writer.lastSentMs);
     const won = this.#candidate?.transfer();
@@ -172,15 +219,17 @@ export class LeaseElection implements Election {
       won?.hold.close();
       return { reason: "LeaseLost" };
     }
-    hold.claimed();
+
+    hold.markClaimed();
     this.#hold = hold;
     this.#releasing = undefined;
     this.#leadership = new Leadership(
       { leaseMs: this.#config.leaseMs },
       { ...this.#deps, term, signal, lease: hold, wake: this.#wake },
     );
+
     const ended = new AbortController();
-    this.#deps.problems.until(ended.signal).watch("Election", () => hold.problem);
+    this.#deps.problems.childUntil(ended.signal).watch("Election", () => hold.problem);
     try {
       return await this.#leadership.run();
     } finally {
@@ -193,8 +242,9 @@ export class LeaseElection implements Election {
   }
 
   /**
-   * The Lease with which a term can begin. If it was lost during a slow claim, the term begins by
-   * the log alone.
+   * Returns the Lease with which this member can begin to lead, or undefined. It must have been won
+   * before the entry that was sent at `logSentMs`, and not given up. If it was lost during a slow
+   * claim, it is still returned, and the primary begins with only the log keeping it alive.
    */
   #holdFor(logSentMs: number): HeldLease | undefined {
     const hold = this.#candidate?.lastHold;

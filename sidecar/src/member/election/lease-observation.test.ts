@@ -216,8 +216,9 @@ describe("records", () => {
     ]);
     expect(again.heldBy.map(({ nonce }) => nonce)).toEqual(["a2", "b1"]);
     let record = other;
-    for (let i = 0; i < 100; i++)
+    for (let i = 0; i < 100; i++) {
       record = takenBy({ uid: "u", nonce: `n${i}` }, 6000, "t", storing(record));
+    }
     expect(record.heldBy).toHaveLength(32);
     expect(record.heldBy[0]?.nonce).toBe("n99");
   });

@@ -13,15 +13,17 @@ import { parseHolder, type Holder } from "./lease-record.ts";
  * that was sent one lease later and finds the same record proves that there was no renewal.
  */
 export interface LeaseObservation {
-  /** Undefined: the Lease does not exist. */
+  /** The Lease as it was read, or undefined if it does not exist. */
   readonly stored: StoredLease | undefined;
+  /** When the first read that returned this version of the Lease was answered. */
   readonly readAtMs: number;
   /** When the first and the latest read that found it unchanged were sent. */
   readonly firstUnchangedMs: number | undefined;
   readonly lastUnchangedMs: number | undefined;
 }
 
-function same(a: StoredLease | undefined, b: StoredLease | undefined): boolean {
+/** Returns whether two reads found the same version of the Lease, or both found no Lease. */
+function isSameVersion(a: StoredLease | undefined, b: StoredLease | undefined): boolean {
   if (a === undefined || b === undefined) return a === b;
   return (
     a.resourceVersion === b.resourceVersion &&
@@ -30,12 +32,16 @@ function same(a: StoredLease | undefined, b: StoredLease | undefined): boolean {
   );
 }
 
+/**
+ * Returns the observation after one more read of the Lease, sent at `sentMs` and answered at
+ * `readMs`. A changed Lease restarts the wait for its expiry.
+ */
 export function observeLease(
   lease: LeaseObservation | undefined,
   stored: StoredLease | undefined,
   { sentMs, readMs }: { readonly sentMs: number; readonly readMs: number },
 ): LeaseObservation {
-  if (lease === undefined || !same(lease.stored, stored)) {
+  if (lease === undefined || !isSameVersion(lease.stored, stored)) {
     return { stored, readAtMs: readMs, firstUnchangedMs: undefined, lastUnchangedMs: undefined };
   }
   return {
@@ -50,10 +56,10 @@ export interface LogFacts {
   readonly last: LastSeen["kind"];
   /**
    * The log alone would let this member claim: there is no primary to wait for, the log was quiet
-   * for a lease, or a reservation has expired.
+   * for a lease, or the time that a release reserved for another member is over.
    */
   readonly mayClaim: boolean;
-  /** The run that wrote the last entry, if that is known. */
+  /** The nonce of the sidecar process (the "run") that wrote the last entry, if it is known. */
   readonly writer: string | undefined;
   /** When the latest poll that found no new entry was sent. */
   readonly polledMs: number;
@@ -62,86 +68,111 @@ export interface LogFacts {
 export interface LeaseDecisionConfig {
   readonly self: Holder;
   readonly leaseMs: number;
-  /** Random for each wait, from 0 to 1. */
+  /** A random number from 0 to 1 that lengthens the wait a little. */
   readonly jitter: number;
   /** When this member's last request to the API server failed. */
   readonly failedMs: number;
 }
 
+/** Whether a candidate may take the Lease now, and otherwise what it must wait for. */
 export type LeaseDecision =
   | { readonly may: true; readonly reason: Candidacy["reason"] }
   /**
-   * `check`: a positive answer allows to take the Lease before `dueMs`. `dueMs`: when the Lease
-   * expires; Infinity if waiting does not help.
+   * `dueMs` is when the Lease expires, or Infinity if waiting does not help. The Lease may be taken
+   * earlier if `check` shows that its holder has exited.
    */
   | { readonly may: false; readonly check?: "OwnMaster" | "Holder"; readonly dueMs: number };
 
-/** The largest random part that is added to a lease. */
+/** The largest random addition to the wait, as a fraction of the lease. */
 const jitterOfLease = 1 / 30;
 
-/** The decision on Kubernetes: may this member take the Lease now? */
+/**
+ * Decides whether this member may take the Lease now (rule 13 in docs/protocol.md). If not, the
+ * result says when the Lease expires, and which check of its holder could shorten the wait.
+ */
 export function mayTakeLease(
   lease: LeaseObservation,
   log: LogFacts,
   config: LeaseDecisionConfig,
 ): LeaseDecision {
-  if (log.last === "Alive") return fromPrimary(lease, log, config);
+  if (log.last === "Alive") return mayTakeFromPrimary(lease, log, config);
+
   const { stored } = lease;
   const never = { may: false, dueMs: Infinity } as const;
-  // Another member has the reservation, or the poll is older than the release.
+  // The release reserves the next claim for another member, or the poll is older than the release.
+  // A Lease that doesn't exist is also created only once the log allows a claim.
   if (!log.mayClaim && (log.last === "Release" || stored === undefined)) return never;
+
   const holder = stored?.record.holder ?? "";
   // This disk may be a clone, and a person may have cleared the Lease of the original.
   if (holder === "" && log.last === "OwnEpoch" && !log.mayClaim) return never;
   if (holder === "") return { may: true, reason: reasonOf(log.last) };
-  const of = parseHolder(holder);
-  if (of?.uid === config.self.uid) {
-    if (of.nonce !== config.self.nonce) return { ...never, check: "OwnMaster" };
+
+  const run = parseHolder(holder);
+  if (run?.uid === config.self.uid) {
+    if (run.nonce !== config.self.nonce) return { ...never, check: "OwnMaster" };
     // This run held the Lease and gave up. The others go first, unless this disk holds the last
     // writes.
-    return log.last === "OwnEpoch" ? { may: true, reason: "OwnEpoch" } : afterExpiry(lease, config);
+    return log.last === "OwnEpoch"
+      ? { may: true, reason: "OwnEpoch" }
+      : mayTakeAfterExpiry(lease, config);
   }
+
   // The run that released may have won the Lease again and claimed since an older poll.
-  if (log.last === "Release" && of !== undefined && of.nonce === log.writer)
+  if (log.last === "Release" && run !== undefined && run.nonce === log.writer) {
     return log.polledMs < lease.readAtMs ? never : { may: true, reason: "Released" };
-  const decision = afterExpiry(lease, config);
+  }
+
+  const decision = mayTakeAfterExpiry(lease, config);
   return decision.may ? decision : { ...decision, check: "Holder" };
 }
 
 /**
- * The log shows a primary that may be alive. Only the end of that very run shortens the wait: a
- * Lease that names another run, or none, may have been edited or restored from a backup.
+ * Decides whether this member may take the Lease while the log shows a primary that may be alive.
+ * Only the exit of that primary's own process shortens the wait, because a Lease with another
+ * holder, or no holder, may have been edited or restored from a backup.
  */
-function fromPrimary(
+function mayTakeFromPrimary(
   lease: LeaseObservation,
   log: LogFacts,
   config: LeaseDecisionConfig,
 ): LeaseDecision {
   const { self, leaseMs, failedMs } = config;
-  const of = parseHolder(lease.stored?.record.holder ?? "");
-  const isOfPrimary = of !== undefined && of.nonce === log.writer && of.nonce !== self.nonce;
-  if (isOfPrimary && of.uid === self.uid)
+  const run = parseHolder(lease.stored?.record.holder ?? "");
+  const isOfPrimary = run !== undefined && run.nonce === log.writer && run.nonce !== self.nonce;
+  if (isOfPrimary && run.uid === self.uid) {
     return { may: false, check: "OwnMaster", dueMs: Infinity };
-  // While the log continues, the Lease only allows to ask for a handover. That makes sense if the
-  // API server works for this member and not for the primary. So the time of an outage doesn't
-  // count, and the primary gets a head start to take its Lease back.
+  }
+
+  // While the log continues, winning the Lease only lets this member ask for a handover. That makes
+  // sense if the API server works for this member and not for the primary. So the time of this
+  // member's own outage doesn't count, and the primary gets a head start to take its Lease back.
   const askFromMs = Math.max(lease.readAtMs, failedMs) + (isOfPrimary ? 0 : leaseMs);
-  const decision = afterExpiry(log.mayClaim ? lease : { ...lease, readAtMs: askFromMs }, config);
+  const decision = mayTakeAfterExpiry(
+    log.mayClaim ? lease : { ...lease, readAtMs: askFromMs },
+    config,
+  );
   return decision.may || !isOfPrimary ? decision : { ...decision, check: "Holder" };
 }
 
+/** Returns the reason for taking a Lease that has no holder, given how the log ends. */
 function reasonOf(last: Exclude<LastSeen["kind"], "Alive">): Candidacy["reason"] {
   return ({ NoHistory: "EmptyHistory", OwnEpoch: "OwnEpoch", Release: "Released" } as const)[last];
 }
 
-/** The holder may have promised a longer lease than ours. */
-export function afterExpiry(
+/**
+ * Decides whether the Lease may be taken because it has expired: a read that was sent a whole lease
+ * after the first one must have found it unchanged. If the holder wrote a longer duration than ours
+ * into the Lease, that duration counts, up to `leaseMsMax`.
+ */
+export function mayTakeAfterExpiry(
   lease: LeaseObservation,
   { leaseMs, jitter }: Pick<LeaseDecisionConfig, "leaseMs" | "jitter">,
 ): LeaseDecision {
   const promisedMs = Math.max(leaseMs, Math.min(lease.stored?.record.durationMs ?? 0, leaseMsMax));
   const dueMs = lease.readAtMs + promisedMs * (1 + jitter * jitterOfLease);
-  if (lease.lastUnchangedMs === undefined || lease.lastUnchangedMs < dueMs)
+  if (lease.lastUnchangedMs === undefined || lease.lastUnchangedMs < dueMs) {
     return { may: false, dueMs };
+  }
   return { may: true, reason: "LeaseExpired" };
 }

@@ -1,25 +1,28 @@
 import { retryPeriodMs, stopAfterMs } from "./deadlines.ts";
 
-/** No member accepts a longer one in its configuration, so a longer promise was edited by hand. */
+/**
+ * The longest lease that a member's configuration accepts. A Lease with a longer duration was
+ * edited by hand.
+ */
 export const leaseMsMax = 10 * 60_000;
 
 /**
- * The timeout of a call to the API server. It is short enough for several calls before leadership
- * ends.
+ * Returns the timeout of a call to the API server. It is short enough for several calls before
+ * leadership ends.
  */
 export function callTimeoutMs(leaseMs: number): number {
   return Math.min(5000, stopAfterMs(leaseMs) / 3);
 }
 
-/** The pause before the next try after a call to the API server has failed. */
+/** Returns the pause before the next try after a call to the API server has failed. */
 export function retryDelayMs(leaseMs: number): number {
   return retryPeriodMs(leaseMs) / 2;
 }
 
 /**
- * When a request to the bucket is sent again at the latest. An idle primary sends a heartbeat after
- * a third of the lease, and leads for another third without an answer: three requests fit into
- * that.
+ * Returns the longest wait before an unanswered request to the bucket is sent again. An idle
+ * primary sends a heartbeat after a third of the lease, and leads for another third without an
+ * answer. Three requests fit into that second third.
  */
 export function repeatAfterMs(leaseMs: number): number {
   return leaseMs / 9;

@@ -33,7 +33,11 @@ export interface LogElectionDeps {
   readonly logger: Logger;
 }
 
-/** Election through the log: needs only the bucket's create-if-absent (docs/decisions/0006). */
+/**
+ * Election through the log alone. Each entry renews the primary's lease, and a standby may claim
+ * once the log has been quiet for a whole lease. It needs only the bucket's create-if-absent
+ * (docs/decisions/0006).
+ */
 export class LogElection implements Election {
   readonly #config: LogElectionConfig;
   readonly #deps: LogElectionDeps;
@@ -59,73 +63,101 @@ export class LogElection implements Election {
     );
   }
 
+  /**
+   * Returns an error if this member can't take over because the last primary has another
+   * `election.type`.
+   */
   get ineligibleReason(): Error | undefined {
     return this.#foreignPrimary.reason(this.#deps.clock.monotonicMs());
   }
 
+  /** Returns true, because all members that can read the log take part in this election. */
   isElectedHere(): boolean {
     return true;
   }
 
+  /** Does nothing, because this election has no namespace. */
   async locate(): Promise<void> {
     // All members that can read the log take part.
   }
 
+  /** Starts watching the log from its current end, which restarts the wait for the primary. */
   startStandby(start: StandbyStart): void {
     this.#jitter = this.#deps.random.float();
     this.#observation = startObservation(start, this.#config.member);
-    if (start.last === undefined) return;
-    // Only a release may count by the wall clock: a wrong one must not replace a live primary.
-    const { kind, wallTimeMs } = start.last.header;
+    const entry = start.last ?? start.claim;
+    if (entry === undefined) return;
+    // Only a release may be dated by the wall clock, because a wrong clock must not replace a live
+    // primary.
+    const { kind, wallTimeMs } = entry.header;
     const ageMs = kind === "release" ? this.#deps.clock.wallMs() - wallTimeMs : 0;
-    this.#foreignPrimary.observed(start.last, start.atMs, ageMs);
+    this.#foreignPrimary.recordEntry(entry, start.atMs, ageMs);
   }
 
+  /** Does nothing in this election. */
   async endStandby(): Promise<void> {
     // There is nothing to give back: a win is an entry in the log.
   }
 
-  observed(entry: ReadEntry, atMs: number): void {
+  /**
+   * Records an entry that the standby has read at `atMs`, which restarts the wait for the primary.
+   */
+  recordEntry(entry: ReadEntry, atMs: number): void {
     this.#jitter = this.#deps.random.float();
     this.#observation = observeEntry(this.#observation, entry, atMs, this.#config.member);
-    this.#foreignPrimary.observed(entry, atMs);
+    this.#foreignPrimary.recordEntry(entry, atMs);
   }
 
-  observedEnd(atMs: number): void {
+  /** Records that a poll of the log, sent at `atMs`, found no new entry. */
+  recordEmptyPoll(atMs: number): void {
     this.#observation = observeEnd(this.#observation, atMs);
   }
 
+  /** Does nothing in this election. */
   wantToLead(): void {
     // There is nothing to take before the claim.
   }
 
+  /** Returns why this member may claim now, or undefined if it may not. */
   candidacy(nowMs: number): Candidacy | undefined {
     const { lastEmptyMs = -Infinity } = this.#observation;
     if (lastEmptyMs < this.#foreignPrimary.waitUntilMs) return undefined;
     return candidacyByLog(this.#observation, this.#observationConfig(), nowMs);
   }
 
+  /** Returns whether there is no primary to wait for, so that this member may claim. */
   isVacant(nowMs: number): boolean {
     return this.candidacy(nowMs) !== undefined;
   }
 
+  /** Returns how many milliseconds to wait before the next poll of the log. */
   pollDelayMs(nowMs: number): number {
     return pollDelay(this.#observation, this.#observationConfig(), nowMs);
   }
 
+  /**
+   * Returns whether this member can begin to lead without another heartbeat, because its last entry
+   * was sent less than a third of a lease ago.
+   */
   hasTimeToLead(logSentMs: number, nowMs: number): boolean {
     const proofs = { leaseSentMs: undefined, logSentMs };
     return nowMs < deadlinesOf(this.#config.leaseMs, proofs).heartbeatMs;
   }
 
-  durable(): void {
-    this.#leadership?.durable();
+  /** Updates the primary's deadlines after a durable entry or a change of the successor's grant. */
+  updateDeadlines(): void {
+    this.#leadership?.updateDeadlines();
   }
 
-  released(): void {
+  /** Does nothing in this election. */
+  giveUpLease(): void {
     // The release entry in the log is enough.
   }
 
+  /**
+   * Renews leadership with heartbeats while `term.mayRenew()` is true. Resolves with the reason
+   * when leadership is lost or `signal` aborts.
+   */
   async lead(term: LeadershipTerm, signal: AbortSignal): Promise<LeadershipEnd> {
     const deps = { ...this.#deps, term, signal, lease: undefined, wake: new Notify() };
     this.#leadership = new Leadership(this.#config, deps);
@@ -136,6 +168,10 @@ export class LogElection implements Election {
     }
   }
 
+  /**
+   * Returns the settings with which log-observation.ts decides when this member may claim, and how
+   * often it polls the log.
+   */
   #observationConfig(): LogObservationConfig {
     const { member, leaseMs } = this.#config;
     return { member, leaseMs, jitter: this.#jitter, idlePollMs: leaseMs / 10 };

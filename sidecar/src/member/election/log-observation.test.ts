@@ -57,8 +57,9 @@ function observationOf({ start = {}, steps }: Pick<Case, "start" | "steps">): Lo
     settings.member,
   );
   for (const [atMs, what, kind, more] of steps) {
-    if (what === "end") observation = observeEnd(observation, atMs);
-    else if (kind !== undefined) {
+    if (what === "end") {
+      observation = observeEnd(observation, atMs);
+    } else if (kind !== undefined) {
       const { to, untilMs = 0, by } = more ?? {};
       const handover = to === undefined ? undefined : { to, untilMs };
       observation = observeEntry(observation, entry(kind, by, handover), atMs, settings.member);

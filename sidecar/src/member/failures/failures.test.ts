@@ -113,7 +113,7 @@ describe("a failing master", () => {
     await world.pass(5000);
     expect(a.problems).toMatch(/^The master failed: /);
     await world.pass(10_000);
-    expect(a.problems).toMatch(/^The master is not healthy yet: opening\. If this lasts/);
+    expect(a.problems).toMatch(/^The master is not healthy yet: opening\. If this persists/);
     await world.until(() => a.problems === undefined, 60_000);
     expect(world.primaries).toEqual([a]);
   });
@@ -216,6 +216,42 @@ describe("a halt", () => {
     );
   });
 
+  test("is not ended by a request to resume that was meant for the halt before it", async () => {
+    let attempts = 0;
+    const reconcile = (): Promise<never> => {
+      attempts++;
+      return foreign();
+    };
+    a.start({}, { reconcile });
+    await world.until(() => a.role === "Halted");
+    const clearHalt = a.records.clearHalt.bind(a.records);
+    a.records.clearHalt = async () => {
+      a.records.clearHalt = clearHalt;
+      a.member.resume("ForeignCluster");
+      await clearHalt();
+    };
+
+    a.member.resume("ForeignCluster");
+    await world.pass(10_000);
+    expect(a.role).toBe("Halted");
+    expect(attempts).toBe(2);
+  });
+
+  test("needs another request to resume if it could not be removed from the disk", async () => {
+    a.start({}, { reconcile: foreign });
+    await world.until(() => a.role === "Halted");
+    let attempts = 0;
+    a.records.clearHalt = () => {
+      attempts++;
+      return Promise.reject(new Error("read-only file system"));
+    };
+
+    a.member.resume("ForeignCluster");
+    await world.pass(60_000);
+    expect(a.role).toBe("Halted");
+    expect(attempts).toBe(1);
+  });
+
   test("that the configuration caused is checked again at the next start", async () => {
     a.start({}, { reconcile: unnamed });
     await world.until(() => a.role === "Halted");
@@ -272,7 +308,7 @@ describe("a halt", () => {
       namespace: undefined,
       startStandby: () => {},
       endStandby: async () => {},
-      released: () => {},
+      giveUpLease: () => {},
       ineligibleReason: new MetaMasterError("LedElsewhere", "Another one leads."),
       isWithoutLease: false,
       leaseRenewedWallMs: undefined,
@@ -281,9 +317,9 @@ describe("a halt", () => {
       isVacant: () => false,
       isElectedHere: () => false,
       changed: new Notify(),
-      observed: () => {},
-      observedEnd: () => {},
-      durable: () => {},
+      recordEntry: () => {},
+      recordEmptyPoll: () => {},
+      updateDeadlines: () => {},
       pollDelayMs: () => 100,
       wantToLead: () => {},
       hasTimeToLead: () => true,
@@ -303,7 +339,7 @@ describe("a halt", () => {
       ineligibleReason: "LedElsewhere",
     });
     expect(c.problems).toContain(
-      "This member can't become primary: Another one leads. For a trial",
+      "This member can't become primary: Another one leads. To try out a copy",
     );
   });
 
@@ -387,7 +423,7 @@ describe("a claim", () => {
     let announced = 0;
     b.start({ gate: "RoleAware" }, { hooks: { masterStarting: () => void announced++ } });
     await world.until(() => b.role === "Standby" && b.master.running);
-    b.member.roleAsked(false);
+    b.member.recordRoleRequest(false);
     a.crash();
     await world.until(() => b.role === "Primary");
     expect(b.master.starts).toBe(1);

@@ -1,28 +1,28 @@
 import { unreadableObjectCodes } from "../../replica/disk/unreadable-object.ts";
 import { errorCodes } from "../../base/error-codes.ts";
 import { MetaMasterError, messageOf, type ErrorCode } from "../../base/errors.ts";
-import { KEEP_DISK, ONLY_COPY, startEmpty } from "../../base/only-copy.ts";
+import { KEEP_DISK, ONLY_COPY, emptyDirectoryAdvice } from "../../base/only-copy.ts";
 
 /** Why a member waits for a person. The names are stable: `metamaster resume --reason NAME`. */
 export const haltReasons = {
   DuplicateIdentity: {
     meaning: "Another process writes to the log under this member's name.",
     remedy:
-      "Give each member its own name and data directory. If the other process is the primary, leave it running and change this one. Then resume.",
+      "Give each member its own name and data directory. If the other process is the primary, leave it running and give this member another name. Then resume.",
   },
   ForeignCluster: {
     meaning:
       "The bucket's prefix belongs to a different cluster than this member's data directory, or to no cluster.",
-    remedy: `Point \`bucket\` at this cluster's prefix. ${KEEP_DISK} ${startEmpty("To join the cluster in the bucket instead")} Then resume.`,
+    remedy: `Point \`bucket\` at this cluster's prefix. ${KEEP_DISK} ${emptyDirectoryAdvice("To join the cluster in the bucket instead")} Then resume.`,
   },
   ClusterDeleted: {
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
-    remedy: `If you deleted the cluster, stop this member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${startEmpty("For a new cluster under the same prefix")}`,
+    remedy: `If you deleted the cluster, stop this member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${emptyDirectoryAdvice("For a new cluster under the same prefix")}`,
   },
   LogGap: {
     meaning: "An entry in the middle of the log is missing, and no snapshot covers the gap.",
     remedy:
-      "If a snapshot was copied into the bucket from a copy of this cluster, remove it: `metamaster verify` names a snapshot that is ahead of the log. If entries were lost, a running primary repairs this within `checkpoint.interval`, and this member then continues. Without one, restore the missing object from the bucket's versions or from a backup, or restore the cluster into a new prefix, which loses the writes after the gap. Then resume.",
+      "If a snapshot was copied into the bucket from a copy of this cluster, remove it: `metamaster verify` reports a snapshot that is ahead of the log. If entries were lost, a running primary repairs this within `checkpoint.interval`, and this member then continues. If no primary is running, restore the missing object from the bucket's versions or from a backup, or restore the cluster into a new prefix, which loses the writes after the gap. Then resume.",
   },
   FormatTooNew: {
     meaning: "A later version of MetaMaster has written a format that this one does not know.",
@@ -36,28 +36,29 @@ export const haltReasons = {
   },
   AdoptionRefused: {
     meaning: "The data directory has files, but the bucket has no history.",
-    remedy: `To start the cluster with these files, set \`bootstrap.type: Adopt\`, or \`exclude\` them if they are no data. ${startEmpty("To start without them")} Then restart this member.`,
+    remedy: `To start the cluster with these files, set \`bootstrap.type: Adopt\`, or \`exclude\` them if they are not the master's data. ${emptyDirectoryAdvice("To start without them")} Then restart this member.`,
   },
   ForeignDatabase: {
     meaning:
       "The databases on this disk are not those that the bucket holds under the same names. Nothing was changed.",
-    remedy: `Use another prefix to start a cluster with these databases. ${startEmpty("To get those of the bucket")} Then resume.`,
+    remedy: `Use another prefix to start a cluster with these databases. ${emptyDirectoryAdvice("To get those of the bucket")} Then resume.`,
   },
   MasterWillNotDie: {
     meaning: "The master could not be stopped and may still write.",
     remedy:
-      "Stop its process by hand or reboot the machine. A process in uninterruptible sleep ends only once its device responds.",
+      "Stop its process by hand or reboot the machine. A process in uninterruptible sleep exits only once its device responds.",
   },
   LocalUnusable: {
     meaning:
       "The databases on this disk can't be replicated: the disk is damaged, a directory is in the wrong place, or RocksDB uses an unsupported feature.",
     remedy:
-      "The message names the cause. Fix the disk, the configuration or the master's options. Then resume.",
+      "The halt's message gives the cause. Fix the disk, the configuration or the master's options. Then resume.",
   },
 } as const;
 
 export type HaltReason = keyof typeof haltReasons;
 
+/** The record of why and when a member halted. */
 export interface Halt {
   readonly reason: HaltReason;
   readonly message: string;
@@ -74,9 +75,11 @@ interface HaltCode {
 }
 
 /**
- * Errors after which retrying could do harm. The member retries all others. With `clearedByRestart`
- * the cause is the configuration, the release or a process, and every start checks it before it
- * changes anything. Without it the halt is evidence of damage, and only a person can end it.
+ * The errors that halt a member, because a retry could do harm.
+ *
+ * With `clearedByRestart`, the cause is the configuration, the version of MetaMaster or a process,
+ * and every start checks it again before changing anything. The other halts are evidence of damage,
+ * and survive a restart.
  */
 export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   ForeignCluster: { reason: "ForeignCluster", clearedByRestart: false },
@@ -101,15 +104,15 @@ export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   MasterWillNotDie: { reason: "MasterWillNotDie", clearedByRestart: true },
 };
 
-/** Whether restarting the member ends this halt. Unknown codes are not cleared. */
+/** Returns whether restarting the member ends this halt. False for unknown codes. */
 export function isClearedByRestart({ code }: Halt): boolean {
   return code !== undefined && haltCodes[code]?.clearedByRestart === true;
 }
 
 /**
- * Whether a halted member should keep trying to continue. That is so if something is missing or
- * damaged in the bucket, and nothing was changed. The primary re-creates it, or a person restores
- * it.
+ * Returns whether a halted member should retry from time to time without being resumed. That is the
+ * case if an object in the bucket is missing or damaged and the member has changed nothing, because
+ * the primary may recreate the object, or a person may restore it.
  */
 export function mayEndByItself({ code, details }: Halt): boolean {
   if (code === undefined) return false;
@@ -155,13 +158,19 @@ export function haltAdvice(halt: Halt): string {
   const { reason, code, hint } = halt;
   if (code === undefined || hint === undefined) return haltReasons[reason].remedy;
   // The hints of damaged objects are written for commands and for members that still run.
-  if ((reason === "CorruptHistory" || reason === "LogGap") && code !== "HistoryMismatch")
+  if ((reason === "CorruptHistory" || reason === "LogGap") && code !== "HistoryMismatch") {
     return haltReasons[reason].remedy;
+  }
   if (code === reason && hint === errorCodes[code].remedy) return haltReasons[reason].remedy;
-  return `${hint} Then ${isClearedByRestart(halt) ? "restart this member" : "resume"}.`;
+
+  const lastStep = isClearedByRestart(halt) ? "restart this member" : "resume";
+  return `${hint} Then ${lastStep}.`;
 }
 
-/** Adds to a halt's message what is on the disk, if the advice is one that loses it. */
+/**
+ * Returns the halt with a description of the data on this disk appended to its message, if
+ * following its advice could lose that data. Otherwise returns the halt unchanged.
+ */
 export async function withDataAtRisk(
   halt: Halt,
   describeData: (() => Promise<string>) | undefined,

@@ -103,7 +103,8 @@ const cells = Object.keys(steps).flatMap((step) =>
 );
 
 test.each(cells)("%s while %s leads to a halt or to growing pauses", async (failure, step) => {
-  let [attempts, isBroken] = [0, true];
+  let attempts = 0;
+  let isBroken = true;
   const fail = (): void => {
     if (isBroken) throw failures[failure]!(++attempts);
   };

@@ -17,15 +17,17 @@ interface ConfirmDeps {
   readonly stop: AbortSignal;
 }
 
-/** A member whose puts are always too slow to keep a lease must leave the log to the others. */
+/** Heartbeats are limited, so that a member whose PUTs are always too slow lets others claim. */
 const heartbeatsMax = 3;
 
 /**
- * Makes sure that a term can begin with the claim that `writer` has put after `end`. Undefined: it
- * can. Retries until `signal` aborts, and then throws its reason.
+ * Checks that the claim that `writer` has just written after `end` is valid, and appends heartbeats
+ * if the claim has used up too much of the lease (rule 4 in docs/protocol.md). Returns undefined if
+ * the term can begin, and otherwise the next state, Syncing or Halted. Retries until `signal`
+ * aborts, and then throws its reason.
  *
- * A process that slept longer than the garbage collector's grace may claim a slot that was written
- * and deleted long ago. Then the log continues after the claim, which is void.
+ * A process that slept longer than the garbage collector's grace period may claim a slot that was
+ * written and deleted long ago. Then the log continues after the claim, which is void.
  */
 export async function confirmClaim(
   context: ConfirmDeps,
@@ -44,17 +46,20 @@ export async function confirmClaim(
     );
     return { to: "Syncing", reason, cause, kind: cause === undefined ? "ClaimVoid" : undefined };
   };
+
   election.wantToLead(clock.monotonicMs());
   for (;;) {
     signal.throwIfAborted();
     try {
-      // In parallel: a standby needs a lease and one listing to claim, and must not be faster. The
-      // slots behind a hole were read before the claim.
+      // The checks run in parallel, because they must finish before a standby can claim, which
+      // takes a lease and one listing. The slots after a possible gap were already read before the
+      // claim.
       const [reason] = await Promise.all([
         whyVoid(replication.reader, writer.position, signal),
         replication.findEnd(end, signal, false),
       ]);
       if (reason !== undefined) return lost(reason);
+
       problems.clear("Follow");
       await renewIfLate(context, writer, signal);
       return undefined;
@@ -64,15 +69,21 @@ export async function confirmClaim(
       if (reason === "LogGap" || reason === "CorruptHistory") return lost(messageOf(error), error);
       // Objects of another cluster, or a cluster that is being deleted: retrying would never
       // succeed.
-      if (reason !== undefined)
+      if (reason !== undefined) {
         return { to: "Halted", halt: haltFor(error, reason, clock.wallMs()) };
+      }
       if (writer.fenced !== undefined) return lost("another claim followed at once", error);
+
       problems.set("Follow", error, "Can't confirm the claim, retrying");
       await pause(clock, backoff.nextMs(), signal);
     }
   }
 }
 
+/**
+ * Looks in the bucket for entries after `last`, this member's newest entry. Returns why they make
+ * its claim void, or undefined if there are none.
+ */
 async function whyVoid(
   reader: LogReader,
   last: Position,
@@ -84,9 +95,13 @@ async function whyVoid(
 }
 
 /**
- * On a slow store the claim and its checks use up the lease (docs/decisions/0053). No master runs
- * yet, so a gap does no harm: another member could only have taken the next slot with a claim, and
- * claims are never deleted.
+ * Appends up to three heartbeats, until enough of the lease is left to start the master or the
+ * member is told to stop. It also resolves if three were not enough. On a slow bucket, the claim
+ * and its checks can use up the lease (docs/decisions/0053).
+ *
+ * It does no harm if the lease has lapsed in between. No master runs yet, and another member could
+ * only have taken the next slot with a claim. Claims are never deleted, so the heartbeat would
+ * fail.
  */
 async function renewIfLate(
   { deps: { election, clock, logger, problems }, stop }: ConfirmDeps,
@@ -98,6 +113,7 @@ async function renewIfLate(
     const nowMs = clock.monotonicMs();
     election.wantToLead(nowMs);
     if (election.hasTimeToLead(writer.lastSentMs, nowMs)) return;
+
     const ageMs = Math.round(nowMs - writer.lastSentMs);
     logger.warn(
       { epoch: writer.epoch, ageMs },

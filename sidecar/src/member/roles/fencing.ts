@@ -3,12 +3,13 @@ import type { MemberContext } from "../member-context.ts";
 import { stopped, type Next } from "./next-role.ts";
 import { haltFor } from "../failures/halt-reasons.ts";
 
-/** Attempts before the member halts. It continues to try as `Halted`. */
+/** How often the member tries to kill the master before it halts. It keeps trying as Halted. */
 const attempts = 3;
 
 /**
- * Ends a term: kills the master and waits until no work of the term is left. Only then may the next
- * state begin.
+ * Runs the role Fencing: aborts the term, fails a switchover that has not released the epoch, kills
+ * the master, and waits until all work of the term has finished. Returns `after`, unless the member
+ * was told to stop, or must halt because the master can't be killed.
  */
 export async function runFencing(
   context: MemberContext,
@@ -26,18 +27,24 @@ export async function runFencing(
       `This member lost leadership during the switchover: ${reason}`,
     ),
   );
+
   const failure = await killMaster(context, attempts);
   if (failure !== undefined) {
     return { to: "Halted", halt: haltFor(failure, "MasterWillNotDie", deps.clock.wallMs()) };
   }
+
   await term?.settled();
   memory.term = undefined;
-  if (context.stop.aborted && after.to !== "Halted" && after.to !== "End")
+  if (context.stop.aborted && after.to !== "Halted" && after.to !== "End") {
     return stopped(context.status, true);
+  }
   return after;
 }
 
-/** Undefined: the master has ended. Otherwise the last error. */
+/**
+ * Tries up to `tries` times to kill the master, and logs each failure. Returns undefined once the
+ * master has exited, or else the last error.
+ */
 export async function killMaster(context: MemberContext, tries: number): Promise<unknown> {
   const { deps, config } = context;
   let failure: unknown;

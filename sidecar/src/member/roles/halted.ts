@@ -13,23 +13,31 @@ import {
 import { Notify } from "../../base/concurrency/notify.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 
-/** Lets a halted member continue. */
+/** Passes a `metamaster resume` request to the halted member that waits for it. */
 export class Resumption {
   readonly #changes = new Notify();
-  #given = false;
+  #resumed: Halt | undefined;
 
-  resume(): void {
-    this.#given = true;
+  /** Lets `wait` resolve for this halt. The request has no effect on a later halt. */
+  resume(halt: Halt): void {
+    this.#resumed = halt;
     this.#changes.notify();
   }
 
-  async wait(signal: AbortSignal): Promise<void> {
-    while (!this.#given) await this.#changes.wait(signal);
-    this.#given = false;
+  /**
+   * Waits until `resume` has been called for this halt, and consumes that request. Rejects if
+   * `signal` aborts.
+   */
+  async wait(halt: Halt, signal: AbortSignal): Promise<void> {
+    while (this.#resumed !== halt) await this.#changes.wait(signal);
+    this.#resumed = undefined;
   }
 }
 
-/** Why `metamaster resume` is refused; undefined: it is accepted. */
+/**
+ * Returns the error with which `metamaster resume` is refused, or undefined if it is accepted. The
+ * member must be halted for exactly this `reason`, and its master must have exited.
+ */
 export function resumeRefusal(
   halt: Halt | undefined,
   reason: string,
@@ -41,7 +49,7 @@ export function resumeRefusal(
       "ResumeReasonMismatch",
       `This member is halted because of ${halt.reason}, not ${reason}.`,
       {
-        hint: `${haltReasons[halt.reason].remedy} Name the reason: --reason ${halt.reason}.`,
+        hint: `${haltReasons[halt.reason].remedy} Confirm the reason with --reason ${halt.reason}.`,
       },
     );
   }
@@ -59,14 +67,21 @@ function logHalt(halt: Halt, logger: Logger): void {
   );
 }
 
-/** Stops the master and waits for `metamaster resume`, also after a restart. */
+/**
+ * Runs the role Halted: fails any pending switchover, kills the master, and waits for `metamaster
+ * resume` or an automatic retry. Then it clears the halt and returns Syncing. If the member is told
+ * to stop first, it returns End, and the halt stays.
+ *
+ * The halt is stored on the disk at the beginning, but only if this process has connected to the
+ * bucket.
+ */
 export async function runHalted(
   context: MemberContext,
   found: Halt,
   resumption: Resumption,
 ): Promise<Next> {
   const { board, deps, memory, stop } = context;
-  // The halt of an earlier run has the figures already.
+  // The halt of an earlier run already describes the data on the disk.
   const halt = found === memory.halt ? found : await withDataAtRisk(found, deps.describeData);
   memory.halt = halt;
   board.enter("Halted", `${halt.reason}: ${halt.message}`);
@@ -74,8 +89,10 @@ export async function runHalted(
   context.switchovers.fail(
     new MetaMasterError("SwitchoverFailed", `This member is halted because of ${halt.reason}.`),
   );
-  // Every start connects again, and so checks the cause of a halt before that.
+  // A halt from before the first connection need not be stored, because every start connects again
+  // and would find the same cause.
   if (memory.replication !== undefined) await recordHalt(context, halt);
+
   if (!(await killMasterForever(context))) {
     return {
       to: "End",
@@ -84,6 +101,7 @@ export async function runHalted(
   }
   await memory.term?.settled();
   memory.term = undefined;
+
   let reason: string;
   try {
     reason = await untilResumed(context, halt, resumption);
@@ -91,12 +109,16 @@ export async function runHalted(
     if (!stop.aborted) throw error;
     return stopped(context.status);
   }
+
   await deps.records.clearHalt();
   memory.halt = undefined;
   return { to: "Syncing", reason, isPlanned: true };
 }
 
-/** Resolves with the reason for the next role. */
+/**
+ * Waits for `metamaster resume` or, if the halt may end by itself, until the next retry is due.
+ * Returns the reason to show for the next role. Rejects if the member is told to stop.
+ */
 async function untilResumed(
   { deps, failures, stop }: MemberContext,
   halt: Halt,
@@ -104,7 +126,7 @@ async function untilResumed(
 ): Promise<string> {
   const scope = new Scope(stop);
   try {
-    const resumed = resumption.wait(scope.signal).then(() => `resumed after ${halt.reason}`);
+    const resumed = resumption.wait(halt, scope.signal).then(() => `resumed after ${halt.reason}`);
     if (!mayEndByItself(halt)) return await resumed;
     const retried = deps.clock
       .sleep(failures.nextHaltMs(), scope.signal)
@@ -115,7 +137,7 @@ async function untilResumed(
   }
 }
 
-/** A full disk must not prevent the halt; only a restart would forget it. */
+/** Stores the halt on the disk. A failure is only logged, so a full disk can't prevent a halt. */
 async function recordHalt(context: MemberContext, halt: Halt): Promise<void> {
   try {
     await context.deps.records.writeHalt(halt);
@@ -127,7 +149,10 @@ async function recordHalt(context: MemberContext, halt: Halt): Promise<void> {
   }
 }
 
-/** Retries forever. False: a forced stop came while the master still runs. */
+/**
+ * Keeps trying to kill the master, and returns true once it has exited. Returns false if a forced
+ * stop comes while the master still runs.
+ */
 async function killMasterForever(context: MemberContext): Promise<boolean> {
   const { deps, config, forceStop } = context;
   const scope = new Scope(forceStop);

@@ -23,17 +23,28 @@ export type Next =
   /** The member can't start with its configuration. */
   | { readonly to: "Failed"; readonly error: unknown };
 
+/**
+ * Returns the final state of a member that was told to stop. `unshipped` says that the master's
+ * last writes may not be in the log.
+ */
 export function stopped({ masterExit }: StatusRecord, unshipped = false): Next {
   return { to: "End", end: { reason: "Stopped", masterExit, unshipped } };
 }
 
-/** This is normal after a switchover. With the slot in its kind, only a loop repeats it. */
+/**
+ * Returns the state Syncing for a member whose disk was ahead of the log when a new entry appeared.
+ * That is normal after a switchover, so it counts as a repeated failure only at the same slot.
+ */
 export function afterStale({ slot }: Position): Next {
   const reason = `the log has a new entry in slot ${slot}, and this disk was ahead of it`;
   return { to: "Syncing", reason, kind: `Ahead of ${slot}` };
 }
 
-/** A resync restores a newer snapshot. If it ends at the same slot again, the log is lost. */
+/**
+ * Returns the state Syncing for a member whose next slot is empty although a later snapshot exists.
+ * The resync restores that snapshot. If the member gets stuck at the same slot again, entries are
+ * lost, and it halts with `LogGap`.
+ */
 export function afterTrim({ slot }: Position): Next {
   const cause = new MetaMasterError(
     "LogGap",
@@ -43,7 +54,11 @@ export function afterTrim({ slot }: Position): Next {
   return { to: "Syncing", reason: cause.message, cause, haltIfRepeated: "LogGap" };
 }
 
-/** The next state after an error of a standby whose log ends at `end`. Undefined: retry. */
+/**
+ * Decides how a standby continues after an error in following the log at this position. Returns
+ * Halted or Syncing as the next state. If the standby should simply retry, it reports the error as
+ * a problem and returns undefined.
+ */
 export function afterPollError(
   { clock, logger, problems }: Pick<MemberDeps, "clock" | "logger" | "problems">,
   { slot }: Position,

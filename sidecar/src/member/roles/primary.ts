@@ -1,3 +1,11 @@
+/**
+ * The role Primary. The `Term` renews leadership and ships writes, and the `MasterSupervisor` keeps
+ * the master running. This file waits for the events that can end the term, and handles one at a
+ * time.
+ *
+ * Most handlers get a function `endSupervision`. They call it before they stop the master, because
+ * the supervisor would otherwise restart it.
+ */
 import { codeOf, hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { MemberContext } from "../member-context.ts";
 import { stopped, type Next } from "./next-role.ts";
@@ -18,7 +26,7 @@ import {
   handOverIfDiskFails,
   leaveFailingDisk,
   localFault,
-  stopWatchingDisk,
+  stopAndReleaseUnlessDiskHangs,
 } from "../switchover/failing-disk.ts";
 import { mayWaitForTables } from "../switchover/handover-progress.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
@@ -31,6 +39,7 @@ const TARGET_POLL_MS = 100;
 /** A master that has failed in a rollout serves no client, so it gets little time to stop. */
 const ROLLOUT_GRACE_MS = 500;
 
+/** What a primary must react to. `Lost` means that it has lost leadership. */
 type Event =
   | { readonly kind: "Lost" }
   | { readonly kind: "Failed"; readonly failure: Failure }
@@ -38,41 +47,51 @@ type Event =
   | { readonly kind: "Undo" }
   | { readonly kind: "Switchover"; readonly pending: PendingSwitchover };
 
-/** Runs the master from its first start in this epoch to the end of the term. */
+/**
+ * Runs the role Primary: starts and supervises the master until a failure, a stop, a switchover, an
+ * undo or the loss of leadership ends the term. Returns the next state, which is Fencing.
+ */
 export async function runPrimary(context: MemberContext, term: Term): Promise<Next> {
   // This member may have claimed only for an undo, because the master fails at every start.
   if (context.undos.waiting !== undefined) {
     const next = await undo(context, term, async () => {});
     if (next !== undefined) return next;
   }
+
   const supervision = new Scope(term.signal);
   const { supervisor, replication, memory } = context;
-  const onServing = (): void => void (memory.steppedDown = false);
+  const onServing = (): void => {
+    memory.steppedDown = false;
+  };
   const supervised = term.track(
     supervisor.run({ term, replication, onServing }, supervision.signal),
   );
-  if (context.config.settings.election === "Lease")
+  if (context.config.settings.election === "Lease") {
     void term.track(handOverIfCutOff(context, supervision.signal));
+  }
   void term.track(handOverIfDiskFails(context, term, supervision.signal));
+
   try {
     for (;;) {
       const event = await nextEvent(context, term, supervised);
-      const next = await act(context, term, event, async () => {
-        if (event.kind !== "Failed" && !supervision.signal.aborted)
+      const next = await handleEvent(context, term, event, async () => {
+        if (event.kind !== "Failed" && !supervision.signal.aborted) {
           await supervisor.checkBeforeStop(term);
+        }
         supervision.abort(new MetaMasterError("TermEnded", "the term is ending"));
-        // It may be checking the disk before a restart.
+        // The supervisor may be checking the disk before a restart, and would hang with the disk.
         if (context.disk.fault?.kind !== "Hangs") await supervised;
       });
       if (next !== undefined) return next;
     }
   } catch (error) {
-    return afterError(context, term, error);
+    return abortTermAfterError(context, term, error);
   } finally {
     supervision.abort(new MetaMasterError("TermEnded", "the term has ended"));
   }
 }
 
+/** Waits for the next event that the primary must react to. Rejects if `supervised` rejects. */
 async function nextEvent(
   context: MemberContext,
   term: Term,
@@ -85,7 +104,8 @@ async function nextEvent(
       onAbort(term.signal, signal).then((): Event => ({ kind: "Lost" })),
       onAbort(context.stop, signal).then((): Event => ({ kind: "Stop" })),
       term.failed.then((failure): Event => ({ kind: "Failed", failure })),
-      // It ends by itself only after one of the events above, or with an error.
+      // Only an error of the supervisor matters here. It resolves only after one of the events
+      // above.
       supervised.then(() => Promise.withResolvers<never>().promise),
       // These reject only after another event has won the race.
       context.deps.damage.wait(signal).then(({ message }): Event => ({
@@ -109,8 +129,8 @@ function onAbort(watched: AbortSignal, until: AbortSignal): Promise<unknown> {
   });
 }
 
-/** Undefined: stay primary. */
-async function act(
+/** Handles one event. Returns the next state, or undefined if this member stays primary. */
+async function handleEvent(
   context: MemberContext,
   term: Term,
   event: Event,
@@ -118,7 +138,7 @@ async function act(
 ): Promise<Next | undefined> {
   switch (event.kind) {
     case "Lost":
-      return afterError(context, term, term.signal.reason);
+      return abortTermAfterError(context, term, term.signal.reason);
     case "Failed":
       await endSupervision();
       return await stepDown(context, term, event.failure);
@@ -132,19 +152,33 @@ async function act(
   return await switchOver(context, term, event.pending, endSupervision);
 }
 
-function afterError(context: MemberContext, term: Term, error: unknown): Next {
+/**
+ * Aborts the term because of `error`, and returns the state Fencing. Rethrows failed assertions.
+ */
+function abortTermAfterError(context: MemberContext, term: Term, error: unknown): Next {
   if (hasCode(error, "AssertionFailed")) throw error;
-  return fencing(context, term, { reason: messageOf(error), cause: error });
+  return abortTerm(context, term, { reason: messageOf(error), cause: error });
 }
 
-function fencing({ config }: MemberContext, term: Term, resync: Resync, isPlanned = false): Next {
+/**
+ * Aborts the term, and returns the state Fencing, with Syncing after it. That counts as a failure
+ * of this member unless `isPlanned`.
+ */
+function abortTerm({ config }: MemberContext, term: Term, resync: Resync, isPlanned = false): Next {
   const { reason } = resync;
   term.abort(reason);
   const after: Next = { ...resync, to: "Syncing", pauseMs: config.retry.minMs, isPlanned };
   return { to: "Fencing", reason, after };
 }
 
-/** The master keeps failing here, or the disk is damaged; another member may do better. */
+/**
+ * Ends the term because the master keeps failing or the disk is damaged, so that another member can
+ * try. It stops the master, ships its last writes if possible, and tries to release the epoch with
+ * a record of the failure. Returns the state Fencing.
+ *
+ * Until its master serves again, this process lets other members claim first. If its master was
+ * stopped for ignoring the replicated data, it makes no further claim.
+ */
 async function stepDown(context: MemberContext, term: Term, failure: Failure): Promise<Next> {
   const { memory, deps, terms } = context;
   const { cause, isRollout = false } = failure;
@@ -155,31 +189,38 @@ async function stepDown(context: MemberContext, term: Term, failure: Failure): P
   );
   memory.steppedDown = true;
   memory.wrongDatabase = term.substitutes.rejection;
+
   const handover: Handover = {
     to: term.probation?.fallback ?? "",
     term,
-    failed: terms.failed.add(failure),
+    failed: terms.failed.recordOwnFailure(failure),
     graceMsMax: isRollout ? ROLLOUT_GRACE_MS : FAILED_GRACE_MS,
     lap: () => {},
   };
+
   const canShip =
     cause === "DiskDamaged"
       ? deps.damage.isOnlyTables && !term.shipper.hasEnded
       : cause !== "RestartRefused";
   const fault = localFault(context, term);
-  // After a release all members take turns, with the growing pauses of `FailedTerms`.
-  const isPlanned =
-    canShip && fault !== undefined && fault.kind !== "Low"
-      ? await leaveFailingDisk(context, handover, fault)
-      : (canShip && (await stopAndRelease(context, handover))) ||
-        (await releaseFailed(context, handover));
-  if (isPlanned) await reportChangesOfWrongMaster(context, term);
-  return fencing(context, term, { reason, kind: "SteppedDown" }, isPlanned);
+  let isReleased = false;
+  if (canShip && fault !== undefined && fault.kind !== "Low") {
+    isReleased = await leaveFailingDisk(context, handover, fault);
+  } else {
+    if (canShip) isReleased = await stopAndRelease(context, handover);
+    if (!isReleased) isReleased = await releaseFailed(context, handover);
+  }
+
+  if (isReleased) await reportChangesOfWrongMaster(context, term);
+  // After a release, the resync counts as planned and needs no pause of its own, because all
+  // members take turns with the growing pauses of `FailedTerms`.
+  return abortTerm(context, term, { reason, kind: "SteppedDown" }, isReleased);
 }
 
 /**
- * Reports as damage what a master with a discarded database has done to the replicated files, so
- * that the disk is repaired. It may have deleted files that its empty database didn't know.
+ * Checks the replicated files if the master has used a new, empty database that is now discarded.
+ * Such a master may have deleted files that its empty database didn't know. Any change is reported
+ * as damage, so that the disk is repaired.
  */
 async function reportChangesOfWrongMaster(context: MemberContext, term: Term): Promise<void> {
   const { databaseUse, image } = term.shipper;
@@ -192,18 +233,25 @@ async function reportChangesOfWrongMaster(context: MemberContext, term: Term): P
   }
 }
 
+/**
+ * Ends the term because this member was told to stop. It announces the stop, unless that is forced
+ * or no master runs. Then it stops the master, and tries to ship its last writes and to release the
+ * epoch to any standby. Returns Fencing, with End after it, which says whether writes may have
+ * stayed on this disk.
+ */
 async function stop(
   context: MemberContext,
   term: Term,
   endSupervision: () => Promise<void>,
 ): Promise<Next> {
   const { deps, forceStop, supervisor, terms } = context;
-  const failed = supervisor.failure && terms.failed.add(supervisor.failure);
+  const failed = supervisor.failure && terms.failed.recordOwnFailure(supervisor.failure);
   const handover: Handover = { to: "", term, failed, lap: () => {} };
   deps.logger.info(
     { epoch: term.epoch },
     "Stopping: the master ends, its last writes are shipped, and the epoch is released",
   );
+
   if (!forceStop.aborted && deps.master.running) {
     const mayWait = mayWaitForTables(context, term);
     await announce(context, { ...handover, mayWait }).catch((error: unknown) => {
@@ -213,16 +261,22 @@ async function stop(
       );
     });
   }
+
   await endSupervision();
   const fault = diskFailure(context, term);
   const isHanging = fault?.kind === "Hangs";
   const isReleased = await releaseTo(context, handover, isHanging ? fault : undefined);
   const shipped = isReleased && !isHanging && !deps.master.running;
+
   const reason = "stopping on request";
   term.abort(reason);
   return { to: "Fencing", reason, after: stopped(context.status, !shipped) };
 }
 
+/**
+ * Takes the waiting undo request and runs it, which ends the term. Returns the state Fencing, or
+ * undefined if no request waits or it is refused, so that this member stays primary.
+ */
 async function undo(
   context: MemberContext,
   term: Term,
@@ -233,18 +287,24 @@ async function undo(
   try {
     const end = await runUndo(context, term, pending, endSupervision);
     if (end === "Refused") return undefined;
-    if (end === "Failed")
-      return fencing(context, term, {
+    if (end === "Failed") {
+      return abortTerm(context, term, {
         reason: "a restore in place was interrupted",
         kind: "UndoFailed",
       });
+    }
     context.memory.steppedDown = true;
-    return fencing(context, term, { reason: "released the epoch for a restore in place" }, true);
+    return abortTerm(context, term, { reason: "released the epoch for a restore in place" }, true);
   } catch (error) {
-    return afterError(context, term, error);
+    return abortTermAfterError(context, term, error);
   }
 }
 
+/**
+ * Runs a switchover: finds a standby that can take over, stops the master, ships its last writes,
+ * and releases the epoch to that standby. Returns the state Fencing, or undefined if it gave up
+ * before stopping the master, so that this member stays primary. Any failure rejects `pending`.
+ */
 async function switchOver(
   context: MemberContext,
   term: Term,
@@ -256,10 +316,9 @@ async function switchOver(
   const to = named === "" ? ANY_STANDBY : named;
   const handover: Handover = { to, except: ofDisk?.except, term, lap: (step) => pending.lap(step) };
   pending.taken = true;
-  deps.logger.info(
-    { epoch: term.epoch, to },
-    `Switching over to ${to === ANY_STANDBY ? "the first standby that answers" : to}`,
-  );
+  const targetText = to === ANY_STANDBY ? "the first standby that answers" : to;
+  deps.logger.info({ epoch: term.epoch, to }, `Switching over to ${targetText}`);
+
   let target: string;
   try {
     const cantShip = localFault(context, term)?.kind === "CantShip";
@@ -277,18 +336,20 @@ async function switchOver(
     switchovers.fail(switchoverFailed(message, error));
     return undefined;
   }
+
   const fault = localFault(context, term);
   if (ofDisk !== undefined && fault === undefined) {
     deps.logger.info({}, "The disk works again, this member stays primary");
     switchovers.fail(switchoverFailed("The disk works again."));
     return undefined;
   }
+
   await endSupervision();
   const shipped = await releaseTo(context, { ...handover, to: target }, fault);
   if (shipped) {
     pending.release = { epoch: term.epoch, to: target };
     memory.steppedDown = true;
-    void reportTarget(context, term, pending);
+    void watchSwitchoverTarget(context, term, pending);
   } else {
     switchovers.fail(
       switchoverFailed(
@@ -296,30 +357,38 @@ async function switchOver(
       ),
     );
   }
+
   const reason = shipped ? "handed over to another member" : "the switchover failed";
-  return fencing(context, term, { reason, kind: "SwitchoverFailed" }, shipped);
+  return abortTerm(context, term, { reason, kind: "SwitchoverFailed" }, shipped);
 }
 
+/**
+ * Stops the master, ships what the disk allows, and releases the epoch to `handover.to`. Returns
+ * whether the epoch was released. The release records a disk failure if a fault is already `known`,
+ * or if a hanging disk keeps the master from exiting.
+ */
 async function releaseTo(
   context: MemberContext,
   handover: Handover,
   known: DiskFault | undefined,
 ): Promise<boolean> {
-  const fault = known ?? (await stopWatchingDisk(context, handover));
-  if (typeof fault === "boolean") return fault;
-  const { error } = fault;
+  const releasedOrFault = known ?? (await stopAndReleaseUnlessDiskHangs(context, handover));
+  if (typeof releasedOrFault === "boolean") return releasedOrFault;
+
+  const { error } = releasedOrFault;
   const failure: Failure = { cause: "DiskFailed", code: codeOf(error), reason: error.message };
-  const failed = { ...handover, failed: context.terms.failed.add(failure) };
+  const failed = { ...handover, failed: context.terms.failed.recordOwnFailure(failure) };
   return await (known
     ? leaveFailingDisk(context, failed, known)
     : releaseUnshipped(context, failed));
 }
 
 /**
- * Reads the target's entries while this member still compares its disk with the log, so that the
- * caller of the switchover need not wait for that. Never rejects.
+ * Polls the log after a release until the pending switchover has succeeded or failed, which the
+ * entries of the new primary decide. So the caller of the switchover need not wait until this
+ * member has compared its disk with the log and follows it again. Never rejects.
  */
-async function reportTarget(
+async function watchSwitchoverTarget(
   context: MemberContext,
   { writer }: Term,
   pending: PendingSwitchover,

@@ -22,13 +22,15 @@ import { stopStandby } from "./standby.ts";
 import { Term } from "../term/term.ts";
 import type { LogTracker } from "../standby/log-tracker.ts";
 
-type Claimed =
+/** A claim that was won, or else the state in which the member continues. */
+type ClaimOutcome =
   | { readonly writer: LogWriter; readonly claim: Position; readonly isAfterLoss: boolean }
   | { readonly next: Next };
 
 /**
- * Reads the rest of the log, claims the next slot and opens the epoch. primary.ts continues from
- * there.
+ * Runs the role Promoting: reads the rest of the log, claims the next slot, begins a term, and
+ * prepares the disk for the master. Returns the state Primary, in which the master starts, or
+ * another state if a step fails. If the claimed epoch can't be opened, it may release it again.
  */
 export async function runPromoting(
   context: MemberContext,
@@ -42,13 +44,15 @@ export async function runPromoting(
   const { epoch: epochBefore } = tracker;
   const claimed = await claimNextSlot(context, standby, timer);
   if ("next" in claimed) return claimed.next;
+
   const { writer, claim } = claimed;
   const from = terms.lastPrimary?.member;
-  terms.claimed(context.config.member, writer.epoch);
+  terms.recordClaim(context.config.member, writer.epoch);
   deps.logger.info(
     { epoch: writer.epoch, slot: claim.slot, from },
     `Claimed epoch ${writer.epoch}`,
   );
+
   const term = new Term(context, writer, {
     claim,
     timer,
@@ -57,8 +61,10 @@ export async function runPromoting(
   });
   memory.term = term;
   board.enter("Promoting", `won epoch ${writer.epoch}`, { epoch: writer.epoch });
+
   try {
-    // The standby has checked the earlier claims, and a usual failover has no time for a request.
+    // This costs a request, for which a usual failover has no time. So it is skipped if the standby
+    // has already checked all earlier claims, and this claim accepts no loss.
     if (tracker.epoch !== epochBefore || claimed.isAfterLoss) {
       const err = await quarantineLostTail(
         context,
@@ -75,17 +81,17 @@ export async function runPromoting(
       { err: error, epoch: writer.epoch },
       `Can't open epoch ${writer.epoch} after claiming it: ${reason}`,
     );
-    context.disk.note(error);
-    const after = afterOpening(context, tracker, error);
-    const isHopeless =
-      after.to === "Halted" ||
-      hasCode(error, "PromotionStalled", "DiskHangs") ||
-      isKind(error, "corrupt");
-    const isRepeated = after.to === "Syncing" && context.failures.has(after);
+    context.disk.recordError(error);
+    const after = afterFailedOpening(context, tracker, error);
+
     const to = term.switchedOverBy;
-    const mustRelease = isHopeless || isRepeated || isDiskFailure(error) || to !== undefined;
+    const mustRelease = isLikelyToFailAgain(context, error, after) || to !== undefined;
     if (mustRelease && !term.signal.aborted) {
-      const failed = terms.failed.add({ cause: "OpenFailed", code: codeOf(error), reason });
+      const failed = terms.failed.recordOwnFailure({
+        cause: "OpenFailed",
+        code: codeOf(error),
+        reason,
+      });
       if (await releaseFailed(context, { term, to: to ?? "", failed })) memory.steppedDown = true;
     }
     term.abort(reason);
@@ -94,26 +100,45 @@ export async function runPromoting(
   return { to: "Primary", term };
 }
 
-function afterOpening(context: MemberContext, tracker: LogTracker, error: unknown): Next {
+/**
+ * Returns whether this member would probably fail to open its next epoch too, so that another
+ * member should try. `after` is the state to which `error` leads.
+ */
+function isLikelyToFailAgain(context: MemberContext, error: unknown, after: Next): boolean {
+  const isHopeless =
+    after.to === "Halted" ||
+    hasCode(error, "PromotionStalled", "DiskHangs") ||
+    isKind(error, "corrupt");
+  const isRepeated = after.to === "Syncing" && context.failures.has(after);
+  return isHopeless || isRepeated || isDiskFailure(error);
+}
+
+/**
+ * Decides whether a member halts or resyncs after it failed to open the epoch that it claimed. May
+ * also log the error or report it as a problem.
+ */
+function afterFailedOpening(context: MemberContext, tracker: LogTracker, error: unknown): Next {
   if (isUnusable(error)) {
     return { to: "Halted", halt: haltFor(error, "LocalUnusable", context.deps.clock.wallMs()) };
   }
   const next = afterPollError(context.deps, tracker.end, error);
   if (next?.to === "Halted") return next;
-  // No halt if it repeats: the epoch is then released, and a later repair may still succeed.
+  // A repetition doesn't halt the member. It then releases the epoch, and a later repair may
+  // succeed.
   const { minMs } = context.config.retry;
   return { to: "Syncing", reason: messageOf(error), cause: error, pauseMs: minMs };
 }
 
 /**
- * Retries until the claim is won, another member shows that it is alive, or the disk must be
- * compared again.
+ * Reads the log to its end, checks again that this member may claim, and writes the claim (rule 10
+ * in docs/protocol.md). Retries after errors and lost races. Returns the claim, or the next state
+ * if the member may no longer claim, must resync or halt, or is told to stop.
  */
 async function claimNextSlot(
   context: MemberContext,
   standby: Standby,
   timer: FailoverTimer,
-): Promise<Claimed> {
+): Promise<ClaimOutcome> {
   const { deps, config, stop } = context;
   const { tracker } = standby;
   const backoff = new Backoff(config.retry, deps.random);
@@ -122,25 +147,31 @@ async function claimNextSlot(
     try {
       const found = await readToEnd(context, standby);
       if (tracker.stale) return { next: afterStale(tracker.end) };
-      if (found === "Busy")
+      if (found === "Busy") {
         return { next: { to: "Standby", standby, reason: "another member is alive" } };
-      timer.drained();
+      }
+      timer.recordDrained();
       deps.problems.clear("Follow");
+
       const why = whyNotClaim(standby.facts);
-      if (why !== undefined)
+      if (why !== undefined) {
         return {
           next: { to: "Standby", standby, reason: `it can't take over now: ${why.message}` },
         };
-      if (standby.needsRelease)
+      }
+      if (standby.needsRelease) {
         return {
           next: { to: "Standby", standby, reason: "only a member with a tail may take over" },
         };
+      }
+
       standby.wantToLead();
       if (deps.election.candidacy(deps.clock.monotonicMs()) === undefined) {
         const reason =
           found === "Entries" ? "another member is alive" : "the lease is no longer available";
         return { next: { to: "Standby", standby, reason } };
       }
+
       const claimed = await tryClaim(context, standby, timer);
       if (claimed !== undefined) return claimed;
       deps.logger.info(
@@ -163,14 +194,17 @@ async function claimNextSlot(
 }
 
 /**
- * A claim may succeed although its caller was told to stop. So this member still waits a while for
- * the outcome, and releases an epoch that it has won.
+ * Makes one attempt to write a claim into the next slot and to confirm it. Returns the claim,
+ * undefined if another member took the slot, or the next state if no term can begin.
+ *
+ * A claim in flight may succeed although the member was told to stop. So after a stop it still
+ * waits a while for the outcome, and releases an epoch that it has won.
  */
 async function tryClaim(
   context: MemberContext,
   standby: Standby,
   timer: FailoverTimer,
-): Promise<Claimed | undefined> {
+): Promise<ClaimOutcome | undefined> {
   const { deps, config, stop, forceStop } = context;
   const { tracker } = standby;
   const { clock } = deps;
@@ -183,21 +217,25 @@ async function tryClaim(
     );
   const graceMs = Math.min(config.leaseMs / 3, config.stop.shipTimeoutMs);
   return await withGrace({ clock, signal: forceStop, stop, graceMs }, async (signal) => {
-    // A store that lost its newest entries looks like the end of the log to a member that had read
-    // them, and to one that had not. A claim behind or in the gap would make a second primary.
+    // If the bucket has lost its newest entries, the gap looks like the end of the log, both to a
+    // member that had read them and to one that had not. A claim in or after the gap would make a
+    // second primary.
     if ((await standby.findEnd(signal)) === "trimmed") return { next: afterTrim(tracker.end) };
+
     standby.wantToLead();
     const { namespace } = deps.election;
     const leaseRenewedWallMs = (): number | undefined => deps.election.leaseRenewedWallMs;
     const options = { acceptedLoss, namespace, leaseRenewedWallMs, onError };
     const result = await context.replication.claim(tracker.end, tracker.epoch + 1, signal, options);
     deps.problems.clear("Follow");
-    timer.claimTried();
+    timer.recordClaimAttempt();
     if (result.outcome === "lost") return undefined;
+
     const { writer } = result;
     const claim = writer.position;
     const next = await confirmClaim(context, tracker.end, writer, signal);
     if (next !== undefined) return { next };
+
     if (!stop.aborted) return { writer, claim, isAfterLoss: acceptedLoss !== undefined };
     await releaseClaim(context, tracker, writer, signal);
     return { next: await stopStandby(context, standby) };
@@ -224,6 +262,7 @@ async function releaseClaim(
     );
     return;
   }
+
   try {
     await new EpochWriter(writer, () => undefined).release(
       "",
@@ -239,7 +278,10 @@ async function releaseClaim(
   }
 }
 
-/** `Busy`: another member keeps writing, so the log has no end. */
+/**
+ * Makes the standby follow the log to its end, and returns whether there were new entries. Returns
+ * `Busy` early if another member keeps writing. Also stops if the disk turns out to need a resync.
+ */
 async function readToEnd(
   { deps, replication, stop }: MemberContext,
   standby: Standby,
@@ -247,7 +289,7 @@ async function readToEnd(
   const busy = new BusyLog(replication.reader, deps.clock);
   let found: "Nothing" | "Entries" = "Nothing";
   while ((await standby.poll()) && !standby.tracker.stale) {
-    if (await busy.isNew(standby.tracker.end.slot, stop)) return "Busy";
+    if (await busy.checkCaughtUp(standby.tracker.end.slot, stop)) return "Busy";
     found = "Entries";
   }
   return found;

@@ -11,7 +11,10 @@ import { watchTakeover } from "../standby/takeover-problem.ts";
 import { HandoverRequest } from "../switchover/cut-off-primary.ts";
 import { afterPollError, afterStale, afterTrim, stopped, type Next } from "./next-role.ts";
 
-/** Follows the log until this member may claim, must compare its disk again, or has to stop. */
+/**
+ * Runs the role Standby: follows the log, and acts as successor if it is named. Returns the next
+ * state once this member may claim, must compare its disk with the log again, halts or stops.
+ */
 export async function runStandby(
   context: MemberContext,
   standby: Standby,
@@ -22,11 +25,13 @@ export async function runStandby(
   // What the election has seen before a failed promotion no longer counts.
   standby.isInElection = false;
   board.enter("Standby", reason);
+
   const scope = new Scope();
-  const problems = deps.problems.until(scope.signal);
+  const problems = deps.problems.childUntil(scope.signal);
   const duties = new StandbyDuties(context, standby, problems);
   standby.successor = () => duties.status;
   watchTakeover(problems, deps.clock, () => standby.facts);
+
   try {
     return await follow(context, standby, duties, problems);
   } finally {
@@ -36,6 +41,11 @@ export async function runStandby(
   }
 }
 
+/**
+ * Runs the main loop of a standby, and returns the next state. Each pass applies new log entries,
+ * saves the progress if that is due, and takes the next step in the election. Errors are retried
+ * unless they require a resync or a halt.
+ */
 async function follow(
   context: MemberContext,
   standby: Standby,
@@ -49,49 +59,60 @@ async function follow(
   const backoff = new Backoff(config.retry, deps.random);
   const handoverRequest = new HandoverRequest(context);
   let savedMs = clock.monotonicMs();
+
   while (!stop.aborted) {
     const since = election.changed.count;
     try {
-      // The time that a master may take to start counts from here.
+      // Refresh the problems now, because the time that a master may take to start counts from
+      // here.
       problems.update();
       await standby.answers.reconsider();
       if (!standby.isInElection) await standby.join();
+
       if (duties.isTrimmed) return afterTrim(tracker.end);
       const isAtEnd = !tracker.stale && !(await standby.poll());
       if (tracker.stale) return afterStale(tracker.end);
       await standby.roleAware.keepRunning(problems);
+
       const nowMs = clock.monotonicMs();
       if (nowMs - savedMs >= config.saveIntervalMs || disk.error !== undefined) {
         await tracker.save();
-        disk.saved();
+        disk.clearRecordedError();
         savedMs = nowMs;
       }
+
       await duties.afterPoll(isAtEnd);
       const step = nextStep(context, standby, duties, isAtEnd);
       if (step.action === "Release") await duties.release(step.as);
       if (step.action === "LeaveElection") await standby.leave();
       deps.problems.clear("Follow");
       backoff.reset();
-      if (step.action === "Claim")
-        return { to: "Promoting", standby, candidacy: duties.explain(step.candidacy) };
+      if (step.action === "Claim") {
+        return { to: "Promoting", standby, candidacy: duties.withFailoverReason(step.candidacy) };
+      }
       if (step.action !== "Wait") continue;
+
       if (standby.mayHoldLease && election.wantsHandover) await handoverRequest.send(stop);
       if (step.pollsAtOnce) continue;
       const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));
-      headStart.idleUntil(clock.monotonicMs() + delayMs);
+      headStart.markIdleUntil(clock.monotonicMs() + delayMs);
       await sleepOrNotified(clock, delayMs, { notify: election.changed, since }, stop);
-      headStart.dueSince(clock.monotonicMs());
+      headStart.markDueSince(clock.monotonicMs());
     } catch (error) {
       if (stop.aborted) break;
       const next = afterPollError(deps, tracker.end, error);
       if (next !== undefined) return next;
-      disk.note(error);
+      disk.recordError(error);
       await pause(clock, backoff.nextMs(), stop);
     }
   }
   return await stopStandby(context, standby);
 }
 
+/**
+ * Decides what the standby does after a poll, such as to wait, release or claim. On the way it
+ * tells the election if this member wants to lead, and closes the connection to a silent primary.
+ */
 function nextStep(
   context: MemberContext,
   standby: Standby,
@@ -101,7 +122,7 @@ function nextStep(
   const { clock, election } = context.deps;
   const { facts: candidate, mayHoldLease } = standby;
   const { tails, silence } = duties;
-  const yields = standby.outage.yields();
+  const yields = standby.outage.updateHeadStart();
   const facts = { candidate, isAtEnd, tails, silence, yields, mayHoldLease };
   if (wantsToLead(facts)) standby.wantToLead();
   const step = standbyStep(facts, election.candidacy(clock.monotonicMs()));
@@ -110,7 +131,10 @@ function nextStep(
   return nextStep(context, standby, duties, isAtEnd);
 }
 
-/** Saves what was applied, so that the next start need not apply it again. */
+/**
+ * Stops the master of a hot standby, and saves what was applied, so that the next start need not
+ * apply it again. A failed save is only logged. Returns the state End.
+ */
 export async function stopStandby(context: MemberContext, { tracker }: Standby): Promise<Next> {
   const { deps, config, forceStop, status } = context;
   if (deps.master.running) {
@@ -120,6 +144,7 @@ export async function stopStandby(context: MemberContext, { tracker }: Standby):
       forceStop,
     });
   }
+
   try {
     await tracker.save();
   } catch (error) {

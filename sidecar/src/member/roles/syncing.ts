@@ -9,8 +9,9 @@ import { pause, untilAborted } from "../../base/concurrency/scope.ts";
 import { FollowingTracker, AheadTracker, type LogTracker } from "../standby/log-tracker.ts";
 
 /**
- * Kills a leftover master, connects to the bucket, compares the disk with the log and repairs it.
- * Retries forever.
+ * Runs the role Syncing after `pauseMs`: kills a leftover master, connects to the bucket, compares
+ * the disk with the log, and repairs it. Returns the state Standby. It retries until then, unless
+ * the member is told to stop, must halt, or can't connect with its configuration.
  */
 export async function runSyncing(
   context: MemberContext,
@@ -24,23 +25,28 @@ export async function runSyncing(
   const isFirst = memory.replication === undefined;
   const backoff = new Backoff(config.retry, deps.random);
   await pause(deps.clock, pauseMs, stop);
+
   for (;;) {
     if (stop.aborted) return stopped(status);
     let isConnecting = false;
     try {
-      // Another member may lead by now, and files may be replaced. That needs no bucket.
+      // Kill the master first, which needs no bucket. Another member may lead by now, and the
+      // master's files may be replaced below.
       await deps.master.kill(config.killWithinMs);
+
       isConnecting = true;
       memory.replication ??= await deps.connect(stop);
       isConnecting = false;
-      const { tracker, how } = await prepare(context);
-      // Until here they have explained why the member is no standby.
+
+      const { tracker, how } = await reconcileDisk(context);
+      // These problems were kept until now, because they explain why the member was no standby.
       deps.problems.clear("Sync", "Follow", "Master");
       const { slot } = tracker.image.position;
+      const where = slot < 0 ? "before the first entry" : `at slot ${slot}`;
       return {
         to: "Standby",
         standby: new Standby(context, tracker, isFirst && memory.replication.hasRebooted),
-        reason: `the disk is ${how} ${slot < 0 ? "before the first entry" : `at slot ${slot}`}`,
+        reason: `the disk is ${how} ${where}`,
       };
     } catch (error) {
       if (stop.aborted) return stopped(status);
@@ -51,6 +57,7 @@ export async function runSyncing(
         return { to: "Halted", halt: haltFor(error, decided.reason, deps.clock.wallMs()) };
       }
       if (isConnecting && !deps.isRetryable(error)) return { to: "Failed", error };
+
       const what = isConnecting ? "connect to the bucket" : "reconcile the disk with the log";
       deps.problems.set("Sync", error, `Can't ${what}, retrying`);
       await pause(deps.clock, backoff.nextMs(), stop);
@@ -58,8 +65,12 @@ export async function runSyncing(
   }
 }
 
-/** `how`: what was done to the disk, for the status. */
-async function prepare(
+/**
+ * Compares the disk with the log and repairs it, which may move data to quarantine. Returns the
+ * tracker with which the standby follows the log, and in `how` the disk's condition for the
+ * status.
+ */
+async function reconcileDisk(
   context: MemberContext,
 ): Promise<{ readonly tracker: LogTracker; readonly how: string }> {
   const { deps, replication, stop } = context;
@@ -99,6 +110,7 @@ async function prepare(
     case "Ahead":
       break;
   }
+
   const { state, image } = reconciled;
   const mayBeClone = state === "Ahead" && reconciled.mayBeClone;
   const { reader, prepareAhead } = replication;

@@ -30,10 +30,11 @@ test("only a barrier for the configured databases needs all of them", () => {
 });
 
 test.each(objections)("%j refuses every barrier", (change, code) => {
-  for (const scope of ["Configured", "Existing"] as const)
+  for (const scope of ["Configured", "Existing"] as const) {
     expect(barrierRefusal({ ...leading, ...change }, scope, { absent: undefined })).toMatchObject({
       code,
     });
+  }
 });
 
 test.each(objections)("%j counts after the wait, not before it", async (change, code) => {

@@ -18,13 +18,13 @@ import type { RoleState } from "../role-board.ts";
  *
  * - `hold-replies` repeats the last answer while no file has changed and the leadership lasts
  *   (cached-barrier.ts).
- * - Nothing waits during the first upload of adopted databases (adoption.ts). The status then says
- *   that acknowledged writes are not durable.
+ * - `OnSync` and `OnReply` don't wait during the first upload of adopted databases (adoption.ts). The
+ *   status then says that acknowledged writes are not durable.
  */
 
 /**
- * The databases that a barrier covers. With `Configured` it is refused without any database, or
- * without one that `databases` lists, because the master may write elsewhere.
+ * The databases that a barrier covers. With `Configured`, the barrier is refused if there is no
+ * database, or if one that `databases` lists is missing, because the master may write elsewhere.
  */
 export type BarrierScope = "Configured" | "Existing";
 
@@ -35,13 +35,17 @@ export interface PrimaryFacts {
   readonly epoch: number;
   /** The term has ended, or the log holds another member's entry in the next slot. */
   readonly isFenced: boolean;
-  /** How much longer no other member can claim; see election/deadlines.ts. */
+  /** How much longer this primary may lead: the time until `stopMs` in election/deadlines.ts. */
   readonly leadershipMs: number;
-  /** `BucketRepair` misses objects that a restore needs, so a new entry would be useless. */
+  /**
+   * Set if the bucket lacks objects that a restore needs (`BucketRepair`), so that a new entry
+   * would be useless.
+   */
   readonly bucketProblem: Error | undefined;
   readonly placement?: Placement | undefined;
 }
 
+/** Returns whether the primary still leads: it is not fenced, and its deadline has not passed. */
 export function leads({
   isFenced,
   leadershipMs,
@@ -49,7 +53,11 @@ export function leads({
   return !isFenced && leadershipMs > 0;
 }
 
-/** Why writes that the log has may still not be acknowledged. Undefined: they may. */
+/**
+ * Returns the error with which a barrier must fail although its writes are stored, or undefined if
+ * they may be acknowledged (rule 19 in docs/protocol.md). The member must still lead, its master
+ * must use the replicated databases, and the bucket must have all that a restore needs.
+ */
 export function barrierRefusal(
   facts: PrimaryFacts,
   scope: BarrierScope,
@@ -57,16 +65,17 @@ export function barrierRefusal(
 ): unknown {
   if (!facts.role.writable) return notPrimary(facts.member, facts.role);
   if (!leads(facts)) return leadershipUnproven(facts.epoch);
-  if (facts.placement?.place === "Outside")
+  if (facts.placement?.place === "Outside") {
     return new MetaMasterError(
       "BarrierFailed",
       `The master has failed: ${facts.placement.reason}.`,
     );
+  }
   if (absent !== undefined && scope === "Configured") return barrierFailed(absent);
   return facts.bucketProblem && barrierFailed(facts.bucketProblem);
 }
 
-/** The answer of a member that has no term in which its master may write. */
+/** Builds the `NotPrimary` error for a barrier on a member whose master may not write. */
 export function notPrimary(member: string, { role }: Pick<RoleState, "role">): MetaMasterError {
   return new MetaMasterError(
     "NotPrimary",
@@ -75,6 +84,7 @@ export function notPrimary(member: string, { role }: Pick<RoleState, "role">): M
   );
 }
 
+/** Builds the `NotPrimary` error for a primary that is fenced or past its deadline. */
 function leadershipUnproven(epoch: number): MetaMasterError {
   return new MetaMasterError(
     "NotPrimary",

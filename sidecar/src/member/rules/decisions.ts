@@ -7,19 +7,26 @@ import type { MemberConfig } from "../member-config.ts";
  * each.
  */
 
+/** What a member does after an error. */
 export type ErrorAction =
   | { readonly action: "Retry" }
   /** Compare the disk with the log again, which may repair it. */
   | { readonly action: "Resync"; readonly haltIfRepeated?: HaltReason }
   | { readonly action: "Halt"; readonly reason: HaltReason };
 
+/**
+ * Decides whether to retry or to halt after an error while the disk was synchronized with the log.
+ */
 export function afterSyncError(error: unknown): ErrorAction {
-  // A file was damaged again during its repair.
+  // `LocalDamaged` means that a file was damaged again during its repair, so the repair is retried.
   const reason = hasCode(error, "LocalDamaged") ? undefined : haltReasonFor(error);
   return reason === undefined ? { action: "Retry" } : { action: "Halt", reason };
 }
 
-/** After an error while following the log or opening a new epoch. */
+/**
+ * Decides whether to retry, to compare the disk with the log again, or to halt, after an error
+ * while following the log or opening a new epoch.
+ */
 export function afterFollowError(error: unknown): ErrorAction {
   if (hasCode(error, "LocalDamaged")) return { action: "Resync" };
   const reason = haltReasonFor(error);
@@ -27,15 +34,17 @@ export function afterFollowError(error: unknown): ErrorAction {
   if (reason === "CorruptHistory") {
     return { action: "Resync", haltIfRepeated: reason };
   }
-  if (isKind(error, "conflict") || isKind(error, "fenced") || hasCode(error, "FileNotFound"))
+  if (isKind(error, "conflict") || isKind(error, "fenced") || hasCode(error, "FileNotFound")) {
     return { action: "Resync" };
+  }
   return { action: "Retry" };
 }
 
 /**
- * A claimed epoch can't be opened because of the data on this disk, such as an unsupported RocksDB
- * feature. Claiming again would not help. Errors of the bucket don't count: its credentials can be
- * fixed.
+ * Returns whether the error means that the data on this disk keeps a claimed epoch from being
+ * opened, for example through an unsupported RocksDB feature. Claiming again would not help. Every
+ * error of the kind `invalid` counts, except those with a halt reason of their own, and those of
+ * the bucket, whose credentials can be fixed.
  */
 export function isUnusable(error: unknown): boolean {
   return (
@@ -45,31 +54,39 @@ export function isUnusable(error: unknown): boolean {
   );
 }
 
-/** The disk has rejected a write, for example because it is full. */
+/** Returns whether the error means that the disk is full, denies access or has failed. */
 export function isDiskFailure(error: unknown): boolean {
   return hasCode(error, "DiskFull", "FileDenied", "FileSystemFailure");
 }
 
+/** What a primary knows when its master has failed. */
 export interface FailureFacts {
   readonly nowMs: number;
-  /** The first failure since the master was last healthy. */
+  /** The time of the first failure since the master was last healthy. */
   readonly failingSinceMs: number;
   readonly restartGraceMs: number;
+  /**
+   * The master is on trial after a switchover or in a rollout, with another member to fall back to.
+   */
   readonly isOnProbation: boolean;
-  /** Runs in a row in which the master has not become healthy. */
+  /** How many times in a row the master was started without becoming healthy. */
   readonly failedStarts: number;
   /** The last term of another member has failed in the same way. */
   readonly hasFailedElsewhere: boolean;
-  /** RocksDB may be read-only after a fault of the disk that has ended. */
+  /** The cause is a disk fault that is over, but may have left RocksDB read-only. */
   readonly isOfDisk: boolean;
 }
 
-/** From SIGTERM to SIGKILL for a master that has failed. It serves no client in that time. */
+/**
+ * The time from SIGTERM to SIGKILL for a master that has failed. It serves no client in that time.
+ */
 export const FAILED_GRACE_MS = 2000;
 
 /**
- * Whether a master was healthy for so long that its next failure is a new one. Otherwise a master
- * that starts for longer than it serves would be restarted in place forever.
+ * Returns whether a master was healthy for so long that its next failure counts as a new one. That
+ * takes the longest of `restartGraceMs`, two leases, and `startMs`, the duration of its start.
+ * Without the last of these, a master that starts for longer than it serves would be restarted in
+ * place forever.
  */
 export function hasRecovered(
   healthyForMs: number,
@@ -82,23 +99,28 @@ export function hasRecovered(
 /** After this many failed starts, a failure that another member had is not retried here. */
 const HOPELESS_STARTS = 3;
 
-/** Whether a failing master is restarted in place or another member takes over. */
+/**
+ * Decides whether a failed master is restarted in place, or the primary steps down so that another
+ * member takes over (rule 17 in docs/protocol.md).
+ */
 export function afterMasterFailure(facts: FailureFacts): "Restart" | "StepDown" {
-  // The master has not failed, and the disks of the standbys may be no better.
+  // The master is not at fault, and the disks of the standbys may be no better.
   if (facts.isOfDisk) return "Restart";
   const isHopeless = facts.failedStarts >= HOPELESS_STARTS && facts.hasFailedElsewhere;
   if (facts.isOnProbation || isHopeless) return "StepDown";
   return facts.nowMs - facts.failingSinceMs < facts.restartGraceMs ? "Restart" : "StepDown";
 }
 
+/** What a member knows when it is asked for a switchover to the member `to`. */
 export interface SwitchoverFacts {
   readonly role: string;
   readonly member: string;
   readonly to: string | undefined;
+  /** Another switchover or an undo is running. */
   readonly pending: boolean;
 }
 
-/** Why a switchover can't start; undefined: it can. */
+/** Returns why a switchover can't start, or undefined if it can. */
 export function switchoverRefusal(facts: SwitchoverFacts): MetaMasterError | undefined {
   const { role, member, to } = facts;
   if (role !== "Primary") {

@@ -84,7 +84,7 @@ test("a member that a switchover names does not wait, and neither does a restart
   const restarted = new FailedTerms({ ...config, member: "a", triesAfterRestart: true });
   restarted.observe(entry("release", 1, [failure]), 0);
   expect(restarted.pauseMs(0)).toBe(0);
-  restarted.add(reason);
+  restarted.recordOwnFailure(reason);
   expect(restarted.pauseMs(0)).toBe(8000);
 });
 
@@ -94,9 +94,9 @@ test("a term that lasts, and a release without failures, begin a new round", () 
   failed.observe(entry("release", 1, [failure]), 0);
   failed.observe(entry("claim", 2), 10);
   failed.observe(entry("wal", 3), 20);
-  expect(failed.add(reason).map(({ member }) => member)).toEqual(["b", "a"]);
+  expect(failed.recordOwnFailure(reason).map(({ member }) => member)).toEqual(["b", "a"]);
   failed.observe(entry("wal", 4), 200_000);
-  expect(failed.add(reason).map(({ member }) => member)).toEqual(["a"]);
+  expect(failed.recordOwnFailure(reason).map(({ member }) => member)).toEqual(["a"]);
   failed.observe(entry("release", 5, [failure]), 200_001);
   failed.observe(entry("release", 6), 200_002);
   expect(failed.members).toEqual([]);

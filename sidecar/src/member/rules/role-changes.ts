@@ -2,7 +2,10 @@ import { assert } from "../../base/assert.ts";
 import type { Role, RoleState } from "../role-board.ts";
 import { leads, type PrimaryFacts } from "./acknowledgement.ts";
 
-/** `Fencing` may follow every role, because an unexpected error leads there. */
+/**
+ * The roles that may follow each role. In addition, `Fencing` may follow every role, because an
+ * unexpected error leads there.
+ */
 const NEXT_ROLES: Readonly<Record<Role, readonly Role[]>> = {
   Syncing: ["Syncing", "Standby", "Halted"],
   Standby: ["Promoting", "Syncing", "Halted"],
@@ -12,7 +15,11 @@ const NEXT_ROLES: Readonly<Record<Role, readonly Role[]>> = {
   Halted: ["Halted", "Syncing"],
 };
 
-/** `term`: undefined if the member has none, or no work of it is left. Throws `AssertionFailed`. */
+/**
+ * Throws `AssertionFailed` unless the role change is allowed. In particular, a member only becomes
+ * writable while it leads that epoch (rule 7 in docs/protocol.md). `term` describes its time as
+ * primary, and is undefined if it has no term or all work of the term has finished.
+ */
 export function assertRoleChange(
   from: Pick<RoleState, "role" | "writable">,
   to: Pick<RoleState, "role" | "writable" | "epoch">,
@@ -25,6 +32,7 @@ export function assertRoleChange(
   );
   if (role === "Syncing" || role === "Standby") assert(term === undefined, `${role} has a term`);
   if (role === "Primary") assert(writable, "Primary is not writable");
+
   if (!writable) return;
   assert(role === "Promoting" || role === "Primary", `${role} is writable`);
   assert(term !== undefined && term.epoch === epoch, `epoch ${epoch} is writable without its term`);

@@ -6,54 +6,71 @@ import type { Candidacy } from "../election/election.ts";
 // Who may claim, and when? `whyNotCandidate` says who, the election's candidacy says when
 // (`mayTakeLease` or `candidacyByLog`), and `standbyStep` puts both together.
 
-/** A standby that hasn't read the log for so long would be slow to take over. */
+/**
+ * A standby that hasn't read the log for this long is no candidate, because it would be slow to
+ * take over.
+ */
 const UNREAD_MS_MAX = 10_000;
 
+/** The facts that decide whether a standby could take over. */
 export interface CandidateFacts {
+  /** How this disk relates to the log. */
   readonly reconciled: Reconciled["state"];
-  /** `Beginning.mayBeEmpty` */
+  /** This member may initialize the cluster without data (`Beginning.mayBeEmpty`). */
   readonly mayBeginEmpty: boolean;
-  /** Files in the image that this member would start from. */
+  /** The number of replicated files that this member would start from. */
   readonly imageFiles: number;
-  /** This run has given up leadership. */
+  /** This process has given up leadership. */
   readonly steppedDown: boolean;
-  /** A restore in place waits for a term of this member. */
+  /** An undo waits for this member to become primary. */
   readonly hasUndo: boolean;
   /** Why the master can't be started now. */
   readonly masterError: Error | undefined;
-  /** Its role-aware master has not loaded its state. */
+  /** Set while the master of a hot standby has not loaded its state. */
   readonly loadError: Error | undefined;
-  /** `DiskCheck.error` */
+  /** Why the disk takes no writes (`DiskCheck.error`). */
   readonly diskError: Error | undefined;
-  /** The bucket has passed its check, the disk fits the log, and it has joined the election. */
+  /**
+   * The bucket has passed its check, the disk matches the log, and the member has joined the
+   * election.
+   */
   readonly hasJoined: boolean;
-  /** `Election.ineligibleReason` */
+  /** Why the election excludes this member (`Election.ineligibleReason`). */
   readonly electionError: Error | undefined;
-  /** `FailedTerms.pause` */
+  /** Set while this member backs off after a failure of its master. See `FailedTerms`. */
   readonly pause: Error | undefined;
-  /** Since the last successful poll of the log has ended. One failed poll changes nothing. */
+  /**
+   * The time since the last successful poll of the log finished. One failed poll changes nothing.
+   */
   readonly unreadMs: number;
   readonly leaseMs: number;
 }
 
 /**
- * Why this standby would not take over if the primary ended now. Undefined: it would. The claim,
- * the answer to a switchover, the offer to be the successor and the status all ask here.
+ * Returns why this standby would not take over if the primary failed now, or undefined if it would
+ * (rule 9 in docs/protocol.md). The claim, the answer to a switchover, the offer to be the
+ * successor and the status all use this function.
  */
 export function whyNotCandidate(facts: CandidateFacts): Error | undefined {
   const lasting = whyNoMaster(facts) ?? facts.diskError ?? facts.electionError;
   if (lasting !== undefined) return lasting;
   if (facts.pause !== undefined && !facts.hasUndo) return facts.pause;
-  if (!facts.hasJoined)
+  if (!facts.hasJoined) {
     return new MetaMasterError("StandbyStarting", "It has not joined the election yet.");
+  }
+
   const limitMs = Math.max(UNREAD_MS_MAX, stopAfterMs(facts.leaseMs));
-  // Last, because a load is no error and must not hide one.
+  // A loading master comes last, because it is no error and must not hide one.
   if (facts.unreadMs < limitMs) return facts.loadError;
   const seconds = Math.round(limitMs / 1000);
   return new MetaMasterError("LogUnread", `It has not read the log for more than ${seconds} s.`);
 }
 
-/** A member that can't run a master would only block the others. */
+/**
+ * Returns why this member can't run a master: it has no data to start from, or the master can't be
+ * started. As primary it would only block the others. Returns undefined if it can run one, or needs
+ * no master for its work.
+ */
 function whyNoMaster(facts: CandidateFacts): Error | undefined {
   const { reconciled, mayBeginEmpty, imageFiles } = facts;
   // Shipping its own last writes needs no master, and they would go to quarantine if another member
@@ -68,20 +85,21 @@ function whyNoMaster(facts: CandidateFacts): Error | undefined {
 }
 
 /**
- * Whether this member may claim without waiting for a lease: the last claim came from an earlier
- * run in this data directory, which has ended, and this run has not given up leadership.
+ * Returns whether this member may claim without waiting for a lease. That is so if the last claim
+ * came from an earlier process in this data directory, and this process has not given up
+ * leadership.
  */
 export function isOwnEpoch(facts: Pick<CandidateFacts, "reconciled" | "steppedDown">): boolean {
   return facts.reconciled === "Ahead" && !facts.steppedDown;
 }
 
-/** The connection to the primary has ended, or its pings have stopped. */
+/** What a standby knows once its wait for the primary's next ping has timed out. */
 export interface Silence {
-  /** The last poll was sent after the silence began. */
+  /** The last poll was sent after that timeout. */
   readonly hasPolledSince: boolean;
-  /** The log's last entry names this connection as that of the successor. */
+  /** The log's last entry names this connection, and this standby has not left (`mayRelease`). */
   readonly isNamed: boolean;
-  /** It has lasted for longer than `failover.detection`. */
+  /** Another `failover.detection` has passed since that timeout. */
   readonly isLong: boolean;
 }
 
@@ -91,37 +109,52 @@ export interface StandbyFacts {
   /** The poll has found no new entry. */
   readonly isAtEnd: boolean;
   /**
-   * The tails that the log's last entry names. No claim may follow such an entry, only a release.
-   * `Own`: this member has one of them, intact. `GivenUp`: a person accepts their loss.
+   * Whose tails the log's last entry lists. A claim must not directly follow an entry with tails,
+   * so a standby has to release the epoch first.
+   *
+   * - `Own`: this member has one of the tails, and it is intact.
+   * - `GivenUp`: a person has accepted their loss.
+   * - `Others`: this member must wait for a member with an intact tail.
    */
   readonly tails: "None" | "Own" | "GivenUp" | "Others";
   readonly silence: Silence | undefined;
-  /** The old primary goes first: `HeadStart`. */
+  /** The old primary goes first after a shared outage. See `HeadStart`. */
   readonly yields: boolean;
-  /** It has wanted to lead since it joined the election. */
+  /** This standby has wanted to lead since it joined the election, so it may hold the Lease. */
   readonly mayHoldLease: boolean;
 }
 
+/** What a standby does after a poll of the log. */
 export type StandbyStep =
   /** Poll again: at once, or after the election's delay. */
   | { readonly action: "Wait"; readonly pollsAtOnce: boolean }
-  /** The silent connection gives no right. Forget it, and ask again. */
+  /** Forget the silent connection, which gives no right to take over, and decide again. */
   | { readonly action: "HangUp" }
-  /** End the primary's epoch with the pieces that the log lacks. That fences it, as a claim does. */
+  /**
+   * Append the writes that only the tail has, and end the primary's epoch. This fences the primary,
+   * as a claim does.
+   */
   | { readonly action: "Release"; readonly as: "Successor" | "Candidate" }
   | { readonly action: "Claim"; readonly candidacy: Candidacy }
-  /** The Lease would keep the members that can take over from doing it. */
+  /** Give up the Lease, which would block the members that can take over. */
   | { readonly action: "LeaveElection" };
 
 /**
- * `whyNotCandidate` for a standby that has just polled the log, however slowly. The election's own
- * objection doesn't count here: it gives no candidacy then, and only its attempts can end that.
+ * Returns why a standby that has just polled the log must not claim, or undefined if nothing is
+ * against it.
+ *
+ * Unlike `whyNotCandidate`, it ignores how slow that poll was. It also ignores the election's
+ * error, because the election gives no candidacy then, and only its further attempts can clear that
+ * error.
  */
 export function whyNotClaim(facts: CandidateFacts): Error | undefined {
   return whyNotCandidate({ ...facts, unreadMs: 0, electionError: undefined });
 }
 
-/** Only such a standby may take the Lease, which blocks the others. */
+/**
+ * Returns whether this standby would claim, or release an epoch with tails, if the primary were
+ * gone. Only such a standby may take the Lease, which blocks the others.
+ */
 export function wantsToLead({ candidate, tails, yields }: StandbyFacts): boolean {
   if (yields && tails !== "GivenUp") return false;
   // A release needs no master.
@@ -129,19 +162,25 @@ export function wantsToLead({ candidate, tails, yields }: StandbyFacts): boolean
   return whyNotClaim(candidate) === undefined;
 }
 
-/** `candidacy`: the election says that there is no primary to wait for. */
+/**
+ * Decides what a standby does after a poll of the log (rules 10, 24 and 30 in docs/protocol.md).
+ * `candidacy` is set if the election finds no primary to wait for.
+ */
 export function standbyStep(facts: StandbyFacts, candidacy: Candidacy | undefined): StandbyStep {
   const { silence, tails, isAtEnd } = facts;
   if (silence !== undefined && !facts.yields) {
     // The primary may have dropped its successor in an entry that is still unread.
     if (!silence.hasPolledSince) return { action: "Wait", pollsAtOnce: true };
-    if (silence.isNamed && (tails === "None" || tails === "Own"))
+    if (silence.isNamed && (tails === "None" || tails === "Own")) {
       return isAtEnd
         ? { action: "Release", as: "Successor" }
         : { action: "Wait", pollsAtOnce: true };
-    // The naming may be among the unread entries, but a busy log has no end.
+    }
+    // An unread entry may still name this member as the successor. The wait for it is limited,
+    // because a standby may never reach the end of a busy log.
     if (isAtEnd || silence.isLong) return { action: "HangUp" };
   }
+
   const wait = { action: "Wait", pollsAtOnce: !isAtEnd } as const;
   if (!wantsToLead(facts)) return facts.mayHoldLease ? { action: "LeaveElection" } : wait;
   if (candidacy === undefined) return wait;

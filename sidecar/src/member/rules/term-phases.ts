@@ -1,16 +1,21 @@
 import type { MemberConfig } from "../member-config.ts";
 
-/** In the order of a term. `Starting`, `Serving` and `Restarting` may repeat. */
+/**
+ * The phases of a term, which is one member's time as primary, in their order. `Starting`,
+ * `Serving` and `Restarting` may repeat. Entering a phase again restarts its time limit.
+ */
 export type Phase =
-  /** The disk is prepared, and writes that the log lacks are shipped. Progress repeats it. */
+  /**
+   * The disk is prepared, and writes that the log lacks are shipped. Progress restarts the limit.
+   */
   | "Opening"
-  /** The master runs, and has not passed a health check yet. Each check repeats it. */
+  /** The master runs, and has not passed a health check yet. Each check restarts the limit. */
   | "Starting"
-  /** Each successful health check repeats it. */
+  /** The master is healthy. Each successful health check restarts the limit. */
   | "Serving"
   /** The failed master is stopped, and the disk is checked. */
   | "Restarting"
-  /** An undo is announced or appended. Each of its entries repeats it. */
+  /** An undo is announced or appended. Each of its entries restarts the limit. */
   | "Undoing"
   /** The master is stopped, its last writes are shipped, and the epoch is released. */
   | "Stopping"
@@ -23,8 +28,8 @@ type Limits = Pick<
 >;
 
 /**
- * For how many milliseconds a term renews its leadership after it has entered a phase. So a member
- * that hangs in any phase loses it.
+ * Returns for how many milliseconds a primary keeps renewing its leadership after it has entered
+ * `phase`. A primary that hangs in any phase therefore loses its leadership.
  */
 export function phaseLimitMs(phase: Phase, config: Limits): number {
   const { failover, health, stop, switchover, leaseMs, killWithinMs } = config;
@@ -41,7 +46,9 @@ export function phaseLimitMs(phase: Phase, config: Limits): number {
   return limits[phase];
 }
 
-/** No master starts or serves again after such a phase. */
+/**
+ * Returns whether the phase ends the primary's term, so that its master won't start or serve again.
+ */
 export function isEnding(phase: Phase): boolean {
   return phase === "Undoing" || phase === "Stopping" || phase === "Releasing";
 }

@@ -68,7 +68,8 @@ async function waiting(machine: Machine): Promise<Machine> {
 }
 
 test("the release and the claim record the loss, and each member checks its tail", async () => {
-  const [c, d] = [await waiting(start("c")), await waiting(start("d"))];
+  const c = await waiting(start("c"));
+  const d = await waiting(start("d"));
   expect(c.member.planLoss()).toMatchObject({ slot: 1, epoch: 1, waitsFor: ["a", "b"] });
   await world.pass(10_000);
   expect(world.log.entries).toHaveLength(2);

@@ -1,5 +1,5 @@
-import { explained, MetaMasterError } from "../../base/errors.ts";
-import { problemOf } from "../../../../api/src/problems.ts";
+import { errorWithContext, MetaMasterError } from "../../base/errors.ts";
+import { findProblemFrom } from "../../../../api/src/problems.ts";
 import type { AcceptedLoss } from "../../log/format/entry.ts";
 import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { tailOwners } from "../successor/named-tails.ts";
@@ -14,17 +14,18 @@ const CHECK_EVERY_MS = 20;
 
 /** What `accept-loss` would do. */
 export interface LossPlan {
-  /** The log's last entry, and its epoch. */
+  /** The slot of the log's last entry. `epoch` is that entry's epoch. */
   readonly slot: number;
   readonly epoch: number;
-  /** The time of that entry, ISO 8601. Undefined: it is damaged. */
+  /** The time of that entry in ISO 8601, or undefined if the entry is damaged. */
   readonly time?: string | undefined;
-  /** The other members with a named tail. */
+  /** The other members whose tails the entry lists. */
   readonly waitsFor: readonly string[];
-  /** The one of them whose tail is on this volume. */
+  /** The member in `waitsFor` whose tail is on this volume, if any. */
   readonly tailOf?: string | undefined;
 }
 
+/** The result of a successful `accept-loss`. */
 export interface LossAccepted {
   /** The slot of the entry that has ended the epoch. */
   readonly at: number;
@@ -56,8 +57,11 @@ export function planLoss(context: Context): LossPlan {
 
 /**
  * Gives up the writes after `slot` at a person's request, so that a member can take over without
- * the missing tails. The standby's loop does the work (standby-duties.ts). This reports what the
- * log shows.
+ * the missing tails. It waits until the standby's loop has done the work (standby-duties.ts), and
+ * returns the slot that records the loss.
+ *
+ * Throws `AcceptLossRefused` if the member doesn't wait for tails at `slot`, or if another member
+ * continued the log first. Throws `AcceptLossUnconfirmed` if the outcome can't be read.
  */
 export async function acceptLoss(
   context: Context,
@@ -71,6 +75,7 @@ export async function acceptLoss(
     const hint = "Run the command without --slot and --yes to see the new plan.";
     throw refused(`The log ends at slot ${plan.slot}, not at slot ${slot}.`, hint);
   }
+
   deps.logger.warn({ slot }, `A person has accepted the loss of the writes after slot ${slot}`);
   standby.acceptedLossSlot = slot;
   try {
@@ -79,6 +84,7 @@ export async function acceptLoss(
   } finally {
     standby.acceptedLossSlot = undefined;
   }
+
   const at = slot + 1;
   const next = await memory.replication?.reader.read(at, signal).catch(() => undefined);
   if (next === undefined) {
@@ -93,6 +99,10 @@ export async function acceptLoss(
   );
 }
 
+/**
+ * Returns whether an `accept-loss` request is still pending: this member is a standby or is
+ * promoting, and has seen neither a later entry nor a later epoch than the plan.
+ */
 function isUndecided({ board, memory, terms }: Context, { slot, epoch }: LossPlan): boolean {
   const { role } = board.state;
   if (role !== "Standby" && role !== "Promoting") return false;
@@ -100,7 +110,7 @@ function isUndecided({ board, memory, terms }: Context, { slot, epoch }: LossPla
 }
 
 /**
- * Returns the accepted loss of writes, if any, that the claim after the tracker's end must record.
+ * Returns the accepted loss of writes that this standby's next claim must record, if there is one.
  */
 export function lossBeforeClaim({ last, isLossAccepted }: Standby): AcceptedLoss | undefined {
   if (last !== undefined) return last.kind === "release" ? last.acceptedLoss : undefined;
@@ -109,8 +119,10 @@ export function lossBeforeClaim({ last, isLossAccepted }: Standby): AcceptedLoss
 
 /**
  * Moves the writes in this member's tail to quarantine if a person has accepted their loss.
- * `claims`: the slots of all claims. Resolves with the error if it fails. That must not keep a
- * member from taking over, because the log has all that is still promised.
+ * `claims` has the slots of all claims.
+ *
+ * Returns an error instead of throwing it, unless `signal` aborts. A failure must not keep a member
+ * from taking over, because the log has all writes that are still promised.
  */
 export async function quarantineLostTail(
   { deps, replication }: { readonly deps: MemberDeps; readonly replication: Replication },
@@ -122,7 +134,7 @@ export async function quarantineLostTail(
       const slot = claims[epoch];
       if (slot === undefined) return undefined;
       const claim = await readUnlessDamaged(replication.reader, slot, signal);
-      // It may have recorded a loss, so the pieces are kept.
+      // A damaged claim may have recorded a loss, so the tail's writes are kept in quarantine.
       if (claim === "damaged") return { slot, wallTimeMs: deps.clock.wallMs(), acceptedLoss: {} };
       return claim?.header;
     });
@@ -132,26 +144,31 @@ export async function quarantineLostTail(
     signal.throwIfAborted();
     const what =
       "Can't check the tail for writes that were given up, so this member can't be the successor";
-    return explained(what, error);
+    return errorWithContext(what, error);
   }
 }
 
+/** Returns a sentence for the user that says why this member has no loss to accept now. */
 function whyNotWaiting({ board, config, deps, memory: { standby } }: Context): string {
   const { role } = board.state;
   if (role === "Primary") return "This member is the primary.";
-  if (role !== "Standby" || standby === undefined)
+  if (role !== "Standby" || standby === undefined) {
     return `This member is ${role}, and only a standby can accept a loss.`;
+  }
   if (standby.acceptedLossSlot !== undefined) return "Another such request is running.";
-  const problem = problemOf(deps.problems.list(), "Follow");
+  const problem = findProblemFrom(deps.problems.list(), "Follow");
   if (problem !== undefined) return problem.message;
+
   const { last } = standby;
-  if (!deps.election.isVacant(deps.clock.monotonicMs()))
-    return `${last?.writer.member ?? "The primary"} is alive, or this member has missed it for less than a lease.`;
+  if (!deps.election.isVacant(deps.clock.monotonicMs())) {
+    return `${last?.writer.member ?? "The primary"} is alive, or this member has not yet waited a whole lease for it.`;
+  }
   return last !== undefined && tailOwners(last).includes(config.member)
     ? "This member has a tail, and takes over without a loss."
     : "The log names no tails, so any member can take over.";
 }
 
+/** Builds the `AcceptLossRefused` error, which adds that nothing was given up. */
 function refused(reason: string, hint?: string): MetaMasterError {
   const options = hint === undefined ? {} : { hint };
   return new MetaMasterError("AcceptLossRefused", `${reason} Nothing was given up.`, options);

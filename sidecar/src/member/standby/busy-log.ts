@@ -4,12 +4,14 @@ import type { LogReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 
 const PROBE_INTERVAL_MS = 1000;
-/** A reader that keeps up with the primary is fewer slots behind it. */
+/** How far ahead to look. A reader that keeps up with the primary is fewer slots behind it. */
 const PROBE_SLOTS = 64;
 
 /**
- * A reader never finds an empty slot if the primary needs no longer for a put than the reader for a
- * get. So a loop that reads to the end also looks for an empty slot further ahead.
+ * Tells a loop that reads to the end of the log when to stop, if the log keeps growing. A reader
+ * never finds an empty slot if the primary writes entries as fast as the reader gets them. So this
+ * class looks for an empty slot further ahead. A reader that reaches that slot has read everything
+ * that existed when it began.
  */
 export class BusyLog {
   readonly #reader: LogReader;
@@ -23,15 +25,20 @@ export class BusyLog {
     this.#probedMs = clock.monotonicMs();
   }
 
-  /** Call it after each poll. True if `slot` was written after this object was made. */
-  async isNew(slot: number, signal: AbortSignal): Promise<boolean> {
+  /**
+   * Returns true if `slot` is known to have been written after this object was created. To find
+   * out, it reads a slot further ahead at most once per second, and remembers the first empty one.
+   * Call it after each poll.
+   */
+  async checkCaughtUp(slot: number, signal: AbortSignal): Promise<boolean> {
     if (this.#emptySlot !== Infinity) return slot >= this.#emptySlot;
     if (this.#clock.monotonicMs() - this.#probedMs < PROBE_INTERVAL_MS) return false;
+
     try {
       const ahead = slot + PROBE_SLOTS;
       if ((await this.#reader.read(ahead, signal)) === undefined) this.#emptySlot = ahead;
     } catch (error) {
-      // A poll reports it if the log gets there.
+      // An unreadable entry is ignored here. A poll reports it if the log gets that far.
       if (!isUnusableObject(error) && !hasCode(error, "FormatTooNew")) throw error;
     }
     this.#probedMs = this.#clock.monotonicMs();

@@ -2,6 +2,7 @@ import type { Logger } from "../../base/logger.ts";
 import type { ReadEntry } from "../../log/format/entry.ts";
 import type { MemberConfig } from "../member-config.ts";
 
+/** The compared settings: the field in an entry, the name in the configuration, and the unit. */
 const NAMES = [
   ["election", "election.type", ""],
   ["leaseMs", "failover.leaseDuration", "ms"],
@@ -9,8 +10,9 @@ const NAMES = [
 ] as const;
 
 /**
- * Warns of settings in which this member differs from the primary. It refuses nothing, because they
- * differ during every rolling change. The election itself is safe with any of them.
+ * Logs a warning for each setting in which this member differs from the primary that wrote the
+ * entry. It refuses nothing, because settings differ during every rolling change, and the election
+ * stays safe when they do.
  */
 export function compareSettings(config: MemberConfig, logger: Logger, { header }: ReadEntry): void {
   const { settings, writer } = header;

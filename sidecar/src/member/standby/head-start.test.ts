@@ -10,8 +10,8 @@ const NO_PING = undefined;
 function polled(timesMs: readonly number[], vacantMs = Infinity): HeadStart {
   const headStart = new HeadStart(config);
   for (const ms of timesMs) {
-    headStart.answered(ms, false);
-    headStart.idleUntil(ms, ms >= vacantMs);
+    headStart.recordAnswer(ms, false);
+    headStart.markIdleUntil(ms, ms >= vacantMs);
   }
   return headStart;
 }
@@ -34,18 +34,19 @@ test("a store that needs a minute for each answer doesn't postpone the takeover 
 });
 
 test("the pause between two polls is no gap, but a machine that oversleeps has one", () => {
-  const [idle, paused] = [polled([0]), polled([0])];
-  for (const each of [idle, paused]) each.idleUntil(30_000);
-  idle.answered(30_100, false);
-  paused.answered(40_000, false);
+  const idle = polled([0]);
+  const paused = polled([0]);
+  for (const each of [idle, paused]) each.markIdleUntil(30_000);
+  idle.recordAnswer(30_100, false);
+  paused.recordAnswer(40_000, false);
   expect([idle.leftMs(30_100, NO_PING), paused.leftMs(40_000, NO_PING)]).toEqual([0, 25_000]);
 });
 
 test("answers don't end a gap while a claim would fail", () => {
   const headStart = polled([0]);
   for (let ms = 1000; ms <= 100_000; ms += 1000) {
-    headStart.answered(ms, true);
-    headStart.idleUntil(ms, ms > 15_000);
+    headStart.recordAnswer(ms, true);
+    headStart.markIdleUntil(ms, ms > 15_000);
   }
   expect(headStart.leftMs(100_000, NO_PING)).toBe(25_000);
 });

@@ -1,54 +1,84 @@
 import type { MemberConfig } from "../member-config.ts";
 
 /**
- * Lets the old primary go first after an outage that this standby has shared. Its disk may have
- * writes that the log lacks, and its silence in that time says nothing (docs/decisions/0077).
+ * Lets the old primary go first after an outage that this standby has shared (rule 31 in
+ * docs/protocol.md). The primary's disk may have writes that the log lacks, and its silence during
+ * the outage doesn't show that it has failed (docs/decisions/0077).
  *
- * A gap is a time in which the standby could not have claimed: the bucket didn't answer or took no
- * puts, the Lease was out of reach, or the machine stood still. All times are monotonic ms.
+ * A "gap" is a time in which the standby could not have claimed: the bucket didn't answer or
+ * refused PUT requests, the Lease was unreachable, or the machine was frozen. All times are
+ * monotonic milliseconds.
  */
 export class HeadStart {
-  /** After a shorter gap, a primary that has stopped is back before it counts as gone. */
+  /**
+   * The shortest gap that counts. After a shorter one, a primary that has stopped is back before it
+   * counts as gone.
+   */
   readonly #gapMs: number;
   readonly #leaseMs: number;
+  /** The duration of a head start. */
   readonly #lengthMs: number;
-  /** When the last answer came, or when the next request is due. */
+  /**
+   * The time from which a gap is measured: when the last answer came, or the next request is due.
+   */
   #contactMs = Infinity;
   readonly #afterRebootMs: number;
   #untilMs = -Infinity;
   #wasVacant = false;
   #isCutOff = false;
 
-  /** `rebootedMs`: when the member became a standby after a reboot, which all may have shared. */
+  /**
+   * Pass `rebootedMs`, the time at which the member became a standby, if its machine has rebooted.
+   * A head start begins then, because all machines may have rebooted together.
+   */
   constructor({ leaseMs, successor, retry }: MemberConfig, rebootedMs = -Infinity) {
     this.#gapMs = Math.min(leaseMs / 3, successor.detectionMs / 2 || Infinity);
     this.#leaseMs = leaseMs;
-    // A request of the old primary may hang for a while, and a pause follows. Then it has a lease.
+    // A request of the old primary may hang for a while, and a retry pause follows. After that, it
+    // gets one lease to claim.
     this.#lengthMs = 2 * retry.maxMs + leaseMs;
     this.#afterRebootMs = rebootedMs + this.#lengthMs;
   }
 
-  /** The bucket has answered a request. `isCutOff`: a claim would fail all the same. */
-  answered(nowMs: number, isCutOff: boolean): void {
+  /**
+   * Records that the bucket has answered a request. If this ends an outage, the old primary's head
+   * start begins or is extended. With `isCutOff`, a claim would still fail, so the outage
+   * continues.
+   */
+  recordAnswer(nowMs: number, isCutOff: boolean): void {
     this.#isCutOff = isCutOff;
     if (isCutOff) return;
     this.#untilMs = this.#endAfterGap(nowMs);
     this.#contactMs = Math.max(this.#contactMs, nowMs);
   }
 
-  /** After a poll: no request is due before `ms`. `isVacant`: the election finds no primary. */
-  idleUntil(ms: number, isVacant = this.#wasVacant): void {
-    if (!this.#isCutOff) [this.#contactMs, this.#wasVacant] = [ms, isVacant];
+  /**
+   * Records after a poll that no request is due before `ms`, so that the idle time doesn't count as
+   * an outage. `isVacant` says that the election finds no primary. Does nothing while the standby
+   * is cut off.
+   */
+  markIdleUntil(ms: number, isVacant = this.#wasVacant): void {
+    if (!this.#isCutOff) {
+      this.#contactMs = ms;
+      this.#wasVacant = isVacant;
+    }
   }
 
-  /** A request has been due since `ms`, or earlier. */
-  dueSince(ms: number): void {
+  /**
+   * Records that a request has been due since `ms`, so that an outage counts from then at the
+   * latest.
+   */
+  markDueSince(ms: number): void {
     this.#contactMs = Math.min(this.#contactMs, ms);
   }
 
   /**
-   * 0: none runs. A primary that pings has not rebooted. If it still does in the last lease of the
-   * head start, it has outlasted the outage.
+   * Returns how many milliseconds this standby must still wait for the old primary, or 0.
+   * `pingedMs` is when the primary's last ping arrived.
+   *
+   * Any ping shows that the primary kept running, and cancels the wait after a reboot. A ping in
+   * the last lease of the head start shows that it has outlasted the outage, and cancels that wait
+   * too.
    */
   leftMs(nowMs: number, pingedMs: number | undefined): number {
     const untilMs = this.#endAfterGap(nowMs);
@@ -57,8 +87,9 @@ export class HeadStart {
   }
 
   /**
-   * When the head start ends, if a gap that still lasts ended now. Once the primary counts as gone,
-   * a gap only interrupts it. Otherwise a slow store would postpone the takeover forever.
+   * Returns when the head start ends, assuming that any current outage ends now. Once the primary
+   * counts as gone, an outage only suspends the head start instead of restarting it. Otherwise a
+   * slow bucket would postpone the takeover forever.
    */
   #endAfterGap(nowMs: number): number {
     const lostMs = nowMs - this.#contactMs - this.#gapMs;

@@ -19,7 +19,9 @@ const noWatchdog = new MetaMasterError("WatchdogUnavailable", "there is no watch
 
 beforeEach(() => {
   world = new World();
-  [a, b, c] = [world.machine("a"), world.machine("b"), world.machine("c")];
+  a = world.machine("a");
+  b = world.machine("b");
+  c = world.machine("c");
 });
 
 afterEach(() => {
@@ -110,7 +112,7 @@ test("a switchover to it is refused, and the master keeps running", async () => 
   await world.pass(500);
   await expect(world.settle(a.member.switchover({ to: "b" }, never))).rejects.toMatchObject({
     code: "SwitchoverRefused",
-    message: expect.stringContaining("do: c."),
+    message: expect.stringContaining("could take over: c."),
   });
   expect([a.role, a.master.ends.length]).toEqual(["Primary", 0]);
 });

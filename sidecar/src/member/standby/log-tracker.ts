@@ -11,25 +11,34 @@ import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
  */
 export interface LogTracker {
   readonly reconciled: Reconciled["state"];
-  /** See `Reconciled`. */
+  /** This disk may be a clone of one that is still in use. See `Reconciled`. */
   readonly mayBeClone?: boolean;
   /** The last entry that was read. A claim would follow it. */
   readonly end: Position;
   readonly epoch: number;
+  /** The state of all replicated files according to the log. */
   readonly image: ImageState;
-  /** The log has new entries that this disk can't apply: compare them again. */
+  /** The log has new entries that this disk can't apply, so disk and log must be compared again. */
   readonly stale: boolean;
-  /** See `Follower`. Undefined if the disk has writes that are not durable. */
+  /**
+   * A counter that grows when a RocksDB secondary must be reopened (see `Follower`). Undefined if
+   * the disk has writes that are not durable.
+   */
   readonly generation: number | undefined;
-  /** Undefined if the disk applies no entries. */
+  /** The progress of the downloads. Undefined if the disk applies no entries. */
   readonly downloads?: Downloads;
-  /** The new entries in order; empty: the end of the log has not moved. */
+  /** Reads new entries and returns them in order. The list is empty if the log has not grown. */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]>;
+  /** Saves what was applied, so that the next start need not apply it again. */
   save(): Promise<void>;
-  /** Called after this member's claim. Returns the image that the master will open. */
+  /**
+   * Prepares the disk after this member's claim, and returns the state of the files that the master
+   * will open.
+   */
   prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState>;
 }
 
+/** Tracks the log by applying every entry to the disk, through a `Follower`. */
 export class FollowingTracker implements LogTracker {
   readonly reconciled: "Empty" | "Following";
   readonly #follower: Follower;
@@ -39,43 +48,62 @@ export class FollowingTracker implements LogTracker {
     this.#follower = follower;
   }
 
+  /** Returns the position of the last entry that was read. */
   get end(): Position {
     return this.#follower.seen;
   }
 
+  /** Returns the epoch that the applied entries have reached. */
   get epoch(): number {
     return this.#follower.image.epoch;
   }
 
+  /** Returns the state of all replicated files after the applied entries. */
   get image(): ImageState {
     return this.#follower.image;
   }
 
+  /** Returns false, because a disk that follows the log can apply every new entry. */
   get stale(): boolean {
     return false;
   }
 
+  /**
+   * Returns a counter that grows when a RocksDB secondary must be reopened, or undefined until the
+   * end of the log was reached once.
+   */
   get generation(): number | undefined {
     return this.#follower.generation;
   }
 
+  /** Returns the progress of the follower's downloads. */
   get downloads(): Downloads {
     return this.#follower.downloads;
   }
 
+  /** Reads new entries, applies them to the disk, and returns them in order. */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     return this.#follower.poll(signal);
   }
 
+  /** Saves what was applied, so that the next start need not apply it again. */
   save(): Promise<void> {
     return this.#follower.save();
   }
 
+  /**
+   * Prepares the disk after this member's claim, and returns the state of the files that the master
+   * will open.
+   */
   prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
     return this.#follower.prepareForOpen(claim, epoch, signal);
   }
 }
 
+/**
+ * Returns whether the entry changes the replicated state: it is a claim, or it completes a group of
+ * entries with data.
+ */
 function changesImage({ header }: ReadEntry): boolean {
   return (
     header.kind === "claim" ||
@@ -83,6 +111,7 @@ function changesImage({ header }: ReadEntry): boolean {
   );
 }
 
+/** Prepares a disk that is ahead of the log for the epoch that this member has claimed. */
 export type PrepareAhead = (
   image: ImageState,
   claim: Position,
@@ -91,7 +120,8 @@ export type PrepareAhead = (
 ) => Promise<ImageState>;
 
 /**
- * For `Ahead` and `Adoptable`: applies nothing, because the disk holds writes that the log lacks.
+ * Tracks the log without applying it, because the disk holds writes that the log lacks (`Ahead` or
+ * `Adoptable`).
  */
 export class AheadTracker implements LogTracker {
   readonly reconciled: "Ahead" | "Adoptable";
@@ -100,9 +130,12 @@ export class AheadTracker implements LogTracker {
   readonly #reader: LogReader;
   readonly #image: ImageState;
   readonly #prepareForOpen: PrepareAhead;
-  /** After the image. Those inside an unfinished group take effect with the claim. */
+  /**
+   * The entries after `#image` that are about objects in the bucket. Those inside an unfinished
+   * group take effect with the claim.
+   */
   readonly #aboutObjects: ReadEntry[] = [];
-  /** Read, but not returned yet because of an error. */
+  /** Entries that were read, but not returned yet because a later read failed. */
   readonly #entries: ReadEntry[] = [];
   #end: Position;
   #stale = false;
@@ -122,22 +155,33 @@ export class AheadTracker implements LogTracker {
     this.#end = image.position;
   }
 
+  /** Returns the position of the last entry that was read. */
   get end(): Position {
     return this.#end;
   }
 
+  /** Returns the log's epoch at the time when the disk was compared with it. */
   get epoch(): number {
     return this.#image.epoch;
   }
 
+  /** Returns the log's state of all files at the time when the disk was compared with it. */
   get image(): ImageState {
     return this.#image;
   }
 
+  /**
+   * Returns whether the log has a new claim or new data, so that the disk must be compared with it
+   * again.
+   */
   get stale(): boolean {
     return this.#stale;
   }
 
+  /**
+   * Reads and returns the new entries without applying them. At a claim or at new data, it stops
+   * and sets `stale`.
+   */
   async poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     const entries = this.#entries;
     // After the image there may be an unfinished group of our own epoch, which our claim voids, and
@@ -155,10 +199,16 @@ export class AheadTracker implements LogTracker {
     }
   }
 
+  /** Does nothing for this tracker. */
   async save(): Promise<void> {
     // Nothing was applied.
   }
 
+  /**
+   * Prepares the disk after this member's claim, and returns the replicated state with which the
+   * new epoch begins. That state includes the entries about bucket objects that were read in the
+   * meantime.
+   */
   prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
     const image = new Image(this.#image);
     for (const entry of this.#aboutObjects) image.push(entry);

@@ -16,7 +16,9 @@ let says: Map<Machine, "Loading" | "Loaded">;
 
 beforeEach(async () => {
   world = new World(15_000);
-  [a, b, c] = [world.machine("a"), world.machine("b"), world.machine("c")];
+  a = world.machine("a");
+  b = world.machine("b");
+  c = world.machine("c");
   says = new Map();
   void keepAsking();
   // A founder has nothing to load as a standby, and has not asked yet.
@@ -34,7 +36,7 @@ afterEach(() => {
 async function keepAsking(): Promise<void> {
   for (;;) {
     await world.log.clock.sleep(1000);
-    for (const [{ member }, what] of says) member.roleAsked(what === "Loading")();
+    for (const [{ member }, what] of says) member.recordRoleRequest(what === "Loading")();
   }
 }
 
@@ -42,8 +44,9 @@ async function keepAsking(): Promise<void> {
 async function startStandby(machine: Machine, place = "a machine"): Promise<void> {
   const { master } = machine.start(roleAware);
   const start = master.start.bind(master);
-  if (place === "a pod")
+  if (place === "a pod") {
     master.start = async (epoch, ms) => (ms === Infinity ? undefined : await start(epoch, ms));
+  }
   await world.until(() => machine.member.status.ineligibleReason === "MasterLoading");
 }
 
@@ -63,7 +66,7 @@ test.each([
   else b.master.busyMs = Infinity;
   await expect(world.settle(a.member.switchover({ to: "b" }, never))).rejects.toMatchObject({
     code: "SwitchoverRefused",
-    message: expect.stringMatching(/b can't take over \(MasterLoading\): .* still loads/),
+    message: expect.stringMatching(/b can't take over \(MasterLoading\): .* is still loading/),
   });
   expect(a.master.ends).toEqual([]);
   a.crash();
@@ -116,7 +119,7 @@ test("a master that the sidecar restarts must load again, which is no error", as
 test("a master that the kubelet restarts shows that by its request or by its silence", async () => {
   await startStandby(b, "a pod");
   await load(b);
-  b.member.roleAsked(true)();
+  b.member.recordRoleRequest(true)();
   expect(b.member.status).toMatchObject(loading);
   await load(b);
   says.clear();
@@ -126,7 +129,7 @@ test("a master that the kubelet restarts shows that by its request or by its sil
 
 test("a long poll is no silence", async () => {
   await startStandby(b, "a pod");
-  b.member.roleAsked(false);
+  b.member.recordRoleRequest(false);
   await world.pass(MINUTE_MS);
   expect(b.member.status.canTakeOver).toBe(true);
 });
@@ -143,7 +146,7 @@ test("a restarted sidecar learns from the next request that its master has loade
 test("the requests of its term as primary don't count for a standby", async () => {
   await startStandby(b);
   await load(b);
-  a.member.roleAsked(false);
+  a.member.recordRoleRequest(false);
   await world.settle(a.member.switchover({ to: "b" }, never));
   await world.until(() => a.role === "Standby");
   await world.pass(1000);

@@ -6,13 +6,17 @@ import type { MemberDeps } from "../member-deps.ts";
 import { PROGRESS_MS_MAX, StartLimit } from "../rules/start-limit.ts";
 import type { LogTracker } from "./log-tracker.ts";
 
-/** In a pod, only its silence shows that a standby's master has ended. */
+/**
+ * A standby's master counts as gone after this long without a request for its role. In a pod,
+ * nothing else shows that it has exited.
+ */
 export const SILENT_MS_MAX = 10_000;
 
+/** A master's attempt to load its state. */
 interface Load {
   readonly sinceMs: number;
   readonly limit: StartLimit;
-  /** A run of the master has ended before it had loaded. */
+  /** A master process has exited before it had loaded. */
   hasEnded?: true;
   failure?: Error | undefined;
 }
@@ -20,8 +24,8 @@ interface Load {
 type RoleAwareDeps = Pick<MemberDeps, "master" | "clock" | "random" | "election">;
 
 /**
- * With `gate: RoleAware` the master also runs on a standby, as a read-only secondary. Its requests
- * of /v1/role show whether it has loaded its state (docs/decisions/0058).
+ * Runs and watches the master of a hot standby (`gate: RoleAware`), which is a read-only secondary.
+ * The master's requests to /v1/role show whether it has loaded its state (docs/decisions/0058).
  */
 export class RoleAwareRunner {
   readonly #config: MemberConfig;
@@ -31,9 +35,13 @@ export class RoleAwareRunner {
   #notBeforeMs = -Infinity;
   /** This process has started the master. In a pod the kubelet does. */
   #isChild = false;
-  /** The newest request of this run of the master. A long poll has no `answeredMs` yet. */
+  /**
+   * The newest role request of the current master process. An open long poll has no `answeredMs`.
+   */
   #request: { readonly isLoading: boolean; answeredMs?: number } | undefined;
-  /** Until the master has loaded. It outlasts a restart. */
+  /**
+   * The current load. It stays set until the master has loaded, even across restarts of the master.
+   */
   #load: Load | undefined;
   #vacantSinceMs: number | undefined;
 
@@ -44,24 +52,37 @@ export class RoleAwareRunner {
     this.#backoff = new Backoff(config.retry, deps.random);
   }
 
-  /** `MasterLoading` or `MasterLoadFailed`. Undefined: the master is no reason to wait. */
+  /**
+   * Returns `MasterLoading` or `MasterLoadFailed` if this standby should not take over because its
+   * master has not loaded, and undefined otherwise. A failed load stops counting once the cluster
+   * has had no primary for a lease.
+   */
   get loadError(): Error | undefined {
     if (!this.#runsOnStandby || this.#isLoaded) return undefined;
     const failure = this.#load?.failure;
-    if (failure === undefined) return new MetaMasterError("MasterLoading", "Its master loads.");
+    if (failure === undefined) {
+      return new MetaMasterError("MasterLoading", "Its master is still loading its state.");
+    }
     // No other member has taken over, and as primary this master may do better.
     const vacantMs = this.#deps.clock.monotonicMs() - (this.#vacantSinceMs ?? Infinity);
     return vacantMs >= this.#config.leaseMs ? undefined : failure;
   }
 
-  /** Monotonic. Undefined unless a load runs and has not failed. */
+  /**
+   * Returns the monotonic time at which the master began to load its state, or undefined if it is
+   * not loading or the load has failed.
+   */
   get loadingSinceMs(): number | undefined {
     const isLoading = this.#runsOnStandby && !this.#isLoaded && this.#load?.failure === undefined;
     return isLoading ? this.#load?.sinceMs : undefined;
   }
 
-  /** The master asks for its role. Call the result when the request has ended. */
-  asked(isLoading: boolean): () => void {
+  /**
+   * Records that the master asks for its role, and whether it is still loading. If it has just
+   * finished, this wakes the standby's loop. Returns a function to call when the request has
+   * ended.
+   */
+  recordRoleRequest(isLoading: boolean): () => void {
     const wasLoaded = this.#isLoaded;
     this.#request = { isLoading };
     const request = this.#request;
@@ -69,19 +90,26 @@ export class RoleAwareRunner {
       this.#load = undefined;
       this.#deps.election.changed.notify();
     }
-    return () => void (request.answeredMs = this.#deps.clock.monotonicMs());
+    return () => {
+      request.answeredMs = this.#deps.clock.monotonicMs();
+    };
   }
 
-  /** Watches the load, and starts the master unless it runs already, with a backoff. */
+  /**
+   * Checks the progress of the master's load, and starts the master with a backoff unless it runs
+   * already. Reports a failed start to `problems`. Does nothing if no master should run on this
+   * standby.
+   */
   async keepRunning(problems: Problems): Promise<void> {
     const { master, clock } = this.#deps;
     if (!this.#runsOnStandby) return;
     if (!this.#isLoaded) this.#watchLoad();
     if (master.running || clock.monotonicMs() < this.#notBeforeMs) return;
+
     this.#notBeforeMs = clock.monotonicMs() + this.#backoff.nextMs();
     if (this.#isChild) this.#request = undefined;
     try {
-      // A standby has no lease to lose. The watchdog only ends the master if this process dies.
+      // A standby has no lease to lose. The watchdog only kills the master if this process dies.
       await master.start(this.#tracker.epoch, Infinity);
       this.#isChild = master.running;
       problems.clear("Master");
@@ -90,28 +118,41 @@ export class RoleAwareRunner {
     }
   }
 
-  /** Otherwise there is nothing that it may read, and it loads as primary. */
+  /**
+   * Returns whether the master should run on this standby. That needs `gate: RoleAware`, and a disk
+   * that has replicated files and is not ahead of the log. Without such a disk the master has
+   * nothing that it may read, and loads as primary.
+   */
   get #runsOnStandby(): boolean {
     const { image, reconciled } = this.#tracker;
     const isAhead = reconciled === "Ahead" || reconciled === "Adoptable";
     return this.#config.gate === "RoleAware" && image.files.size > 0 && !isAhead;
   }
 
+  /** Returns whether a master that this process started has exited. */
   get #hasEnded(): boolean {
     return this.#isChild && !this.#deps.master.running;
   }
 
+  /**
+   * Returns whether the master is alive and has a request for its role open, or had one recently.
+   */
   get #isAsking(): boolean {
     if (this.#request === undefined || this.#hasEnded) return false;
     const nowMs = this.#deps.clock.monotonicMs();
     return nowMs - (this.#request.answeredMs ?? nowMs) < SILENT_MS_MAX;
   }
 
+  /** Returns whether the master keeps asking for its role, and last said that it is not loading. */
   get #isLoaded(): boolean {
     return this.#isAsking && this.#request?.isLoading === false;
   }
 
-  /** A load has the limit of any start. To say that it loads is progress too. */
+  /**
+   * Updates whether the master's load has failed, and since when there has been no primary after
+   * that failure. A load fails if the master exits or makes no progress, like any start. A request
+   * in which the master says that it is loading also counts as progress.
+   */
   #watchLoad(): void {
     const { master, clock, election } = this.#deps;
     const nowMs = clock.monotonicMs();
@@ -119,11 +160,13 @@ export class RoleAwareRunner {
     const load = this.#load;
     if (this.#hasEnded && this.#request?.isLoading !== false) load.hasEnded = true;
     if (this.#isAsking && nowMs - load.sinceMs < PROGRESS_MS_MAX) load.limit.excuse(nowMs);
+
     const why = load.hasEnded
-      ? "has ended"
-      : load.limit.exceeded(nowMs, this.#config.failover.openTimeoutMs);
+      ? "has exited"
+      : load.limit.checkTimeout(nowMs, this.#config.failover.openTimeoutMs);
     const message = `Its master ${why}, and has not said that it has loaded.`;
     load.failure = why === undefined ? undefined : new MetaMasterError("MasterLoadFailed", message);
+
     const isVacant = why !== undefined && election.isVacant(nowMs);
     this.#vacantSinceMs = isVacant ? (this.#vacantSinceMs ?? nowMs) : undefined;
   }

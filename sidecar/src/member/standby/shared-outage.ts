@@ -5,9 +5,12 @@ import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import { HeadStart } from "./head-start.ts";
 
-/** An idle primary appends after a third of the lease, and a poll may be a tenth later. */
+/**
+ * After this fraction of the lease, the primary's heartbeat is overdue. An idle primary appends
+ * after a third of the lease, and a poll may come a tenth later.
+ */
 const OVERDUE_OF_LEASE = 0.45;
-/** Three pings in a row are missing then. */
+/** After this fraction of `failover.detection`, three pings in a row are missing. */
 const OVERDUE_OF_DETECTION = 1 / 5;
 
 interface SharedOutageDeps {
@@ -17,30 +20,37 @@ interface SharedOutageDeps {
   readonly stop: AbortSignal;
 }
 
-/** Tells `HeadStart` whether this standby can reach what the primary needs. */
+/**
+ * Detects outages that this standby may share with the primary. It tells `HeadStart` whether the
+ * standby can reach the bucket and the Lease.
+ */
 export class SharedOutage {
   readonly headStart: HeadStart;
   readonly #deps: SharedOutageDeps;
   /** The log's last entry, if its writer is another member that may still have writes. */
   #last: { readonly header: EntryHeader; readonly readMs: number } | undefined;
-  /** Since that entry. */
+  /** The result of this standby's test PUT request since that entry. */
   #puts: "Unknown" | "Work" | "Fail" = "Unknown";
   #isReported = false;
   /** When the primary's last ping arrived. */
   #pingedMs: number | undefined;
   #overdue: Timer | undefined;
 
+  /** Subscribes to the bucket's answers. With `hasRebooted`, a head start begins at once. */
   constructor(deps: SharedOutageDeps, hasRebooted: boolean) {
     const { clock, election } = deps.deps;
     this.#deps = deps;
     this.headStart = new HeadStart(deps.config, hasRebooted ? clock.monotonicMs() : undefined);
     deps.replication.onAnswer(() => {
       const isWithoutLease = hasCode(election.ineligibleReason, "LeaseUnreachable");
-      this.headStart.answered(clock.monotonicMs(), isWithoutLease || this.#puts === "Fail");
+      this.headStart.recordAnswer(clock.monotonicMs(), isWithoutLease || this.#puts === "Fail");
     });
   }
 
-  /** Entries come in order; the last one may come again. */
+  /**
+   * Records the log's last entry, to know whether there is an old primary to wait for, and resets
+   * the result of `checkPuts`. Entries must come in order, but the last one may be repeated.
+   */
   observe(header: EntryHeader): void {
     const { config, deps } = this.#deps;
     if (header.slot === this.#last?.header.slot) return;
@@ -49,34 +59,44 @@ export class SharedOutage {
     this.#puts = "Unknown";
   }
 
-  /** Missing pings cause a poll, because an outage may fit between two polls of an idle log. */
-  pinged(detectionMs: number): void {
+  /**
+   * Records a ping of the primary, and restarts a timer that causes a poll of the log if the pings
+   * stop. Without that poll, an outage could go unnoticed between two polls of an idle log.
+   */
+  recordPing(detectionMs: number): void {
     const { clock, election } = this.#deps.deps;
     const pingedMs = clock.monotonicMs();
     this.#pingedMs = pingedMs;
     this.#overdue?.cancel();
     this.#overdue = clock.after(detectionMs * OVERDUE_OF_DETECTION, () => {
-      this.headStart.dueSince(pingedMs);
+      this.headStart.markDueSince(pingedMs);
       election.changed.notify();
     });
   }
 
-  /** Afterwards no timer is left. */
+  /** Cancels the timer that waits for the next ping. */
   end(): void {
     this.#overdue?.cancel();
   }
 
   /**
-   * A bucket that can be read may still refuse the puts of all members. So a standby tries one when
-   * the primary's heartbeat is overdue. Throws the errors of the bucket.
+   * Sends a test PUT request if the primary's heartbeat is overdue and this standby `canTakeOver`,
+   * and records the result, because a readable bucket may still refuse the writes of all members.
+   * After a failure, every call tries again. After a success, none does until the log has a new
+   * entry.
+   *
+   * Only applies with `election.type: Log`. `claim` is the slot of the last claim. Throws the
+   * errors of the bucket.
    */
   async checkPuts(claim: number, canTakeOver: boolean): Promise<void> {
     const { config, deps, replication, stop } = this.#deps;
     const quietMs = deps.clock.monotonicMs() - (this.#last?.readMs ?? Infinity);
     // With a Lease, the primary outlasts such an outage.
     if (config.settings.election !== "Log" || this.#puts === "Work") return;
-    if (this.#puts === "Unknown" && (!canTakeOver || quietMs < config.leaseMs * OVERDUE_OF_LEASE))
+    if (this.#puts === "Unknown" && (!canTakeOver || quietMs < config.leaseMs * OVERDUE_OF_LEASE)) {
       return;
+    }
+
     try {
       await replication.standbyAnswers.tryPut(claim, config.nonce, stop);
       this.#puts = "Work";
@@ -86,19 +106,25 @@ export class SharedOutage {
     }
   }
 
-  /** Call it after each successful poll. True: the old primary still goes first. */
-  yields(): boolean {
+  /**
+   * Records a successful poll of the log, and returns whether this standby must still let the old
+   * primary go first. Logs one warning when that delays a takeover. Call it after each successful
+   * poll.
+   */
+  updateHeadStart(): boolean {
     const { clock, election, logger } = this.#deps.deps;
     const nowMs = clock.monotonicMs();
     const isVacant = election.isVacant(nowMs);
-    this.headStart.idleUntil(nowMs, isVacant);
+    this.headStart.markIdleUntil(nowMs, isVacant);
+
     const seconds = Math.ceil(this.headStart.leftMs(nowMs, this.#pingedMs) / 1000);
     const primary = seconds > 0 ? this.#last?.header.writer.member : undefined;
-    if (primary !== undefined && isVacant && !this.#isReported)
+    if (primary !== undefined && isVacant && !this.#isReported) {
       logger.warn(
         { primary },
         `This member had an outage too, and ${primary} may have writes that the log lacks. Taking over in ${seconds} s, unless it returns`,
       );
+    }
     this.#isReported = primary !== undefined && (isVacant || this.#isReported);
     return primary !== undefined;
   }

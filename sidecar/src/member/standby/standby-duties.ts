@@ -13,17 +13,19 @@ import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { Silence, StandbyFacts } from "../rules/takeover.ts";
 import { whileWriting } from "../status/watch-writer.ts";
 import { handoverDraft } from "../term/epoch-writer.ts";
-import { withoutSuccessor } from "../term/make-succession.ts";
+import { disabledSuccessorStatus } from "../term/make-succession.ts";
 import { quarantineLostTail } from "./accept-loss.ts";
 import type { LogTracker } from "./log-tracker.ts";
 import type { Standby } from "./standby-state.ts";
 
-/** How long a tail counts as damaged after an error of the disk. */
+/** For how many leases a tail counts as damaged after an error of the disk. */
 const UNREADABLE_LEASES = 3;
-/** Between two checks of the end of the log, while a member waits for tails. */
+/**
+ * The number of leases between two checks of the end of the log, while a member waits for tails.
+ */
 const END_CHECK_LEASES = 4;
 const DAMAGED_END =
-  "the last entry of the log is damaged, so no member knows which two. Restore it from the bucket's versions, and restart the members.";
+  "the last entry of the log is damaged, so no member knows which two volumes they are. Restore that entry from the bucket's versions, and restart the members.";
 
 interface DutiesDeps {
   readonly config: MemberConfig;
@@ -49,7 +51,10 @@ export class StandbyDuties {
   #endCheckDueMs = -Infinity;
   /** The last slot at which this member has had to wait for tails. */
   #waited: { readonly slot: number; readonly tailOf: string | undefined } | undefined;
-  /** The log was longer once, so the member must restore a snapshot. */
+  /**
+   * The entries that this member needs next were deleted from the log, so it must restore a
+   * snapshot.
+   */
   isTrimmed = false;
   /** Why this member's tail is of no use while the log names this connection. */
   #damage:
@@ -67,34 +72,46 @@ export class StandbyDuties {
     this.#tracker = standby.tracker;
   }
 
+  /**
+   * Returns this standby's view of the successor. If the primary is gone and this member can't take
+   * over without another member's tail, the result also says which members it waits for, and why.
+   */
   get status(): SuccessorStatus {
-    const { deps, config } = this.#context;
+    const { deps } = this.#context;
     const { last } = this.#standby;
     const named = {
       member: last?.successor?.member,
       hasTails: last?.successor?.tails !== undefined,
     };
-    const unnamed = named.member === undefined ? withoutSuccessor(this.#context) : undefined;
+    const unnamed = named.member === undefined ? disabledSuccessorStatus(this.#context) : undefined;
     const isVacant = deps.election.isVacant(deps.clock.monotonicMs());
-    if (!isVacant || this.tails !== "Others")
+    if (!isVacant || this.tails !== "Others") {
       return { ...named, problem: this.#dialer?.problem ?? unnamed?.problem };
-    const waitsFor = (last === undefined ? [] : tailOwners(last)).filter(
-      (each) => each !== config.member,
-    );
-    if (last === undefined)
-      return {
-        waitsFor,
-        problem: problem("WaitingForTails", DAMAGED_END),
-      };
+    }
+    if (last === undefined) {
+      return { waitsFor: [], problem: problem("WaitingForTails", DAMAGED_END) };
+    }
+    return { ...named, ...this.#waitingStatus(last) };
+  }
+
+  /** Returns whose tails this member waits for, and why it can't use a tail of its own. */
+  #waitingStatus(last: EntryHeader): SuccessorStatus {
+    const waitsFor = tailOwners(last).filter((each) => each !== this.#context.config.member);
     const damage = this.#damageAt(last);
-    if (damage !== undefined)
-      return { ...named, waitsFor, problem: problem("TailDamaged", messageOf(damage)) };
+    if (damage !== undefined) {
+      return { waitsFor, problem: problem("TailDamaged", messageOf(damage)) };
+    }
+
     const tailOf = this.#waited?.slot === last.slot ? this.#waited.tailOf : undefined;
     const moved =
       tailOf && `this volume has the tail of ${tailOf}. Start it with \`member: ${tailOf}\`.`;
-    return { ...named, waitsFor, tailOf, problem: problem("WaitingForTails", moved) };
+    return { waitsFor, tailOf, problem: problem("WaitingForTails", moved) };
   }
 
+  /**
+   * Returns whether tails block the next claim, and if so, whether this member has an intact one
+   * (`Own`), a person has accepted their loss (`GivenUp`), or it must wait (`Others`).
+   */
   get tails(): StandbyFacts["tails"] {
     const { last, needsRelease, isLossAccepted } = this.#standby;
     if (!needsRelease) return "None";
@@ -103,6 +120,10 @@ export class StandbyDuties {
     return isLossAccepted ? "GivenUp" : "Others";
   }
 
+  /**
+   * Returns the facts that decide about a takeover after the primary's pings have stopped. Returns
+   * undefined if there is no connection to the primary, or its pings have not timed out.
+   */
   get silence(): Silence | undefined {
     const { deps, config } = this.#context;
     const { last, polledMs = -Infinity } = this.#standby;
@@ -115,28 +136,43 @@ export class StandbyDuties {
     };
   }
 
-  /** Keeps the connection and checks the tail. `isAtEnd`: the poll found nothing new. */
+  /**
+   * Does the upkeep after each poll of the log. It quarantines tail writes that were given up,
+   * keeps the connection to the primary, and checks that this volume has the expected tail. While
+   * the member waits for tails, it logs that, and checks that the log was not trimmed or deleted.
+   * `isAtEnd` says that the poll found no new entry.
+   */
   async afterPoll(isAtEnd: boolean): Promise<void> {
     const { last } = this.#standby;
     if (await this.#checkClaims()) this.#dial(last);
     else this.#endDialer();
     this.#dialer?.reportZone();
     if (last !== undefined) await this.#checkTailId(last);
+
     if (isAtEnd && this.status.waitsFor !== undefined) {
       await this.#reportWaiting(last);
       await this.#checkEnd();
     } else if (isAtEnd && last === undefined && this.#standby.needsRelease) {
-      // While the Lease names this pod's earlier run, the role never counts as vacant.
+      // The status has no `waitsFor` while an earlier process of this pod holds the Lease, because
+      // the primary's role never counts as vacant then.
       await this.#checkEnd();
     }
   }
 
-  /** The step `HangUp`. */
+  /** Closes and forgets the connection to the primary, so that a new one is made. */
   hangUp(): void {
     this.#dialer?.forget();
   }
 
-  /** The step `Release`. */
+  /**
+   * Ends the primary's epoch on its behalf: appends the writes that only this member's tail has,
+   * and then a release. A `Successor` does so after the pings have stopped. A `Candidate` does so
+   * after the election, and first closes its connection. Writes no release if the log has continued
+   * or was trimmed, or if reading the tail fails.
+   *
+   * If the log lists tails and this member has no usable one, the release gives up their writes, so
+   * a person must have accepted that loss.
+   */
   async release(as: "Successor" | "Candidate"): Promise<void> {
     const { last } = this.#standby;
     assert(last !== undefined, "a release follows an entry that was not read");
@@ -145,6 +181,7 @@ export class StandbyDuties {
       await this.#release(last);
       return;
     }
+
     const { pingedMs = 0, silentSinceMs, closedReason } = this.#dialer?.current ?? {};
     assert(silentSinceMs !== undefined, "a successor releases the epoch of a primary that pings");
     this.#context.deps.logger.warn(
@@ -155,8 +192,12 @@ export class StandbyDuties {
     if (slot !== undefined) this.#released = { slot, pingedMs, detectMs: silentSinceMs - pingedMs };
   }
 
-  /** After its own release the election sees a switchover, although the primary has failed. */
-  explain(candidacy: Candidacy): Candidacy {
+  /**
+   * Returns the candidacy with the reason and times that the failover should report. After a
+   * standby has written the release, the election sees a switchover, although the primary has
+   * failed.
+   */
+  withFailoverReason(candidacy: Candidacy): Candidacy {
     const { last } = this.#standby;
     if (last?.by === undefined || candidacy.reason !== "Released") return candidacy;
     if (this.#released?.slot !== last.slot) return { ...candidacy, reason: "LeaseExpired" };
@@ -165,7 +206,11 @@ export class StandbyDuties {
     return { reason: "PrimarySilent", detectMs, leaseMs };
   }
 
-  /** A member that stops waits until the primary has dropped it. Never rejects. */
+  /**
+   * Closes the connection to the primary, and cancels the timers. A member that is stopping first
+   * gives up the successor's role, and waits up to `failover.detection` for the primary to drop it.
+   * Never rejects.
+   */
   async end(): Promise<void> {
     const { deps, config, stop, forceStop } = this.#context;
     const primary = this.#dialer?.current;
@@ -182,12 +227,20 @@ export class StandbyDuties {
     this.#standby.outage.end();
   }
 
+  /**
+   * Returns whether the entry lists a tail of this member, and that tail is not known to be
+   * damaged.
+   */
   #owns(last: EntryHeader): boolean {
     return (
       tailOwners(last).includes(this.#context.config.member) && this.#damageAt(last) === undefined
     );
   }
 
+  /**
+   * Returns the recorded error that makes this member's tail unusable for the entry's successor
+   * connection, or undefined if there is no such error or it has expired.
+   */
   #damageAt({ successor }: EntryHeader): unknown {
     const { connection, error, untilMs = 0 } = this.#damage ?? {};
     const applies =
@@ -195,8 +248,12 @@ export class StandbyDuties {
     return applies ? error : undefined;
   }
 
-  /** An error of the disk may pass, but the other owner gets its turn first. */
-  #tailFailed({ successor }: EntryHeader, error: unknown): void {
+  /**
+   * Marks this member's tail as unusable for the entry's successor connection. `TailDamaged` is
+   * permanent. Other disk errors may pass, so they count for three leases, in which the other
+   * tail's owner gets its turn.
+   */
+  #markTailUnusable({ successor }: EntryHeader, error: unknown): void {
     const { deps, config } = this.#context;
     const ms = hasCode(error, "TailDamaged") ? Infinity : UNREADABLE_LEASES * config.leaseMs;
     this.#damage = {
@@ -206,12 +263,17 @@ export class StandbyDuties {
     };
   }
 
-  /** Before a connection to the new primary replaces the pieces. False: it has failed. */
+  /**
+   * Moves the tail to quarantine if a new claim says that its writes were given up. This must
+   * happen before a connection to the new primary overwrites them. After a failure, it reports a
+   * problem and returns false until a retry succeeds, which it attempts once per lease.
+   */
   async #checkClaims(): Promise<boolean> {
     const { deps, config, stop } = this.#context;
     const { claims } = this.#tracker.image;
     if (claims.length === this.#checkedClaims) return true;
     if (deps.clock.monotonicMs() < this.#checkAgainMs) return false;
+
     const error = await quarantineLostTail(this.#context, claims, stop);
     if (error !== undefined) {
       this.#problems.set("Successor", error);
@@ -223,6 +285,9 @@ export class StandbyDuties {
     return true;
   }
 
+  /**
+   * Logs once per slot that this member waits for tails, and records whose tail is on this volume.
+   */
   async #reportWaiting(last: EntryHeader | undefined): Promise<void> {
     const { deps } = this.#context;
     const { slot } = this.#tracker.end;
@@ -235,8 +300,9 @@ export class StandbyDuties {
   }
 
   /**
-   * A log that was trimmed or deleted also has no next entry. Other standbys find that out before
-   * their claim, but this one would wait forever.
+   * Checks every few leases that the log really ends here, because a trimmed or deleted log also
+   * has no next entry. Sets `isTrimmed`, and throws if the cluster was deleted. Other standbys
+   * check this before their claim, but one that waits for tails would wait forever.
    */
   async #checkEnd(): Promise<void> {
     const { deps, config, replication, stop } = this.#context;
@@ -248,14 +314,21 @@ export class StandbyDuties {
     this.#endCheckDueMs = nowMs + END_CHECK_LEASES * config.leaseMs;
   }
 
-  /** Sets and returns `isTrimmed`. */
+  /**
+   * Asks the bucket whether the log was trimmed past this member's position. Stores the answer in
+   * `isTrimmed`, and returns it.
+   */
   async #checkTrimmed(): Promise<boolean> {
     const found = await this.#standby.findEnd(this.#context.stop);
     this.isTrimmed = found === "trimmed";
     return this.isTrimmed;
   }
 
-  /** Early, so that a member with a new volume doesn't take the Lease from an owner. */
+  /**
+   * Marks this member's tail as unusable if it is not the one that the entry lists. This runs once
+   * per successor connection, and early, so that a member with a new volume doesn't take the Lease
+   * from a member that has a tail.
+   */
   async #checkTailId(last: EntryHeader): Promise<void> {
     const { deps, config } = this.#context;
     const { connection } = last.successor ?? {};
@@ -263,12 +336,19 @@ export class StandbyDuties {
     try {
       await checkTailId(deps.tail, config.member, last);
     } catch (error) {
-      this.#tailFailed(last, error);
+      this.#markTailUnusable(last, error);
     }
     this.#checkedConnection = connection;
   }
 
-  /** Undefined: the log has continued, or the tail is damaged. Otherwise the release's slot. */
+  /**
+   * Appends the writes that only this member's tail has, and then a release of the old primary's
+   * epoch. If the log lists tails and this member has no intact one, the release records an
+   * accepted loss.
+   *
+   * Returns the release's slot. Returns undefined if the log has continued or was trimmed, or if
+   * the tail can't be read, which marks it as unusable.
+   */
   async #release(last: EntryHeader): Promise<number | undefined> {
     const { deps, config, replication, stop } = this.#context;
     const { end } = this.#tracker;
@@ -277,12 +357,14 @@ export class StandbyDuties {
     try {
       unlogged = isOwner ? await unloggedPieces(deps.tail, config.member, last) : undefined;
     } catch (error) {
-      // Behind a hole in the log, an intact tail has dropped pieces that this member hasn't read.
+      // If the log was trimmed, even an intact tail has dropped pieces that this member hasn't
+      // read.
       if (await this.#checkTrimmed()) return undefined;
-      this.#tailFailed(last, error);
+      this.#markTailUnusable(last, error);
       deps.logger.error({ err: error }, problem("TailDamaged", messageOf(error)).message);
       return undefined;
     }
+
     const to = this.#standby.canTakeOver ? config.member : "";
     const { connection, tails } = last.successor ?? {};
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
@@ -294,11 +376,17 @@ export class StandbyDuties {
         if (unlogged !== undefined) await writer.append(unlogged, stop);
         return await writer.append(release, stop);
       });
-      const isLoss = acceptedLoss !== undefined;
-      deps.logger[isLoss ? "error" : "info"](
-        { epoch: last.epoch, slot: position.slot },
-        `Released epoch ${last.epoch} of ${last.writer.member}${isLoss ? " without its tails. Its last acknowledged writes may be lost" : ""}`,
-      );
+
+      const fields = { epoch: last.epoch, slot: position.slot };
+      const message = `Released epoch ${last.epoch} of ${last.writer.member}`;
+      if (acceptedLoss === undefined) {
+        deps.logger.info(fields, message);
+      } else {
+        deps.logger.error(
+          fields,
+          `${message} without its tails. Its last acknowledged writes may be lost`,
+        );
+      }
       return position.slot;
     } catch (error) {
       if (!isKind(error, "fenced")) throw error;
@@ -306,6 +394,11 @@ export class StandbyDuties {
     }
   }
 
+  /**
+   * Starts connecting to the primary that wrote `last`, to offer this member as its successor,
+   * unless it does so already or the settings allow no successor. Closes the connection of an epoch
+   * that is over.
+   */
   #dial(last: EntryHeader | undefined): void {
     const { deps, config, replication } = this.#context;
     if (last === undefined) return;
@@ -315,6 +408,7 @@ export class StandbyDuties {
     const isOver = last.kind === "release" || last.by !== undefined;
     if (network === undefined || to === undefined || config.successor.detectionMs === 0) return;
     if (isOver || last.writer.member === config.member) return;
+
     const { member, nonce } = config;
     const claim = this.#tracker.image.claims[last.epoch - 1];
     if (claim === undefined) return;
@@ -328,10 +422,11 @@ export class StandbyDuties {
       downloads: () =>
         this.#tracker.downloads ?? { slot: this.#tracker.end.slot, receivedBytes: 0 },
       onSilent: () => election.changed.notify(),
-      onPing: (detectionMs) => this.#standby.outage.pinged(detectionMs),
+      onPing: (detectionMs) => this.#standby.outage.recordPing(detectionMs),
     });
   }
 
+  /** Closes the connection to the primary, and stops reconnecting. */
   #endDialer(): void {
     this.#dialer?.end();
     this.#dialer = undefined;

@@ -27,7 +27,7 @@ export interface StandbyDeps {
   readonly replication: Replication;
   readonly identity: DuplicateIdentityDetector;
   readonly terms: KnownTerms;
-  readonly switchovers: Pick<Switchovers, "refused">;
+  readonly switchovers: Pick<Switchovers, "failRefused">;
   readonly undos: Pick<UndoRequests, "waiting" | "download">;
   /** See `MemberMemory`. */
   readonly memory: { readonly steppedDown: boolean; readonly wrongDatabase?: Error | undefined };
@@ -35,7 +35,10 @@ export interface StandbyDeps {
   readonly stop: AbortSignal;
 }
 
-/** A disk that follows the log, from the end of Syncing to a claim, and its part in the election. */
+/**
+ * The state of a standby, from the end of the role Syncing until its claim: how it follows the log,
+ * and its part in the election.
+ */
 export class Standby {
   readonly tracker: LogTracker;
   readonly roleAware: RoleAwareRunner;
@@ -45,20 +48,25 @@ export class Standby {
   polledMs: number | undefined;
   /** A person accepts the loss of the tails, as long as the log ends at this slot. */
   acceptedLossSlot: number | undefined;
-  /** Set in the role Standby. */
+  /** Returns this standby's view of the successor. It is only set in the role Standby. */
   successor: (() => SuccessorStatus) | undefined;
-  /** It has wanted to lead since it last left the election. */
+  /** This standby has wanted to lead since it last left the election, so it may hold the Lease. */
   mayHoldLease = false;
   isInElection = false;
   readonly #deps: StandbyDeps;
-  /** The newest one of a running epoch that was read before `join` has ended. */
+  /**
+   * The current epoch's newest handover entry that was read during `join`, which answers it last.
+   */
   #handover: ReadEntry | undefined;
   #lastHeader: EntryHeader | undefined;
   /** The last entry is damaged, and the one before it names tails. */
   #followsTails = false;
   #readMs = -Infinity;
   #hasJoined = false;
-  /** A standby that leaves the election joins it again at once. Until then its objection stands. */
+  /**
+   * The election's error at the time when this standby left it. It applies until the standby has
+   * joined again, which it does at once.
+   */
   #electionError: Error | undefined;
 
   constructor(deps: StandbyDeps, tracker: LogTracker, hasRebooted = false) {
@@ -69,16 +77,23 @@ export class Standby {
     this.outage = new SharedOutage(deps, hasRebooted);
   }
 
-  /** The entry that a release or a claim would follow. Undefined: there is none, or it is damaged. */
+  /**
+   * Returns the header of the last entry that was read, which a release or a claim would follow.
+   * Returns undefined if there is no such entry, or it is damaged.
+   */
   get last(): EntryHeader | undefined {
     return this.#lastHeader?.slot === this.tracker.end.slot ? this.#lastHeader : undefined;
   }
 
+  /** Returns whether a person has accepted the loss of the writes after the log's current end. */
   get isLossAccepted(): boolean {
     return this.acceptedLossSlot === this.tracker.end.slot;
   }
 
-  /** The log's last entry names tails, or may do so and can't be read. No claim may follow it. */
+  /**
+   * Returns whether no claim may follow the log's last entry, because it lists tails. An unreadable
+   * entry that may list tails counts too, until a person accepts the loss.
+   */
   get needsRelease(): boolean {
     if (this.last !== undefined) return tailOwners(this.last).length > 0;
     const { waitFor } = this.#deps.config.successor;
@@ -86,6 +101,7 @@ export class Standby {
     return this.tracker.end.slot >= 0 && mayNameTails && !this.isLossAccepted;
   }
 
+  /** Collects the current facts that decide whether this standby could take over. */
   get facts(): CandidateFacts {
     const { config, deps, replication, terms, undos, memory, disk } = this.#deps;
     const { reconciled, image, stale } = this.tracker;
@@ -101,13 +117,17 @@ export class Standby {
       diskError: disk.error,
       hasJoined: this.#hasJoined && !stale,
       electionError: deps.election.ineligibleReason ?? this.#electionError,
-      pause: terms.failed.pause(nowMs) ?? this.#pauseForUndo(),
+      pause: terms.failed.pauseError(nowMs) ?? this.#pauseForUndo(),
       unreadMs: nowMs - this.#readMs,
       leaseMs: config.leaseMs,
     };
   }
 
-  /** Another term would fail too, and its end may replace this pod, with the download. */
+  /**
+   * Returns an error that keeps this member from claiming if its master has failed and it is
+   * downloading the target of an undo. The master would fail again, and that may replace this pod
+   * and lose the download.
+   */
   #pauseForUndo(): Error | undefined {
     const { config, terms, undos } = this.#deps;
     if (undos.download === undefined || !terms.failed.includes(config.member)) return undefined;
@@ -117,13 +137,18 @@ export class Standby {
     );
   }
 
+  /** Returns whether this standby would take over if the primary failed now. */
   get canTakeOver(): boolean {
     return whyNotCandidate(this.facts) === undefined;
   }
 
   /**
-   * Follows the log until the bucket conformance check has passed, then joins the election. Entries
-   * from before tell nothing about which members are alive now, except the last one.
+   * Follows the log until the bucket conformance check has passed, then joins the election and
+   * answers a pending handover. Returns without joining if the disk must be compared with the log
+   * again.
+   *
+   * The election only gets the last entry, because earlier ones say nothing about which members are
+   * alive now.
    */
   async join(): Promise<void> {
     const { config, deps, replication, identity, stop } = this.#deps;
@@ -131,17 +156,22 @@ export class Standby {
     await deps.election.locate(stop);
     let last = (await this.#readToEnd()).at(-1);
     identity.arm(tracker.end.slot);
-    while (!tracker.stale && !(await replication.conformance.within(CONFORMANCE_POLL_MS, stop)))
+    while (!tracker.stale && !(await replication.conformance.within(CONFORMANCE_POLL_MS, stop))) {
       last = (await this.#readToEnd()).at(-1) ?? last;
+    }
     if (tracker.stale) return;
+
     const { slot } = tracker.end;
     last ??= await this.#readIntact(slot);
     const claim = last ? undefined : await this.#readIntact(tracker.image.claims.at(-1) ?? -1);
     // The primary may have another `barrier.waitFor` than this member, as during a rollout.
     const before = last ? undefined : await this.#readIntact(slot - 1);
     this.#followsTails = before !== undefined && tailOwners(before.header).length > 0;
-    if (last !== undefined) this.#note(last);
-    if (last !== undefined) compareSettings(config, deps.logger, last);
+    if (last !== undefined) {
+      this.#recordEntry(last);
+      compareSettings(config, deps.logger, last);
+    }
+
     const atMs = deps.clock.monotonicMs();
     const ownEpoch = isOwnEpoch(this.facts);
     deps.election.startStandby({
@@ -152,24 +182,32 @@ export class Standby {
       mayBeClone: tracker.mayBeClone,
       atMs,
     });
-    this.#hasJoined = this.isInElection = true;
+    this.isInElection = true;
+    this.#hasJoined = true;
     this.#electionError = undefined;
     this.#readMs = atMs;
-    // Only now the election knows whether this member may take over from that primary. The last
-    // entry may be a handover that came while it was syncing.
+
+    // Only now does the election know whether this member may take over from that primary. The last
+    // entry may be a handover that came while this member was syncing.
     const entries = [this.#handover, last].filter((entry) => entry !== undefined);
     this.#handover = undefined;
     await this.answers.answer(entries);
   }
 
-  /** A free Lease tells the operator that the log names no tails, so that volumes may be deleted. */
+  /**
+   * Leaves the election, and gives back a Lease that this standby has won. If the log lists tails,
+   * it lets the Lease expire instead, because a free Lease tells the operator that there are no
+   * tails and that volumes may be deleted.
+   */
   leave(): Promise<void> {
-    this.isInElection = this.mayHoldLease = false;
+    this.mayHoldLease = false;
+    this.isInElection = false;
     this.#electionError = this.#deps.deps.election.ineligibleReason;
     const hasTails = this.#lastHeader?.successor?.tails !== undefined;
     return this.#deps.deps.election.endStandby(hasTails ? "Expire" : "GiveBack");
   }
 
+  /** Tells the election that this standby would claim, which allows it to take the Lease. */
   wantToLead(): void {
     const { clock, election } = this.#deps.deps;
     this.mayHoldLease = true;
@@ -177,8 +215,11 @@ export class Standby {
   }
 
   /**
-   * Applies the new entries of the log and reports them to the election. False: there were none.
-   * Throws the tracker's errors and `DuplicateIdentity`.
+   * Reads the new entries of the log, applies them unless the disk is ahead of it, reports them to
+   * the election, and answers handovers. Returns false if there were no new entries. In that case
+   * it also checks whether the target of a release has withdrawn, and may send a test PUT request
+   * (`SharedOutage.checkPuts`). Throws the errors of the tracker and the bucket, and
+   * `DuplicateIdentity`.
    */
   async poll(): Promise<boolean> {
     const { config, deps, identity, stop } = this.#deps;
@@ -186,16 +227,18 @@ export class Standby {
     const sentMs = clock.monotonicMs();
     const entries = await this.tracker.poll(stop);
     this.#readMs = clock.monotonicMs();
+
     for (const entry of entries) {
       this.#observeIdentity(entry);
-      election.observed(entry, this.#readMs);
-      this.#note(entry);
+      election.recordEntry(entry, this.#readMs);
+      this.#recordEntry(entry);
       if (entry.header.kind === "claim") compareSettings(config, deps.logger, entry);
     }
     await this.answers.answer(entries);
+
     if (entries.length === 0) {
       identity.arm(this.tracker.end.slot);
-      election.observedEnd(sentMs);
+      election.recordEmptyPoll(sentMs);
       await this.#endRefusedReservation();
       await this.outage.checkPuts(this.tracker.image.claims.at(-1) ?? 0, this.canTakeOver);
     }
@@ -204,8 +247,12 @@ export class Standby {
   }
 
   /**
-   * If the bucket has lost entries that this disk has, the state is saved first. Without it the
-   * next comparison would take them for damage.
+   * Checks this standby's position against the log in the bucket, for example to find out that the
+   * log was trimmed past it.
+   *
+   * Throws `HistoryMismatch` if the bucket has lost entries that this disk has. It saves the
+   * applied state first, because the next comparison would otherwise take those entries for
+   * damage.
    */
   async findEnd(signal: AbortSignal): Promise<PositionFound> {
     try {
@@ -216,17 +263,24 @@ export class Standby {
     }
   }
 
-  /** If the target of a switchover can't take over, its release counts as one for any member. */
+  /**
+   * Checks whether the target of a switchover has refused to take over. If so, it records and logs
+   * the failed switchover, and tells the election that any member may claim.
+   */
   async #endRefusedReservation(): Promise<void> {
     const { deps, switchovers } = this.#deps;
-    const refused = await this.answers.refusedRelease();
+    const refused = await this.answers.takeRefusedRelease();
     if (refused === undefined) return;
     deps.logger.warn({}, `The switchover failed, any member may take over. ${refused.why}`);
-    switchovers.refused(refused.release.header.epoch, refused.why);
-    deps.election.observed({ ...refused.release, operations: [] }, deps.clock.monotonicMs());
+    switchovers.failRefused(refused.release.header.epoch, refused.why);
+    deps.election.recordEntry({ ...refused.release, operations: [] }, deps.clock.monotonicMs());
   }
 
-  /** Returns only the last batch: a long log would not fit into memory. */
+  /**
+   * Follows the log until it has caught up or the tracker is stale, and records the entries without
+   * telling the election. Returns only the last batch of entries, because a long log would not fit
+   * into memory.
+   */
   async #readToEnd(): Promise<readonly ReadEntry[]> {
     const { deps, replication, stop } = this.#deps;
     const busy = new BusyLog(replication.reader, deps.clock);
@@ -235,31 +289,43 @@ export class Standby {
       const entries = await this.tracker.poll(stop);
       for (const entry of entries) {
         this.#observeIdentity(entry);
-        this.#note(entry);
+        this.#recordEntry(entry);
         const { kind } = entry.header;
         if (kind === "handover") this.#handover = entry;
         else if (kind === "release" || kind === "claim") this.#handover = undefined;
       }
       if (entries.length === 0 || this.tracker.stale) return read;
-      if (await busy.isNew(this.tracker.end.slot, stop)) return entries;
+      if (await busy.checkCaughtUp(this.tracker.end.slot, stop)) return entries;
       read = entries;
     }
   }
 
+  /**
+   * Reads the entry in `slot`. Returns undefined if it is missing or damaged, or `slot` is
+   * negative.
+   */
   async #readIntact(slot: number): Promise<ReadEntry | undefined> {
     const { replication, stop } = this.#deps;
     const entry = slot < 0 ? undefined : await readUnlessDamaged(replication.reader, slot, stop);
     return entry === "damaged" ? undefined : entry;
   }
 
-  #note(entry: ReadEntry): void {
+  /**
+   * Remembers the entry as the last one, and passes it to the trackers of outages, primaries and
+   * handovers.
+   */
+  #recordEntry(entry: ReadEntry): void {
     this.#lastHeader = entry.header;
     this.outage.observe(entry.header);
     this.#deps.terms.observe(entry);
     this.answers.observe(entry);
   }
 
-  /** The members of a copy in another namespace have the same names. */
+  /**
+   * Passes the entry to the detector that throws if another process uses this member's name. Skips
+   * writers that were elected elsewhere, because the members of a copy in another namespace have
+   * the same names.
+   */
   #observeIdentity(entry: ReadEntry): void {
     const { deps, identity } = this.#deps;
     if (deps.election.isElectedHere(entry.header)) identity.observe(entry);

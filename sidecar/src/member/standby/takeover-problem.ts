@@ -1,12 +1,15 @@
 import type { Clock } from "../../base/clock.ts";
-import { explained, hasCode } from "../../base/errors.ts";
+import { errorWithContext, hasCode } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import { whyNotCandidate, type CandidateFacts } from "../rules/takeover.ts";
 
 /** In a pod, the master's container and the watchdog start within this time after the sidecar. */
 const STARTING_MS_MAX = 15_000;
 
-/** Lists why a standby can't take over, unless that is usual for one that starts or catches up. */
+/**
+ * Registers a watcher that reports a `Takeover` problem while this standby can't take over. It
+ * leaves out the reasons that are normal while a standby starts or catches up.
+ */
 export function watchTakeover(
   problems: Problems,
   clock: Clock,
@@ -20,9 +23,12 @@ export function watchTakeover(
     const isStarting = hasCode(why, "MasterNotHeld", "WatchdogUnavailable", "AdoptionPending");
     startingSinceMs = isStarting ? (startingSinceMs ?? nowMs) : undefined;
     if (nowMs - (startingSinceMs ?? -Infinity) < STARTING_MS_MAX) return undefined;
-    // These may take long with a large database. If they last because of an error, that is listed.
-    if (why === undefined || hasCode(why, "StandbyStarting", "LogUnread", "MasterLoading"))
+
+    // These states may take long with a large database. If an error prolongs them, that error is
+    // reported as a problem of its own.
+    if (why === undefined || hasCode(why, "StandbyStarting", "LogUnread", "MasterLoading")) {
       return undefined;
-    return why === facts.pause ? why : explained("This member can't become primary", why);
+    }
+    return why === facts.pause ? why : errorWithContext("This member can't become primary", why);
   });
 }

@@ -20,7 +20,7 @@ export interface FailoverRecord {
   readonly detectMs: number;
   /** From then until the member was allowed to claim. */
   readonly leaseMs: number;
-  /** Reading the rest of the log. */
+  /** The time for reading the rest of the log. */
   readonly drainMs: number;
   readonly claimMs: number;
   /** From the claim to the master's first successful health check. */
@@ -38,7 +38,9 @@ const kinds: Readonly<Record<Candidacy["reason"], FailoverRecord["kind"]>> = {
   OwnEpoch: "Resumed",
 };
 
-/** Measures how long each phase of one failover takes. */
+/**
+ * Measures how long each phase of one failover takes. A phase begins when the previous one ends.
+ */
 export class FailoverTimer {
   readonly #clock: Clock;
   readonly #candidacy: Candidacy;
@@ -54,26 +56,35 @@ export class FailoverTimer {
     this.#lastMs = clock.monotonicMs();
   }
 
-  drained(): void {
+  /**
+   * Records that the log has been read to its end, and adds the time of that phase to `drainMs`.
+   */
+  recordDrained(): void {
     this.#drainMs += this.#lap();
   }
 
-  claimTried(): void {
+  /** Records that a claim was won or lost, and adds the time of that attempt to `claimMs`. */
+  recordClaimAttempt(): void {
     this.#claimMs += this.#lap();
   }
 
-  opened(): void {
+  /** Records the time until the master became healthy as `openMs`. Only the first call counts. */
+  recordOpened(): void {
     this.#openMs ??= this.#lap();
   }
 
-  /** True for the first write after `opened`. */
-  wrote(): boolean {
+  /**
+   * Records the time until the first durable write after `recordOpened`, and returns true. For any
+   * other write it does nothing and returns false.
+   */
+  recordFirstWrite(): boolean {
     if (this.#openMs === undefined || this.#firstWriteMs !== undefined) return false;
     this.#firstWriteMs = this.#lap();
     return true;
   }
 
-  record(who: Pick<FailoverRecord, "from" | "to" | "epoch" | "slot">): FailoverRecord {
+  /** Builds a failover record from the times measured so far, dated now. */
+  toRecord(who: Pick<FailoverRecord, "from" | "to" | "epoch" | "slot">): FailoverRecord {
     return {
       kind: kinds[this.#candidacy.reason],
       cause: this.#candidacy.reason,
@@ -88,6 +99,7 @@ export class FailoverTimer {
     };
   }
 
+  /** Returns the milliseconds since the previous phase ended, and starts timing the next phase. */
   #lap(): number {
     const nowMs = this.#clock.monotonicMs();
     const lap = nowMs - this.#lastMs;

@@ -14,9 +14,10 @@ import type { Standby } from "../standby/standby-state.ts";
 import type { Term } from "../term/term.ts";
 import type { StatusRecord } from "./status-record.ts";
 import type { SuccessorStatus } from "../successor/successor-status.ts";
-import { withoutSuccessor } from "../term/make-succession.ts";
+import { disabledSuccessorStatus } from "../term/make-succession.ts";
 import type { RoleBoard, RoleState } from "../role-board.ts";
 
+/** What a member reports about itself at one moment. */
 export interface MemberStatus {
   readonly member: string;
   readonly role: RoleState;
@@ -26,7 +27,10 @@ export interface MemberStatus {
   /** The last position that was applied (standby) or is durable (primary). */
   readonly position: Position | undefined;
   readonly ship: ShipStatus | undefined;
-  /** `remedy` is that of the reason, `advice` the one to print for this case. */
+  /**
+   * `remedy` is the general text for the halt's reason, and `advice` the one to print for this
+   * case.
+   */
   readonly halt: (Halt & Readonly<Record<"meaning" | "remedy" | "advice", string>>) | undefined;
   readonly failovers: readonly FailoverRecord[];
   readonly lastUndo?: Undo | undefined;
@@ -41,7 +45,7 @@ export interface MemberStatus {
   readonly isWithoutLease: boolean;
   /** This standby would become primary if the current one ended now: `whyNotCandidate`. */
   readonly canTakeOver: boolean;
-  /** Since a standby last read the log with success. */
+  /** The time since this standby last read the log successfully. */
   readonly logReadSecondsAgo?: number | undefined;
   readonly downloadLagBytes?: number | undefined;
   /** A switchover to this member is not complete, because its master has not shown that it serves. */
@@ -56,7 +60,8 @@ export interface MemberStatus {
   readonly successor?: SuccessorStatus | undefined;
 }
 
-interface Shown {
+/** The parts of a member from which its status is collected. */
+interface StatusSources {
   readonly config: MemberConfig;
   readonly deps: MemberDeps;
   readonly board: RoleBoard;
@@ -71,15 +76,14 @@ interface Shown {
 }
 
 /** Collects a member's current status from its parts. */
-export function statusOf(shown: Shown): MemberStatus {
+export function statusOf(shown: StatusSources): MemberStatus {
   const { config, deps, board, terms, memory, status } = shown;
   const { term, halt, standby } = memory;
   const following = board.state.role === "Standby" ? standby : undefined;
   const whyNot = following && whyNotCandidate(following.facts);
   const { reconciled, image } = standby?.tracker ?? {};
-  const sinceMs =
-    status.startingSinceMs ??
-    (term ? status.loadingSinceMs(deps.clock.monotonicMs()) : following?.roleAware.loadingSinceMs);
+  const sinceMs = masterStartingSinceMs(shown, following);
+
   return {
     member: config.member,
     role: board.state,
@@ -89,7 +93,7 @@ export function statusOf(shown: Shown): MemberStatus {
     ship: term?.shipStatus,
     halt: halt && { ...halt, ...haltReasons[halt.reason], advice: haltAdvice(halt) },
     failovers: status.failovers,
-    // An undo ends its term, so the image from before this term has the last one.
+    // An undo ends its term, so the state of the log from before this term has the latest undo.
     lastUndo: image?.lastUndo,
     undoDownload: shown.undos.download,
     restarts: status.restarts,
@@ -103,15 +107,38 @@ export function statusOf(shown: Shown): MemberStatus {
     isWithoutLease: deps.election.isWithoutLease,
     canTakeOver: following !== undefined && whyNot === undefined,
     downloadLagBytes: following?.tracker.downloads?.lagBytes,
-    logReadSecondsAgo:
-      following?.polledMs === undefined
-        ? undefined
-        : Math.round(deps.clock.monotonicMs() - following.polledMs) / 1000,
+    logReadSecondsAgo: secondsSinceLogRead(shown, following),
     isCompletingSwitchover: term?.switchedOverBy !== undefined,
     handedOverEpoch: status.handedOverEpoch,
     isAhead: reconciled === "Ahead" || reconciled === "Adoptable",
     failedRollout: terms.failedRollout,
     ineligibleReason: whyNot && codeOf(whyNot),
-    successor: term ? (term.succession?.status ?? withoutSuccessor(shown)) : standby?.successor?.(),
+    successor: successorStatusOf(shown),
   };
+}
+
+/** Returns since when the master has been starting or loading (monotonic), or else undefined. */
+function masterStartingSinceMs(
+  { deps, memory, status }: StatusSources,
+  following: Standby | undefined,
+): number | undefined {
+  if (status.startingSinceMs !== undefined) return status.startingSinceMs;
+  if (memory.term !== undefined) return status.loadingSinceMs(deps.clock.monotonicMs());
+  return following?.roleAware.loadingSinceMs;
+}
+
+/** Returns the seconds since a standby last read the log, or undefined if there was no such read. */
+function secondsSinceLogRead(
+  { deps }: StatusSources,
+  following: Standby | undefined,
+): number | undefined {
+  if (following?.polledMs === undefined) return undefined;
+  return Math.round(deps.clock.monotonicMs() - following.polledMs) / 1000;
+}
+
+/** Returns what this primary or standby knows about the successor, or why there is none. */
+function successorStatusOf(shown: StatusSources): SuccessorStatus | undefined {
+  const { term, standby } = shown.memory;
+  if (term === undefined) return standby?.successor?.();
+  return term.succession?.status ?? disabledSuccessorStatus(shown);
 }

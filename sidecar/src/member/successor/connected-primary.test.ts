@@ -83,6 +83,7 @@ test.each([
 
 test("bytes that no member has sent are no message", () => {
   const hello = encodeMessage({ type: "Grant", slot: 4, receivedBytes: 9 }).fill(0);
-  for (const bytes of [Buffer.alloc(0), Buffer.alloc(13, 200), hello])
+  for (const bytes of [Buffer.alloc(0), Buffer.alloc(13, 200), hello]) {
     expect(decodeMessage(bytes)).toBeUndefined();
+  }
 });

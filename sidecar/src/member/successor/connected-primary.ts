@@ -7,14 +7,17 @@ import type { Downloads } from "../../replica/follow/follower.ts";
 import { decodeMessage, encodeMessage, type PeerMessage } from "./peer-messages.ts";
 import type { Piece, Tail } from "./tail.ts";
 
-/** The primary asks the bucket before its first ping. In detection times. */
+/**
+ * How long to wait for the first ping, as a multiple of `failover.detection`. It takes longer than
+ * later pings, because the primary first checks the connection in the bucket.
+ */
 const FIRST_PING_MAX = 4;
 
 export interface ConnectedPrimaryDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly tail: Tail;
-  /** This standby could take over now. */
+  /** Returns whether this standby could take over now. */
   readonly isReady: () => boolean;
   readonly downloads: () => Pick<Downloads, "slot" | "receivedBytes">;
   /** Called when `silentSinceMs` is set. */
@@ -24,8 +27,11 @@ export interface ConnectedPrimaryDeps {
 }
 
 /**
- * A standby's end of its connection to the primary. Each answer to a ping promises that this member
- * will not release the primary for the detection time. All times are monotonic ms.
+ * A standby's end of its connection to the primary. It answers pings, and stores the primary's new
+ * writes ("pieces") in the tail.
+ *
+ * Each answer to a ping is a "grant": a promise that this member will not release the primary's
+ * epoch for the detection time. All times are monotonic milliseconds.
  */
 export class ConnectedPrimary {
   readonly #connection: PeerConnection;
@@ -35,17 +41,18 @@ export class ConnectedPrimary {
   #hasLeft = false;
   /** When the last ping ARRIVED. */
   pingedMs: number | undefined;
-  /** Why nothing more is answered. */
+  /** Why the connection was closed. Once it is set, nothing more is answered. */
   closedReason: string | undefined;
   /** When the detection time had passed without a ping. */
   silentSinceMs: number | undefined;
 
+  /** Starts receiving messages and waiting for the first ping. */
   constructor(connection: PeerConnection, detectionMs: number, deps: ConnectedPrimaryDeps) {
     this.#connection = connection;
     this.#deps = deps;
-    this.#timer = this.#silentAfter(FIRST_PING_MAX * detectionMs);
+    this.#timer = this.#startSilenceTimer(FIRST_PING_MAX * detectionMs);
     connection.receive({
-      message: (bytes) => this.#received(decodeMessage(bytes)),
+      message: (bytes) => this.#handleMessage(decodeMessage(bytes)),
       closed: (reason) => this.#close(reason),
     });
   }
@@ -55,42 +62,62 @@ export class ConnectedPrimary {
     return this.#closed.promise;
   }
 
-  /** Whether the primary's last grant has expired, if the log's last entry names `successor`. */
+  /**
+   * Returns whether this standby may end the primary's epoch (rule 24 in docs/protocol.md).
+   * `successor` comes from the log's last entry, and must name this connection. The connection must
+   * be closed, its last ping must be a detection time old, and this standby must not have called
+   * `leave`.
+   */
   mayRelease(successor: Successor | undefined): boolean {
     if (successor?.connection !== this.#connection.id || this.#hasLeft) return false;
     if (this.closedReason === undefined || this.pingedMs === undefined) return false;
     return this.#deps.clock.monotonicMs() >= this.pingedMs + successor.detectionMs;
   }
 
-  /** Gives up the right to release. The primary drops this member, and closes the connection. */
+  /**
+   * Gives up the right to take over as the successor, and tells the primary. The primary then drops
+   * this member, and closes the connection.
+   */
   leave(): void {
     if (this.#hasLeft) return;
     this.#hasLeft = true;
     this.#send({ type: "Leave" });
   }
 
-  /** Afterwards no piece is confirmed, and no timer is left. */
+  /**
+   * Gives up the successor's role, closes the connection and cancels the timer. No write to the
+   * tail is confirmed afterwards.
+   */
   end(): void {
     this.leave();
     this.#close("this member has closed it");
     this.#timer.cancel();
   }
 
-  #received(message: PeerMessage | undefined): void {
-    if (message?.type === "Ping") this.#pinged(message.detectionMs);
+  /** Answers a ping or starts storing a piece. Any other message closes the connection. */
+  #handleMessage(message: PeerMessage | undefined): void {
+    if (message?.type === "Ping") this.#answerPing(message.detectionMs);
     else if (message?.type === "Piece") void this.#store(message.piece, message.logged);
     else this.#close("the primary has sent an invalid message");
   }
 
-  #pinged(detectionMs: number): void {
+  /**
+   * Records a ping and restarts the silence timer. Answers with a grant if this standby could take
+   * over, and otherwise gives up the successor's role.
+   */
+  #answerPing(detectionMs: number): void {
     this.pingedMs = this.#deps.clock.monotonicMs();
     this.#timer.cancel();
-    this.#timer = this.#silentAfter(detectionMs);
+    this.#timer = this.#startSilenceTimer(detectionMs);
     this.#deps.onPing(detectionMs);
     if (this.#deps.isReady()) this.#send({ type: "Grant", ...this.#deps.downloads() });
     else this.leave();
   }
 
+  /**
+   * Syncs a piece to the tail and confirms it to the primary, unless this standby has left. If the
+   * write fails, it logs the error and gives up the successor's role. Never rejects.
+   */
   async #store(piece: Piece, logged: number): Promise<void> {
     if (this.#hasLeft) return;
     try {
@@ -104,9 +131,11 @@ export class ConnectedPrimary {
     }
   }
 
-  /** A timer may be a little early, and `mayRelease` must hold when it fires. */
-  #silentAfter(ms: number): Timer {
+  /** Starts a timer that closes the connection after `ms`, and reports the primary as silent. */
+  #startSilenceTimer(ms: number): Timer {
     const { clock, onSilent } = this.#deps;
+    // The extra 2 ms cover a timer that fires a little early, because `mayRelease` must hold by
+    // then.
     return clock.after(ms + 2, () => {
       this.#close(`the primary has sent no ping for ${ms} ms`);
       this.silentSinceMs = clock.monotonicMs();
@@ -114,10 +143,15 @@ export class ConnectedPrimary {
     });
   }
 
+  /** Sends a message to the primary, unless the connection is closed. */
   #send(message: PeerMessage): void {
     if (this.closedReason === undefined) this.#connection.send(encodeMessage(message));
   }
 
+  /**
+   * Closes the connection, keeps the first reason, and resolves `closed`. The silence timer keeps
+   * running.
+   */
   #close(reason: string): void {
     this.closedReason ??= reason;
     this.#connection.close();

@@ -244,9 +244,10 @@ describe("a power failure", () => {
       // One volume for all, so that the remains of the failures add up.
       const volume = new Volume(seed);
       let id: string | undefined;
-      for (let [operations, wasEarly] = [0, true]; wasEarly; operations++) {
+      for (let operations = 0, wasEarly = true; wasEarly; operations++) {
         const connection = `c${operations}`;
-        let [sent, synced] = [0, 0];
+        let sent = 0;
+        let synced = 0;
         wasEarly = await volume.losePower(operations, async (tail) => {
           const prepared = await tail.prepare(1);
           expect(prepared).toBe((id ??= prepared));
@@ -274,8 +275,9 @@ describe("a power failure", () => {
     for (let round = 0; round < 60; round++) {
       volume.bytes.set(after);
       const share = volume.random.float();
-      for (const at of changed)
+      for (const at of changed) {
         if (volume.random.chance(share)) HARMS.stale(volume.bytes, at, before);
+      }
       // The sector that the disk was writing.
       HARMS.flip(volume.bytes, volume.random.pick(changed));
       const last = await lastOf(volume.start(), "a", loggedAt(number));
@@ -443,15 +445,16 @@ describe("a tail that returns", () => {
   ])("goes to quarantine as it is if %s is damaged", async (_, sector) => {
     const volume = new Volume();
     const tail = await withWal(volume);
-    for (const half of [0, volume.bytes.length / 2])
+    for (const half of [0, volume.bytes.length / 2]) {
       HARMS.zero(volume.bytes, half + sector * SECTOR_BYTES);
+    }
     expect(await tail.quarantine(claimWith({ connection: "a", logged: 2 }))).toBe(KEPT);
     expect(kept(volume, "report.json")).toContain("is damaged");
     expect(volume.disk.exists(`${KEPT}/tail`)).toBe(true);
   });
 
   test("reaches the quarantine although the power fails at any operation", async () => {
-    for (let [operations, wasEarly] = [0, true]; wasEarly; operations++) {
+    for (let operations = 0, wasEarly = true; wasEarly; operations++) {
       const volume = new Volume(operations);
       await withWal(volume);
       wasEarly = await volume.losePower(operations, async (tail) => {

@@ -14,7 +14,10 @@ import {
 import { TailRing, type RingEnd } from "./tail-ring.ts";
 import { PIECE_OVERHEAD_BYTES, type Piece, type Tail, type TailContent } from "./tail.ts";
 
-/** The primary continues through the bucket while its disk hangs, so pieces could pile up. */
+/**
+ * The limit for pieces that wait in memory for the disk. They could pile up, because the primary
+ * continues through the bucket while its disk hangs.
+ */
 const UNWRITTEN_BYTES_MAX = 16 * MIB;
 
 export interface FileTailDeps {
@@ -27,10 +30,14 @@ export interface FileTailDeps {
 interface Stream {
   readonly connection: string;
   readonly epoch: number;
+  /** The number of the newest piece. */
   last: number;
-  /** Of the pieces that the log lacks, oldest first, and their sum. */
+  /**
+   * The sizes of the pieces that the log lacks, with overhead, oldest first. `cost` is their sum.
+   */
   readonly costs: number[];
   cost: number;
+  /** The first failure, with which all later pieces are refused. */
   error?: unknown;
 }
 
@@ -48,7 +55,10 @@ interface Writer {
   end: RingEnd;
 }
 
-/** The tail in one file. Everything but an append reads the file again, and trusts no memory. */
+/**
+ * Stores the tail in one file, whose format is in tail-ring.ts. Every operation except an append
+ * reads the file again instead of trusting what is in memory.
+ */
 export class FileTail implements Tail {
   readonly #paths: TailPaths;
   readonly #path: string;
@@ -72,6 +82,10 @@ export class FileTail implements Tail {
     this.#deps = deps;
   }
 
+  /**
+   * Reads the tail's ID. Returns undefined if there is no file, and throws `TailDamaged` if the ID
+   * is unreadable.
+   */
   id(): Promise<string | undefined> {
     return this.#inOrder(() =>
       this.#withRing("read", async (ring) => {
@@ -82,12 +96,19 @@ export class FileTail implements Tail {
     );
   }
 
+  /**
+   * Makes the file ready for the pieces of `epoch`, and returns its ID. It repairs an existing
+   * file, or creates a new one if the file is missing or has no readable ID. Throws `TailRefused`
+   * if the last `quarantine` has failed.
+   */
   prepare(epoch: number): Promise<string> {
     this.#epoch = epoch;
     return this.#inOrder(async () => {
       const { fs } = this.#deps;
-      if (this.#isUnchecked)
+      if (this.#isUnchecked) {
         throw this.#error("TailRefused", "could not be checked for writes that were given up");
+      }
+
       const id =
         (await this.#withRing("readWrite", (ring) => this.#reuse(ring))) ?? (await this.#create());
       if (!this.#isRepaired) {
@@ -100,15 +121,22 @@ export class FileTail implements Tail {
     });
   }
 
+  /**
+   * Appends a piece, and resolves when it is synced. Pieces that wait together share one sync. The
+   * first piece of a new connection replaces all earlier pieces, and those up to number `logged`
+   * may be overwritten. After an error, all further pieces of the connection are rejected.
+   */
   append(connection: string, piece: Piece, logged: number): Promise<void> {
     if (this.#stream?.connection !== connection) {
       // A late piece of an earlier connection must not end the present one.
-      if (piece.number !== 1) return Promise.reject(this.#gap(piece));
+      if (piece.number !== 1) return Promise.reject(this.#gapError(piece));
       this.#stream = { connection, epoch: this.#epoch, last: 0, costs: [], cost: 0 };
     }
+
     const stream = this.#stream;
     stream.error ??= this.#admit(stream, piece, logged);
     if (stream.error !== undefined) return Promise.reject(stream.error);
+
     if (this.#waiting?.stream !== stream) {
       const pieces: Piece[] = [];
       const synced = this.#inOrder(() => this.#write(stream, pieces, logged));
@@ -119,6 +147,10 @@ export class FileTail implements Tail {
     return this.#waiting.synced;
   }
 
+  /**
+   * Reads the connection's pieces with numbers above `after`. Throws `TailDamaged` if the file is
+   * missing, or a piece that may have been synced can't be read.
+   */
   read(connection: string, after: number): Promise<TailContent> {
     return this.#inOrder(async () => {
       const content = await this.#withRing("read", (ring) => ring.read(connection, after));
@@ -128,8 +160,9 @@ export class FileTail implements Tail {
   }
 
   /**
-   * Moves the tail to quarantine if an accepted loss has left out some of its pieces, and returns
-   * the directory. Call it before a connection of a later epoch replaces them.
+   * Moves the tail to quarantine if it has writes that `accept-loss` gave up, and returns the
+   * directory. Otherwise returns undefined. Call it before a connection of a later epoch overwrites
+   * those writes. If it throws, `prepare` fails until a later call succeeds.
    */
   async quarantine(claimAfter: ClaimAfter): Promise<string | undefined> {
     try {
@@ -148,42 +181,62 @@ export class FileTail implements Tail {
     }
   }
 
-  /** Closes the file after the calls so far. Never rejects. */
+  /** Closes the file once all earlier calls have finished. Never rejects. */
   close(): Promise<void> {
     return this.#inOrder(() => this.#closeWriter());
   }
 
+  /**
+   * Runs `work` after all earlier operations. It also closes the waiting batch of appends, so that
+   * no later piece overtakes `work`.
+   */
   #inOrder<T>(work: () => Promise<T>): Promise<T> {
     this.#waiting = undefined;
     return this.#mutex.runExclusive(work);
   }
 
-  /** Returns why the piece is refused. */
+  /**
+   * Returns undefined if the piece may be written, or an error if it is out of order, the tail is
+   * full or the disk is too slow. A piece that is in order is added to the stream's size
+   * accounting, from which the pieces up to `logged` are removed.
+   */
   #admit(stream: Stream, piece: Piece, logged: number): MetaMasterError | undefined {
-    if (piece.number !== stream.last + 1) return this.#gap(piece);
-    const dropped = stream.costs.splice(0, logged - (stream.last - stream.costs.length));
+    if (piece.number !== stream.last + 1) return this.#gapError(piece);
+
+    const loggedBefore = stream.last - stream.costs.length;
+    const dropped = stream.costs.splice(0, logged - loggedBefore);
     stream.cost += costOf(piece) - dropped.reduce((sum, cost) => sum + cost, 0);
     stream.costs.push(costOf(piece));
     stream.last = piece.number;
-    if (stream.cost > this.#bytesMax)
-      return this.#error("TailRefused", `has no room for piece ${piece.number}`);
-    if (this.#unwrittenBytes > UNWRITTEN_BYTES_MAX)
+
+    if (stream.cost > this.#bytesMax) {
+      return this.#error("TailRefused", `is too full to store piece ${piece.number}`);
+    }
+    if (this.#unwrittenBytes > UNWRITTEN_BYTES_MAX) {
       return this.#error("TailRefused", "is on a disk that doesn't keep up with the writes");
+    }
     return undefined;
   }
 
+  /**
+   * Writes and syncs a batch of pieces, and checks that the file is still in place. After an error
+   * it closes the file, marks the stream as failed, and throws.
+   */
   async #write(stream: Stream, pieces: readonly Piece[], logged: number): Promise<void> {
     if (this.#waiting?.pieces === pieces) this.#waiting = undefined;
     try {
       if (pieces[0]?.number === 1) await this.#openWriter(stream.connection);
       const writer = this.#writer;
-      // A sync after a failed one may succeed although the kernel has discarded the pages.
+      // The file is not reopened after an error, because a sync after a failed one may succeed
+      // although the kernel has discarded the pages.
       if (writer === undefined) throw stream.error ?? this.#error("TailRefused", "is closed");
       writer.end = await writer.ring.append(writer.end, { ...stream, logged }, pieces);
       await writer.ring.sectors.handle.sync("Data");
+
       const file = await this.#deps.fs.stat(this.#path);
-      if (file?.inode !== writer.inode || file.size !== writer.ring.sectors.bytes)
+      if (file?.inode !== writer.inode || file.size !== writer.ring.sectors.bytes) {
         throw this.#error("TailRefused", "was removed, replaced or truncated");
+      }
     } catch (error) {
       stream.error ??= error;
       this.#isRepaired = false;
@@ -194,15 +247,21 @@ export class FileTail implements Tail {
     }
   }
 
+  /**
+   * Opens the file for the pieces of a new connection, in place of the previous writer. Throws
+   * `TailRefused` if the file is missing or unreadable, or already has pieces of this connection.
+   */
   async #openWriter(connection: string): Promise<void> {
     await this.#closeWriter();
     const ring = await this.#open("readWrite");
     try {
       const [head] = (await ring?.heads()) ?? [];
-      if (ring === undefined || head === undefined)
+      if (ring === undefined || head === undefined) {
         throw this.#error("TailRefused", "is missing or has no readable ID");
-      if (head.connection === connection)
+      }
+      if (head.connection === connection) {
         throw this.#error("TailRefused", "already has pieces of this connection");
+      }
       const { inode } = await ring.sectors.handle.stat();
       this.#writer = { ring, inode, end: { head, rest: new Uint8Array() } };
     } catch (error) {
@@ -211,14 +270,19 @@ export class FileTail implements Tail {
     }
   }
 
+  /** Closes the file if it is open for appends. Never rejects. */
   async #closeWriter(): Promise<void> {
     const writer = this.#writer;
     this.#writer = undefined;
-    // Everything that was confirmed is synced.
+    // An error can be ignored, because everything that was confirmed is synced.
     await writer?.ring.sectors.handle.close().catch(() => undefined);
   }
 
-  /** Repairs first, so that the remains of two power failures never look like damage. */
+  /**
+   * Repairs an existing file unless that was done already, and returns its ID. Logs an error and
+   * returns undefined if the ID is unreadable. The repair comes before new writes, so that the
+   * remains of two power failures never add up to look like damage.
+   */
   async #reuse(ring: TailRing): Promise<string | undefined> {
     const { logger } = this.#deps;
     const [head] = await ring.heads();
@@ -229,6 +293,7 @@ export class FileTail implements Tail {
       );
       return undefined;
     }
+
     if (this.#isRepaired) return head.id;
     const sectors = await ring.sectors.repair();
     await ring.sectors.handle.sync();
@@ -239,6 +304,10 @@ export class FileTail implements Tail {
     return head.id;
   }
 
+  /**
+   * Atomically creates an empty tail file in place of any existing one, and returns its new random
+   * ID. The caller must sync the directory.
+   */
   async #create(): Promise<string> {
     const { fs, random } = this.#deps;
     const id = Buffer.from(random.bytes(16)).toString("hex");
@@ -261,7 +330,10 @@ export class FileTail implements Tail {
     return id;
   }
 
-  /** Undefined: there is no file. */
+  /**
+   * Opens the file, returns the result of `use`, and closes it. Returns undefined if there is no
+   * file.
+   */
   async #withRing<T>(
     mode: "read" | "readWrite",
     use: (ring: TailRing) => Promise<T>,
@@ -274,26 +346,31 @@ export class FileTail implements Tail {
     }
   }
 
+  /** Opens the file, which the caller must close. Returns undefined if there is no file. */
   async #open(mode: "read" | "readWrite"): Promise<TailRing | undefined> {
     const { fs } = this.#deps;
     if ((await fs.stat(this.#path)) === undefined) return undefined;
     return this.#ringOf(await fs.open(this.#path, mode, 0o600));
   }
 
+  /** Wraps an open tail file in the class that reads and writes its format. */
   #ringOf(handle: FileHandle): TailRing {
     return new TailRing(handle, this.#path, this.#bytesMax);
   }
 
-  #gap({ number }: Piece): MetaMasterError {
+  /** Builds the `TailRefused` error for a piece whose predecessor is missing. */
+  #gapError({ number }: Piece): MetaMasterError {
     return this.#error("TailRefused", `lacks the piece before piece ${number}`);
   }
 
+  /** Builds an error with the message "The tail <path> <what>." */
   #error(code: "TailDamaged" | "TailRefused", what: string): MetaMasterError {
     const path = this.#path;
     return new MetaMasterError(code, `The tail ${path} ${what}.`, { details: { path } });
   }
 }
 
+/** Returns how many bytes a piece may take in the tail, including its overhead. */
 function costOf({ bytes }: Piece): number {
   return bytes.length + PIECE_OVERHEAD_BYTES;
 }

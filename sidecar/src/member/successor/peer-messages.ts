@@ -5,30 +5,35 @@ import type { Piece } from "./tail.ts";
 const name = z.string().min(1).max(253);
 
 const helloSchema = z.object({
-  /** The cluster's uid and the primary's epoch. A stranger without them costs no request. */
+  /**
+   * The cluster's UID. A caller that doesn't know it and the primary's epoch is refused without a
+   * request to the bucket.
+   */
   cluster: name,
   epoch: z.int(),
   member: name,
   nonce: name,
   node: name,
   zone: name.optional(),
-  /** The ID of its tail, with `barrier.waitFor: Standby`. */
+  /** The ID of the standby's tail, with `barrier.waitFor: Standby`. */
   tail: z
     .string()
     .regex(/^[0-9a-f]{32}$/)
     .optional(),
 });
 
+/** The first message on a connection, in which a standby says who and where it is. */
 export type Hello = z.output<typeof helloSchema>;
 
+/** A message on the connection between a standby and the primary. */
 export type PeerMessage =
   // From the standby. The first one is `Hello`.
   | { readonly type: "Hello"; readonly hello: Hello }
   /** Answers the oldest ping without an answer. The numbers are those of `Downloads`. */
   | { readonly type: "Grant"; readonly slot: number; readonly receivedBytes: number }
-  /** Its tail has all pieces up to this one. */
+  /** The standby's tail has all pieces up to this number. */
   | { readonly type: "Synced"; readonly number: number }
-  /** It will never release the primary because of this connection. */
+  /** The standby will never use this connection as a right to release the primary's epoch. */
   | { readonly type: "Leave" }
   // From the primary.
   | { readonly type: "Ping"; readonly detectionMs: number }
@@ -38,7 +43,9 @@ const TYPES = ["Hello", "Grant", "Synced", "Leave", "Ping", "Piece"] as const;
 const NUMBER_BYTES = 6;
 const HEAD_BYTES = 1 + 2 * NUMBER_BYTES;
 
-/** The type (u8), two numbers (u48), and for some types more bytes. */
+/**
+ * Encodes a message as its type (u8), two numbers (u48, little-endian), and for some types a body.
+ */
 export function encodeMessage(message: PeerMessage): Uint8Array {
   const [first = 0, second = 0, body] = fieldsOf(message);
   const bytes = Buffer.allocUnsafe(HEAD_BYTES + (body?.length ?? 0));
@@ -49,42 +56,51 @@ export function encodeMessage(message: PeerMessage): Uint8Array {
   return bytes;
 }
 
+/** Returns the two numbers and the body that encode a message, as far as its type has them. */
 function fieldsOf(message: PeerMessage): readonly [number?, number?, Uint8Array?] {
-  if (message.type === "Hello")
+  if (message.type === "Hello") {
     return [FORMAT_VERSIONS.peer, 0, Buffer.from(JSON.stringify(message.hello))];
-  if (message.type === "Grant")
+  }
+  if (message.type === "Grant") {
     return [message.slot + 1, message.receivedBytes % 2 ** (8 * NUMBER_BYTES)];
+  }
   if (message.type === "Synced") return [message.number];
   if (message.type === "Ping") return [message.detectionMs];
-  if (message.type !== "Piece") return [];
-  return [message.piece.number, message.logged, message.piece.bytes];
+  if (message.type === "Piece") return [message.piece.number, message.logged, message.piece.bytes];
+  return [];
 }
 
 /**
- * The version of the messages on a connection: the first number of its `Hello`. 0 for other
- * messages. A later primary answers in the version of the `Hello`, or closes the connection.
+ * Returns the protocol version in an encoded `Hello`, or 0 for any other message. That version
+ * applies to the whole connection: a newer primary answers in it, or closes the connection.
  */
 export function versionOfHello(message: Uint8Array): number {
   if (message.length < HEAD_BYTES || message[0] !== TYPES.indexOf("Hello")) return 0;
   return Buffer.from(message.subarray(0, HEAD_BYTES)).readUIntLE(1, NUMBER_BYTES);
 }
 
-/** Undefined: no member of this version has sent this. */
+/**
+ * Decodes a message. Returns undefined if it is invalid, or a `Hello` of another protocol version.
+ * A decoded piece shares its memory with `message`.
+ */
 export function decodeMessage(message: Uint8Array): PeerMessage | undefined {
   if (message.length < HEAD_BYTES) return undefined;
+
   const bytes = Buffer.from(message.buffer, message.byteOffset, message.length);
   const type = TYPES[bytes.readUInt8()];
   const number = bytes.readUIntLE(1, NUMBER_BYTES);
   const second = bytes.readUIntLE(1 + NUMBER_BYTES, NUMBER_BYTES);
   const body = bytes.subarray(HEAD_BYTES);
+
   if (type === "Grant") return { type, slot: number - 1, receivedBytes: second };
   if (type === "Hello") return number === FORMAT_VERSIONS.peer ? helloIn(body) : undefined;
   if (type === "Synced") return { type, number };
   if (type === "Ping") return { type, detectionMs: number };
-  if (type !== "Piece") return type && { type };
-  return { type, piece: { number, bytes: body }, logged: second };
+  if (type === "Piece") return { type, piece: { number, bytes: body }, logged: second };
+  return type === undefined ? undefined : { type };
 }
 
+/** Parses the JSON body of a `Hello` message. Returns undefined if it is invalid. */
 function helloIn(body: Buffer): PeerMessage | undefined {
   try {
     return { type: "Hello", hello: helloSchema.parse(JSON.parse(body.toString())) };

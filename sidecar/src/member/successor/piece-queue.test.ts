@@ -134,7 +134,8 @@ test.each([
     const { clock, puts, sent, queue, witnessed, store } = world();
     await witnessed();
     const msUntilPut = async (offset: number): Promise<number> => {
-      const [before, sinceMs] = [puts.length, clock.monotonicMs()];
+      const before = puts.length;
+      const sinceMs = clock.monotonicMs();
       queue.offer(wal(offset));
       while (puts.length === before) clock.advance(1);
       const waitedMs = clock.monotonicMs() - sinceMs;
@@ -169,13 +170,14 @@ test.each(["heartbeat", "checkpoint", "successor", "release", "trim"] as const)(
 test("no piece overtakes an entry with data, or is a part of a group", () => {
   const { queue, begin } = world();
   begin();
-  const [first, last] = [{ ...wal(0), more: true }, wal(1)];
+  const first = { ...wal(0), more: true };
+  const last = wal(1);
   expect(queue.offer(first)).toBeUndefined();
-  queue.followed(queue.follow(first));
+  queue.markDurable(queue.follow(first));
   expect(queue.offer(last)).toBeUndefined();
   queue.follow(last);
   expect(queue.offer(wal(2))).toBeUndefined();
-  queue.followed(last);
+  queue.markDurable(last);
   expect(queue.offer(wal(2))).toBeDefined();
 });
 
@@ -228,8 +230,9 @@ test("no piece follows an entry that has failed", async () => {
 test("pieces become several entries if one would be too large for the link", async () => {
   const { puts, queue, witnessed, confirmed } = world(1 << 20, 25_000);
   await witnessed();
-  for (let index = 0; index < 5; index++)
+  for (let index = 0; index < 5; index++) {
     await confirmed(wal(1 + index * 10_000, "x".repeat(10_000)));
+  }
   queue.flush();
   expect(puts.map(({ draft }) => draft.successor?.tails?.logged)).toEqual([3, 5, 6]);
 });

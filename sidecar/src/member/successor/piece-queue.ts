@@ -1,3 +1,10 @@
+/**
+ * The primary's write path with `barrier.waitFor: Standby` (rules 25 to 28 in docs/protocol.md).
+ *
+ * A small write doesn't wait for the bucket. It goes to the tails of the primary and the successor
+ * as a numbered "piece", and is durable once both have synced it. Consecutive pieces are collected
+ * in a batch, which becomes one log entry a moment later. Other writes go directly to the log.
+ */
 import type { Clock, Timer } from "../../base/clock.ts";
 import { RecentMaximum } from "../../base/recent-maximum.ts";
 import type { Successor } from "../../log/format/entry.ts";
@@ -20,20 +27,23 @@ import {
 import type { Piece } from "./tail.ts";
 
 /**
- * A piece is late, and the bucket may be faster, after twice the longest time that the tails have
- * needed recently. Each put costs money, so tails that are often slow must not cause one each
- * time.
+ * A piece is late after this multiple of the longest time that the tails have needed recently. Its
+ * batch then goes to the bucket, which may be faster. The limit adapts because each PUT request
+ * costs money, so tails that are often slow must not cause one each time.
  */
 const LATE_FACTOR = 2;
 const LATE_MS_MIN = 20;
 const LATE_MS_MAX = 400;
-/** Bounds what `accept-loss` can lose. */
+/**
+ * No new piece is accepted once an earlier one has been outside the log for this long. This bounds
+ * what `accept-loss` can lose.
+ */
 const OUTSIDE_LOG_MS_MAX = 10_000;
 
 export interface PieceQueueConfig {
-  /** The pieces that the log lacks always fit into one entry. */
+  /** The largest body of an entry. The pieces that the log lacks must always fit into one entry. */
   readonly bodyBytesMax: number;
-  /** `wal.maxDelay`. */
+  /** How long a batch waits for more pieces (`wal.maxDelay`). */
   readonly maxDelayMs: number;
 }
 
@@ -44,7 +54,10 @@ export interface PieceQueueDeps {
   readonly writer: Pick<LogWriter, "bodyBytesTarget">;
 }
 
-/** Resolves when both tails have synced the piece. Otherwise it never settles. */
+/**
+ * Sends a piece to both tails, and resolves when both have synced it. Otherwise it never settles.
+ * `logged` is the number of the last piece that the log has.
+ */
 export type SendPiece = (piece: Piece, logged: number) => Promise<void>;
 
 /** Consecutive pieces that become one entry. */
@@ -57,7 +70,10 @@ interface Batch {
   isDue: boolean;
 }
 
-/** From the entry that names a successor to the next `successor` or `release` entry. */
+/**
+ * The state for one successor, from the entry that names it to the next `successor` or `release`
+ * entry.
+ */
 interface Naming {
   readonly successor: Successor;
   send: SendPiece | undefined;
@@ -68,15 +84,17 @@ interface Naming {
   /** How long both tails took for a piece. */
   readonly syncMs: RecentMaximum;
   /**
-   * Set until the log says that both tails have synced a piece. Before that, a tail that was rolled
-   * back to any earlier time would look like one without pieces, so no piece counts.
+   * Resolved and removed once the log says that both tails have synced a piece. Before that, no
+   * piece counts as durable, because a tail that was rolled back to an earlier time would look like
+   * one that never got a piece.
    */
   unwitnessed: PromiseWithResolvers<void> | undefined;
 }
 
 /**
  * Keeps the pieces and the entries of one epoch in one order. No entry overtakes a piece, and no
- * piece overtakes an entry with data. So the rest of a tail always continues the log.
+ * piece overtakes an entry with data. So the pieces that only a tail has can always be appended to
+ * the end of the log.
  */
 export class PieceQueue implements PieceWriter {
   readonly #config: PieceQueueConfig;
@@ -84,12 +102,16 @@ export class PieceQueue implements PieceWriter {
   #naming: Naming | undefined;
   /** The batches that the log lacks, oldest first. */
   readonly #outside: Batch[] = [];
-  /** The last of them, until it goes to the log writer. */
+  /** The newest batch, which takes more pieces until it goes to the log writer. */
   #open: Batch | undefined;
-  /** Those with pieces since the log last had all. */
+  /** The databases that have had pieces since the log last had all pieces. */
   readonly #databases = new Set<string>();
-  /** Entries with data that aren't durable and aren't made of pieces. A failed one counts forever. */
+  /**
+   * The number of entries with data that aren't durable yet and aren't made of pieces. No piece is
+   * sent while there are any. A failed entry counts forever.
+   */
   #entriesAhead = 0;
+  /** The last entry with data continues in a later entry, so no piece may come in between. */
   #isGroupOpen = false;
 
   constructor(config: PieceQueueConfig, deps: PieceQueueDeps) {
@@ -98,80 +120,114 @@ export class PieceQueue implements PieceWriter {
   }
 
   /**
-   * Call it for each other entry of the epoch, and append the result at once. The draft of a
-   * `successor` entry has the new successor, if there is one.
+   * Puts an entry that is not made of pieces into the order, and returns its draft with the current
+   * successor added. Call it for each such entry, and append the result at once.
+   *
+   * It first flushes the waiting pieces. An entry with data then blocks new pieces until
+   * `markDurable` is called. A `successor` or `release` entry replaces the successor with the one
+   * in its draft, if any.
    */
   follow(draft: Draft): Draft {
     this.flush();
     const { kind, successor } = draft;
-    if (kind === "successor" || kind === "release")
+    if (kind === "successor" || kind === "release") {
       this.#naming = successor && newNaming(successor);
+    }
     if (hasData(draft)) {
       this.#entriesAhead++;
       this.#isGroupOpen = draft.more;
     }
-    return this.#named(draft);
+    return this.#withSuccessor(draft);
   }
 
-  /** An entry for which `follow` was called is durable. */
-  followed(draft: Draft): void {
+  /**
+   * Records that an entry that went through `follow` is durable, so that it no longer blocks
+   * pieces.
+   */
+  markDurable(draft: Draft): void {
     if (hasData(draft)) this.#entriesAhead--;
   }
 
-  /** The entry that names the tails is durable. Pieces are sent until the next such entry. */
+  /**
+   * Enables sending pieces with `send` until the successor changes. Call it once the entry that
+   * names the successor is durable. Does nothing if that entry lists no tails.
+   */
   begin(send: SendPiece): void {
     if (this.#naming?.successor.tails !== undefined) this.#naming.send = send;
   }
 
+  /**
+   * Returns whether the draft qualifies to go to the tails as a piece. `offer` still refuses it
+   * while an earlier entry with data is not durable.
+   */
   accepts(draft: Draft): boolean {
     return this.#costOf(draft) !== undefined;
   }
 
+  /**
+   * Sends the draft to both tails as a piece, adds it to the next log entry, and releases its
+   * buffers. Returns promises for the sync and for that entry. With a new successor, the first
+   * promise also waits until the log records that both tails have synced a piece. Returns undefined
+   * and changes nothing if the draft can't be a piece now.
+   */
   offer(draft: Draft): SentPiece | undefined {
     const naming = this.#naming;
     const cost = this.#costOf(draft);
-    if (naming?.send === undefined || cost === undefined || this.#entriesAhead > 0)
+    if (naming?.send === undefined || cost === undefined || this.#entriesAhead > 0) {
       return undefined;
+    }
+
     const piece = { number: naming.sent + 1, bytes: encodePiece(draft) };
-    // So that no tail gets what its owner would refuse.
+    // Decoding validates the piece, so that no tail gets what its owner would later refuse to read.
     const content = decodePiece(piece.bytes);
     draft.release?.();
-    // On a slow link a batch would grow until its put outlasts the lease.
-    if ((this.#open?.cost ?? 0) + cost > (this.#deps.writer.bodyBytesTarget ?? Infinity))
+
+    // On a slow link, a batch would otherwise grow until its PUT request outlasts the lease.
+    if ((this.#open?.cost ?? 0) + cost > (this.#deps.writer.bodyBytesTarget ?? Infinity)) {
       this.flush();
+    }
     naming.sent = piece.number;
-    const batch = (this.#open ??= this.#newBatch());
+    this.#open ??= this.#newBatch();
+    const batch = this.#open;
     batch.contents.push(content);
     batch.cost += cost;
     for (const { database } of draft.sequences) this.#databases.add(database);
+
     const { clock } = this.#deps;
     const sentMs = clock.monotonicMs();
-    const late = clock.after(lateMsOf(naming, sentMs), () => this.#due(batch));
+    const late = clock.after(lateMsOf(naming, sentMs), () => this.#markDue(batch));
     const synced = naming.send(piece, naming.logged).then(() => {
       late.cancel();
       naming.synced = Math.max(naming.synced, piece.number);
       const ms = clock.monotonicMs() - sentMs;
       naming.syncMs.add(ms, sentMs + ms);
       if (naming.unwitnessed === undefined) return ms;
-      this.#due(batch);
+      this.#markDue(batch);
       return naming.unwitnessed.promise.then(() => ms);
     });
     return { synced, entry: batch.entry.promise };
   }
 
+  /** Starts appending the open batch of pieces to the log, if there is one. Does not wait. */
   flush(): void {
-    const [batch, naming] = [this.#open, this.#naming];
+    const batch = this.#open;
+    const naming = this.#naming;
     if (batch === undefined || naming === undefined) return;
     this.#open = undefined;
     batch.timer.cancel();
     void this.#put(batch, naming);
   }
 
-  /** Undefined: the draft goes to the bucket alone, and its barriers wait for that. */
+  /**
+   * Returns the draft's size as a piece, in bytes. Returns undefined if it can't be a piece, or if
+   * too much is outside the log already. The draft then goes only to the bucket, and its barriers
+   * wait for that.
+   */
   #costOf(draft: Draft): number | undefined {
     if (this.#naming?.send === undefined || this.#isGroupOpen) return undefined;
     const cost = pieceCost(draft);
     if (cost === undefined) return undefined;
+
     const nowMs = this.#deps.clock.monotonicMs();
     const outside = this.#outside.reduce((sum, batch) => sum + batch.cost, cost);
     const fits =
@@ -181,6 +237,10 @@ export class PieceQueue implements PieceWriter {
     return fits ? cost : undefined;
   }
 
+  /**
+   * Creates an empty batch, adds it to those that the log lacks, and starts the timer for its
+   * flush.
+   */
   #newBatch(): Batch {
     const { clock } = this.#deps;
     const batch: Batch = {
@@ -188,7 +248,7 @@ export class PieceQueue implements PieceWriter {
       entry: Promise.withResolvers(),
       sinceMs: clock.monotonicMs(),
       timer: clock.after(Math.min(this.#config.maxDelayMs, OUTSIDE_LOG_MS_MAX), () =>
-        this.#due(batch),
+        this.#markDue(batch),
       ),
       cost: 0,
       isDue: false,
@@ -197,23 +257,31 @@ export class PieceQueue implements PieceWriter {
     return batch;
   }
 
-  /** Behind another put the batch would only wait, so it stays open for more pieces. */
-  #due(batch: Batch): void {
+  /**
+   * Marks the batch as due, and flushes it if no earlier batch is still being written. Otherwise it
+   * would only wait, so it stays open for more pieces.
+   */
+  #markDue(batch: Batch): void {
     batch.isDue = true;
     if (batch === this.#open && batch === this.#outside[0]) this.flush();
   }
 
-  /** Never rejects. After a failure the log writer takes no more entries. */
+  /**
+   * Appends the batch to the log as one entry, records its pieces as logged, and flushes the next
+   * batch if that is due. Never rejects. A failure rejects `batch.entry` and blocks all further
+   * pieces, because the log writer takes no more entries.
+   */
   async #put(batch: Batch, naming: Naming): Promise<void> {
     const { sent, synced } = naming;
     try {
-      const draft = this.#named({ ...mergePieces(batch.contents), isAcknowledged: true });
+      const draft = this.#withSuccessor({ ...mergePieces(batch.contents), isAcknowledged: true });
       batch.entry.resolve({ draft, appended: await this.#deps.append(draft) });
     } catch (error) {
       this.#entriesAhead = Infinity;
       batch.entry.reject(error);
       return;
     }
+
     naming.logged = sent;
     if (synced > 0) {
       naming.unwitnessed?.resolve();
@@ -221,10 +289,14 @@ export class PieceQueue implements PieceWriter {
     }
     this.#outside.shift();
     if (this.#outside.length === 0) this.#databases.clear();
-    if (this.#open?.isDue === true) this.#due(this.#open);
+    if (this.#open?.isDue === true) this.#markDue(this.#open);
   }
 
-  #named(draft: Draft): Draft {
+  /**
+   * Returns the draft with the current successor, if any, and the numbers of the last logged and
+   * synced pieces.
+   */
+  #withSuccessor(draft: Draft): Draft {
     if (this.#naming === undefined) return draft;
     const { successor, sent, synced } = this.#naming;
     const tails = successor.tails && { ...successor.tails, logged: sent, synced };
@@ -232,16 +304,22 @@ export class PieceQueue implements PieceWriter {
   }
 }
 
+/** Returns the initial state for a newly named successor, to which no pieces are sent yet. */
 function newNaming(successor: Successor): Naming {
   const unwitnessed = Promise.withResolvers<void>();
   const syncMs = new RecentMaximum();
   return { successor, send: undefined, sent: 0, synced: 0, logged: 0, syncMs, unwitnessed };
 }
 
+/**
+ * Returns how long to wait for the tails before a piece counts as late and goes to the bucket
+ * early.
+ */
 function lateMsOf({ syncMs }: Naming, nowMs: number): number {
   return Math.min(LATE_MS_MAX, Math.max(LATE_MS_MIN, LATE_FACTOR * (syncMs.at(nowMs) ?? 0)));
 }
 
+/** Returns whether the draft is a `wal` or `checkpoint` entry, the kinds that change files. */
 function hasData({ kind }: Draft): boolean {
   return kind === "wal" || kind === "checkpoint";
 }

@@ -1,5 +1,14 @@
+/**
+ * The content of a piece: a small `wal` entry that goes to the tails before it reaches the log.
+ * This file measures, encodes and merges pieces, and piece-queue.ts sends them.
+ */
 import { MetaMasterError } from "../../base/errors.ts";
-import { MIB, widened, type Operation, type SequenceRange } from "../../log/format/entry.ts";
+import {
+  MIB,
+  joinSequenceRanges,
+  type Operation,
+  type SequenceRange,
+} from "../../log/format/entry.ts";
 import { parseSequences } from "../../log/format/entry-header.ts";
 import { parseJson } from "../../log/format/image-json.ts";
 import { objectsIn } from "../../log/format/image.ts";
@@ -7,16 +16,21 @@ import { decodeOperations, encodeOperations } from "../../log/format/operation-c
 import type { Draft } from "../../log/log-types.ts";
 import { PIECE_OVERHEAD_BYTES } from "./tail.ts";
 
-/** Pings wait behind a piece, and for more data a put is no slower. */
+/** The largest piece. Pings wait behind a piece, and for more data a PUT request is no slower. */
 const PIECE_COST_MAX = MIB;
-/** With the longest names, the ranges of so many databases fit into a header. */
+/**
+ * How many databases the pieces outside the log may touch. Even with the longest names, that many
+ * sequence ranges fit into the header of one entry.
+ */
 export const PIECE_DATABASES_MAX = 128;
 
+/** The file operations of a piece, and the RocksDB sequence numbers that they cover. */
 export type PieceContent = Pick<Draft, "operations" | "sequences">;
 
 /**
- * An upper bound of the bytes that the draft takes in a tail or an entry. Undefined: it can't be a
- * piece, because it needs more than itself, or does more than change the content of files.
+ * Returns an upper bound for the bytes that the draft takes in a tail or an entry. Returns
+ * undefined if it can't be a piece: it is empty or too large, depends on other entries or objects,
+ * or does more than change the content of files.
  */
 export function pieceCost({ kind, more, operations, sequences }: Draft): number | undefined {
   if (kind !== "wal" || more || operations.length === 0) return undefined;
@@ -26,10 +40,15 @@ export function pieceCost({ kind, more, operations, sequences }: Draft): number 
   return cost <= PIECE_COST_MAX ? cost : undefined;
 }
 
-/** The overhead also keeps an entry below its limit of operations, chunks and patches. */
+/**
+ * Returns an upper bound for the encoded bytes of an operation, or Infinity if a piece can't
+ * contain it. The overhead in that bound also keeps an entry below its limit of operations, chunks
+ * and patches.
+ */
 function operationCost(operation: Operation): number {
-  if (operation.type !== "append" && operation.type !== "write" && operation.type !== "patch")
+  if (operation.type !== "append" && operation.type !== "write" && operation.type !== "patch") {
     return Infinity;
+  }
   const own = PIECE_OVERHEAD_BYTES + 3 * operation.file.length;
   if (operation.type !== "patch") return own + operation.bytes.length;
   if (objectsIn(operation).length > 0) return Infinity;
@@ -38,14 +57,21 @@ function operationCost(operation: Operation): number {
     .reduce((sum, bytes) => sum + PIECE_OVERHEAD_BYTES + bytes, own);
 }
 
-/** The length of the sequence ranges (u32), their JSON, and the operations as in an entry. */
+/**
+ * Encodes a piece as the length of its sequence ranges (u32), their JSON, and the operations as in
+ * an entry.
+ */
 export function encodePiece({ operations, sequences }: PieceContent): Uint8Array {
+  // The four zeros reserve the space for the length.
   const ranges = Buffer.from(`0000${JSON.stringify(sequences)}`);
   ranges.writeUInt32LE(ranges.length - 4);
   return Buffer.concat([ranges, ...encodeOperations(operations)]);
 }
 
-/** The operations refer to `bytes`. Throws `TailDamaged` (corrupt). */
+/**
+ * Decodes and validates a piece. The operations share their memory with `bytes`. Throws
+ * `TailDamaged` (corrupt).
+ */
 export function decodePiece(bytes: Uint8Array): PieceContent {
   if (bytes.length < 4) throw invalid("it is too short");
   const end = 4 + Buffer.from(bytes.buffer, bytes.byteOffset, 4).readUInt32LE();
@@ -55,21 +81,28 @@ export function decodePiece(bytes: Uint8Array): PieceContent {
   };
 }
 
+/** Builds the `TailDamaged` error for a piece that can't be decoded. */
 function invalid(reason: string): MetaMasterError {
   return new MetaMasterError("TailDamaged", `A piece is not valid: ${reason}.`);
 }
 
 type Append = Extract<Operation, { type: "append" }>;
 
-/** One entry with the effect of consecutive pieces. Consecutive appends to a file become one. */
+/**
+ * Returns one `wal` entry with the effect of consecutive pieces. Consecutive appends to a file
+ * become one append.
+ */
 export function mergePieces(pieces: readonly PieceContent[]): Draft {
   const runs: [Operation, ...Append[]][] = [];
   for (const operation of pieces.flatMap(({ operations }) => operations)) {
     const run = runs.at(-1);
-    if (run !== undefined && operation.type === "append" && continues(run[0], operation))
+    if (run !== undefined && operation.type === "append" && continues(run[0], operation)) {
       run.push(operation);
-    else runs.push([operation]);
+    } else {
+      runs.push([operation]);
+    }
   }
+
   const operations = runs.map(([first, ...rest]): Operation => {
     if (first.type !== "append" || rest.length === 0) return first;
     return { ...first, bytes: Buffer.concat([first, ...rest].map(({ bytes }) => bytes)) };
@@ -78,6 +111,10 @@ export function mergePieces(pieces: readonly PieceContent[]): Draft {
   return { kind: "wal", operations, sequences, more: false };
 }
 
+/**
+ * Returns whether an append can be merged into `first`: both append to the same file, and the later
+ * one changes neither permissions nor owner.
+ */
 function continues(first: Operation, { file, permissions, owner }: Append): boolean {
   if (first.type !== "append" || first.file !== file) return false;
   const isSameOwner = owner?.uid === first.owner?.uid && owner?.gid === first.owner?.gid;
@@ -87,9 +124,11 @@ function continues(first: Operation, { file, permissions, owner }: Append): bool
   );
 }
 
+/** Returns one range of sequence numbers per database, which covers all of its given ranges. */
 function mergeRanges(ranges: readonly SequenceRange[]): SequenceRange[] {
   const merged = new Map<string, SequenceRange>();
-  for (const range of ranges)
-    merged.set(range.database, widened(merged.get(range.database), range));
+  for (const range of ranges) {
+    merged.set(range.database, joinSequenceRanges(merged.get(range.database), range));
+  }
   return [...merged.values()];
 }

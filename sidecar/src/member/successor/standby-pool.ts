@@ -11,11 +11,11 @@ import { decodeMessage, versionOfHello, type Hello } from "./peer-messages.ts";
 
 const PINGS_PER_DETECTION = 15;
 const CHECK_MS_MAX = 5000;
-/** After a check that admitted no member, because each check costs a request. */
+/** The pause after a refused connection, because each check costs a request to the bucket. */
 const REFUSED_PAUSE_MS = 1000;
 
 export interface StandbyPoolConfig {
-  /** uid. */
+  /** The cluster's UID. */
   readonly cluster: string;
   readonly epoch: number;
   readonly detectionMs: number;
@@ -25,7 +25,9 @@ export interface StandbyPoolDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly network: PeerNetwork;
-  /** Whether the bucket has the ID of this connection, so that a member is at its other end. */
+  /**
+   * Returns whether the bucket has this connection's ID, which proves that the caller is a member.
+   */
   readonly isOfMember: (connection: string, signal: AbortSignal) => Promise<boolean>;
   /** Called after each answer to a ping, each round of pings, and each closed connection. */
   readonly onChange: (standby?: ConnectedStandby) => void;
@@ -38,8 +40,9 @@ export class StandbyPool {
   readonly #standbys = new Set<ConnectedStandby>();
   readonly #checks = new Mutex();
   /**
-   * Every answer that had arrived by then was read. After a stall of this process a timer comes
-   * before the answers that are waiting, and the standbys would get the blame.
+   * The time up to which all answers that arrived are known to have been read. After a stall of
+   * this process, timers run before the waiting answers, so the current time would blame the
+   * standbys for the stall.
    */
   #readUntilMs = -Infinity;
   #hasReportedVersion = false;
@@ -49,13 +52,15 @@ export class StandbyPool {
     this.#deps = deps;
   }
 
+  /** Returns the admitted standbys that are still connected and have not left. */
   get standbys(): readonly ConnectedStandby[] {
     return [...this.#standbys].filter((each) => each.closedReason === undefined && !each.hasLeft);
   }
 
   /**
-   * A name that two processes use. The connection of an ended run may still be open, but it answers
-   * no ping that is sent after the next run has connected.
+   * Returns a member name that two live standby processes use, or undefined. Each must have
+   * answered a ping that was sent after the other connected, because the connection of a process
+   * that has exited may still be open.
    */
   get duplicateName(): string | undefined {
     const { standbys } = this;
@@ -70,33 +75,48 @@ export class StandbyPool {
     )?.hello.member;
   }
 
-  /** For how long an answer of this standby is known to be missing, in milliseconds. */
+  /**
+   * Returns for how many milliseconds an answer of this standby is known to be missing. The result
+   * is negative if no answer is missing.
+   */
   overdueMs(standby: ConnectedStandby): number {
     return this.#readUntilMs - standby.unansweredSinceMs;
   }
 
-  /** Closes all connections when `signal` aborts. Never rejects. */
+  /**
+   * Accepts standbys, pings them, and disconnects those that don't answer. When `signal` aborts, it
+   * closes all connections and resolves. Never rejects.
+   */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, network, onChange } = this.#deps;
     const { detectionMs } = this.#config;
     const intervalMs = detectionMs / PINGS_PER_DETECTION;
     network.accept((connection) => this.#accept(connection, signal), signal);
+
     let lastMs = clock.monotonicMs();
     while (await pause(clock, intervalMs, signal)) {
       const nowMs = clock.monotonicMs();
       this.#readUntilMs = nowMs - lastMs < 2 * intervalMs ? nowMs : lastMs;
       lastMs = nowMs;
+
       for (const standby of this.#standbys) {
-        if (this.#readUntilMs - standby.silentSinceMs > 2 * detectionMs)
+        if (this.#readUntilMs - standby.silentSinceMs > 2 * detectionMs) {
           standby.close("it doesn't answer");
+        }
         if (standby.closedReason === undefined) standby.ping(detectionMs);
         else this.#standbys.delete(standby);
       }
       onChange();
     }
+
     for (const standby of this.#standbys) standby.close("the term has ended");
   }
 
+  /**
+   * Starts handling the messages of a new connection. The first must be a `Hello` for this cluster
+   * and epoch, which queues the check that the caller is a member. Otherwise the connection is
+   * closed.
+   */
   #accept(connection: PeerConnection, signal: AbortSignal): void {
     const { clock, onChange } = this.#deps;
     const { cluster, epoch } = this.#config;
@@ -107,7 +127,7 @@ export class StandbyPool {
       message: (bytes) => {
         const message = decodeMessage(bytes);
         if (standby !== undefined) {
-          standby.received(message);
+          standby.handleMessage(message);
           if (message?.type !== "Synced" && this.#standbys.has(standby)) onChange(standby);
         } else if (message?.type === "Hello" && isExpected(message.hello)) {
           const caller = new ConnectedStandby(message.hello, connection, clock);
@@ -125,7 +145,10 @@ export class StandbyPool {
     });
   }
 
-  /** Once, because the standby connects again and again. */
+  /**
+   * Logs a warning if a standby uses a newer protocol version. It warns only once, because the
+   * standby connects again and again.
+   */
   #reportVersion(version: number): void {
     if (version <= FORMAT_VERSIONS.peer || this.#hasReportedVersion) return;
     this.#hasReportedVersion = true;
@@ -134,7 +157,10 @@ export class StandbyPool {
     this.#deps.logger.warn({ err }, message);
   }
 
-  /** Never rejects. */
+  /**
+   * Checks in the bucket that the caller is a member, and then adds it to the pool and pings it.
+   * Otherwise it closes the connection, logs a warning and pauses. Never rejects.
+   */
   async #admit(
     standby: ConnectedStandby,
     connection: PeerConnection,
@@ -142,20 +168,24 @@ export class StandbyPool {
   ): Promise<void> {
     const { clock, logger, isOfMember } = this.#deps;
     if (standby.closedReason !== undefined) return;
+
     let refusal: string | undefined;
     try {
       const deadline = { clock, ms: CHECK_MS_MAX, signal, what: "the check of a connection" };
-      if (!(await withDeadline(deadline, (inner) => isOfMember(connection.id, inner))))
+      if (!(await withDeadline(deadline, (inner) => isOfMember(connection.id, inner)))) {
         refusal = "it has not shown that it may write to the bucket";
+      }
     } catch (error) {
       refusal = messageOf(error);
     }
+
     if (signal.aborted) return standby.close("the term has ended");
     if (refusal === undefined) {
       connection.trust();
       this.#standbys.add(standby);
       return standby.ping(this.#config.detectionMs);
     }
+
     standby.close(refusal);
     logger.warn({}, `Refused a connection at peer.address: ${refusal}`);
     await pause(clock, REFUSED_PAUSE_MS, signal);

@@ -11,27 +11,33 @@ import { distanceOf, type SuccessorConfig } from "./successor-config.ts";
 import { problem, type SuccessorProblem, type SuccessorStatus } from "./successor-status.ts";
 import type { Tail } from "./tail.ts";
 
-/** An answer may take this part of the detection time. */
+/** How long a standby may take to answer, as a fraction of `failover.detection`. */
 const ANSWER_OF_DETECTION = 1 / 5;
-/** The longest pause before a standby that was dropped is named again, in detection times. */
+/**
+ * The longest pause before a dropped standby is named again, as a multiple of `failover.detection`.
+ */
 const PAUSE_MAX = 20;
 
 export interface SuccessionDeps extends Omit<StandbyPoolDeps, "onChange"> {
-  /** uid. */
+  /** The cluster's UID. */
   readonly cluster: string;
   readonly clock: Clock;
   readonly writer: Pick<LogWriter, "append" | "epoch">;
   readonly pieces: Pick<PieceQueue, "begin">;
   readonly tail: Tail;
-  /** False until the master serves. A failover during its start would gain nothing. */
+  /**
+   * Returns whether a successor may be named. It is false until the master serves, because a
+   * failover during its start would gain nothing.
+   */
   readonly mayName: () => boolean;
-  /** `grant` has changed. The watchdog has the new deadline when this returns. */
+  /** Called when `grant` has changed. The watchdog has the new deadline when this returns. */
   readonly onGrant: () => void;
   readonly hooks?:
     | { readonly grantAged?: (ageMs: number) => void; readonly successorDropped?: () => void }
     | undefined;
 }
 
+/** The standby that the log names as the successor, or may name while an entry is in flight. */
 interface Named {
   readonly standby: ConnectedStandby;
   readonly successor: Successor;
@@ -40,13 +46,19 @@ interface Named {
   grantedMs: number;
 }
 
-/** On the primary, for one term: names one connected standby in the log, and drops it again. */
+/**
+ * Chooses the successor of one primary. It names the best connected standby in the log, and drops
+ * it when it fails or a better one connects (rules 21 to 23 in docs/protocol.md).
+ *
+ * A successor may take over soon after the pings stop. So while the log may name one, the primary
+ * only leads as long as it has a recent "grant", which is the successor's answer to a ping.
+ */
 export class Succession {
   readonly #config: SuccessorConfig;
   readonly #deps: SuccessionDeps;
   readonly #pool: StandbyPool;
   readonly #changed = new Notify();
-  /** By the nonce of a standby's run. */
+  /** How long each dropped standby must wait to be named again, by the nonce of its process. */
   readonly #pauses = new Map<string, { readonly ms: number; readonly untilMs: number }>();
   #named: Named | undefined;
   #tailId: string | undefined;
@@ -68,21 +80,33 @@ export class Succession {
     );
   }
 
-  /** Needed from before a `successor` entry is sent until the one that drops it is durable. */
+  /**
+   * Returns the successor's last answered ping, which limits how long the primary may lead, or
+   * undefined without a successor. The limit applies from before the entry that names the successor
+   * is sent, until the entry that drops it is durable.
+   */
   get grant(): Grant | undefined {
     const { detectionMs } = this.#config;
     return this.#named && { sentMs: this.#named.standby.grantedMs, detectionMs };
   }
 
+  /** Returns the admitted standbys that are still connected and have not left. */
   get standbys(): readonly ConnectedStandby[] {
     return this.#pool.standbys;
   }
 
+  /** Returns the primary's view of its successor, including why it has no successor or no tails. */
   get status(): SuccessorStatus {
     const drops = this.#drops;
     // The log may name the tails while the entry that names or drops them is on its way.
-    if (this.#named?.state !== "Named")
-      return { drops, hasTails: this.#named?.successor.tails && true, problem: this.#whyNone() };
+    if (this.#named?.state !== "Named") {
+      return {
+        drops,
+        hasTails: this.#named?.successor.tails && true,
+        problem: this.#whyNoSuccessor(),
+      };
+    }
+
     const { standby, successor } = this.#named;
     const hasTails = successor.tails !== undefined;
     const ageMs = Math.max(0, this.#deps.clock.monotonicMs() - standby.grantedMs);
@@ -96,7 +120,10 @@ export class Succession {
     };
   }
 
-  /** Standbys write nothing into the log, so only their connections show this. */
+  /**
+   * Returns a `DuplicateIdentity` error if two connected standbys use the same name. Standbys write
+   * nothing into the log, so only their connections show this.
+   */
   get duplicateError(): Error | undefined {
     const name = this.#pool.duplicateName;
     if (name === undefined) return undefined;
@@ -107,16 +134,20 @@ export class Succession {
     );
   }
 
-  /** Until `signal` aborts or the log takes no more entries. Never rejects. */
+  /**
+   * Prepares the tail, pings the standbys, and names and drops successors until the log takes no
+   * more entries. Resolves after `signal` has aborted. Never rejects.
+   */
   async run(signal: AbortSignal): Promise<void> {
     const pinging = this.#pool.run(signal);
     try {
       await this.#prepareTail();
       let dropped: ConnectedStandby | undefined;
       for (;;) {
-        const best = this.#best();
+        const best = this.#bestStandby();
         if (best !== undefined) await this.#name(best, signal);
-        // A standby that stops waits for this, so that the next one is named first.
+        // A stopping standby waits for its connection to close, so the next successor is named
+        // first.
         dropped?.close("it was dropped");
         dropped = best;
         if (best === undefined) await this.#changed.wait(signal);
@@ -124,11 +155,18 @@ export class Succession {
       }
     } catch (error) {
       // The grant stays necessary, because the log may still name the successor.
-      this.#deps.logger.debug({ err: error }, `Names no more successors: ${messageOf(error)}`);
+      this.#deps.logger.debug(
+        { err: error },
+        `This primary stops naming successors: ${messageOf(error)}`,
+      );
     }
     await pinging;
   }
 
+  /**
+   * Appends the entry that names the standby as the successor, and then enables writes to the tails
+   * if both members have one. The primary's shorter deadline applies before that entry is sent.
+   */
   async #name(standby: ConnectedStandby, signal: AbortSignal): Promise<void> {
     const { logger, pieces, onGrant } = this.#deps;
     const { member } = standby.hello;
@@ -136,23 +174,35 @@ export class Succession {
     const tails = this.#tailsWith(standby);
     const successor = { member, connection: standby.id, detectionMs, tails };
     const named: Named = { standby, successor, state: "Naming", grantedMs: standby.grantedMs };
+
     this.#named = named;
     onGrant();
     await this.#append(successor, signal);
     named.state = "Named";
     this.#reportGrantAge();
     pieces.begin(this.#sender(standby));
+
     const why = tails === undefined ? this.#whyNoTails(standby) : undefined;
-    const text = `The successor is ${member}${why === undefined ? "" : `. ${why.message}`}`;
-    logger[why === undefined ? "info" : "warn"]({ successor: member }, text);
+    const text = `The successor is ${member}`;
+    if (why === undefined) logger.info({ successor: member }, text);
+    else logger.warn({ successor: member }, `${text}. ${why.message}`);
   }
 
-  /** Resolves when the log no longer names the standby. */
+  /**
+   * Waits until there is a reason to drop the successor, and then appends the entry that drops it.
+   * Once that entry is durable, it lifts the primary's shorter deadline, and closes the connection
+   * unless the standby has left. A standby that has failed or left can't be named again for a
+   * while.
+   */
   async #keep(standby: ConnectedStandby, signal: AbortSignal): Promise<void> {
     const { clock, logger, onGrant } = this.#deps;
     const sinceMs = clock.monotonicMs();
     let why = this.#whyDrop(standby);
-    for (; why === undefined; why = this.#whyDrop(standby)) await this.#changed.wait(signal);
+    while (why === undefined) {
+      await this.#changed.wait(signal);
+      why = this.#whyDrop(standby);
+    }
+
     if (this.#named !== undefined) this.#named.state = "Dropping";
     const { member, nonce } = standby.hello;
     this.#lastDrop = `${member} was dropped: ${why.reason}`;
@@ -164,15 +214,21 @@ export class Succession {
       `Dropping the successor ${member}: ${why.reason}`,
     );
     await dropping;
+
     this.#named = undefined;
     onGrant();
-    // Also after it has left, which a standby with a failing disk does again and again.
+    // A standby that has left must pause too, because one with a failing disk leaves again and
+    // again.
     if (why.isFailure || standby.hasLeft) this.#pause(nonce, clock.monotonicMs() - sinceMs);
     // Each connection is named once.
     if (!standby.hasLeft) standby.close("it was dropped");
   }
 
-  /** A grant is oldest right before the next one replaces it. */
+  /**
+   * Reports the age of the successor's previous grant to the `grantAged` hook, and remembers the
+   * current one. The previous one is used because a grant is oldest right before the next one
+   * replaces it.
+   */
   #reportGrantAge(): void {
     const { clock, hooks } = this.#deps;
     if (this.#named === undefined) return;
@@ -180,38 +236,63 @@ export class Succession {
     this.#named.grantedMs = this.#named.standby.grantedMs;
   }
 
+  /**
+   * Appends an entry that names `successor`, or drops the current one if it is undefined. Resolves
+   * when the entry is durable.
+   */
   async #append(successor: Successor | undefined, signal: AbortSignal): Promise<void> {
     const draft = { operations: [], sequences: [], more: false, successor };
     await this.#deps.writer.append({ kind: "successor", ...draft }, signal);
   }
 
+  /**
+   * Returns why the successor should be dropped, or undefined to keep it. `isFailure` says that its
+   * connection has closed or its answers are late.
+   */
   #whyDrop(standby: ConnectedStandby): { reason: string; isFailure: boolean } | undefined {
     const answerMs = this.#config.detectionMs * ANSWER_OF_DETECTION;
     if (standby.hasLeft) return { reason: "it has left", isFailure: false };
-    if (standby.closedReason !== undefined)
+    if (standby.closedReason !== undefined) {
       return { reason: standby.closedReason, isFailure: true };
-    if (this.#pool.overdueMs(standby) > answerMs)
+    }
+    if (this.#pool.overdueMs(standby) > answerMs) {
       return { reason: `it has not answered for ${Math.round(answerMs)} ms`, isFailure: true };
-    if (this.#named?.successor.tails !== undefined && this.#tailId === undefined)
+    }
+    if (this.#named?.successor.tails !== undefined && this.#tailId === undefined) {
       return { reason: "this member's tail has failed", isFailure: false };
-    const best = this.#best();
+    }
+
+    const best = this.#bestStandby();
     if (best === undefined || this.#rankOf(best) <= this.#rankOf(standby)) return undefined;
-    return { reason: `${best.hello.member} protects better`, isFailure: false };
+    return {
+      reason: `${best.hello.member} is a better successor, because of its tail or its location`,
+      isFailure: false,
+    };
   }
 
+  /**
+   * Keeps a dropped standby process from being named again for a while, and forgets old pauses. The
+   * pause doubles with each drop up to a limit, and starts over if the standby was the successor
+   * for long (`namedForMs`).
+   */
   #pause(nonce: string, namedForMs: number): void {
     const { detectionMs } = this.#config;
     const nowMs = this.#deps.clock.monotonicMs();
     const maxMs = PAUSE_MAX * detectionMs;
     const before = namedForMs < maxMs ? this.#pauses.get(nonce)?.ms : undefined;
     const ms = Math.min(maxMs, before === undefined ? detectionMs : 2 * before);
-    for (const [each, { untilMs }] of this.#pauses)
+    for (const [each, { untilMs }] of this.#pauses) {
       if (untilMs + 2 * maxMs < nowMs) this.#pauses.delete(each);
+    }
     this.#pauses.set(nonce, { ms, untilMs: nowMs + ms });
   }
 
-  /** Only a standby with a fresh grant, which the replies of `hold-replies` can't outlast. */
-  #best(): ConnectedStandby | undefined {
+  /**
+   * Returns the connected standby with the highest rank that may be named now, or undefined. The
+   * standby must not be pausing after a drop. It must also have answered a recent ping, so that
+   * replies that `hold-replies` already lets pass can't outlast its grant.
+   */
+  #bestStandby(): ConnectedStandby | undefined {
     if (!this.#deps.mayName()) return undefined;
     const nowMs = this.#deps.clock.monotonicMs();
     return this.#pool.standbys
@@ -222,43 +303,66 @@ export class Succession {
       .toSorted((one, other) => this.#rankOf(other) - this.#rankOf(one))[0];
   }
 
+  /**
+   * Scores a standby as a successor, where higher is better. Usable tails count most, then the
+   * distance from the primary.
+   */
   #rankOf(standby: ConnectedStandby): number {
     return (this.#tailsWith(standby) === undefined ? 0 : 3) + this.#distanceTo(standby);
   }
 
+  /** Returns 0 if the standby is on this machine, 2 if it is in another zone, and otherwise 1. */
   #distanceTo({ hello }: ConnectedStandby): number {
     return distanceOf(this.#config.topology, hello);
   }
 
+  /**
+   * Returns the tails to list when this standby is named. Returns undefined if either member has no
+   * tail, or both are on one machine.
+   */
   #tailsWith(standby: ConnectedStandby): Successor["tails"] {
-    const [primary, successor] = [this.#tailId, standby.hello.tail];
-    if (primary === undefined || successor === undefined || this.#distanceTo(standby) === 0)
+    const primary = this.#tailId;
+    const successor = standby.hello.tail;
+    if (primary === undefined || successor === undefined || this.#distanceTo(standby) === 0) {
       return undefined;
+    }
     return { primary, successor, logged: 0, synced: 0 };
   }
 
+  /**
+   * Returns a function that writes a piece to this member's tail and to the standby's, and resolves
+   * when both have synced it. If the local write fails, the function disables the tail and never
+   * settles.
+   */
   #sender(standby: ConnectedStandby): SendPiece {
     return (piece, logged) =>
       new Promise((resolve) => {
         const own = this.#deps.tail.append(standby.id, piece, logged);
         Promise.all([standby.sendPiece(piece, logged), own]).then(
           () => resolve(),
-          (error: unknown) => this.#tailFailed(error),
+          (error: unknown) => this.#disableTail(error),
         );
       });
   }
 
+  /**
+   * Creates or repairs this member's tail and stores its ID, if `barrier.waitFor` is `Standby`. A
+   * failure disables the tail instead of throwing.
+   */
   async #prepareTail(): Promise<void> {
     if (this.#config.waitFor === "Bucket") return;
     try {
       this.#tailId = await this.#deps.tail.prepare(this.#deps.writer.epoch);
     } catch (error) {
-      this.#tailFailed(error);
+      this.#disableTail(error);
     }
   }
 
-  /** For the rest of the term. */
-  #tailFailed(error: unknown): void {
+  /**
+   * Disables this member's tail for the rest of the epoch, and logs the first error. It also wakes
+   * the loop, which drops a successor that was named with tails.
+   */
+  #disableTail(error: unknown): void {
     if (this.#tailError !== undefined) return;
     this.#tailId = undefined;
     this.#tailError = error;
@@ -266,13 +370,18 @@ export class Succession {
     this.#changed.notify();
   }
 
-  #whyNone(): SuccessorProblem {
+  /** Returns why the primary has no successor at the moment. */
+  #whyNoSuccessor(): SuccessorProblem {
     if (!this.#deps.mayName()) return problem("MasterStarting");
     if (this.#named?.state === "Naming") return problem("Changing");
     const isConnected = this.#pool.standbys.length > 0;
     return problem(isConnected ? "Changing" : "NoStandbyConnected", this.#lastDrop);
   }
 
+  /**
+   * Returns why this successor was named without tails, or undefined if the settings ask for no
+   * tails.
+   */
   #whyNoTails(standby: ConnectedStandby): SuccessorProblem | undefined {
     if (this.#config.waitFor === "Bucket") return undefined;
     if (this.#tailError !== undefined) return problem("TailFailed", messageOf(this.#tailError));

@@ -1,3 +1,4 @@
+/** The message for each problem with the successor or the tails, by its reason. */
 export const SUCCESSOR_PROBLEMS = {
   // Why there is no successor.
   Disabled: "`failover.detection` is 0, so a failover takes a whole lease.",
@@ -21,33 +22,40 @@ export const SUCCESSOR_PROBLEMS = {
     "This member's tail may lack acknowledged writes, so it doesn't take over. Start the other member with a tail, or run `metamaster accept-loss`.",
 } as const;
 
+/** A problem with the successor or the tails, as the status reports it. */
 export interface SuccessorProblem {
   readonly reason: keyof typeof SUCCESSOR_PROBLEMS;
   readonly message: string;
 }
 
+/** Builds a problem with the standard message for `reason`, followed by `cause` if it is given. */
 export function problem(reason: SuccessorProblem["reason"], cause?: string): SuccessorProblem {
-  return {
-    reason,
-    message: `${SUCCESSOR_PROBLEMS[reason]}${cause === undefined ? "" : ` Cause: ${cause}`}`,
-  };
+  const text = SUCCESSOR_PROBLEMS[reason];
+  return { reason, message: cause === undefined ? text : `${text} Cause: ${cause}` };
 }
 
 /** What a member knows of the successor. A standby has it from the last entry that it has read. */
 export interface SuccessorStatus {
-  /** Undefined: there is none. */
+  /** The successor's name, or undefined if there is no successor. */
   readonly member?: string | undefined;
   /** The newest acknowledged writes may be only in the tails of primary and successor. */
   readonly hasTails?: boolean | undefined;
   readonly problem?: SuccessorProblem | undefined;
-  /** Only on the primary. False also if a zone is unknown. */
+  /** The successor is known to be in another zone than the primary. Only the primary sets it. */
   readonly isInOtherZone?: boolean | undefined;
-  /** Only on the primary, whose master is killed when it reaches 2/3 of `failover.detection`. */
+  /**
+   * The time since the last answered ping was sent. Only the primary sets it, and its master is
+   * killed when this reaches 2/3 of `failover.detection`.
+   */
   readonly grantAgeSeconds?: number | undefined;
-  /** Only on the primary, in this term. */
+  /** How often a successor was dropped in this epoch. Only the primary sets it. */
   readonly drops?: number | undefined;
-  /** Only on a standby: no member can take over until one of these is back. */
+  /**
+   * The members with a tail, one of which must return before a takeover. Only a standby sets it.
+   */
   readonly waitsFor?: readonly string[] | undefined;
-  /** With `waitsFor`: this volume has the tail of that member, but was started under another name. */
+  /**
+   * The member in `waitsFor` whose tail is on this volume, which was started under another name.
+   */
   readonly tailOf?: string | undefined;
 }

@@ -8,26 +8,34 @@ import { decodePiece, mergePieces, type PieceContent } from "./piece.ts";
 import type { Head } from "./tail-ring.ts";
 import type { Tail } from "./tail.ts";
 
+/** The paths of the tail file and of the quarantine folder. */
 export interface TailPaths {
   readonly tail: string;
   readonly quarantine: string;
 }
 
-/** The claim that has ended this epoch. Undefined: there is none. */
+/** Returns the claim that followed `epoch`, or undefined if there is no such claim. */
 export type ClaimAfter = (
   epoch: number,
 ) => Promise<Pick<EntryHeader, "slot" | "wallTimeMs" | "acceptedLoss"> | undefined>;
 
+/** The writes in a tail that `accept-loss` gave up. */
 export interface LostPieces extends PieceContent {
   readonly epoch: number;
   readonly claim: { readonly slot: number; readonly wallTimeMs: number };
-  /** With `damage` there may be more. */
+  /** The number of lost pieces. With `damage`, there may be more. */
   readonly count: number;
-  /** Why the content is empty. */
+  /** Why the pieces could not be read. The content is empty then. */
   readonly damage?: string;
 }
 
-/** After a release by the other owner, pieces beyond the log were never acknowledged. */
+/**
+ * Returns the writes in this tail that an accepted loss has left out of the log, or undefined if
+ * there are none. If the tail is damaged, the result has `damage` and no content.
+ *
+ * If the other tail's owner released the epoch, nothing is lost, because pieces beyond the log were
+ * never acknowledged.
+ */
 export async function lostPieces(
   tail: Pick<Tail, "read">,
   head: Head,
@@ -38,8 +46,9 @@ export async function lostPieces(
   if (claim?.acceptedLoss === undefined) return undefined;
   const { connection = head.connection, logged = head.logged } = claim.acceptedLoss;
   if (connection !== head.connection) return undefined;
+
   try {
-    // Also if `head` has no later piece, because a newer head may be damaged.
+    // Read even if `head` shows no later piece, because a newer head may be damaged.
     const { pieces } = await tail.read(connection, logged);
     if (pieces.length === 0) return undefined;
     const { operations, sequences } = mergePieces(pieces.map(({ bytes }) => decodePiece(bytes)));
@@ -51,7 +60,11 @@ export async function lostPieces(
   }
 }
 
-/** The tail moves last, so a crash repeats everything in the same directory. */
+/**
+ * Saves the lost writes and a report.json in a quarantine directory, logs an error, and moves the
+ * tail file there. Returns the directory. The tail moves last, so after a crash everything is
+ * repeated in the same directory.
+ */
 export async function moveToQuarantine(
   { epoch, claim, count, operations, sequences, damage }: LostPieces,
   paths: TailPaths,
@@ -60,16 +73,19 @@ export async function moveToQuarantine(
   const folder = new QuarantineFolder(fs, paths.quarantine);
   const directory = folder.pathOf(`epoch${epoch}-tail`, claim.wallTimeMs);
   await folder.create(directory);
+
   const changes = [];
   for (const [index, operation] of operations.entries()) {
     if (!("file" in operation)) continue;
     const { type, file } = operation;
     const name = "bytes" in operation ? `${index}.bin` : undefined;
-    if ("bytes" in operation)
+    if ("bytes" in operation) {
       await fs.writeFileAtomic(`${directory}/${name}`, operation.bytes, 0o600);
+    }
     const offset = "offset" in operation ? operation.offset : undefined;
     changes.push({ type, file, offset, bytes: name });
   }
+
   const report = { directory, epoch, claim: claim.slot, pieces: count, sequences, damage, changes };
   const text = `${JSON.stringify(report, undefined, 2)}\n`;
   await fs.writeFileAtomic(`${directory}/report.json`, Buffer.from(text));
@@ -77,6 +93,7 @@ export async function moveToQuarantine(
     { directory, epoch, pieces: count, sequences },
     `This member's tail has writes of epoch ${epoch} that \`accept-loss\` may have given up. They may have been acknowledged, and are now in ${directory}. See its report.json`,
   );
+
   await fs.rename(paths.tail, `${directory}/tail`);
   await fs.syncDirectory(directory);
   await fs.syncDirectory(dirname(paths.tail));

@@ -1,16 +1,20 @@
 import { crc32 } from "node:zlib";
 import type { FileHandle } from "../../base/file-system.ts";
 
-/** A disk writes so many bytes completely or not at all. */
+/** The size of a sector, which a disk writes completely or not at all. */
 export const SECTOR_BYTES = 512;
 const KEY_AT = 4;
 const STAMP_AT = 12;
 const PAYLOAD_AT = 20;
+/** The bytes of a sector that are left after its checksum, key and stamp. */
 export const PAYLOAD_BYTES = SECTOR_BYTES - PAYLOAD_AT;
-/** Checksums for so many sectors don't delay a ping. */
+/** How many sectors are handled at once. Computing that many checksums doesn't delay a ping. */
 export const CHUNK_SECTORS = 512;
 
-/** `key` and `stamp` tell the expected content from that of an earlier write to the same place. */
+/**
+ * The content of a sector. `key` and `stamp` distinguish the expected content from that of an
+ * earlier write to the same place.
+ */
 export interface Sector {
   readonly key: bigint;
   readonly stamp: number;
@@ -25,7 +29,7 @@ const EMPTY_SECTOR: Sector = { key: 0n, stamp: 0, payload: new Uint8Array() };
  */
 export class MirroredSectors {
   readonly handle: FileHandle;
-  /** In each half. */
+  /** The number of sectors in each half. */
   readonly count: number;
 
   constructor(handle: FileHandle, count: number) {
@@ -33,32 +37,46 @@ export class MirroredSectors {
     this.count = count;
   }
 
+  /** Returns the size that the file should have, with both halves. */
   get bytes(): number {
     return 2 * this.count * SECTOR_BYTES;
   }
 
-  /** Doesn't sync. No write is in progress when it rejects. */
+  /**
+   * Writes the sectors to both halves of the file, starting at sector `first`. Doesn't sync. Even
+   * if it rejects, both writes have finished.
+   */
   async write(first: number, sectors: readonly Sector[]): Promise<void> {
     const bytes = encode(first, sectors);
     await allDone([0, 1].map((half) => this.handle.write(bytes, this.#offset(half, first))));
   }
 
-  /** For each sector, its valid copies. */
+  /**
+   * Reads `count` sectors from sector `first` on, and returns the valid copies of each: two, one or
+   * none.
+   */
   async read(first: number, count: number): Promise<Sector[][]> {
     const halves = await this.#readHalves(first, count);
     return Array.from({ length: count }, (_, index) => halves.flatMap((half) => half[index] ?? []));
   }
 
-  /** Writes every sector, so that later writes allocate nothing. Doesn't sync. */
+  /**
+   * Overwrites every sector with an empty one, so that later writes allocate no disk space. Doesn't
+   * sync.
+   */
   async fill(): Promise<void> {
-    for (const { first, length } of this.#chunks())
+    for (const { first, length } of this.#chunks()) {
       await this.write(
         first,
         Array.from({ length }, () => EMPTY_SECTOR),
       );
+    }
   }
 
-  /** Replaces each invalid copy by the valid one, and returns how many. Doesn't sync. */
+  /**
+   * Restores the file's size, and replaces each invalid copy of a sector with the valid one.
+   * Returns how many copies it replaced. Doesn't sync.
+   */
   async repair(): Promise<number> {
     if ((await this.handle.stat()).size !== this.bytes) await this.handle.truncate(this.bytes);
     let repaired = 0;
@@ -77,7 +95,11 @@ export class MirroredSectors {
     return repaired;
   }
 
-  /** A half that the disk can't read counts as invalid, unless it can read neither. */
+  /**
+   * Reads the same sectors from both halves, and returns one list per half, with undefined for an
+   * invalid sector. A half that the disk can't read gives an empty list. Throws if it can read
+   * neither.
+   */
   async #readHalves(first: number, count: number): Promise<(Sector | undefined)[][]> {
     const reads = [0, 1].map(async (half) => {
       const bytes = Buffer.alloc(count * SECTOR_BYTES);
@@ -91,21 +113,26 @@ export class MirroredSectors {
     return results.map((result) => (result.status === "fulfilled" ? result.value : []));
   }
 
+  /** Yields ranges of at most `CHUNK_SECTORS` sectors that together cover one half of the file. */
   *#chunks(): Iterable<{ first: number; length: number }> {
-    for (let first = 0; first < this.count; first += CHUNK_SECTORS)
+    for (let first = 0; first < this.count; first += CHUNK_SECTORS) {
       yield { first, length: Math.min(CHUNK_SECTORS, this.count - first) };
+    }
   }
 
+  /** Returns the byte offset in the file of a sector in half 0 or 1. */
   #offset(half: number, sector: number): number {
     return (half * this.count + sector) * SECTOR_BYTES;
   }
 }
 
+/** Waits until all writes have settled, and only then rejects if one has failed. */
 async function allDone(writes: readonly Promise<void>[]): Promise<void> {
   await Promise.allSettled(writes);
   await Promise.all(writes);
 }
 
+/** Encodes consecutive sectors, with checksums for their positions from sector `first` on. */
 function encode(first: number, sectors: readonly Sector[]): Buffer {
   const bytes = Buffer.alloc(sectors.length * SECTOR_BYTES);
   for (const [index, { key, stamp, payload }] of sectors.entries()) {
@@ -118,6 +145,9 @@ function encode(first: number, sectors: readonly Sector[]): Buffer {
   return bytes;
 }
 
+/**
+ * Decodes the sector that was read at position `place`. Returns undefined if its checksum is wrong.
+ */
 function decode(place: number, sector: Buffer): Sector | undefined {
   if (sector.readUInt32LE() !== checksum(place, sector)) return undefined;
   return {
@@ -127,7 +157,9 @@ function decode(place: number, sector: Buffer): Sector | undefined {
   };
 }
 
-/** A sector is valid only in its place. */
+/**
+ * Returns the CRC-32 of a sector, seeded with its position so that it is valid only in that place.
+ */
 function checksum(place: number, sector: Buffer): number {
   return crc32(sector.subarray(KEY_AT), place);
 }

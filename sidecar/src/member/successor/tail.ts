@@ -1,16 +1,19 @@
-/** A draft in the form in which it travels to the tails (piece.ts). */
+/**
+ * A small batch of new writes, encoded for the tails, where it is stored before it reaches the log.
+ * See piece.ts.
+ */
 export interface Piece {
-  /** From 1, for each connection. */
+  /** The piece's position in its connection, counted from 1. */
   readonly number: number;
   readonly bytes: Uint8Array;
 }
 
-/** What a tail may need for each piece beyond its bytes. */
+/** The space that a tail may need for each piece in addition to the piece's bytes. */
 export const PIECE_OVERHEAD_BYTES = 128;
 
-/** What a tail has of one connection. */
+/** The pieces that a tail has stored for one connection. */
 export interface TailContent {
-  /** The newest piece that was ever stored, even if it was dropped since. 0: none. */
+  /** The number of the newest piece that was ever stored, even if it was dropped since, or 0. */
   readonly last: number;
   /** All pieces after the requested one, in order and without a gap. */
   readonly pieces: readonly Piece[];
@@ -21,24 +24,30 @@ export interface TailContent {
  * and restores of the databases. Calls take effect in the order in which they are made.
  */
 export interface Tail {
-  /** 32 random hex digits. Undefined: this volume has no tail. Throws `TailDamaged` (corrupt). */
+  /**
+   * Returns the tail's ID of 32 random hex digits, or undefined if this volume has no tail. Throws
+   * `TailDamaged` (corrupt).
+   */
   id(): Promise<string | undefined>;
   /**
-   * Returns the ID of a tail that can take pieces. Creates one if there is none, or if it is too
-   * damaged to tell its ID. Never changes the pieces of an existing one. Later connections belong
-   * to `epoch`.
+   * Makes the tail ready for pieces, and returns its ID. Creates a tail if there is none, or if the
+   * ID is unreadable. Never changes the pieces of an existing tail. Later connections belong to
+   * `epoch`.
    */
   prepare(epoch: number): Promise<string>;
   /**
-   * Resolves when the piece and all before it are synced. Numbers have no gaps. The first piece of
-   * another connection replaces all others. The log has the pieces up to `logged`, so they may be
-   * dropped. The caller keeps the others, with their overhead, within the size of an entry's body.
-   * After an error, all further pieces of that connection are refused.
+   * Stores a piece, and resolves when it and all earlier pieces are synced. The numbers must have
+   * no gaps. The first piece of another connection replaces all stored pieces. After an error, all
+   * further pieces of that connection are refused.
+   *
+   * The log has the pieces up to `logged`, so the tail may drop them. The caller keeps the
+   * remaining pieces, with their overhead, within the size of an entry's body.
    */
   append(connection: string, piece: Piece, logged: number): Promise<void>;
   /**
-   * Throws `TailDamaged` (corrupt) if a piece after `after` may have been synced and can't be read,
-   * also because it was dropped. A write that a power failure has torn is no damage.
+   * Returns the connection's pieces with numbers above `after`. Throws `TailDamaged` (corrupt) if
+   * one of them may have been synced, but is unreadable or was dropped. A write that a power
+   * failure has torn doesn't count as damage.
    */
   read(connection: string, after: number): Promise<TailContent>;
 }

@@ -21,7 +21,8 @@ let b: Machine;
 
 beforeEach(async () => {
   world = new World(15_000);
-  [a, b] = [world.machine("a"), world.machine("b")];
+  a = world.machine("a");
+  b = world.machine("b");
   await world.startPair(a, b);
 });
 
@@ -158,11 +159,11 @@ const shortFaults = [
   ["EMFILE", failing("FileSystemFailure", "EMFILE"), false],
 ] as const;
 
-for (const [errno, probe, stopsRocksDb] of shortFaults)
+for (const [errno, probe, stopsRocksDb] of shortFaults) {
   for (const [where, ms] of [
     ["the primary", 2500],
     ["all members", 60_000],
-  ] as const)
+  ] as const) {
     for (const writes of [true, false]) {
       const isRestarted = stopsRocksDb && !writes;
       const what = `${writes ? "writes" : "is silent"} is ${isRestarted ? "restarted" : "left alone"}`;
@@ -185,6 +186,8 @@ for (const [errno, probe, stopsRocksDb] of shortFaults)
         ]);
       });
     }
+  }
+}
 
 test("a silent master that starts slowly gets as long to write, and is not green", async () => {
   Object.assign(a.master, { openMs: 300_000, busyMs: Infinity });
@@ -293,7 +296,7 @@ test("the files are verified after a background error", async () => {
   expect(a.disk.suspicions).toEqual([expect.stringContaining("000008.sst")]);
 });
 
-for (const [kind, probe] of Object.entries({ "nearly full": low, full }))
+for (const [kind, probe] of Object.entries({ "nearly full": low, full })) {
   test.each([
     ["restarts the master once there is space", false],
     ["is forgotten if the master resumes", true],
@@ -309,6 +312,7 @@ for (const [kind, probe] of Object.entries({ "nearly full": low, full }))
     await world.pass(30_000);
     expect([a.role, a.master.starts]).toEqual(["Primary", resumes ? 1 : 2]);
   });
+}
 
 test.each([
   ["shows no error is left alone", ["other"], false, 1],

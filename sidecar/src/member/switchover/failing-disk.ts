@@ -1,3 +1,9 @@
+/**
+ * Moves the role away from a primary whose disk fails, or that can't ship its files.
+ *
+ * The primary hands over only to a standby that answers that it could take over. So a disk fault on
+ * all members changes nothing, and the master can still serve reads.
+ */
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { codeOf, hasCode, messageOf } from "../../base/errors.ts";
@@ -11,10 +17,10 @@ import { releaseUnshipped, shipAndRelease, stopAndRelease, stopMaster } from "./
 import type { Handover, HandoverDeps } from "./handover.ts";
 import type { Switchovers } from "./switchover.ts";
 
-// A primary whose disk fails, or that can't ship its files, hands over, but only to a standby that
-// answers. So a disk fault on all members changes nothing, and the master can still serve reads.
-
-/** Each attempt costs requests to the bucket, but a repaired standby waits for the next one. */
+/**
+ * The pauses between attempts to hand over. Each attempt costs requests to the bucket, but a long
+ * pause would keep a repaired standby waiting.
+ */
 const RETRY = { minMs: 2000, maxMs: 8000 };
 /** Within this time, the role goes back to a repaired disk only once. */
 const NO_RETURN_MS = 600_000;
@@ -28,17 +34,23 @@ interface FailingDiskDeps extends HandoverDeps {
   readonly switchovers: Switchovers;
 }
 
-/** The fault of this primary's disk, unless the master works in spite of it. */
+/**
+ * Returns the fault of this primary's disk, or undefined if there is none or the master works in
+ * spite of it. A rejected write always counts. While the disk is in doubt, each call also samples
+ * the master's disk traffic.
+ */
 export function diskFailure(
   { deps, config, disk, status }: Pick<FailingDiskDeps, "deps" | "config" | "disk" | "status">,
   term: Term,
 ): DiskFault | undefined {
   if (disk.doubt === undefined) return undefined;
+
   const quietMs = 2 * config.diskCheckMs;
-  // Asked from the first doubt on, so that there is an answer by the time of the fault.
-  const isBusy = term.traffic.hasMoved(quietMs);
+  // Sample from the first doubt on, so that a measurement exists by the time it becomes a fault.
+  const isBusy = term.traffic.sampleActivity(quietMs);
   const { fault } = disk;
   if (fault === undefined || fault.kind === "Rejects") return fault;
+
   const isWriting = deps.clock.monotonicMs() - term.wroteMs < quietMs;
   const works = fault.kind === "Hangs" ? isBusy : status.startingSinceMs !== undefined;
   return isWriting || works ? undefined : fault;
@@ -70,7 +82,12 @@ function shippingFailure({ terms }: FailingDiskDeps, term: Term): DiskFault | un
   return { kind: "CantShip", error: failure.error, isLasting: true };
 }
 
-/** On the primary, until `signal` aborts. Costs no request while the disk works. Never rejects. */
+/**
+ * Runs on the primary until `signal` aborts, and begins a switchover when its disk or its shipping
+ * has a lasting fault. If it has been running for ten minutes by then, it first forgets which
+ * members have failed. A failed switchover is retried with backoff. Makes no request to the bucket
+ * while there is no fault. Never rejects.
+ */
 export async function handOverIfDiskFails(
   context: FailingDiskDeps,
   term: Term,
@@ -81,27 +98,45 @@ export async function handOverIfDiskFails(
   const backoff = new Backoff(RETRY);
   const startMs = clock.monotonicMs();
   let nextMs = -Infinity;
+
   while (await pause(clock, config.diskCheckMs / 4, signal)) {
     const fault = localFault(context, term);
     const nowMs = clock.monotonicMs();
     if (disk.fault === undefined && fault === undefined) backoff.reset();
     if (fault?.isLasting !== true) continue;
     if (switchovers.pending !== undefined || nowMs < nextMs) continue;
+
     if (nowMs - startMs >= NO_RETURN_MS) terms.failed.clear();
-    const hasReturned = terms.failed.members.some(({ member }) => member === config.member);
-    // A member whose master fails would hand the role back to a disk that is only nearly full.
-    const except = terms.failed.members.flatMap(({ member, cause }) =>
-      (cause === "DiskFailed" ? hasReturned : fault.kind === "Low") ? [member] : [],
-    );
+    const except = membersToAvoid(context, fault);
     logger.warn({ err: fault.error }, `Asking a standby to take over: ${fault.error.message}`);
     const { result } = switchovers.begin({ ofDisk: { except } });
-    void result.catch(() => (nextMs = clock.monotonicMs() + backoff.nextMs()));
+    void result.catch(() => {
+      nextMs = clock.monotonicMs() + backoff.nextMs();
+    });
   }
 }
 
 /**
- * Ends the term like `stopAndRelease`, but waits for nothing that the disk can't do. Writes that
- * can't be shipped stay there. False: the epoch is not released.
+ * Returns the recently failed members that must not take over from this failing disk, because the
+ * role would move back and forth.
+ */
+function membersToAvoid({ config, terms }: FailingDiskDeps, fault: DiskFault): string[] {
+  const { members } = terms.failed;
+  const hasReturned = members.some(({ member }) => member === config.member);
+  const avoided = members.filter(({ cause }) => {
+    // The role goes back to a repaired disk only once.
+    if (cause === "DiskFailed") return hasReturned;
+    // A member whose master fails would hand the role back to a disk that is only nearly full.
+    return fault.kind === "Low";
+  });
+  return avoided.map(({ member }) => member);
+}
+
+/**
+ * Stops the master, ships what the failing disk still allows, and releases the epoch. Unlike
+ * `stopAndRelease`, it waits for nothing that the disk can't do, so writes may stay behind on the
+ * disk, and it releases even if the killed master has not exited. For a disk that is only low on
+ * space, it simply calls `stopAndRelease`. Returns whether the epoch was released.
  */
 export async function leaveFailingDisk(
   context: HandoverDeps,
@@ -109,6 +144,7 @@ export async function leaveFailingDisk(
   { kind, error }: DiskFault,
 ): Promise<boolean> {
   if (kind === "Low") return await stopAndRelease(context, handover);
+
   const { term } = handover;
   const { logger, master } = context.deps;
   try {
@@ -119,8 +155,10 @@ export async function leaveFailingDisk(
     // A killed process runs no more code. Waiting for the lease to run out would prove no more.
     logger.error({ err: cause }, `Releasing the epoch of a killed master: ${messageOf(cause)}`);
   }
+
   if (kind !== "Hangs" && !master.running && !term.shipper.hasEnded) {
-    // The last checkpoint may need to write. A backlog is worth the wait, if it can be read.
+    // Hurry, because the last checkpoint may need to write to the disk. Only a backlog of writes
+    // that can still be read is worth the full wait.
     const isReadable = kind !== "CantShip" && codeOf(error) !== "FileSystemFailure";
     const waits = isReadable && writeLagBytes(term.shipper.status) > 0;
     const hurry = waits ? context.forceStop : AbortSignal.abort(error);
@@ -131,10 +169,12 @@ export async function leaveFailingDisk(
 }
 
 /**
- * Like `stopAndRelease`, but the master's grace ends if the disk begins to hang during it. Returns
- * that fault if the killed master can't end, and then the epoch is not released yet.
+ * Stops the master, ships its last writes and releases the epoch, like `stopAndRelease`. But it
+ * kills the master at once if the disk begins to hang during the grace period. Returns whether the
+ * epoch was released. If the hang keeps the killed master from exiting, it returns that fault
+ * instead, and has not released the epoch.
  */
-export async function stopWatchingDisk(
+export async function stopAndReleaseUnlessDiskHangs(
   context: FailingDiskDeps,
   handover: Handover,
 ): Promise<boolean | DiskFault> {
@@ -145,10 +185,14 @@ export async function stopWatchingDisk(
   const watchDisk = async (): Promise<void> => {
     while (await pause(deps.clock, config.diskCheckMs / 4, watch.signal)) {
       const fault = diskFailure(context, handover.term);
-      if (fault?.kind === "Hangs") watch.abort((hang = fault).error);
+      if (fault?.kind === "Hangs") {
+        hang = fault;
+        watch.abort(fault.error);
+      }
     }
   };
   void watchDisk();
+
   try {
     await stopMaster({ ...context, forceStop: watch.signal }, handover);
   } catch (error) {
@@ -157,5 +201,6 @@ export async function stopWatchingDisk(
   } finally {
     watch.abort(new Error("the master has stopped"));
   }
+
   return await shipAndRelease(context, handover, wasRunning);
 }

@@ -3,9 +3,12 @@ import type { MemberContext } from "../member-context.ts";
 import type { Term } from "../term/term.ts";
 
 /**
- * The result says whether the handover that begins now may wait another `stop.shipTimeout` for
- * tables (docs/decisions/0080). That costs nothing while the master serves. A request doesn't say
- * whether it should end an outage, so each sign of one counts. `to` is empty for a stop.
+ * Returns a function that says whether the handover that begins now may wait another
+ * `stop.shipTimeout` for tables to be transferred (docs/decisions/0080). Its argument `to` is the
+ * target, or empty for a stop.
+ *
+ * Waiting costs nothing while the master serves. But the handover may be meant to end an outage,
+ * and its request doesn't say so. Therefore any sign of an outage ends the wait.
  */
 export function mayWaitForTables(
   { deps, config, board, disk, stop }: MemberContext,
@@ -17,30 +20,39 @@ export function mayWaitForTables(
       term.hasFailed || term.isMasterFailing || deps.hooks?.isMasterHung?.() === true;
     if (isFailing || !deps.master.running || board.state.role !== "Primary") return false;
     if ((disk.fault ?? deps.damage.error ?? term.probation) !== undefined) return false;
-    // Clients may not reach this member either.
-    const isConnected = term.succession?.standbys.some(({ hello }) =>
-      ["", hello.member].includes(to),
+
+    // If the target or the API server has no connection to this member, clients may have none
+    // either.
+    const isConnected = term.succession?.standbys.some(
+      ({ hello }) => to === "" || to === hello.member,
     );
     if (isConnected === false || deps.election.isCutOff) return false;
+
     if (to !== "") return !stop.aborted;
-    // A stop is followed by SIGKILL. The systemd unit leaves twice the setting, and a pod once.
+    // A stop is followed by SIGKILL. The systemd unit allows twice `stop.shipTimeout` for this
+    // wait, and a pod only once.
     const isPod = config.settings.election === "Lease";
     return !isPod && deps.clock.monotonicMs() - sinceMs <= config.stop.shipTimeoutMs;
   };
 }
 
-/** The result says whether tables have advanced since it was last called. */
+/** Returns a function that says whether more table bytes were uploaded since its previous call. */
 export function watchUploads(term: Term): () => boolean {
-  return watch(() => term.shipStatus?.uploadedBytes ?? 0);
+  return watchGrowth(() => term.shipStatus?.uploadedBytes ?? 0);
 }
 
-/** The same for tables and WAL. */
+/**
+ * Returns a function that says whether shipping has made progress since its previous call: more
+ * table bytes were uploaded, or the backlog of writes has shrunk.
+ */
 export function watchShipping(term: Term): () => boolean {
-  const watches = [watchUploads(term), watch(() => -writeLagBytes(term.shipStatus))];
+  const watches = [watchUploads(term), watchGrowth(() => -writeLagBytes(term.shipStatus))];
+  // Don't short-circuit, because each watcher must take its sample.
   return () => watches.map((hasGrown) => hasGrown()).includes(true);
 }
 
-function watch(read: () => number): () => boolean {
+/** Returns a function that says whether the value of `read` has grown since it was last read. */
+function watchGrowth(read: () => number): () => boolean {
   let value = read();
   return () => {
     const before = value;

@@ -1,3 +1,13 @@
+/**
+ * The steps with which a primary gives up its epoch, for a switchover, a stop, an undo or a failure
+ * (rule 16 in docs/protocol.md):
+ *
+ * 1. `announce` tells the standbys, and uploads as much as possible while the master still serves.
+ * 2. `stopMaster` stops the master, so that no new writes appear.
+ * 3. `shipAndRelease` ships (uploads) the last writes, and then appends the release.
+ *
+ * A primary that can't ship uses `releaseUnshipped` as its last step instead.
+ */
 import { hasCode, messageOf } from "../../base/errors.ts";
 import { watchShipping, watchUploads } from "./handover-progress.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
@@ -10,6 +20,7 @@ import { Scope } from "../../base/concurrency/scope.ts";
 import { FAILED_GRACE_MS } from "../rules/decisions.ts";
 import type { Term } from "../term/term.ts";
 
+/** The parts of a member that a handover uses. */
 export interface HandoverDeps extends AnswersDeps {
   readonly deps: Pick<MemberDeps, "clock" | "logger" | "master" | "election" | "hooks">;
   readonly disk: Pick<DiskCheck, "error">;
@@ -18,17 +29,21 @@ export interface HandoverDeps extends AnswersDeps {
   readonly forceStop: AbortSignal;
 }
 
+/** Describes one handover: which term ends, who takes over, and within which limits. */
 export interface Handover {
-  /** Empty: any standby may take over. */
+  /**
+   * The member that should take over. With `ANY_STANDBY`, `announce` chooses one. If it is empty,
+   * no member is chosen, and any standby may claim.
+   */
   readonly to: string;
   readonly term: Term;
   /** The members on which the master failed, if that is why the term ends. */
   readonly failed?: readonly FailedMember[] | undefined;
   /** The master gets at most this long to stop, even if `stop.grace` is longer. */
   readonly graceMsMax?: number | undefined;
-  /** With `ANY_STANDBY`: these may not take over. */
+  /** The members that must not be chosen for `ANY_STANDBY`. */
   readonly except?: readonly string[] | undefined;
-  /** See `mayWaitForTables`. Without it, tables get `stop.shipTimeout`. */
+  /** Returns whether tables may take longer than `stop.shipTimeout`. See `mayWaitForTables`. */
   readonly mayWait?: (target: string) => boolean;
   /** The primary's files can't be shipped, so no checkpoint is tried. */
   readonly cantShip?: boolean;
@@ -41,9 +56,15 @@ export interface Handover {
 type Release = Pick<Handover, "term" | "to" | "failed">;
 
 /**
- * Tells the standbys that this primary will stop, and ships a checkpoint while the master still
- * runs. So little is left to ship afterwards. Unless `to` is empty, it waits for the answer of a
- * standby before and after that. Returns the member that takes over.
+ * Appends an entry that tells the standbys that this primary will stop, and ships a checkpoint
+ * while the master still runs, so that little is left to ship afterwards. Unless `to` is empty, it
+ * waits before and after the checkpoint for a standby to answer that it can take over.
+ *
+ * If the disk takes no writes or `cantShip` is set, it skips the checkpoint, and only checks that
+ * the first answer was not withdrawn.
+ *
+ * Returns that standby, or the empty string if `to` is empty. Rejects with `SwitchoverRefused` if
+ * no suitable standby answers.
  */
 export async function announce(context: HandoverDeps, handover: Handover): Promise<string> {
   const { deps, config } = context;
@@ -60,23 +81,29 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
     );
     return position.slot;
   };
+
   try {
     const slot = await ask(to);
     const target =
       to === "" ? to : await waitForAnswer(context, { to, except, slot, ms: answerMs }, signal);
+
     const sinceMs = clock.monotonicMs();
     const canShip = context.disk.error === undefined && handover.cantShip !== true;
     if (canShip) await shipCheckpoint(context, { ...handover, to: target }, signal);
     if (to === "") return to;
+
     await withDeadline({ clock, ms, signal, what: `the answer of ${target}` }, (inner) =>
       confirmAnswer(context, target, slot, inner),
     );
     if (!canShip) return target;
-    // A standby answers when it has applied all earlier entries. It downloads while this member
-    // uploads, so it needs at most as long again.
+
+    // Ask again, because a standby answers only when it has applied all earlier entries. It
+    // downloads while this member uploads, so it needs at most as long again as the checkpoint
+    // took.
     const limitMs = answerMs + clock.monotonicMs() - sinceMs;
     const question = { to: target, slot: await ask(target), ms: limitMs };
-    // That may be hours, in which the primary would not act on a stop or a failure.
+    // That limit may be hours, in which the primary would not act on a stop or a failure. So a
+    // shorter deadline applies, which is extended only while `mayWait` allows it.
     const hasProgressed = (): boolean => handover.mayWait?.(target) === true;
     return await withDeadline(
       { clock, ms: 2 * answerMs + ms, signal, hasProgressed, what: `the answer of ${target}` },
@@ -89,9 +116,12 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
 }
 
 /**
- * Without the checkpoint this member must download what it has compacted, before it can take over
- * again. So it is left out only if it takes long and the handover can't wait. A switchover still
- * waits for the writes that are not durable, for as long as they make progress.
+ * Ships a checkpoint before a handover. Without it, this member would have to download the tables
+ * that it has compacted away before it could take over again.
+ *
+ * If the tables make progress but take longer than the handover may wait, it gives up the
+ * checkpoint. A switchover then still waits for the writes that are not durable yet. Rejects if the
+ * upload stalls.
  */
 async function shipCheckpoint(
   { deps, config, stop }: HandoverDeps,
@@ -99,7 +129,9 @@ async function shipCheckpoint(
   signal: AbortSignal,
 ): Promise<void> {
   const limit = { clock: deps.clock, ms: config.stop.shipTimeoutMs, signal };
-  const [isUploading, hasUploaded] = [watchUploads(term), watchUploads(term)];
+  const isUploading = watchUploads(term);
+  const hasUploaded = watchUploads(term);
+
   try {
     const hasProgressed = (): boolean =>
       (hasUploaded() || term.downloads.isWaiting) && mayWait?.(to) === true;
@@ -112,7 +144,8 @@ async function shipCheckpoint(
     if (!hasCode(error, "DeadlineExceeded") || !isAdvancing) throw error;
     deps.logger.info({}, "Handing over without a checkpoint, because its tables take too long");
     if (to === "") return;
-    // The primary acts on a stop or a failure only afterwards.
+
+    // A stop or a failure limits this wait, because the primary acts on them only afterwards.
     const isShipping = watchShipping(term);
     const hasProgressed = (): boolean => isShipping() && !term.hasFailed && !stop.aborted;
     await withDeadline({ ...limit, hasProgressed, what: "shipping before the handover" }, (inner) =>
@@ -122,9 +155,9 @@ async function shipCheckpoint(
 }
 
 /**
- * The planned end of a term: stops the master, ships its last writes and releases the epoch. False:
- * not everything became durable in time, so the epoch is not released. Rejects with the term's
- * reason if leadership is lost, and with `MasterWillNotDie`.
+ * Stops the master, ships its last writes, and releases the epoch. Returns true on success, and
+ * false if the writes or the release did not become durable in time. Rejects with the term's reason
+ * if leadership is lost, or with `MasterWillNotDie`.
  */
 export async function stopAndRelease(context: HandoverDeps, handover: Handover): Promise<boolean> {
   const wasRunning = context.deps.master.running;
@@ -132,6 +165,11 @@ export async function stopAndRelease(context: HandoverDeps, handover: Handover):
   return await shipAndRelease(context, handover, wasRunning);
 }
 
+/**
+ * Moves the term to the phase Stopping, stops the master, and records its exit in the status. A
+ * hung master gets only a short grace period, and a forced stop or the loss of leadership kills it
+ * at once. Rejects with `MasterWillNotDie`.
+ */
 export async function stopMaster(
   context: HandoverDeps,
   handover: Handover,
@@ -141,6 +179,7 @@ export async function stopMaster(
   const { term, to, failed } = handover;
   term.enter("Stopping");
   if (to !== "" && failed === undefined) status.handedOverEpoch = term.epoch;
+
   const isHung = term.isMasterFailing || deps.hooks?.isMasterHung?.() === true;
   const hungGraceMs = isHung ? FAILED_GRACE_MS : Infinity;
   const stopNow = new Scope(forceStop, term.signal);
@@ -159,8 +198,12 @@ export async function stopMaster(
 }
 
 /**
- * `wasRunning`: the master has not crashed, see `Shipper.finish`. `hurry` shortens the shipping
- * like a forced stop.
+ * Ships the last writes of a stopped master, appends the release, and tells the election. Returns
+ * true on success. Logs an error and returns false if that fails or stalls, but rejects if
+ * leadership is lost.
+ *
+ * `wasRunning` says that the master was stopped and has not crashed (see `Shipper.finish`). Once
+ * `hurry` aborts, the shipping gets only two more seconds.
  */
 export async function shipAndRelease(
   context: HandoverDeps,
@@ -171,21 +214,23 @@ export async function shipAndRelease(
   const { deps } = context;
   const { term, to, failed } = handover;
   term.signal.throwIfAborted();
+
   const isShipping = watchShipping(term);
   const hasProgressed = (): boolean => {
     if (!isShipping()) return false;
     term.enter("Stopping");
     return true;
   };
+
   try {
     const finish = (signal: AbortSignal): Promise<unknown> =>
       term.track(term.shipper.finish(signal, wasRunning));
-    await inShipTime({ ...context, forceStop: hurry }, term, finish, hasProgressed);
+    await withShipTimeout({ ...context, forceStop: hurry }, term, finish, hasProgressed);
     if (handover.beforeRelease !== undefined) await handover.beforeRelease();
-    await inShipTime(context, term, (signal) =>
+    await withShipTimeout(context, term, (signal) =>
       term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed)),
     );
-    deps.election.released();
+    deps.election.giveUpLease();
     return true;
   } catch (error) {
     term.signal.throwIfAborted();
@@ -199,7 +244,10 @@ export async function shipAndRelease(
   }
 }
 
-/** After a release the standbys poll the log often for as long as it reserves the next claim. */
+/**
+ * Returns for how long a release reserves the next claim. The standbys poll the log often during
+ * that time, so it is 0 if the release has no target and a member has failed repeatedly.
+ */
 function reservedMs(
   { config }: HandoverDeps,
   to: string,
@@ -209,15 +257,19 @@ function reservedMs(
 }
 
 /**
- * Releases the epoch of a failed term, so that the others need not wait for a lease. What this
- * member could not ship stays on its disk. False: the release failed, because the bucket does not
- * answer or the master still runs.
+ * Kills the master and releases the epoch of a failed term, so that the others need not wait for a
+ * lease. Writes that are not shipped yet stay on this disk. Returns false if the release fails, for
+ * example because the bucket is unavailable or the master still runs.
  */
 export function releaseFailed(context: HandoverDeps, handover: Release): Promise<boolean> {
   const { deps, config } = context;
   return releaseUnshipped(context, handover, () => deps.master.kill(config.killWithinMs));
 }
 
+/**
+ * Calls `kill` if it is given, abandons shipping, and releases the epoch. Writes that are not
+ * shipped yet stay on this disk. Returns whether the epoch was released, and logs any error.
+ */
 export async function releaseUnshipped(
   context: HandoverDeps,
   { term, to, failed }: Release,
@@ -227,10 +279,12 @@ export async function releaseUnshipped(
   const { clock, logger } = deps;
   const ms = Math.min(config.stop.shipTimeoutMs, config.leaseMs);
   term.enter("Releasing");
+
   try {
     await kill?.();
     await withDeadline({ clock, ms, signal: term.signal, what: "the release" }, async (signal) => {
-      // Shipping ends at once, but closing its files takes forever on a disk that hangs.
+      // Don't wait for this. Shipping ends at once, but closing its files takes forever if the disk
+      // hangs.
       void term.track(term.endShipping());
       await term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed));
     });
@@ -241,7 +295,8 @@ export async function releaseUnshipped(
     );
     return false;
   }
-  deps.election.released();
+
+  deps.election.giveUpLease();
   logger.warn({ epoch: term.epoch }, `Released epoch ${term.epoch}, the other members go first`);
   return true;
 }
@@ -249,7 +304,11 @@ export async function releaseUnshipped(
 /** After a forced stop, shipping may take this much longer. */
 const forcedGraceMs = 2000;
 
-export async function inShipTime(
+/**
+ * Runs `work` with the time limit `stop.shipTimeout`, which is extended while `hasProgressed`
+ * returns true. The work is also aborted when the term ends, and two seconds after a forced stop.
+ */
+export async function withShipTimeout(
   context: HandoverDeps,
   term: Term,
   work: (signal: AbortSignal) => Promise<unknown>,

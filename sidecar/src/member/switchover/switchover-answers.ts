@@ -1,3 +1,11 @@
+/**
+ * Lets a primary find out, before it stops its master, whether a standby can take over.
+ *
+ * The primary asks by appending a `handover` entry to the log. Each standby that reads the entry
+ * answers with an object in the bucket, which says yes or refuses with an error code. A standby may
+ * withdraw its yes later, even after the release. Then the other members need not wait for its
+ * claim.
+ */
 import { errorCodes } from "../../base/error-codes.ts";
 import { codeOf, messageOf, MetaMasterError } from "../../base/errors.ts";
 import type { ReadEntry } from "../../log/format/entry.ts";
@@ -10,9 +18,10 @@ import { pause } from "../../base/concurrency/scope.ts";
 import { whyNotCandidate, type CandidateFacts } from "../rules/takeover.ts";
 import { switchedOverBy } from "./switchover.ts";
 
-/** In a `handover` entry: the first standby that answers takes over. */
+/** The target of a `handover` entry that lets the first standby that answers take over. */
 export const ANY_STANDBY = "*";
 
+/** The parts of a member that it needs to write or read answers. */
 export interface AnswersDeps {
   readonly config: MemberConfig;
   readonly deps: Pick<MemberDeps, "clock" | "logger">;
@@ -26,28 +35,34 @@ interface StandbyAnswersDeps extends AnswersDeps {
 
 interface Question {
   readonly to: string;
-  /** With `ANY_STANDBY`: these may not take over. */
+  /** The members that must not be chosen for `ANY_STANDBY`. */
   readonly except?: readonly string[] | undefined;
-  /** Of the handover entry. */
+  /** The slot of the `handover` entry. */
   readonly slot: number;
   /** How long the answer may take. */
   readonly ms: number;
 }
 
 const pollMs = 100;
-/** Following the log waits for the answer, and a later one would be useless. */
+/**
+ * The time limit for a standby's request. It is short because the standby doesn't follow the log in
+ * the meantime, and a later answer would be useless.
+ */
 const answerWithinMs = 2000;
-/** A target that can take over has usually claimed by then, so this costs no request. */
+/**
+ * How often a standby checks whether the target of a release has withdrawn. A target that can take
+ * over has usually claimed before the first check, which then costs no request.
+ */
 const refusalPollMs = 500;
 
 /**
- * On a standby: tells the primary whether this member could take over. All standbys answer, so that
- * a refused switchover can name them.
+ * Tells the primary whether this standby could take over. All standbys answer, not only the target,
+ * so that the error for a refused switchover can list the alternatives.
  */
 export class HandoverAnswers {
   readonly #context: StandbyAnswersDeps;
   readonly #facts: () => CandidateFacts;
-  /** The handover in the running epoch to which this member has said yes. */
+  /** The slot of the `handover` entry in the current epoch to which this member has said yes. */
   #acceptedSlot: number | undefined;
   /** The log's last entry, if it is the release of a switchover to another member. */
   #reserved:
@@ -59,21 +74,31 @@ export class HandoverAnswers {
     this.#facts = facts;
   }
 
-  /** Entries come in order; the last one may come again. */
+  /**
+   * Records whether the newest log entry is a release to another member, for `takeRefusedRelease`.
+   * After a claim, it forgets this member's earlier yes. Pass the entries in order. The last one
+   * may be passed again.
+   */
   observe(entry: ReadEntry): void {
     const { config, deps } = this.#context;
     if (entry.header.kind === "claim") this.#acceptedSlot = undefined;
+
     const { to = "", untilMs = 0 } =
       entry.operations.find((each) => each.type === "handover") ?? {};
     const nowMs = deps.clock.monotonicMs();
     const isReserved = to !== "" && to !== config.member && switchedOverBy(entry, to) !== undefined;
-    // The old primary asks first, because it tells the caller of the switchover.
+    // The old primary checks at once, because it must report to the caller of the switchover.
     const dueMs = nowMs + (entry.header.writer.member === config.member ? 0 : refusalPollMs);
     this.#reserved = isReserved
       ? { release: entry, to, untilMs: nowMs + untilMs, dueMs }
       : undefined;
   }
 
+  /**
+   * Answers the last `handover` entry among `entries` by writing a yes or a refusal to the bucket.
+   * Does nothing if the entry is this member's own or has no target, or if the election has an
+   * error.
+   */
   async answer(entries: readonly ReadEntry[]): Promise<void> {
     const last = entries.findLast(({ header }) => header.kind === "handover");
     if (last === undefined || last.header.writer.member === this.#context.config.member) return;
@@ -81,41 +106,60 @@ export class HandoverAnswers {
     if (to === "") return;
     // This may be a copy of the cluster, whose members have the same names.
     if (this.#facts().electionError !== undefined) return;
+
     // A slow or nearly full disk is better than no primary, but not better than the present one.
     const doubt = to === ANY_STANDBY ? this.#context.disk.doubt : undefined;
     await this.#send(last.header.slot, this.#whyNot ?? doubt);
   }
 
-  /** Withdraws a yes that no longer holds. It needs no disk and no entry of the log. */
+  /**
+   * Writes a refusal to the bucket if this member has said yes to a handover, but can no longer
+   * take over. This works without the disk, and without a new entry in the log.
+   */
   async reconsider(): Promise<void> {
     if (this.#acceptedSlot === undefined) return;
     const why = this.#whyNot;
     if (why !== undefined) await this.#send(this.#acceptedSlot, why);
   }
 
-  /** The log's last entry, if its target has withdrawn. Returns it only once. */
-  async refusedRelease(): Promise<
+  /**
+   * Checks in the bucket whether the target of the release at the end of the log has withdrawn. If
+   * so, it returns that release and the reason, but only once. Otherwise it returns undefined, also
+   * if no check is due yet or the reservation has expired.
+   */
+  async takeRefusedRelease(): Promise<
     { readonly release: ReadEntry; readonly why: string } | undefined
   > {
     const { deps, replication } = this.#context;
-    const [reserved, nowMs] = [this.#reserved, deps.clock.monotonicMs()];
-    if (reserved === undefined || nowMs < reserved.dueMs || nowMs >= reserved.untilMs)
+    const reserved = this.#reserved;
+    const nowMs = deps.clock.monotonicMs();
+    if (reserved === undefined || nowMs < reserved.dueMs || nowMs >= reserved.untilMs) {
       return undefined;
+    }
+
     const refusals = await this.#request("read the answers to the handover", (signal) =>
       replication.standbyAnswers.refusals("Newest", signal),
     );
     reserved.dueMs = deps.clock.monotonicMs() + refusalPollMs;
     const refusal = refusals?.find(({ member }) => member === reserved.to);
     if (refusal === undefined) return undefined;
+
     this.#reserved = undefined;
     return { release: reserved.release, why: refusalText(refusal) };
   }
 
-  /** A switchover that names this member ends its pause, because a person wants it to try. */
+  /**
+   * Returns why this standby can't take over, or undefined if it can. The pause after a failed term
+   * is ignored, because a switchover to this member means that a person wants it to try.
+   */
   get #whyNot(): Error | undefined {
     return whyNotCandidate({ ...this.#facts(), pause: undefined });
   }
 
+  /**
+   * Writes the answer to the entry in `slot`: a refusal for `whyNot`, or else a yes, which it
+   * remembers.
+   */
   async #send(slot: number, whyNot: Error | undefined): Promise<void> {
     const { standbyAnswers } = this.#context.replication;
     const { member } = this.#context.config;
@@ -127,7 +171,10 @@ export class HandoverAnswers {
     );
   }
 
-  /** Undefined: it has failed. The other side then waits until its time limit. */
+  /**
+   * Runs a request to the bucket with a short time limit. If it fails, this logs a warning and
+   * returns undefined. Whoever depends on the answer then waits until their own time limit.
+   */
   async #request<T>(
     what: string,
     work: (signal: AbortSignal) => Promise<T>,
@@ -143,13 +190,20 @@ export class HandoverAnswers {
   }
 }
 
-/** A member of a later version may know more codes. */
+/**
+ * Returns a sentence that says why a member can't take over. It includes the meaning of the error
+ * code, unless the code comes from a newer version and is unknown here.
+ */
 function refusalText({ member, code }: Refusal): string {
   const [, known] = Object.entries(errorCodes).find(([name]) => name === code) ?? [];
-  return `${member} can't take over (${code})${known === undefined ? "." : `: ${known.meaning}`}`;
+  const refused = `${member} can't take over (${code})`;
+  return known === undefined ? `${refused}.` : `${refused}: ${known.meaning}`;
 }
 
-/** On the primary, just before it stops its master. Throws `SwitchoverRefused`. */
+/**
+ * Checks in the bucket that `target` has not withdrawn its yes to the entry in `slot`, and throws
+ * `SwitchoverRefused` if it has. The primary calls this shortly before it stops its master.
+ */
 export async function confirmAnswer(
   { replication }: AnswersDeps,
   target: string,
@@ -159,13 +213,14 @@ export async function confirmAnswer(
   const refusals = await replication.standbyAnswers.refusals(slot, signal);
   const refusal = refusals.find(({ member }) => member === target);
   if (refusal === undefined) return;
-  const hint = "The master kept running. Try again, or name another member.";
+  const hint = "The master kept running. Try again, or choose another member.";
   throw new MetaMasterError("SwitchoverRefused", refusalText(refusal), { hint });
 }
 
 /**
- * On the primary, while its master still runs. Returns the member that takes over. Throws
- * `SwitchoverRefused` with the names of the standbys that have answered.
+ * Deletes the answers to older handovers, polls the bucket until a wanted standby says yes, and
+ * returns its name. After `ms` it throws `SwitchoverRefused`, which reports the answers so far. The
+ * primary calls this while its master still runs.
  */
 export async function waitForAnswer(
   context: AnswersDeps,
@@ -175,7 +230,8 @@ export async function waitForAnswer(
   const { clock } = context.deps;
   const { standbyAnswers } = context.replication;
   const untilMs = clock.monotonicMs() + ms;
-  const what = `the answer of ${to === ANY_STANDBY ? "a standby" : to}`;
+  const what = to === ANY_STANDBY ? "the answer of a standby" : `the answer of ${to}`;
+
   return await withDeadline({ clock, ms: 2 * ms, signal, what }, async (inner) => {
     await standbyAnswers.clearBefore(slot, inner);
     for (;;) {
@@ -184,14 +240,19 @@ export async function waitForAnswer(
         to === ANY_STANDBY ? !except.includes(member) : member === to,
       );
       if (target !== undefined) return target;
-      if (clock.monotonicMs() >= untilMs)
+      if (clock.monotonicMs() >= untilMs) {
         throw noSuchStandby(to, present, await standbyAnswers.refusals(slot, inner));
+      }
       await pause(clock, pollMs, inner);
       inner.throwIfAborted();
     }
   });
 }
 
+/**
+ * Builds the `SwitchoverRefused` error for a target that has refused or not answered. `present`
+ * lists the standbys that have said yes.
+ */
 function noSuchStandby(
   to: string,
   present: readonly string[],
@@ -201,29 +262,35 @@ function noSuchStandby(
     .filter(({ member }) => to === ANY_STANDBY || member === to)
     .map((refusal) => ` ${refusalText(refusal)}`)
     .join("");
+
   if (to !== ANY_STANDBY && why !== "") {
-    const others = present.length === 0 ? "" : ` These standbys would do: ${present.join(", ")}.`;
+    const others =
+      present.length === 0 ? "" : ` These standbys could take over: ${present.join(", ")}.`;
     return new MetaMasterError("SwitchoverRefused", `${why.trim()}${others}`, {
       hint: `The master kept running. Try again when \`metamaster status\` on ${to} exits with 0.`,
       details: { to, standbys: present.join(", ") },
     });
   }
+
   if (to === ANY_STANDBY) {
     return new MetaMasterError(
       "SwitchoverRefused",
-      `No standby answers that could take over.${why}`,
+      `No standby answers that it can take over.${why}`,
       {
         hint: "The master kept running. Start another member if there is none, and wait until its `metamaster status` says Standby and exits with 0.",
       },
     );
   }
+
   const known =
-    present.length === 0 ? "no standby answers" : `these standbys do: ${present.join(", ")}`;
+    present.length === 0
+      ? "No other standby has either"
+      : `These standbys could take over: ${present.join(", ")}`;
   return new MetaMasterError(
     "SwitchoverRefused",
-    `${to} does not answer as a standby that could take over; ${known}.`,
+    `${to} has not answered that it can take over. ${known}.`,
     {
-      hint: "The master kept running. Name a member whose `metamaster status` says Standby and exits with 0, or no member to let the first standby take over.",
+      hint: "The master kept running. Choose a member whose `metamaster status` says Standby and exits with 0, or leave out the target to let the first standby take over.",
       details: { to, standbys: present.join(", ") },
     },
   );

@@ -166,7 +166,8 @@ interface Primary {
 
 async function startSlow(election: "Log" | "Lease" = "Log"): Promise<Primary> {
   world = new World(LEASE_MS);
-  const [old, damage] = [world.machine("old"), new KnownDamage(silent)];
+  const old = world.machine("old");
+  const damage = new KnownDamage(silent);
   const primary = { old, damage, bytesPerSecond: 1, isHung: false, seconds: 0 };
   old.start(
     { settings: { election, leaseMs: LEASE_MS, durability: "Async" } },
@@ -251,8 +252,9 @@ test("the last writes are shipped for as long as that makes progress", async () 
   if (shipper === undefined) throw new Error("no shipper");
   const finish = shipper.finish.bind(shipper);
   shipper.finish = async (signal) => {
-    for (; shipper.uploadedBytes < 10; shipper.uploadedBytes++)
+    for (; shipper.uploadedBytes < 10; shipper.uploadedBytes++) {
       await old.clock.sleep(20_000, signal);
+    }
     return await finish(signal);
   };
   const result = await world.settle(old.member.switchover({}, never), 300_000);
@@ -261,7 +263,8 @@ test("the last writes are shipped for as long as that makes progress", async () 
 
 test.each(["waits", "fails"])("no success is reported while a barrier %s", async (how) => {
   const [old, { machine }] = await start(false);
-  let [isBlocked, hasSucceeded] = [true, false];
+  let isBlocked = true;
+  let hasSucceeded = false;
   machine.master.onStart = () => {
     const shipper = machine.shipper!;
     const barrier = shipper.barrier.bind(shipper);

@@ -29,7 +29,7 @@ test("writes that are acknowledged during the first upload are durable once the 
   bench.start();
   await bench.until(() => bucket.waiting > 0);
   // The first checkpoint lacks all of this.
-  bench.shipper.masterStarting();
+  bench.shipper.recordMasterStart();
   await database.put(1);
   await database.flush();
   const uploads = bucket.waiting;

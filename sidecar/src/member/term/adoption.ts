@@ -4,21 +4,23 @@ import { BARRIER_RETRY } from "./barrier.ts";
 import type { PrimaryTask } from "./primary-task.ts";
 
 /**
- * `Uploading`: the master's syncs and replies don't wait. `CatchingUp`: they do, but writes that
- * were acknowledged before may not be durable yet.
+ * How far the first upload of adopted databases is.
+ *
+ * - `Uploading`: the master's syncs and replies don't wait for barriers.
+ * - `CatchingUp`: they wait, but writes that were acknowledged before may not be durable yet.
  */
 export type AdoptionPhase = "Uploading" | "CatchingUp";
 
 /**
- * Tracks when the writes to adopted databases become protected. The first upload of databases from
- * before the cluster can take hours, and the master serves in the meantime. So its syncs or replies
- * wait only once a barrier can succeed. The first checkpoint isn't enough for that: the master
- * started after its cut, which requires another checkpoint.
+ * Tracks when the writes to adopted databases become protected. Their first upload can take hours,
+ * and the master serves in the meantime. So its syncs or replies begin to wait only once a barrier
+ * can succeed. The first checkpoint isn't enough for that, because it has the files from before the
+ * master started, and a start requires another checkpoint.
  */
 export class Adoption implements PrimaryTask {
   readonly #clock: Clock;
   readonly #barrier: (signal: AbortSignal) => Promise<unknown>;
-  /** Undefined: every acknowledged write is durable. */
+  /** The current phase, or undefined once every acknowledged write is durable. */
   phase: AdoptionPhase | undefined = "Uploading";
 
   constructor(clock: Clock, barrier: (signal: AbortSignal) => Promise<unknown>) {
@@ -26,6 +28,10 @@ export class Adoption implements PrimaryTask {
     this.#barrier = barrier;
   }
 
+  /**
+   * Advances `phase` with two barriers, and retries each until it succeeds. The first shows that
+   * barriers work, and the second covers the writes that were acknowledged without one until then.
+   */
   async run(signal: AbortSignal): Promise<void> {
     // The shipper reports its errors.
     const options = {

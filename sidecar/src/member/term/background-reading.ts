@@ -1,7 +1,7 @@
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 
-/** A value from a disk that may hang, for a loop that must not wait for it. */
+/** Reads a value in the background, for a loop that must not wait for a disk that may hang. */
 export class BackgroundReading<T> {
   readonly #read: () => Promise<T>;
   readonly #logger: Logger;
@@ -13,12 +13,16 @@ export class BackgroundReading<T> {
     this.#logger = logger;
   }
 
-  /** What an earlier call has read; undefined: nothing yet, or it has failed. Reads again. */
+  /**
+   * Returns the result of the last finished read, and starts a new read unless one is running.
+   * Returns undefined if no read has finished yet, or if the last one failed.
+   */
   next(): T | undefined {
     if (!this.#isReading) void this.#refresh();
     return this.#value;
   }
 
+  /** Reads the value and stores it. After an error, it logs a warning and stores undefined. */
   async #refresh(): Promise<void> {
     this.#isReading = true;
     this.#value = await this.#read().catch((error: unknown) => {

@@ -4,8 +4,9 @@ import type { Clock } from "../../base/clock.ts";
 const GAP_MS_MAX = 20_000;
 
 /**
- * On a busy machine, an answer and the next request take up to this long between the master and us.
- * Such a gap counts as part of the wait, if it is also shorter than the barrier before it.
+ * How long a barrier's response and the next request may travel between sidecar and master on a
+ * busy machine. Such a gap counts as waiting time if it is also shorter than the barrier before
+ * it.
  */
 const ROUND_TRIP_MS_MAX = 20;
 
@@ -13,7 +14,7 @@ const ROUND_TRIP_MS_MAX = 20;
 export class BarrierWaits {
   readonly #clock: Clock;
   readonly #slowMs: number;
-  /** Oldest first. */
+  /** The barriers in progress, oldest first. */
   readonly #waiting = new Set<{ readonly sinceMs: number }>();
   #slowEndedMs = -Infinity;
   /** `totalMs` at the time `#countedUntilMs`. */
@@ -34,28 +35,34 @@ export class BarrierWaits {
     return this.#waiting.size > 0;
   }
 
-  /** Whether a barrier was asked for a short while ago. */
+  /** Returns whether a barrier was requested in the last 20 seconds. */
   get isRecent(): boolean {
     return this.#clock.monotonicMs() - this.#lastMs < GAP_MS_MAX;
   }
 
-  /** Whether barriers have been asked for again and again, until a short while ago. */
+  /**
+   * Returns whether barriers have been requested over at least 20 s, with no 20 s gap up to now.
+   */
   get areRegular(): boolean {
     return this.isRecent && this.#lastMs - this.#firstMs >= GAP_MS_MAX;
   }
 
-  /** The time so far in which at least one barrier was waiting, with the round trips in between. */
+  /**
+   * Returns the total time in which any barrier was waiting, including short gaps between barriers.
+   */
   get totalMs(): number {
     const runningMs = this.isAnyWaiting ? this.#clock.monotonicMs() - this.#countedUntilMs : 0;
     return this.#countedMs + runningMs;
   }
 
-  async during<T>(barrier: Promise<T>): Promise<T> {
+  /** Awaits `barrier` and returns its result. Records the time as a wait, even if it rejects. */
+  async measure<T>(barrier: Promise<T>): Promise<T> {
     const wait = { sinceMs: this.#clock.monotonicMs() };
     if (!this.isRecent) this.#firstMs = wait.sinceMs;
     this.#lastMs = wait.sinceMs;
     this.#countUntil(wait.sinceMs);
     this.#waiting.add(wait);
+
     try {
       return await barrier;
     } finally {
@@ -67,6 +74,9 @@ export class BarrierWaits {
     }
   }
 
+  /**
+   * Adds the time since the last call to the total, if a barrier was waiting or the gap was short.
+   */
   #countUntil(nowMs: number): void {
     const uncountedMs = nowMs - this.#countedUntilMs;
     if (this.isAnyWaiting || uncountedMs < this.#roundTripMs) this.#countedMs += uncountedMs;

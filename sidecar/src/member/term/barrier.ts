@@ -4,6 +4,7 @@ import type { Position } from "../../log/format/entry.ts";
 import type { ShippedCut } from "../../replica/ship/ship-types.ts";
 import { barrierRefusal, type BarrierScope, type PrimaryFacts } from "../rules/acknowledgement.ts";
 
+/** The result of a successful barrier. */
 export interface Barrier {
   /** The end of the log when the barrier was answered. */
   readonly position: Position;
@@ -13,18 +14,22 @@ export interface Barrier {
 /** The pauses between the attempts of a barrier that must succeed. */
 export const BARRIER_RETRY = exponentialBackoff({ minMs: 20, maxMs: 1000 });
 
-/** A term as primary. */
+/** The part of a `Term` that a barrier needs. */
 export interface Primary {
   /** Aborts when the term ends. */
   readonly signal: AbortSignal;
   readonly facts: PrimaryFacts;
-  /** `Shipper.barrier`. It rejects if files are damaged or the master has lost durable writes. */
+  /**
+   * Waits until all writes that are on the disk now are durable (`Shipper.barrier`). Rejects if
+   * files are damaged or the master has lost durable writes.
+   */
   ship(signal: AbortSignal): Promise<ShippedCut>;
 }
 
 /**
- * Resolves when everything that the master wrote before the call may be acknowledged. Rejects with
- * `NotPrimary`, `BarrierFailed`, or the reason for the end of the term.
+ * Waits until everything that the master wrote before the call is durable, and then checks that
+ * this primary may still acknowledge it (rule 19 in docs/protocol.md). Rejects with `NotPrimary`,
+ * `BarrierFailed`, or the reason for the end of the term.
  */
 export async function barrier(
   primary: Primary,
@@ -34,7 +39,8 @@ export async function barrier(
   const wait = new Scope(signal, primary.signal);
   try {
     const shipped = await primary.ship(wait.signal);
-    // Only now: the wait can outlast the leadership, and its entry can renew it.
+    // Check only after the wait, during which leadership may expire, or be renewed by the new
+    // entry.
     const refusal = barrierRefusal(primary.facts, scope, shipped);
     if (refusal !== undefined) throw refusal;
     return { position: shipped.position, waitedMs: shipped.waitedMs };

@@ -2,8 +2,8 @@ import type { Clock } from "../../base/clock.ts";
 import { PROGRESS_BYTES, PROGRESS_WINDOW_MS } from "../rules/start-limit.ts";
 
 /**
- * Watches a counter of the bytes that the master has moved. It is asked only while something looks
- * wrong, because the counters are not free.
+ * Watches a counter of the bytes that the master has read or written. Reading such counters has a
+ * cost, so callers sample them only while something looks wrong.
  */
 export class DiskTraffic {
   readonly #clock: Clock;
@@ -16,9 +16,13 @@ export class DiskTraffic {
     this.#bytes = bytes;
   }
 
-  /** Whether the master has moved a MiB in the last `ms`. The first call only begins to look. */
-  hasMoved(ms: number): boolean {
-    const [nowMs, diskBytes] = [this.#clock.monotonicMs(), this.#bytes()];
+  /**
+   * Samples the counter, and returns whether a sample in the last `ms` found it grown by a MiB.
+   * That growth must happen within 10 s. The first call only sets the baseline, and returns false.
+   */
+  sampleActivity(ms: number): boolean {
+    const nowMs = this.#clock.monotonicMs();
+    const diskBytes = this.#bytes();
     const isOld = nowMs - this.#window.sinceMs > PROGRESS_WINDOW_MS;
     if (!isOld && diskBytes - this.#window.bytes >= PROGRESS_BYTES) this.#movedMs = nowMs;
     if (isOld || this.#movedMs === nowMs) this.#window = { bytes: diskBytes, sinceMs: nowMs };

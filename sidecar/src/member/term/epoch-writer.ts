@@ -5,18 +5,24 @@ import type { PieceQueue, PieceQueueDeps } from "../successor/piece-queue.ts";
 import type { FailedMember } from "../rules/failed-terms.ts";
 
 /**
- * The log writer that all parts of a term share (shipper, heartbeats, handover). Reports what
- * became durable, and lets nothing follow a release: the other members would take it for a live
- * primary.
+ * The log writer that all parts of a term share, such as the shipper, heartbeats and the handover.
+ * It reports which entries became durable. It also lets no entry follow a release, because the
+ * other members would take that entry as a sign of a live primary.
  */
 export class EpochWriter implements LogWriter {
+  /**
+   * The queue of pieces, which are chunks of WAL that go to the tails first and to the log later.
+   */
   readonly pieces: PieceQueue | undefined;
   readonly #log: LogWriter;
   readonly #onDurable: (draft: Draft, appended: Appended) => void;
   #released = false;
   #hasUndone = false;
 
-  /** `pieces.signal` must last as long as the term. */
+  /**
+   * Wraps `log`, and calls `onDurable` after each appended entry except the release.
+   * `pieces.signal` must last as long as the term.
+   */
   constructor(
     log: LogWriter,
     onDurable: (draft: Draft, appended: Appended) => void,
@@ -38,60 +44,80 @@ export class EpochWriter implements LogWriter {
     return this.#log.epoch;
   }
 
+  /** Returns the member name and process nonce under which the entries are written. */
   get writer(): WriterId {
     return this.#log.writer;
   }
 
+  /** Returns the position of the last durable entry. */
   get position(): Position {
     return this.#log.position;
   }
 
+  /** Returns when the last durable entry was sent (monotonic). */
   get lastSentMs(): number {
     return this.#log.lastSentMs;
   }
 
+  /** Returns the error that has fenced this writer, or undefined if it may still append. */
   get fenced(): Error | undefined {
     return this.#log.fenced;
   }
 
+  /** Returns why the current entry is not durable yet, or undefined if no attempt has failed. */
   get lastError(): Error | undefined {
     return this.#log.lastError;
   }
 
+  /**
+   * Returns the size that the body of an entry should have at most on the current link, if known.
+   */
   get bodyBytesTarget(): number | undefined {
     return this.#log.bodyBytesTarget;
   }
 
+  /** Returns whether `release` has been called, even if the release is not durable yet. */
   get released(): boolean {
     return this.#released;
   }
 
+  /**
+   * Appends an entry after any queued pieces, and calls `onDurable` once it is in the log. Rejects
+   * with `TermEnded` after a release or an undo.
+   */
   async append(draft: Draft, signal: AbortSignal): Promise<Appended> {
     if (this.#released || this.#hasUndone) {
+      const how = this.#released ? "released" : "ended by an undo";
       throw new MetaMasterError(
         "TermEnded",
-        `Epoch ${this.epoch} was ${this.#released ? "released" : "ended by an undo"}, so no entry may follow.`,
+        `Epoch ${this.epoch} was ${how}, so no entry may follow.`,
       );
     }
-    // The shipper's files are no longer those of the log.
+
+    // Only the release may follow an undo, because the shipper's files no longer match the log.
     this.#hasUndone = draft.operations.at(-1)?.type === "undo";
     const appended = await this.#log.append(this.pieces?.follow(draft) ?? draft, signal);
-    this.pieces?.followed(draft);
+    this.pieces?.markDurable(draft);
     this.#onDurable(draft, appended);
     return appended;
   }
 
+  /** Checks in the bucket whether another member has taken the next slot, and rejects if so. */
   checkFence(signal: AbortSignal): Promise<void> {
     return this.#log.checkFence(signal);
   }
 
+  /**
+   * Appends a `handover` entry, which says that this primary will hand over to `to` within `forMs`.
+   */
   announce(to: string, forMs: number, signal: AbortSignal): Promise<Appended> {
     return this.append(handoverDraft("handover", to, forMs), signal);
   }
 
   /**
-   * The last entry of this epoch. From the call on, `append` rejects. `failed`: the members on
-   * which the master failed.
+   * Appends the release, the last entry of this epoch, which reserves the next claim for `to`
+   * during `reservedMs`. `failed` lists the members on which the master has failed. From this call
+   * on, `append` rejects.
    */
   async release(
     to: string,
@@ -107,6 +133,10 @@ export class EpochWriter implements LogWriter {
   }
 }
 
+/**
+ * Builds the entry that announces a handover to `to`, or that releases the epoch to it. `untilMs`
+ * is the duration for which the entry applies, not a point in time.
+ */
 export function handoverDraft(kind: "handover" | "release", to: string, untilMs: number): Draft {
   return { kind, operations: [{ type: "handover", to, untilMs }], sequences: [], more: false };
 }

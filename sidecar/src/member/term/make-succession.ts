@@ -10,7 +10,10 @@ interface Context {
   readonly deps: MemberDeps;
 }
 
-/** Undefined: this primary names no successor. */
+/**
+ * Creates the `Succession` with which a primary names and pings its successor, without starting it.
+ * Returns undefined if successors are turned off, or the member has no peer address.
+ */
 export function makeSuccession(
   { config, deps, replication }: Context & { readonly replication: Replication },
   { writer, claim }: { readonly writer: EpochWriter; readonly claim: Position },
@@ -18,8 +21,9 @@ export function makeSuccession(
 ): Succession | undefined {
   const { peers: network, election } = deps;
   const { pieces } = writer;
-  if (network === undefined || pieces === undefined || config.successor.detectionMs === 0)
+  if (network === undefined || pieces === undefined || config.successor.detectionMs === 0) {
     return undefined;
+  }
   return new Succession(config.successor, {
     ...deps,
     cluster: replication.reader.cluster.uid,
@@ -29,12 +33,12 @@ export function makeSuccession(
     mayName,
     isOfMember: (connection, signal) =>
       replication.standbyAnswers.takeProof(claim.slot, connection, signal),
-    onGrant: () => election.durable(),
+    onGrant: () => election.updateDeadlines(),
   });
 }
 
-/** Undefined: this member's settings allow a successor. */
-export function withoutSuccessor({ config, deps }: Context): SuccessorStatus | undefined {
+/** Returns a status that says which setting rules out a successor, or undefined if none does. */
+export function disabledSuccessorStatus({ config, deps }: Context): SuccessorStatus | undefined {
   if (config.successor.detectionMs === 0) return { problem: problem("Disabled") };
   return deps.peers === undefined ? { problem: problem("NoPeerAddress") } : undefined;
 }

@@ -88,8 +88,9 @@ test("an epoch is not released while files are uploaded, however long that takes
   await restartAhead((shipper) => {
     const checkpoint = shipper.checkpoint.bind(shipper);
     return async (reason, signal) => {
-      for (; shipper.uploadedBytes < 4; shipper.uploadedBytes++)
+      for (; shipper.uploadedBytes < 4; shipper.uploadedBytes++) {
         await a.clock.sleep(40_000, signal);
+      }
       return await checkpoint(reason, signal);
     };
   });

@@ -12,7 +12,8 @@ let b: Machine;
 
 beforeEach(() => {
   world = new World(15_000);
-  [a, b] = [world.machine("a"), world.machine("b")];
+  a = world.machine("a");
+  b = world.machine("b");
 });
 
 afterEach(() => {
@@ -62,8 +63,9 @@ test.each(cases)("a $name that $does", async ({ name, openMs, busyMs, endsMs }) 
   await world.pass((endsMs ?? openMs) - LIMIT_MS / 2 - 3000);
   expect([master.running, master.starts]).toEqual([true, before + 1]);
   await world.pass(8000);
-  if (endsMs !== undefined) expect(master.ends).toHaveLength(before + 1);
-  else {
+  if (endsMs !== undefined) {
+    expect(master.ends).toHaveLength(before + 1);
+  } else {
     expect([master.starts, member.roles.state.role, member.problems]).toEqual([
       before + 1,
       "Primary",
@@ -107,7 +109,7 @@ test("a start that the kubelet holds back fails after `restartGrace`", async () 
   await world.startPair(a, b);
   a.master.openMs = Infinity;
   a.master.crash({ code: 1, signal: undefined });
-  a.member.containerBackOff({ cause: "Exited", code: "1", reason: "it exited with code 1" });
+  a.member.setContainerBackOff({ cause: "Exited", code: "1", reason: "it exited with code 1" });
   await world.until(() => b.role === "Primary", 15_000);
 });
 

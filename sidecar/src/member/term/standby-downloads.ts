@@ -4,7 +4,10 @@ import type { UntilDownloaded } from "../../replica/ship/ship-types.ts";
 import type { ConnectedStandby } from "../successor/connected-standby.ts";
 
 const POLL_MS = 50;
-/** In `stalledMs`. A standby that is slower than the compactions must not stop all checkpoints. */
+/**
+ * The longest wait, as a multiple of `stalledMs`. A standby that is slower than the compactions
+ * must not block all checkpoints.
+ */
 const WAIT_MAX = 20;
 
 type Standby = Pick<ConnectedStandby, "hello" | "downloads">;
@@ -12,15 +15,18 @@ type Standby = Pick<ConnectedStandby, "hello" | "downloads">;
 interface StandbyDownloadsDeps {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Undefined: members don't connect to each other, so the time is estimated. */
+  /**
+   * Returns the connected standbys. If members don't connect to each other, this is undefined, and
+   * the download time is estimated.
+   */
   readonly standbys: (() => readonly Standby[]) | undefined;
 }
 
-/** On the primary: holds a checkpoint back while connected standbys download its tables. */
+/** Holds back a checkpoint of the primary while connected standbys download its tables. */
 export class StandbyDownloads {
   readonly #stalledMs: number;
   readonly #deps: StandbyDownloadsDeps;
-  /** Of the waits since one has last ended by itself. A checkpoint may start again. */
+  /** The time waited so far. An aborted wait carries over, because a checkpoint may start again. */
   #waitedMs = 0;
   isWaiting = false;
 
@@ -30,8 +36,10 @@ export class StandbyDownloads {
   }
 
   /**
-   * Resolves when each standby has the uploads up to `slot`, or has made no progress for
-   * `stalledMs`. Rejects with the signal's reason. One call at a time.
+   * Waits until each standby has downloaded the tables up to `slot`, or has made no progress for
+   * `stalledMs`. If members don't connect to each other, it waits until the time `expectedMs`
+   * (monotonic) instead. The total wait is limited, and standbys that are still behind are logged.
+   * Rejects with the signal's reason. Calls must not overlap.
    */
   readonly until: UntilDownloaded = async ({ slot, expectedMs }, signal) => {
     const { clock, logger, standbys } = this.#deps;
@@ -42,6 +50,7 @@ export class StandbyDownloads {
       clock.monotonicMs() - Math.max(sinceMs, downloads.changedMs) < this.#stalledMs;
     const isDownloading = (): boolean =>
       standbys === undefined ? clock.monotonicMs() < expectedMs : behind().some(advances);
+
     this.isWaiting = true;
     try {
       while (isDownloading() && this.#waitedMs < WAIT_MAX * this.#stalledMs) {
@@ -51,11 +60,13 @@ export class StandbyDownloads {
     } finally {
       this.isWaiting = false;
     }
+
     this.#waitedMs = 0;
-    for (const { hello } of behind())
+    for (const { hello } of behind()) {
       logger.warn(
         { standby: hello.member },
         `${hello.member} downloads tables too slowly, so it can't take over at once after this checkpoint. Check its link to the bucket.`,
       );
+    }
   };
 }

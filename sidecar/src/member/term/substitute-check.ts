@@ -1,10 +1,11 @@
 /**
- * Stops a master that serves a new, empty database instead of the replicated one.
+ * Stops a master that serves a substitute, which is a new, empty database that it uses instead of
+ * the replicated one.
  *
- * The shipper finds such a substitute, and then ships nothing, so no barrier returns. That is no
- * verdict yet, because a correct master may add a shard first and open its older databases next.
- * The verdict comes once the master has been ready for clients for some seconds without opening
- * them. See docs/decisions/0084-a-master-continues-with-the-data.md.
+ * When the shipper finds a substitute, it ships nothing more, so no barrier returns. That is only a
+ * suspicion, because a correct master may add a shard first and open its older databases next. The
+ * master is stopped once it has been ready for clients for some seconds without opening them. See
+ * docs/decisions/0084-a-master-continues-with-the-data.md.
  */
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
@@ -21,9 +22,11 @@ const LISTEN_MS = 2000;
 const POLL_MS = 100;
 const CLIENT_LOOKS = 5;
 
+/** What the check needs from the member and its term. */
 export interface SubstituteCheckDeps {
   readonly config: Pick<MemberConfig, "gate" | "health" | "failover" | "settings">;
   readonly deps: Pick<MemberDeps, "clock" | "logger" | "master" | "problems">;
+  /** Returns the shipper's record of which databases the master has opened. */
   readonly use: () => Shipper["databaseUse"];
   /** Whether the master or one of its clients waits for a barrier. */
   readonly isBarrierWaiting: () => boolean;
@@ -31,14 +34,14 @@ export interface SubstituteCheckDeps {
   readonly fail: (failure: Failure) => void;
 }
 
-/** Times are monotonic. */
+/** A substitute that has been found, but not yet accepted or rejected. Times are monotonic. */
 interface Suspicion {
   readonly sinceMs: number;
   /** Since when clients may have reached the master. */
   reachableSinceMs: number | undefined;
 }
 
-/** Decides what becomes of a substitute in one term. */
+/** Decides, for one term, whether a new database of the master is legitimate or a substitute. */
 export class SubstituteCheck {
   /** The error `DatabaseIgnored`, once the master is stopped for it. */
   rejection: Error | undefined;
@@ -51,14 +54,19 @@ export class SubstituteCheck {
     this.#context = context;
   }
 
-  /** Returns the error for the status, once clients may have reached a master with a substitute. */
+  /**
+   * Returns the error for the status if clients may have reached a master that uses a new database
+   * instead of the replicated one. Otherwise returns undefined.
+   */
   get problem(): Error | undefined {
     if (this.#suspicion?.reachableSinceMs === undefined) return undefined;
     return this.#context.use().substitute?.error;
   }
 
   /**
-   * Watches one run of the master, until it uses all its databases or `life` aborts. Never rejects.
+   * Checks regularly which databases a newly started master opens, and makes the primary step down
+   * if it serves a new one instead of the replicated one. Resolves after that, once the master uses
+   * all its databases, or when `life` aborts. Never rejects.
    */
   run(life: AbortSignal): Promise<void> {
     const { config, deps, use } = this.#context;
@@ -86,15 +94,17 @@ export class SubstituteCheck {
   }
 
   /**
-   * Records that the master has passed a health check. Returns why it must not count as serving all
-   * the same, or undefined if it may.
+   * Records that the master has passed a health check, and searches for new databases if it has not
+   * served before. Returns a failure if it uses one instead of the replicated database, and
+   * otherwise undefined.
    */
   async recordHealthy(): Promise<Failure | undefined> {
     const use = this.#context.use();
     if (use.usesAll) return undefined;
 
     if (!use.hasServed) {
-      // Before the search, so that each database that it doesn't find is newer than this answer.
+      // Ask before the search, so that any database that the search misses is newer than this
+      // answer.
       const serves = this.#servesIfHealthy();
       await use.search();
       use.hasServed = serves && use.substitute === undefined;
@@ -103,8 +113,9 @@ export class SubstituteCheck {
   }
 
   /**
-   * Resolves when the master's writes so far may be acknowledged: it has no substitute, or no
-   * client can have caused them. Rejects with `DatabaseIgnored` if they are discarded.
+   * Waits while the master is suspected of using a new database instead of the replicated one, so
+   * that its writes are not acknowledged. If no client can have caused the writes, it lets them
+   * pass and records that. Rejects with `DatabaseIgnored` if they are discarded.
    */
   async untilWritesCount(signal: AbortSignal): Promise<void> {
     const { clock, master } = this.#context.deps;
@@ -120,7 +131,11 @@ export class SubstituteCheck {
     }
   }
 
-  /** Whether a client of a master that was not seen to serve yet may be waiting for a barrier. */
+  /**
+   * Returns whether a client may be waiting for a barrier, although the master has not been seen to
+   * serve yet. If in doubt, it returns true. It may watch the master's connections for half a
+   * second.
+   */
   async mayHaveClient(signal: AbortSignal): Promise<boolean> {
     const { config, deps, isBarrierWaiting } = this.#context;
     // Nothing will show when a master without a health check and without a port serves.
@@ -143,6 +158,10 @@ export class SubstituteCheck {
     return config.health.hasNoCheck !== true || deps.master.isListening?.() !== false;
   }
 
+  /**
+   * Updates which databases the master uses. If it has a new one instead of the replicated one,
+   * this advances the suspicion, which may fail the term. Otherwise it clears the suspicion.
+   */
   async #check(life: AbortSignal): Promise<void> {
     const { config } = this.#context;
     const use = this.#context.use();
@@ -160,6 +179,12 @@ export class SubstituteCheck {
     else await this.#decide(use.substitute.evidence === "OwnName", life);
   }
 
+  /**
+   * Advances the suspicion against a new database by one step. It records when clients can first
+   * reach the master, and rejects the database after a grace period from then. With `hasOwnName`,
+   * that period begins at once. It accepts a database that the master has rebuilt, or whose master
+   * has no health check and opens no port for a long time.
+   */
   async #decide(hasOwnName: boolean, life: AbortSignal): Promise<void> {
     const { config, deps } = this.#context;
     const use = this.#context.use();
@@ -179,6 +204,9 @@ export class SubstituteCheck {
     }
   }
 
+  /**
+   * Rejects the database that the master uses instead of the replicated one, and fails the term.
+   */
   #reject(): void {
     const use = this.#context.use();
     use.reject();
@@ -212,7 +240,11 @@ export class SubstituteCheck {
     return await this.#hasLastingClient(signal);
   }
 
-  /** A client that waits for the barrier stays connected, and a refused health check doesn't. */
+  /**
+   * Returns whether the master has an open connection throughout half a second, or true if that
+   * can't be seen. A client that waits for a barrier stays connected, and a refused health check
+   * doesn't.
+   */
   async #hasLastingClient(signal: AbortSignal): Promise<boolean> {
     const { clock, master } = this.#context.deps;
     for (let looks = 0; looks < CLIENT_LOOKS; looks++) {
@@ -222,6 +254,7 @@ export class SubstituteCheck {
     return true;
   }
 
+  /** Runs one health check, and returns whether it passed in time. Rejects if `signal` aborts. */
   async #isHealthy(signal: AbortSignal): Promise<boolean> {
     const { config, deps } = this.#context;
     const limit = {

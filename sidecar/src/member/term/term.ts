@@ -22,7 +22,7 @@ import { DiskTraffic } from "./disk-traffic.ts";
 import { EpochWriter } from "./epoch-writer.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
-import { bucketFailure, problemOf } from "../../../../api/src/problems.ts";
+import { bucketFailure, findProblemFrom } from "../../../../api/src/problems.ts";
 import { assert } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { CachedBarrier } from "../cached-barrier.ts";
@@ -35,8 +35,8 @@ import { StandbyDownloads } from "./standby-downloads.ts";
 import { SubstituteCheck } from "./substitute-check.ts";
 
 /**
- * After this many time limits without an entry or uploaded bytes, an epoch can't be opened, even
- * without an error.
+ * Opening an epoch fails, even without an error, after this many times `openTimeoutMs` in which no
+ * entry was appended and no bytes were uploaded.
  */
 const silentTimeouts = 10;
 
@@ -48,14 +48,14 @@ const lossReasons: Readonly<Record<Exclude<LeadershipEnd["reason"], "Stopped">, 
 };
 
 /**
- * A term whose master has not proven itself goes back to another member at the first failure. After
- * a switchover that lasts until the master is healthy and its start is in the log. In a rollout the
- * operator ends it.
+ * The trial period of a new primary, in which the master's first failure hands the role back to
+ * another member. After a switchover, it lasts until the master is healthy and its start is in the
+ * log. In a rollout, the operator ends it.
  */
 export interface Probation {
-  /** Undefined: any member takes over, and only after the usual restarts. */
+  /** The member to hand back to. If undefined, any member takes over after the usual restarts. */
   readonly fallback: string | undefined;
-  /** Why no client may reach the master, although it passes its health check. */
+  /** Returns why clients can't reach the master although it passes its health check, if so. */
   readonly check?: () => Failure | undefined;
   readonly isRollout?: boolean;
 }
@@ -70,6 +70,7 @@ interface TermDeps {
   readonly probation: () => Probation | undefined;
 }
 
+/** How a term began. */
 export interface TermOrigin {
   readonly claim: Position;
   readonly timer: FailoverTimer;
@@ -80,9 +81,15 @@ export interface TermOrigin {
 }
 
 /**
- * This member's term as primary in one epoch, from the claim to the release or the loss of
- * leadership. It renews leadership, ships the master's writes and runs the primary's tasks.
- * `signal` aborts when leadership is lost, with the reason.
+ * This member's time as primary in one epoch, from the claim to the release or the loss of
+ * leadership. A term renews leadership, ships (uploads) the master's writes, answers barriers, and
+ * runs the primary's background tasks.
+ *
+ * A term is always in one phase, and renews leadership only for a limited time after each call of
+ * `enter`. So a primary that hangs anywhere loses its lease (rule 6 in docs/protocol.md).
+ *
+ * `fail` asks the primary to step down in an orderly way, and the term keeps leading until then.
+ * `abort` and `lose` end the term at once, and abort `signal`.
  */
 export class Term implements Primary, Holds {
   readonly writer: EpochWriter;
@@ -103,12 +110,16 @@ export class Term implements Primary, Holds {
   /** The problem that a task had when shipping ended, which nothing repairs any more. */
   #lastProblem: Error | undefined;
   #phase: Phase = "Opening";
+  /** When the current phase runs out, and renewals stop. Monotonic, like the next two. */
   #renewUntilMs = -Infinity;
+  /** Until when this member can prove that it is the only primary. */
   #leadershipUntilMs = -Infinity;
+  /** When the watchdog kills the master. */
   #deadMs = -Infinity;
+  /** The record of the failover that began this term, once the master has been healthy. */
   #record: FailoverRecord | undefined;
   #isShippingOver = false;
-  /** When data of this epoch became durable last. */
+  /** When data of this epoch last became durable or, during `open`, an upload last advanced. */
   #progressMs = -Infinity;
   readonly #waits: BarrierWaits;
   /** When new WAL became durable last, monotonic. */
@@ -119,13 +130,18 @@ export class Term implements Primary, Holds {
   isShipped = true;
   /** The master's last health checks have failed. */
   isMasterFailing = false;
-  /** `failed` has resolved. */
+  /** `fail` has been called. */
   hasFailed = false;
-  /** After a switchover, until the master has shown that it serves: the previous primary. */
+  /**
+   * The primary that switched over to this member, until the new master has shown that it serves.
+   */
   switchedOverBy: string | undefined;
-  /** Set if this term begins the history with databases whose master waits for barriers. */
+  /**
+   * Set if this term initializes the cluster with existing databases, unless durability is `Async`.
+   */
   adoption: Adoption | undefined;
 
+  /** Begins the term for a claim that was won, and starts renewing leadership in the background. */
   constructor(context: TermDeps, writer: LogWriter, origin: TermOrigin) {
     this.#context = context;
     this.#origin = origin;
@@ -133,16 +149,18 @@ export class Term implements Primary, Holds {
     const { config, deps, board } = context;
     this.traffic = new DiskTraffic(deps.clock, () => deps.master.usage().diskBytes);
     this.#waits = new BarrierWaits(deps.clock, config.health.timeoutMs / 2);
-    this.writer = new EpochWriter(writer, (draft, appended) => this.#durable(draft, appended), {
+    this.writer = new EpochWriter(writer, (draft, appended) => this.#onDurable(draft, appended), {
       make: (append) =>
         new PieceQueue(config.successor.pieces, { clock: deps.clock, append, writer }),
       signal: this.signal,
     });
+
     const isServing = (): boolean => board.state.role === "Primary" && deps.master.running;
     this.succession = makeSuccession(context, this, isServing);
     const { succession } = this;
     const standbys = succession && ((): Succession["standbys"] => succession.standbys);
     this.downloads = new StandbyDownloads(config.stop.shipTimeoutMs / 2, { ...deps, standbys });
+
     this.substitutes = new SubstituteCheck({
       config,
       deps,
@@ -151,11 +169,13 @@ export class Term implements Primary, Holds {
       fail: (failure) => this.fail({ ...failure, isRollout: this.probation?.isRollout }),
     });
     this.switchedOverBy = origin.switchedOverBy;
-    this.#problems = deps.problems.until(this.signal);
+
+    this.#problems = deps.problems.childUntil(this.signal);
     watchWriter(this.#problems, this.writer);
     this.#problems.watch("Master", () => this.substitutes.problem);
     this.#problems.watch("Successor", () => this.succession?.duplicateError);
-    this.#problems.until().watch("Shipping", () => this.#problem);
+    this.#problems.childUntil().watch("Shipping", () => this.#problem);
+
     this.enter("Opening");
     void this.track(this.#lead());
   }
@@ -164,29 +184,43 @@ export class Term implements Primary, Holds {
     return this.writer.epoch;
   }
 
+  /** Returns the signal that aborts, with the reason, when the term ends. */
   get signal(): AbortSignal {
     return this.#scope.signal;
   }
 
+  /** Returns the shipper, which uploads the master's changes. Throws `NotPrimary` before `open`. */
   get shipper(): Shipper {
-    if (this.#shipper === undefined)
+    if (this.#shipper === undefined) {
       throw new MetaMasterError("NotPrimary", "This member has not opened its epoch yet.");
+    }
     return this.#shipper;
   }
 
-  fileSynced(inode: bigint | "All", isMapping: boolean): void {
-    this.#shipper?.fileSynced(inode, isMapping);
+  /**
+   * Tells the shipper, if it exists yet, that the master has synced a file. See
+   * `Member.recordFileSync`.
+   */
+  recordFileSync(inode: bigint | "All", isMapping: boolean): void {
+    this.#shipper?.recordFileSync(inode, isMapping);
   }
 
+  /** Returns the state of the uploads, or undefined until `open` has created the shipper. */
   get shipStatus(): ShipStatus | undefined {
     return this.#shipper?.status;
   }
 
+  /**
+   * Returns the trial period that applies to the master now, or undefined if there is none. One
+   * from `Member.setProbation` takes precedence over that of an incomplete switchover. While this
+   * member is cut off from the API server, it doesn't count as a rollout, and only the primary that
+   * switched over can be its fallback.
+   */
   get probation(): Probation | undefined {
     const fallback = this.switchedOverBy;
     const given = this.#context.probation();
     if (given === undefined) return fallback === undefined ? undefined : { fallback };
-    // Without the API server, that member could not take the Lease.
+    // Without the API server, the fallback member of a rollout could not take the Lease.
     return this.#context.deps.election.isCutOff ? { ...given, fallback, isRollout: false } : given;
   }
 
@@ -195,12 +229,16 @@ export class Term implements Primary, Holds {
     return this.#failure.promise;
   }
 
-  /** The primary steps down, so that another member takes over. */
+  /**
+   * Asks the primary to step down, so that another member takes over. It only sets `hasFailed` and
+   * resolves `failed`, to which the role Primary reacts.
+   */
   fail(failure: Failure): void {
     this.hasFailed = true;
     this.#failure.resolve(failure);
   }
 
+  /** Returns the current facts that decide whether this member leads and may acknowledge writes. */
   get facts(): PrimaryFacts {
     return {
       member: this.#context.config.member,
@@ -213,30 +251,42 @@ export class Term implements Primary, Holds {
     };
   }
 
+  /**
+   * Returns the problem of a background task that forbids acknowledging writes, if there is one.
+   */
   get #problem(): Error | undefined {
     return this.#lastProblem ?? this.#primaryTasks.find(({ problem }) => problem)?.problem;
   }
 
   /**
-   * Prepares the disk for a master, and ships what it holds beyond the log. Throws
-   * `PromotionStalled` (transient) if that fails for `openTimeoutMs`.
+   * Prepares the disk for the master, and starts shipping, the background tasks and the search for
+   * a successor. If the disk has writes that the log lacks, it waits until they are shipped, except
+   * in an adoption. Throws `PromotionStalled` (transient) if that keeps failing for
+   * `openTimeoutMs`, or makes no progress for ten times as long. Throws `DiskHangs` if the disk
+   * hangs before shipping has begun.
    */
   async open(tracker: LogTracker): Promise<void> {
-    // Only now, because a tail with writes that were given up must be in quarantine first.
+    // This starts only now, because a tail with writes that were given up must be in quarantine
+    // first.
     if (this.succession !== undefined) void this.track(this.succession.run(this.signal));
     const scope = new Scope(this.signal);
     try {
-      await Promise.race([this.#open(tracker), this.#stalled(scope.signal)]);
+      await Promise.race([this.#open(tracker), this.#rejectWhenStalled(scope.signal)]);
       this.enter("Opening");
     } finally {
       scope.abort(new Error("opening has ended"));
     }
   }
 
+  /**
+   * Does the work of `open`, without a time limit: prepares the disk, starts the shipper and the
+   * background tasks, and ships the writes that the log lacks.
+   */
   async #open(tracker: LogTracker): Promise<void> {
     const { deps, config } = this.#context;
     const image = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
     this.#checkShipping();
+
     const ahead = tracker.reconciled === "Ahead";
     const hasMoreThanLog = ahead || tracker.reconciled === "Adoptable";
     const { writer, signal } = this;
@@ -249,11 +299,15 @@ export class Term implements Primary, Holds {
     });
     this.#shipper = shipper;
     this.#checkShipping();
-    if (hasMoreThanLog && image.files.size === 0 && config.settings.durability !== "Async")
+
+    if (hasMoreThanLog && image.files.size === 0 && config.settings.durability !== "Async") {
       this.adoption = new Adoption(deps.clock, (inner) => this.#catchUp(inner));
+    }
     this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
     void this.track(this.#shipWithTasks(shipper));
-    // A first upload can take hours, and the master serves in the meantime.
+
+    // Don't wait in an adoption. Its first upload can take hours, and the master serves in the
+    // meantime.
     if (ahead && !(this.#context.replication.beginning.mayAdopt && image.files.size === 0)) {
       deps.logger.info(
         { epoch: this.epoch },
@@ -263,17 +317,21 @@ export class Term implements Primary, Holds {
     }
   }
 
+  /** Throws if the term has ended, or if `endShipping` has been called. */
   #checkShipping(): void {
     this.signal.throwIfAborted();
-    if (this.#isShippingOver)
+    if (this.#isShippingOver) {
       throw new MetaMasterError("TermEnded", `Epoch ${this.epoch} is ending.`);
+    }
   }
 
   /**
-   * Keeps leadership while the epoch is opened, and rejects once that makes no progress. Uploading
-   * a large table takes long, so only an error that lasts counts as soon.
+   * Keeps leadership renewed while the epoch is being opened, and rejects once that stalls or
+   * `signal` aborts. Opening stalls after `openTimeoutMs` without progress if shipping keeps
+   * failing or has not begun. Otherwise it gets ten times as long, because uploading a large table
+   * is slow. If the disk hangs before shipping has begun, it rejects at once with that error.
    */
-  async #stalled(signal: AbortSignal): Promise<never> {
+  async #rejectWhenStalled(signal: AbortSignal): Promise<never> {
     const {
       deps: { clock },
       config,
@@ -283,9 +341,12 @@ export class Term implements Primary, Holds {
     this.#progressMs = this.#nowMs();
     let withoutErrorMs = this.#progressMs;
     let uploadedBytes = 0;
+
     for (;;) {
-      if (!(await pause(clock, Math.min(openTimeoutMs / 20, config.diskCheckMs), signal)))
+      if (!(await pause(clock, Math.min(openTimeoutMs / 20, config.diskCheckMs), signal))) {
         throw signal.reason;
+      }
+
       const nowMs = this.#nowMs();
       const status = this.shipStatus;
       if (status === undefined && disk.fault?.kind === "Hangs") throw disk.fault.error;
@@ -294,10 +355,12 @@ export class Term implements Primary, Holds {
         ({ uploadedBytes } = status);
         this.#progressMs = nowMs;
       }
+
       if (nowMs - Math.max(this.#progressMs, withoutErrorMs) >= openTimeoutMs) break;
       if (nowMs - this.#progressMs >= silentTimeouts * openTimeoutMs) break;
       this.enter("Opening");
     }
+
     const why = this.#shipError ?? "the disk does not answer";
     throw new MetaMasterError(
       "PromotionStalled",
@@ -305,13 +368,14 @@ export class Term implements Primary, Holds {
     );
   }
 
+  /** Returns the message of the current problem with shipping or checkpoints, if there is one. */
   get #shipError(): string | undefined {
-    return problemOf(this.#problems.list(), "Shipping", "Checkpoint")?.message;
+    return findProblemFrom(this.#problems.list(), "Shipping", "Checkpoint")?.message;
   }
 
   /**
-   * Gives up what is not shipped yet: it stays on this disk. Afterwards only the release may
-   * follow.
+   * Stops the shipper at once, so that writes that are not shipped yet stay on this disk. Only the
+   * release may be appended afterwards. Never rejects.
    */
   async endShipping(): Promise<void> {
     this.#isShippingOver = true;
@@ -319,24 +383,35 @@ export class Term implements Primary, Holds {
     await this.#shipper?.finish(AbortSignal.abort(reason)).catch(() => undefined);
   }
 
-  /** The tasks end with the shipping. Then the shipper's image has every trim of this epoch. */
-  async tasksEnded(): Promise<void> {
+  /**
+   * Waits until the primary's background tasks have ended, which they do when shipping ends. After
+   * that, `shipper.image` reflects every trim of the log in this epoch.
+   */
+  async untilTasksEnded(): Promise<void> {
     await Promise.all(this.#runningTasks);
   }
 
-  /** The master is being stopped, or has been. */
+  /** Returns whether the master is being stopped, or has been, in order to end this term. */
   get isStopping(): boolean {
     return this.#phase === "Stopping" || this.#phase === "Releasing";
   }
 
-  /** Leadership is renewed for the phase's time limit from now. */
+  /**
+   * Sets the term's phase, and allows leadership to be renewed for that phase's time limit from
+   * now. Entering the same phase again restarts the limit. Throws if a term that is ending would
+   * continue.
+   */
   enter(phase: Phase): void {
     assert(isEnding(phase) || !isEnding(this.#phase), `a term is ${phase} after ${this.#phase}`);
     this.#phase = phase;
     this.#renewUntilMs = this.#nowMs() + phaseLimitMs(phase, this.#context.config);
   }
 
-  /** False: the term has ended, also if only its deadline has passed while this process stalled. */
+  /**
+   * Returns true if this member can still prove that it leads. Otherwise it ends the term and
+   * returns false. This also catches a deadline that passed unnoticed while the process was
+   * stalled.
+   */
   confirmLeads(): boolean {
     const { facts } = this;
     if (leads(facts)) return true;
@@ -344,79 +419,114 @@ export class Term implements Primary, Holds {
     return false;
   }
 
-  /** The master is about to open its databases. With `gate: RoleAware` it may run already. */
-  masterStarting(): void {
-    this.shipper.masterStarting();
+  /**
+   * Tells the shipper and the hooks that the master is about to open its databases. With `gate:
+   * RoleAware`, its process may already be running.
+   */
+  notifyMasterStarting(): void {
+    this.shipper.recordMasterStart();
     this.#context.deps.hooks?.masterStarting?.(this.isShipped);
   }
 
-  /** The watchdog kills the master at the end of the lease unless it is renewed. */
+  /**
+   * Notifies the shipper and starts the master, which the watchdog kills unless leadership is
+   * renewed in time. Resolves once the master runs. Rejects if the term has ended or the start
+   * fails.
+   */
   async startMaster(): Promise<void> {
     const { deps } = this.#context;
     this.signal.throwIfAborted();
-    this.masterStarting();
+    this.notifyMasterStarting();
     await deps.master.start(this.epoch, Math.max(0, this.#deadMs - this.#nowMs()));
     deps.master.extend(this.#nowMs(), Math.max(0, this.#deadMs - this.#nowMs()));
   }
 
-  /** See acknowledgement.ts. */
+  /**
+   * Waits until everything that the master wrote before the call is durable and may be
+   * acknowledged, and records the wait. Rejects with `NotPrimary`, `BarrierFailed`, or the reason
+   * for the end of the term. See rules/acknowledgement.ts.
+   */
   async barrier(signal: AbortSignal, scope: BarrierScope): Promise<Barrier> {
-    const answer = await this.#waits.during(barrier(this, scope, signal));
+    const answer = await this.#waits.measure(barrier(this, scope, signal));
     this.#context.deps.hooks?.acknowledged?.(answer.waitedMs);
-    this.#wrote();
+    this.#recordFirstWrite();
     return answer;
   }
 
-  /** See `Member.checkDatabases`. */
+  /**
+   * Checks that the master doesn't write to a new database instead of the adopted one, and waits
+   * while that is undecided. The time counts as a wait for a barrier, but nothing becomes durable.
+   * Rejects with `DatabaseIgnored`.
+   */
   async checkDatabases(signal: AbortSignal): Promise<void> {
     const { databaseUse } = this.shipper;
     // A search walks the whole data directory, which is too slow for each write of a long upload.
     if (databaseUse.usesAll || databaseUse.servesOlderData) return;
     const wait = new Scope(signal, this.signal);
     try {
-      await this.#waits.during(databaseUse.search());
-      await this.#waits.during(this.substitutes.untilWritesCount(wait.signal));
+      await this.#waits.measure(databaseUse.search());
+      await this.#waits.measure(this.substitutes.untilWritesCount(wait.signal));
     } finally {
       wait.close();
     }
   }
 
-  /** See `Member.whileMasterWaits`. */
+  /**
+   * Awaits `wait`, and records its duration as time that the master spent waiting for a barrier.
+   */
   whileMasterWaits(wait: Promise<void>): Promise<void> {
-    return this.#waits.during(wait);
+    return this.#waits.measure(wait);
   }
 
-  /** The total time in which the master has waited for barriers. With `OnReply` only clients wait. */
+  /**
+   * Returns the total time in which the master has waited for barriers in this term. It is 0 with
+   * `OnReply`, where only clients wait.
+   */
   get heldMs(): number {
     return this.#context.config.settings.durability === "OnReply" ? 0 : this.#waits.totalMs;
   }
 
   /**
-   * Whether the bucket is unavailable, or a single barrier has taken long since `sinceMs`,
-   * monotonic. The master may answer nothing then, and a restart would not help.
+   * Returns whether the master may have been blocked through no fault of its own: a single barrier
+   * was slow since `sinceMs` (monotonic), or the bucket is unavailable and durability is not
+   * `Async`. The master may answer nothing then, and a restart would not help.
    */
   isHeld(sinceMs: number): boolean {
     const mustWait = this.#context.config.settings.durability !== "Async";
-    const isAway = mustWait && bucketFailure(this.#context.deps.problems.list()) !== undefined;
-    return isAway || this.#waits.wasSlowSince(sinceMs);
+    const isBucketUnavailable =
+      mustWait && bucketFailure(this.#context.deps.problems.list()) !== undefined;
+    return isBucketUnavailable || this.#waits.wasSlowSince(sinceMs);
   }
 
-  /** Whether the master's writes depend on barriers at present, so that none succeeds without one. */
+  /**
+   * Returns whether the master seems to acknowledge writes only after a barrier, judging by how
+   * recently and regularly barriers were requested.
+   */
   get needsBarriers(): boolean {
     // With `Async`, a single call may come from a script.
     const isAsync = this.#context.config.settings.durability === "Async";
     return isAsync ? this.#waits.areRegular : this.#waits.isRecent;
   }
 
-  /** Whether a barrier that is waiting now has taken long. */
+  /**
+   * Returns whether a barrier in progress has taken half of the health check's timeout, or more.
+   */
   get isBarrierSlow(): boolean {
     return this.#waits.wasSlowSince(this.#nowMs());
   }
 
+  /**
+   * Waits until all writes that are on the disk now are durable. Unlike `barrier`, it doesn't check
+   * whether they may be acknowledged.
+   */
   ship(signal: AbortSignal): Promise<ShippedCut> {
     return this.track(this.shipper.barrier(signal));
   }
 
+  /**
+   * Returns the conditions under which the last barrier may be reused: which files must stay
+   * unchanged, and for how long.
+   */
   get cachedBarrier(): CachedBarrier {
     const { placement, leadershipMs } = this.facts;
     // Unchanged files prove nothing while the master may be writing elsewhere.
@@ -426,12 +536,16 @@ export class Term implements Primary, Holds {
     return { files: this.shipper.changingFiles(), leadershipMs: Math.min(leadershipMs, maxMs) };
   }
 
-  /** The master is healthy: the failover is complete. */
-  opened(): void {
+  /**
+   * Completes the failover once the master is healthy: adds its record to the status, logs it, and
+   * stores it. Only the first call in a term has an effect.
+   */
+  recordFailover(): void {
     const { status, config, deps } = this.#context;
-    this.#origin.timer.opened();
+    this.#origin.timer.recordOpened();
     if (this.#record !== undefined) return;
-    this.#record = this.#origin.timer.record({
+
+    this.#record = this.#origin.timer.toRecord({
       from: this.#origin.from,
       to: config.member,
       epoch: this.epoch,
@@ -442,10 +556,15 @@ export class Term implements Primary, Holds {
     this.#publish(this.#record);
   }
 
-  /** Completes the switchover that began this term, if one did, once writes can become durable. */
+  /**
+   * Completes the switchover that began this term, if it is still open. In the background, this
+   * waits until the master's writes are durable, ends the switchover's probation, and appends an
+   * entry that tells the old primary. Does nothing while the master may be using a wrong database.
+   */
   reportServing(kind: "healthy" | "running"): void {
     if (this.switchedOverBy === undefined) return;
     if (this.shipper.databaseUse.substitute !== undefined) return;
+
     const report = async (): Promise<void> => {
       await this.#catchUp(this.signal);
       if (this.switchedOverBy === undefined || this.isStopping) return;
@@ -456,15 +575,22 @@ export class Term implements Primary, Holds {
     this.track(report()).catch(() => undefined);
   }
 
-  /** Lets `settled` wait for this work, even if its caller no longer does. */
+  /**
+   * Registers `work` so that `settled` waits for it even if its caller gives up, and returns it.
+   */
   track<T>(work: Promise<T>): Promise<T> {
-    const forget = (): void => void this.#tasks.delete(task);
+    const forget = (): void => {
+      this.#tasks.delete(task);
+    };
     const task = work.then(forget, forget);
     this.#tasks.add(task);
     return work;
   }
 
-  /** Ends the term: nothing is shipped or acknowledged any more. */
+  /**
+   * Ends the term by aborting `signal`, so that nothing is renewed, shipped or acknowledged any
+   * more. The caller must still stop the master.
+   */
   abort(reason: string): void {
     this.#scope.abort(new MetaMasterError("TermEnded", `Epoch ${this.epoch} has ended: ${reason}`));
   }
@@ -474,6 +600,10 @@ export class Term implements Primary, Holds {
     while (this.#tasks.size > 0) await Promise.all(this.#tasks);
   }
 
+  /**
+   * Renews leadership through the election until the term ends, and passes each new deadline to the
+   * watchdog. Ends the term if leadership is lost.
+   */
   async #lead(): Promise<void> {
     const { deps } = this.#context;
     const end = await deps.election.lead(
@@ -481,7 +611,7 @@ export class Term implements Primary, Holds {
         writer: this.writer,
         mayRenew: () => this.#nowMs() < this.#renewUntilMs,
         grant: () => this.succession?.grant,
-        extended: (fromMs, untilMs, deadMs) => {
+        onDeadlines: (fromMs, untilMs, deadMs) => {
           this.#leadershipUntilMs = untilMs;
           this.#deadMs = deadMs;
           deps.master.extend(fromMs, deadMs - fromMs);
@@ -492,12 +622,18 @@ export class Term implements Primary, Holds {
     if (end.reason !== "Stopped") this.lose(lossReasons[end.reason], end.cause);
   }
 
-  /** A barrier that acknowledges nothing, so it can succeed before the master may write. */
+  /**
+   * Waits until all writes on the disk are durable, and throws if a background task has a problem.
+   * Unlike a barrier it acknowledges nothing, so it can succeed before the master may write.
+   */
   async #catchUp(signal: AbortSignal): Promise<void> {
     await this.ship(signal);
     if (this.#problem !== undefined) throw this.#problem;
   }
 
+  /**
+   * Runs the shipper and the primary's background tasks, and aborts the tasks when shipping ends.
+   */
   async #shipWithTasks(shipper: Shipper): Promise<void> {
     const scope = new Scope(this.signal);
     this.#runningTasks = this.#primaryTasks.map((task) =>
@@ -508,18 +644,30 @@ export class Term implements Primary, Holds {
     scope.abort(new Error("shipping has ended"));
   }
 
+  /**
+   * Runs one background task, and ends the term if the task fails unexpectedly or finds that the
+   * cluster is gone from the bucket. Never rejects.
+   */
   async #runTask(task: PrimaryTask, signal: AbortSignal): Promise<void> {
     try {
       await task.run(signal);
     } catch (error) {
       // The prefix is empty or has another owner, so this primary must delete and repair nothing.
-      if (isClusterGone(error)) this.lose("its cluster is gone from the bucket", error);
-      // The shipper notices a claim too.
-      else if (!signal.aborted && !isKind(error, "fenced"))
+      if (isClusterGone(error)) {
+        this.lose("its cluster is gone from the bucket", error);
+      }
+      // A fenced task needs no action here, because the shipper notices the other claim too.
+      else if (!signal.aborted && !isKind(error, "fenced")) {
         this.lose("a task of the primary failed", error);
+      }
     }
   }
 
+  /**
+   * Runs the shipper until it finishes, the disk is damaged, or the term ends. Other errors are
+   * reported and retried. Ends the term if another member has claimed, or the shipper can't
+   * restart.
+   */
   async #ship(shipper: Shipper): Promise<void> {
     const { deps, config } = this.#context;
     const backoff = new Backoff(config.retry, deps.random);
@@ -550,10 +698,14 @@ export class Term implements Primary, Holds {
     }
   }
 
-  /** Ends the term because leadership is lost. */
+  /**
+   * Ends the term with `LeadershipLost`, logs the reason, and counts the loss in the status. Does
+   * nothing if the term has already ended.
+   */
   lose(reason: string, cause: unknown): void {
     if (this.signal.aborted) return;
     const { status, deps, board } = this.#context;
+
     const expiredWhileServing =
       this.#nowMs() >= this.#leadershipUntilMs && board.state.role === "Primary";
     status.fencedTotal += 1;
@@ -562,6 +714,7 @@ export class Term implements Primary, Holds {
       { err: cause, epoch: this.epoch },
       `Lost leadership of epoch ${this.epoch}: ${why}`,
     );
+
     this.#scope.abort(
       new MetaMasterError(
         "LeadershipLost",
@@ -571,28 +724,41 @@ export class Term implements Primary, Holds {
     );
   }
 
-  #durable(draft: Draft, appended: Appended): void {
-    this.#context.deps.election.durable();
+  /**
+   * Handles an entry of this term that has reached the log. It tells the election, for which the
+   * entry renews leadership, and the shipper. An entry with data also counts as progress, which
+   * extends the time for renewals if no master runs and none has served in this term. New WAL sets
+   * `wroteMs`, and may be the failover's first write.
+   */
+  #onDurable(draft: Draft, appended: Appended): void {
+    this.#context.deps.election.updateDeadlines();
     if (draft.kind === "wal" || draft.kind === "checkpoint") {
       const { config, deps } = this.#context;
       this.#progressMs = this.#nowMs();
       // No master runs while many writes are shipped, so progress replaces the health check.
       const untilMs = this.#progressMs + phaseLimitMs("Opening", config);
-      if (this.#record === undefined && !deps.master.running)
+      if (this.#record === undefined && !deps.master.running) {
         this.#renewUntilMs = Math.max(this.#renewUntilMs, untilMs);
+      }
     }
-    this.#shipper?.othersStored(draft, appended);
+
+    this.#shipper?.recordOtherEntry(draft, appended);
     if (draft.kind !== "wal") return;
     this.wroteMs = this.#nowMs();
-    this.#wrote();
+    this.#recordFirstWrite();
   }
 
-  #wrote(): void {
-    if (this.#record === undefined || !this.#origin.timer.wrote()) return;
+  /**
+   * Adds the time of the first durable write to the failover's record, and publishes the record
+   * again. Does nothing for later writes, or before the master is healthy.
+   */
+  #recordFirstWrite(): void {
+    if (this.#record === undefined || !this.#origin.timer.recordFirstWrite()) return;
     const { status } = this.#context;
+
     const { from, to, epoch, slot } = this.#record;
     const record = {
-      ...this.#origin.timer.record({ from, to, epoch, slot }),
+      ...this.#origin.timer.toRecord({ from, to, epoch, slot }),
       atWallMs: this.#record.atWallMs,
     };
     status.failovers = status.failovers.map((each) => (each === this.#record ? record : each));
@@ -600,6 +766,7 @@ export class Term implements Primary, Holds {
     this.#publish(record);
   }
 
+  /** Passes a failover's record to the hook, and stores the list of failovers in the background. */
   #publish(record: FailoverRecord): void {
     const { deps, status } = this.#context;
     deps.hooks?.failover?.(record);

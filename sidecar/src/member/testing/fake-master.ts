@@ -73,8 +73,9 @@ export class FakeMaster implements Master {
 
   async healthy(signal: AbortSignal): Promise<{ readonly ok: boolean; readonly reason: string }> {
     await this.#clock.sleep(this.isFrozen ? 3_600_000 : 1, signal);
-    if (this.#clock.monotonicMs() - this.#startedMs < this.openMs)
+    if (this.#clock.monotonicMs() - this.#startedMs < this.openMs) {
       return { ok: false, reason: "opening" };
+    }
     return this.sick ? { ok: false, reason: "sick" } : { ok: true, reason: "well" };
   }
 
@@ -100,7 +101,9 @@ export class FakeMaster implements Master {
     if (unforced && this.stopMs <= how.graceMs) {
       this.onStop();
       this.crash({ code: 0, signal: undefined });
-    } else await this.kill(how.killWithinMs);
+    } else {
+      await this.kill(how.killWithinMs);
+    }
     return await this.#exited.promise;
   }
 

@@ -131,8 +131,9 @@ export async function modelReconcile(
     position = entry.position;
   }
   const last = entries.at(-1);
-  if (last === undefined)
+  if (last === undefined) {
     return disk.rows.length === 0 ? { state: "Empty" } : { state: "Adoptable", image: EMPTY_IMAGE };
+  }
   const rows = rowsOf(entries);
   if (disk.ownEpoch === last.header.epoch) {
     const image = Object.assign(new ModelDisk(), {
@@ -188,7 +189,7 @@ export class ModelShipper implements Shipper {
     return { position: this.writer.position, waitedMs, absent: undefined };
   }
 
-  fileSynced(): void {}
+  recordFileSync(): void {}
 
   readonly activity: Shipper["activity"] = {
     writes: async () => {
@@ -220,7 +221,7 @@ export class ModelShipper implements Shipper {
     await this.checkpoint("Start", signal);
   }
 
-  async beforeRestart(signal: AbortSignal): Promise<void> {
+  async shipBeforeRestart(signal: AbortSignal): Promise<void> {
     await this.barrier(signal);
   }
 
@@ -241,7 +242,7 @@ export class ModelShipper implements Shipper {
     reject: () => {},
   };
 
-  masterStarting(): void {
+  recordMasterStart(): void {
     this.masterStarts += 1;
   }
 
@@ -251,7 +252,7 @@ export class ModelShipper implements Shipper {
     return this.writer.position;
   }
 
-  othersStored(_draft: Draft, _appended: Appended): void {}
+  recordOtherEntry(_draft: Draft, _appended: Appended): void {}
 
   get status(): ShipStatus {
     return {

@@ -13,7 +13,11 @@ type UndoFacts = Pick<
   "config" | "deps" | "board" | "terms" | "memory" | "undos" | "switchovers"
 >;
 
-/** Downloads the target, and gives the undo to a term of this member. See `Member.undo`. */
+/**
+ * Checks an undo request, downloads its target, and queues it for this member's current or next
+ * term as primary. Resolves when the undo is in the log. If the same request is already running, it
+ * waits for that one. See `Member.undo` for what a rejection means.
+ */
 export async function requestUndo(
   facts: UndoFacts,
   request: UndoRequest,
@@ -22,15 +26,19 @@ export async function requestUndo(
   const { undos, switchovers, memory } = facts;
   const running = undos.resultOf(request);
   if (running !== undefined) return await untilAborted(running, signal);
+
   checkAllowed(facts);
+  // This call is only a check. It throws if this member may not begin the download.
   if (!undos.hasDownloaded(request)) imageToDownloadFor(facts, request);
   const { replication } = memory;
-  if (replication === undefined) throw notLeading(facts);
-  if (undos.isRunning || switchovers.pending !== undefined)
+  if (replication === undefined) throw notLeadingError(facts);
+  if (undos.isRunning || switchovers.pending !== undefined) {
     throw undoRefused(
       "A switchover or another restore is running.",
       "Try again when it has ended.",
     );
+  }
+
   const steps: UndoSteps = {
     download: (onProgress, inner) => {
       const current = imageToDownloadFor(facts, request);
@@ -38,53 +46,68 @@ export async function requestUndo(
     },
     discard: replication.discardUndo,
     untilAble: async (inner) => {
-      while (chanceOf(facts) === undefined) await facts.deps.clock.sleep(POLL_MS, inner);
+      while (undoOpportunity(facts) === undefined) await facts.deps.clock.sleep(POLL_MS, inner);
     },
     check: (prepared) => {
       // The setting may have changed during a download of hours.
       checkAllowed(facts);
       prepared.check(imageToUndo(facts, request));
     },
-    // A standby claims at once.
+    // Wake a standby, so that it claims at once.
     onWaiting: () => facts.deps.election.changed.notify(),
   };
+
   const scope = new Scope();
   void abortIfLedElsewhere(facts, scope.signal);
   return await undos.run(request, steps, signal).finally(() => scope.abort(CANCELLED));
 }
 
+/** Throws if this member's settings don't allow an undo. */
 function checkAllowed({ config }: UndoFacts): void {
   const refusal = undoRefusal(config);
   if (refusal !== undefined) throw refusal;
 }
 
 /**
- * The epoch in which this member could undo now. A primary can, whatever its master does. So can a
- * standby while no member leads because the master fails everywhere: it claims the next epoch.
+ * Returns the epoch in which this member could run an undo now, and a getter for the state of the
+ * files that the undo would replace. Returns undefined if it can't run one.
+ *
+ * A primary can, whatever its master does, and so can a member that is being promoted. A standby
+ * can while no member leads because the last term has failed. It then claims the next epoch.
  */
-function chanceOf({
+function undoOpportunity({
   board,
   terms,
   memory,
 }: UndoFacts): { readonly epoch: number; readonly image: () => ImageState } | undefined {
   const { role } = board.state;
-  const [{ term }, tracker] = [memory, memory.standby?.tracker];
-  if (term?.shipStatus !== undefined && !term.signal.aborted)
+  const { term } = memory;
+  const tracker = memory.standby?.tracker;
+  if (term?.shipStatus !== undefined && !term.signal.aborted) {
     return { epoch: term.epoch, image: () => term.shipper.image };
+  }
+
   const mayClaim = role === "Standby" && terms.failed.isBetweenTerms;
   if (tracker === undefined || (!mayClaim && role !== "Promoting")) return undefined;
   return { epoch: term?.epoch ?? tracker.epoch + 1, image: () => tracker.image };
 }
 
-/** The image that this member would replace in the epoch of the request. Throws if it can't. */
+/**
+ * Returns the current state of the files, which the undo would replace. Throws `NotPrimary` if this
+ * member can't run an undo now, and `UndoRefused` if the request is for another epoch.
+ */
 function imageToUndo(facts: UndoFacts, request: UndoRequest): ImageState {
-  const chance = chanceOf(facts);
-  if (chance === undefined) throw notLeading(facts);
+  const chance = undoOpportunity(facts);
+  if (chance === undefined) throw notLeadingError(facts);
   checkEpoch(request, chance.epoch);
   return chance.image();
 }
 
-/** A standby need not wait with its download while another member tries a failing master again. */
+/**
+ * Returns the current state of the files, which determines what the undo must download. It throws
+ * like `imageToUndo` if this member can't run the undo, with one exception: a standby may already
+ * download while another member retries a failing master.
+ */
 function imageToDownloadFor(facts: UndoFacts, request: UndoRequest): ImageState {
   const { board, terms, memory } = facts;
   const { failed, lastPrimary } = terms;
@@ -93,19 +116,27 @@ function imageToDownloadFor(facts: UndoFacts, request: UndoRequest): ImageState 
   return tracker !== undefined && isRetrying ? tracker.image : imageToUndo(facts, request);
 }
 
-/** A standby may have missed a release that names failures, so it waits for the next one. */
+/**
+ * Runs until `signal` aborts, and aborts the undo with `NotPrimary` if another member seems to lead
+ * with a working master. A standby may have missed a release that lists failures, so it first waits
+ * for as long as a failing term would take.
+ */
 async function abortIfLedElsewhere(facts: UndoFacts, signal: AbortSignal): Promise<void> {
   const { config, deps, board, terms, undos } = facts;
   const { clock } = deps;
   const termMs = 2 * config.failover.restartGraceMs + config.leaseMs;
-  for (let sinceMs = clock.monotonicMs(); !signal.aborted; await pause(clock, POLL_MS, signal)) {
+
+  let sinceMs = clock.monotonicMs();
+  while (!signal.aborted) {
     const nowMs = clock.monotonicMs();
     if (board.state.role !== "Standby" || terms.failed.members.length > 0) sinceMs = nowMs;
-    else if (nowMs - sinceMs > termMs) undos.abort(notLeading(facts));
+    else if (nowMs - sinceMs > termMs) undos.abort(notLeadingError(facts));
+    await pause(clock, POLL_MS, signal);
   }
 }
 
-function notLeading({ config, board, terms: { lastPrimary } }: UndoFacts): MetaMasterError {
+/** Builds the `NotPrimary` error for an undo, with a hint at the current primary if it is known. */
+function notLeadingError({ config, board, terms: { lastPrimary } }: UndoFacts): MetaMasterError {
   const { role } = board.state;
   const isOther = lastPrimary !== undefined && lastPrimary.member !== config.member;
   return new MetaMasterError(
@@ -115,6 +146,7 @@ function notLeading({ config, board, terms: { lastPrimary } }: UndoFacts): MetaM
   );
 }
 
+/** Throws `UndoRefused` unless the undo was requested for this epoch. */
 export function checkEpoch(request: UndoRequest, epoch: number): void {
   if (request.epoch === epoch) return;
   throw undoRefused(

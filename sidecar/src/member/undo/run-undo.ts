@@ -2,7 +2,12 @@ import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
 import { targetText } from "../../log/format/undos.ts";
 import type { Draft } from "../../log/log-types.ts";
 import type { RoleBoard } from "../role-board.ts";
-import { announce, inShipTime, stopAndRelease, type HandoverDeps } from "../switchover/handover.ts";
+import {
+  announce,
+  withShipTimeout,
+  stopAndRelease,
+  type HandoverDeps,
+} from "../switchover/handover.ts";
 import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import type { Term } from "../term/term.ts";
 import { checkEpoch } from "./request-undo.ts";
@@ -11,8 +16,15 @@ import type { PendingUndo } from "./undo-requests.ts";
 const lap = (): void => {};
 
 /**
- * A switchover that appends the undo's group before the release (docs/decisions/0044). Settles the
- * result. `Refused`: the master was not touched, and the term continues.
+ * Runs a prepared undo on the primary, and settles `pending.result`. It works like a switchover
+ * that appends the undo's entries just before the release (docs/decisions/0044). The return value
+ * says what became of the term, not whether the undo succeeded:
+ *
+ * - `Refused`: the master was not touched, and the term continues.
+ * - `Released`: the master is stopped, and the epoch is released.
+ * - `Failed`: the master is stopped, but the epoch could not be released.
+ *
+ * Rejects after an error that comes once the supervision of the master has ended.
  */
 export async function runUndo(
   context: HandoverDeps & { readonly board: RoleBoard },
@@ -28,19 +40,23 @@ export async function runUndo(
     await endSupervision();
     term.enter("Undoing");
   };
+
   try {
     check(term, pending);
     deps.logger.warn(
       { ...request },
       `Restoring the cluster in place to ${targetText(prepared.to)}`,
     );
-    // The supervision of a failing master would let the lease run out.
+
+    // End the supervision of a failing master early, because it would let the lease run out.
     if (context.board.state.role !== "Primary" || !deps.master.running) await stop();
     const to = await findTarget(context, term, isStopping);
     if (!isStopping) check(term, pending);
+
     await stop();
     const beforeRelease = (): Promise<void> => commit(context, term, pending, to);
     const isReleased = await stopAndRelease(context, { to, term, lap, beforeRelease });
+    // This has no effect if `commit` has already settled the result.
     result.reject(undoFailed("The master's last writes could not be made durable in time."));
     return isReleased ? "Released" : "Failed";
   } catch (error) {
@@ -52,15 +68,24 @@ export async function runUndo(
   }
 }
 
+/**
+ * Throws unless the undo can run now: it must be for this epoch, the bucket must lack nothing that
+ * a restore needs, and the target must still be valid.
+ */
 function check(term: Term, { request, prepared }: PendingUndo): void {
   checkEpoch(request, term.epoch);
-  // Only this disk may have what takes the undo back.
+  // If the bucket lacks objects, only this disk may have the data to revert the undo.
   const { bucketProblem } = term.facts;
   if (bucketProblem !== undefined) throw bucketProblem;
   prepared.check(term.shipper.image);
 }
 
-/** A standby starts its master sooner than this member, whose container or pod must be replaced. */
+/**
+ * Announces a handover, and returns the member that should be primary after the undo. It prefers a
+ * standby, which starts its master sooner because this member's container or pod must be replaced.
+ * Returns this member if no standby can take over or, with `isStopping`, if the announcement
+ * fails.
+ */
 async function findTarget(context: HandoverDeps, term: Term, isStopping: boolean): Promise<string> {
   try {
     return await announce(context, { to: ANY_STANDBY, term, lap });
@@ -71,7 +96,10 @@ async function findTarget(context: HandoverDeps, term: Term, isStopping: boolean
   }
 }
 
-/** Never rejects: the epoch is released in any case, and the next claim discards an open group. */
+/**
+ * Checks the undo once more, appends its entries to the log, and settles `pending.result`. Never
+ * rejects, because the epoch is released in any case. The next claim discards an incomplete undo.
+ */
 async function commit(
   context: HandoverDeps,
   term: Term,
@@ -82,21 +110,24 @@ async function commit(
   const { request, prepared, result } = pending;
   let isSent = false;
   const append = (draft: Draft): Promise<void> =>
-    inShipTime(context, term, (signal) => {
+    withShipTimeout(context, term, (signal) => {
       term.enter("Undoing");
       isSent = !draft.more;
       return term.track(term.writer.append(draft, signal));
     });
+
   try {
-    // No trim may name a table between the check and the group.
-    await inShipTime(context, term, () => term.tasksEnded());
+    // Wait for the background tasks, so that no trim removes a table between the check and the
+    // undo.
+    await withShipTimeout(context, term, () => term.untilTasksEnded());
     check(term, pending);
     const { image } = term.shipper;
     await term.track(prepared.commit(image, append, term.signal));
+
     const replaced = image.position.slot;
     deps.logger.warn(
       { ...request, replaced },
-      `Restored the cluster in place to ${targetText(prepared.to)}. Slot ${replaced} takes that back`,
+      `Restored the cluster in place to ${targetText(prepared.to)}. To revert this, restore to slot ${replaced}`,
     );
     result.resolve({ replaced, target });
   } catch (error) {
@@ -106,10 +137,12 @@ async function commit(
   }
 }
 
+/** Builds the error for an undo that has certainly not taken effect. */
 function undoFailed(why: string, cause?: unknown): MetaMasterError {
   return new MetaMasterError("UndoFailed", `The cluster was not restored: ${why}`, { cause });
 }
 
+/** Builds the error for an undo whose last entry was sent, and may or may not be in the log. */
 function unconfirmed(cause: unknown): MetaMasterError {
   const message = `The bucket has not confirmed the last entry of the undo: ${messageOf(cause)}`;
   return new MetaMasterError("UndoUnconfirmed", message, { cause });

@@ -18,7 +18,7 @@ export class AppendFiles {
   readonly #directories: Directories;
   readonly #staging: Staging;
   readonly #access: FileAccess;
-  /** Most recently used last. */
+  /** The open handles by path, with the most recently used one last. */
   readonly #open = new Map<string, FileHandle>();
   readonly #unsynced = new Set<string>();
   #copies = 0;
@@ -30,24 +30,27 @@ export class AppendFiles {
     this.#staging = staging;
   }
 
-  /** How many files were replaced by a copy, because they had a second hard link or another owner. */
+  /**
+   * Returns how many files were replaced by a copy, because they had a second hard link or another
+   * owner.
+   */
   get copies(): number {
     return this.#copies;
   }
 
   /**
-   * Writes at `offset`, also over existing bytes. Creates the file if necessary, for this user
-   * only: the caller sets the access.
+   * Writes bytes at `offset`, also over existing ones, without a sync. Creates a missing file with
+   * access for this user only, so the caller must set its permissions and owner.
    */
   async write(path: string, offset: number, bytes: Uint8Array): Promise<void> {
-    const file = await this.#file(path);
+    const file = await this.#openFile(path);
     this.#unsynced.add(path);
     await file.write(bytes, offset);
   }
 
-  /** Writes only if the file has other bytes there. Returns true if it did. */
+  /** Writes bytes at `offset`, unless the file already has them there. Returns true if it wrote. */
   async writeIfDifferent(path: string, offset: number, bytes: Uint8Array): Promise<boolean> {
-    const file = await this.#file(path);
+    const file = await this.#openFile(path);
     const there = new Uint8Array(bytes.length);
     const got = await file.read(there, offset);
     if (got === bytes.length && Buffer.compare(there, bytes) === 0) return false;
@@ -56,13 +59,16 @@ export class AppendFiles {
     return true;
   }
 
-  /** Truncates the file to `size`, or creates an empty one. Returns its former size. */
+  /**
+   * Shortens the file to `size` bytes if it is longer, and returns its former size. Creates an
+   * empty file if it is missing.
+   */
   async truncate(path: string, size: number): Promise<number> {
     // A file that needs no change isn't opened, because it may belong to another user.
     const stat = this.#open.has(path) ? undefined : await this.#fs.stat(path);
     if (stat?.kind === "file" && stat.size === size && stat.links === 1) return size;
 
-    const file = await this.#file(path);
+    const file = await this.#openFile(path);
     const { size: before } = await file.stat();
     if (before <= size) return before;
     this.#unsynced.add(path);
@@ -70,19 +76,29 @@ export class AppendFiles {
     return before;
   }
 
-  /** Like `truncate`, but also extends the file with a hole. */
+  /**
+   * Sets the file's size in bytes, by truncating it or extending it with a hole. Creates the file
+   * if it is missing.
+   */
   async resize(path: string, size: number): Promise<void> {
     if ((await this.truncate(path, size)) >= size) return;
-    const file = await this.#file(path);
+    const file = await this.#openFile(path);
     this.#unsynced.add(path);
     await file.truncate(size);
   }
 
+  /**
+   * Fills `target` from `offset` on, up to the end of the file. It opens the file as `write` does,
+   * so it creates a missing file.
+   */
   async read(path: string, offset: number, target: Uint8Array): Promise<void> {
-    await (await this.#file(path)).read(target, offset);
+    await (await this.#openFile(path)).read(target, offset);
   }
 
-  /** Must be called when the file at `path` is replaced or removed. */
+  /**
+   * Closes the file's handle, and drops the file from the next `sync`. Must be called when the file
+   * at `path` is replaced or removed.
+   */
   async forget(path: string): Promise<void> {
     const file = this.#open.get(path);
     this.#open.delete(path);
@@ -94,30 +110,39 @@ export class AppendFiles {
   async sync(): Promise<void> {
     for (const path of this.#unsynced) {
       // Opening a file that was removed in the meantime would create it again.
-      if (this.#open.has(path) || (await this.#fs.stat(path)) !== undefined)
-        await (await this.#file(path)).sync();
+      if (this.#open.has(path) || (await this.#fs.stat(path)) !== undefined) {
+        await (await this.#openFile(path)).sync();
+      }
       this.#unsynced.delete(path);
     }
   }
 
+  /** Closes all open handles, without syncing them. */
   async close(): Promise<void> {
     const open = [...this.#open.values()];
     this.#open.clear();
     for (const file of open) await file.close();
   }
 
-  async #file(path: string): Promise<FileHandle> {
+  /**
+   * Returns a cached or new handle for reading and writing. Creates a missing file and its
+   * directories, and replaces a file that has a second hard link or another owner with a copy.
+   * Beyond `OPEN_MAX` handles, it closes the least recently used one.
+   */
+  async #openFile(path: string): Promise<FileHandle> {
     const known = this.#open.get(path);
     if (known !== undefined) {
       this.#open.delete(path);
       this.#open.set(path, known);
       return known;
     }
+
     await this.#directories.ensure(dirname(path));
     const stat = await this.#fs.stat(path);
-    if (stat === undefined) this.#directories.changed(dirname(path));
+    if (stat === undefined) this.#directories.markChanged(dirname(path));
     else if (stat.links > 1) await this.#replaceByCopy(path);
-    // Only root can open a read-only file for writing.
+
+    // Only root can open a read-only file for writing, so make it writable until it is open.
     const permissions = stat?.permissions ?? PRIVATE_FILE;
     const writable = permissions | PRIVATE_FILE;
     if (writable !== permissions) await this.#access.apply(path, { permissions: writable });
@@ -132,10 +157,15 @@ export class AppendFiles {
       });
     this.#open.set(path, file);
     if (writable !== permissions) await this.#access.apply(path, { permissions });
+
     if (this.#open.size > OPEN_MAX) await this.#closeOldest();
     return file;
   }
 
+  /**
+   * Replaces a file by a copy, and counts that in `copies`. Writes then don't reach the file's
+   * other hard links, and this process can write it even if another user owned it.
+   */
   async #replaceByCopy(path: string): Promise<void> {
     await breakLink(this.#fs, this.#staging, this.#directories, path, this.#access);
     this.#copies++;
@@ -178,7 +208,7 @@ export async function breakLink(
       await copy.file.close();
     }
     await fs.rename(copy.path, path);
-    directories.changed(dirname(path));
+    directories.markChanged(dirname(path));
   } finally {
     await source.close();
   }

@@ -1,3 +1,8 @@
+/**
+ * Compares and writes chunked files: extra files that are large, or that the master changes in
+ * place. The log stores such a file as chunks of equal size, each with its own digest, so that only
+ * the chunks that differ need a download (docs/reference/formats.md#chunks).
+ */
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle } from "../../base/file-system.ts";
@@ -15,18 +20,29 @@ import type { AppendFiles } from "./append-files.ts";
 import type { TableFetcher } from "./table-fetch.ts";
 
 const PARALLEL_CHUNKS = 8;
-/** Fewer than `AppendFiles` keeps open, so that it closes none that is in use. */
+/**
+ * How many files are written at a time. `AppendFiles` keeps more than that open, so it never closes
+ * a file that is in use.
+ */
 const FILES_AT_ONCE = 32;
 
 type FileChunk = readonly [file: LocalChunks, index: number, chunk: Chunk];
 
-/** Some chunks of a file on this disk. */
+interface PlaceDeps {
+  readonly appends: AppendFiles;
+  readonly fetcher: TableFetcher;
+}
+
+/** The local path and the size of a chunked file, and the chunks to write into it, by index. */
 export interface LocalChunks extends Pick<ChunkedFile, "size" | "chunkBytes"> {
   readonly local: string;
   readonly chunks: Iterable<readonly [number, Chunk]>;
 }
 
-/** Does the file begin with the bytes that the image has? `pace` is called after each chunk. */
+/**
+ * Returns whether every chunk of the open file has the digest that `file` specifies. Ignores bytes
+ * beyond `file.size`. Awaits `pace` with the number of bytes read after each matching chunk.
+ */
 export async function holdsChunks(
   handle: FileHandle,
   file: ChunkedFile,
@@ -49,55 +65,83 @@ export async function holdsChunks(
 }
 
 /**
- * Gives the files their sizes, and these chunks their content. Downloads only chunks that differ
- * and writes only blocks that differ, so holes stay holes. Returns the bytes written.
+ * Resizes the files on the disk, writes the given chunks into them, and returns the number of bytes
+ * written. Downloads only chunks that differ and writes only blocks that differ, so holes stay
+ * holes. Throws `ImageIncomplete` if the log's bytes for a chunk don't match its digest.
  */
 export async function placeChunks(
-  { appends, fetcher }: { readonly appends: AppendFiles; readonly fetcher: TableFetcher },
+  deps: PlaceDeps,
   files: readonly LocalChunks[],
   signal: AbortSignal,
 ): Promise<number> {
   let written = 0;
-  const place = async ([file, index, chunk]: FileChunk, inner: AbortSignal): Promise<void> => {
-    const { local, chunkBytes } = file;
-    const blockBytes = chunkBytes / CHUNK_BLOCKS;
-    const [start, length] = [index * chunkBytes, chunkLength(file, index)];
-    const bytes = chunkBuffer(file);
-    await appends.read(local, start, bytes.subarray(0, length));
-    const there = NO_BLOCKS.with(bytes, blockBytes);
-    if (there.digest === chunk.digest) return;
-    bytes.fill(0);
-    if (chunk.object !== undefined) bytes.set(await fetcher.read(chunk.object, inner));
-    for (const patch of chunk.patches) bytes.set(patch.bytes, patch.offset);
-    const wanted = NO_BLOCKS.with(bytes, blockBytes);
-    if (wanted.digest !== chunk.digest) throw wrongDigest(local, index);
-    for (let block = 0; block < CHUNK_BLOCKS; block++) {
-      const offset = block * blockBytes;
-      while (block < CHUNK_BLOCKS && wanted.differs(there, block)) block++;
-      const part = bytes.subarray(offset, Math.min(length, block * blockBytes));
-      if (part.length > 0) await appends.write(local, start + offset, part);
-      written += part.length;
-    }
-  };
   for (let first = 0; first < files.length; first += FILES_AT_ONCE) {
-    const some = files.slice(first, first + FILES_AT_ONCE);
-    for (const { local, size } of some) await appends.resize(local, size);
-    await eachParallel(chunksOf(some), PARALLEL_CHUNKS, signal, place);
+    const batch = files.slice(first, first + FILES_AT_ONCE);
+    for (const { local, size } of batch) await deps.appends.resize(local, size);
+    await eachParallel(chunksOf(batch), PARALLEL_CHUNKS, signal, async (chunk, inner) => {
+      const bytes = await placeChunk(deps, chunk, inner);
+      written += bytes;
+    });
   }
   return written;
 }
 
+/**
+ * Downloads one chunk if it differs on the disk, and writes the blocks that differ. Returns the
+ * number of bytes written.
+ */
+async function placeChunk(
+  { appends, fetcher }: PlaceDeps,
+  [file, index, chunk]: FileChunk,
+  signal: AbortSignal,
+): Promise<number> {
+  const { local, chunkBytes } = file;
+  const blockBytes = chunkBytes / CHUNK_BLOCKS;
+  const start = index * chunkBytes;
+  const length = chunkLength(file, index);
+
+  const bytes = chunkBuffer(file);
+  await appends.read(local, start, bytes.subarray(0, length));
+  const onDisk = NO_BLOCKS.with(bytes, blockBytes);
+  if (onDisk.digest === chunk.digest) return 0;
+
+  bytes.fill(0);
+  if (chunk.object !== undefined) bytes.set(await fetcher.read(chunk.object, signal));
+  for (const patch of chunk.patches) bytes.set(patch.bytes, patch.offset);
+  const wanted = NO_BLOCKS.with(bytes, blockBytes);
+  if (wanted.digest !== chunk.digest) throw wrongDigestError(local, index);
+
+  // Adjacent blocks that differ are written in one call.
+  let written = 0;
+  for (let block = 0; block < CHUNK_BLOCKS; block++) {
+    const offset = block * blockBytes;
+    while (block < CHUNK_BLOCKS && wanted.differs(onDisk, block)) block++;
+    const part = bytes.subarray(offset, Math.min(length, block * blockBytes));
+    if (part.length > 0) await appends.write(local, start + offset, part);
+    written += part.length;
+  }
+  return written;
+}
+
+/** Yields the given chunks of all files, each with its file and index. */
 function* chunksOf(files: readonly LocalChunks[]): Generator<FileChunk> {
-  for (const file of files) for (const [index, chunk] of file.chunks) yield [file, index, chunk];
+  for (const file of files) {
+    for (const [index, chunk] of file.chunks) yield [file, index, chunk];
+  }
 }
 
-/** All chunks of a file, including its holes. */
+/**
+ * Yields every chunk of a file with its index. A chunk that the file doesn't list is yielded as
+ * `HOLE`.
+ */
 export function* allChunks(file: ChunkedFile): Generator<readonly [number, Chunk]> {
-  for (let index = 0; index < chunkCount(file); index++)
+  for (let index = 0; index < chunkCount(file); index++) {
     yield [index, file.chunks.get(index) ?? HOLE];
+  }
 }
 
-function wrongDigest(path: string, chunk: number): MetaMasterError {
+/** Builds the error `ImageIncomplete` for a chunk whose bytes in the log don't match its digest. */
+function wrongDigestError(path: string, chunk: number): MetaMasterError {
   return new MetaMasterError(
     "ImageIncomplete",
     `The bytes that the log has for chunk ${chunk} of ${path} don't match their digest.`,

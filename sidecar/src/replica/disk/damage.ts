@@ -1,6 +1,14 @@
+/**
+ * Finds damaged files by comparing the disk with an image, the state of all files at one slot of
+ * the log.
+ *
+ * A standby's disk must match the image. A primary's disk may be ahead of it, because its master
+ * has appended to files and deleted obsolete ones. There, each database's own MANIFEST decides
+ * whether a missing file is obsolete or lost.
+ */
 import { findTableDamage } from "./table-damage.ts";
 import { hasOnlyBlockBasedTables, hasTwoPhaseCommit } from "./database/newest-options.ts";
-import { faultOf, MISSING } from "./file-fault.ts";
+import { findFileFault, MISSING } from "./file-fault.ts";
 import {
   parseCurrent,
   parseFileName,
@@ -19,7 +27,7 @@ import type { ReplicaDeps } from "./replica-deps.ts";
 import { hasIdentity, type FileIdentity } from "./local-state.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
-import { instanceAt, type RemovedDatabases } from "./database/removed-databases.ts";
+import { databaseInstanceId, type RemovedDatabases } from "./database/removed-databases.ts";
 
 /** How a disk may differ from an image. */
 export interface Expectation {
@@ -29,32 +37,42 @@ export interface Expectation {
    */
   readonly isAhead: boolean;
   /**
-   * The master's changes of extra files are in the image up to this time, in milliseconds since 1970.
-   * Files that were changed or removed later are not compared. Infinity: all are.
+   * The image has the master's changes to extra files up to this time, in milliseconds since 1970.
+   * Extra files that were changed later or are missing are not compared. With Infinity, all are
+   * compared.
    */
   readonly shippedThroughMs: number;
   /**
-   * Tables may be too large to read them all. They are read until the comparison has taken this
-   * many milliseconds. The others are compared by size.
+   * The time limit for reading tables, in milliseconds from the start of the comparison, because
+   * they may be too large to read them all. After that, tables are compared only by size.
    */
   readonly tablesMs: number;
   /**
-   * Tables that have another modification time now are always read. Chunked files that still have
-   * their identity count as tables.
+   * The inode, size and modification time that files had when they were last verified. A table that
+   * was modified in place since then is read even after `tablesMs`. For an unchanged chunked file,
+   * `tablesMs` applies as for a table.
    */
   readonly identities?: ReadonlyMap<ImagePath, FileIdentity>;
+  /** The databases that the master has removed or replaced. Their old files may be missing. */
   readonly removed?: RemovedDatabases | undefined;
 }
 
 /** The disk must hold the image and nothing newer. Reads no tables. */
 export const EXACT: Expectation = { isAhead: false, shippedThroughMs: Infinity, tablesMs: 0 };
 
-/** `tablesMs` before a master starts. It adds to every failover. */
+/**
+ * The time limit for reading tables before a master starts. It is short because it delays every
+ * failover.
+ */
 export const TABLES_BEFORE_OPEN_MS = 250;
 
 type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests" | "folders">;
 
-/** Compares the bytes on the disk with the image. Reads nothing from the bucket. */
+/**
+ * Compares the files on the disk with the image `whole`, and returns those that are missing or
+ * differ more than `expectation` allows. If the disk is ahead, it also checks each database for
+ * lost writes and damaged new tables. Changes no file, and reads nothing from the bucket.
+ */
 export async function findDamage(
   replica: Deps,
   whole: ImageState,
@@ -65,50 +83,83 @@ export async function findDamage(
   const untilMs = clock.monotonicMs() + expectation.tablesMs;
   const found: Damage[] = [];
   const databases = expectation.isAhead ? await readDatabases(replica, whole, found) : undefined;
-  const image = await withoutRemoved(replica, whole, expectation, signal);
-  const files = [...image.files];
-  const isTable = ([, { kind }]: (typeof files)[number]): boolean => kind === "table";
-  for (const each of [...files.filter((file) => !isTable(file)), ...files.filter(isTable)]) {
+  const image = await withoutRemovedDatabases(replica, whole, expectation, signal);
+
+  for (const each of withTablesLast(image)) {
     const [path] = each;
-    // The first cut of an epoch removes it from the log.
+    // The primary removes excluded files from the log as soon as its epoch begins.
     if (expectation.isAhead && layout.isExcluded(layout.toLocal(path))) continue;
     const root = layout.rootOf(path);
     if (root === undefined && !(await isShipped(replica, path, expectation))) continue;
     const database = root && databases?.get(root.database);
     if (database !== undefined && (await isObsolete(replica, database, each))) continue;
-    const fault = await faultInTime(replica, each, { ...expectation, untilMs }, signal);
-    if (fault === MISSING && database !== undefined && mayBeFlushed(layout.nameOf(path), database))
+
+    const fault = await findFaultWithinTimeLimit(
+      replica,
+      each,
+      { ...expectation, untilMs },
+      signal,
+    );
+    if (
+      fault === MISSING &&
+      database !== undefined &&
+      mayBeFlushed(layout.nameOf(path), database)
+    ) {
       found.push({ path, fault: MAY_BE_FLUSHED });
-    else if (fault !== undefined) found.push({ path, fault });
+    } else if (fault !== undefined) {
+      found.push({ path, fault });
+    }
   }
+
   for (const database of databases?.values() ?? []) {
     const fault = await findLostWrites(replica, database, image);
     if (fault !== undefined) found.push({ path: `${database.location.name}/`, fault });
-    found.push(...(await checkNewTables(replica, database, { image, untilMs }, signal)));
+    found.push(...(await findDamagedNewTables(replica, database, { image, untilMs }, signal)));
   }
   return found;
 }
 
-async function withoutRemoved(
+/** Lists the files of an image with their paths, the tables after all others. */
+function withTablesLast({ files }: ImageState): (readonly [ImagePath, ImageFile])[] {
+  const all = [...files];
+  const tables = all.filter(([, { kind }]) => kind === "table");
+  const others = all.filter(([, { kind }]) => kind !== "table");
+  return [...others, ...tables];
+}
+
+/**
+ * Returns the image without the files of the databases that the master has removed or replaced. A
+ * database in `removed` is left out only if its directory still has the recorded ID, and the image
+ * has an IDENTITY file that the disk doesn't match.
+ */
+async function withoutRemovedDatabases(
   replica: Deps,
   image: ImageState,
   { removed }: Expectation,
   signal: AbortSignal,
 ): Promise<ImageState> {
   if (!removed?.size) return image;
+
   const names = new Set<string>();
   for (const location of replica.layout.databasesOf(image.files)) {
-    if (removed.get(location.name) !== (await instanceAt(replica.fs, location))) continue;
-    // If only the bucket's answer was lost, the image has the replacement already.
+    if (removed.get(location.name) !== (await databaseInstanceId(replica.fs, location))) continue;
+    // If the replacement was shipped and only the bucket's response was lost, the image already has
+    // the new database. Its IDENTITY then matches the disk.
     const path = `${location.name}/IDENTITY`;
     const identity = image.files.get(path);
-    if (identity && (await faultOf(replica, [path, identity], signal))) names.add(location.name);
+    if (identity && (await findFileFault(replica, [path, identity], signal))) {
+      names.add(location.name);
+    }
   }
+
   const files = [...image.files].filter(([path]) => !names.has(databaseOf(path)));
   return { ...image, files: new Map(files) };
 }
 
-/** By name. Those that RocksDB could not open are added to `found` instead. */
+/**
+ * Reads and checks the databases on the disk, and returns them by name. A database that RocksDB
+ * could not open is appended to `found` as damage instead.
+ */
 async function readDatabases(
   replica: Deps,
   image: ImageState,
@@ -127,6 +178,10 @@ async function readDatabases(
   return databases;
 }
 
+/**
+ * Returns whether the last change of an extra file is certainly in the image, judging by its
+ * modification time. A missing file gives false, unless all changes were shipped.
+ */
 async function isShipped(
   { fs, layout, clock }: Deps,
   extraFile: ImagePath,
@@ -140,15 +195,22 @@ async function isShipped(
   return settledAtMs(stat.modifiedNs) < shippedThroughMs;
 }
 
-/** True if the database's own files say that it has replaced this one. */
+/**
+ * Returns whether the database's own files show that RocksDB has replaced or deleted this file of
+ * the image on purpose, so that the difference is no damage. A missing table or blob file always
+ * counts as obsolete, so the database must have passed `checkDatabase`. A missing IDENTITY or
+ * archived WAL always counts too.
+ */
 async function isObsolete(
   { fs, layout }: Deps,
   { location, manifestNumber, state }: LocalDatabase,
   [path, file]: readonly [ImagePath, ImageFile],
 ): Promise<boolean> {
   const name = layout.nameOf(path);
-  if (name?.type === "current")
+  if (name?.type === "current") {
     return file.kind === "small" && parseCurrent(file.bytes, path).number < manifestNumber;
+  }
+
   if (name === undefined || (await fs.stat(layout.toLocal(path))) !== undefined) return false;
   if (name.type === "manifest") return name.number < manifestNumber;
   if (name.type === "wal") {
@@ -166,17 +228,24 @@ async function isObsolete(
   return true;
 }
 
+/** The fault of a missing WAL that RocksDB may have deleted on purpose. See `mayBeFlushed`. */
 export const MAY_BE_FLUSHED =
   "is missing, and RocksDB before 7.1 doesn't record whether all column families had flushed it";
 
-/** Such a RocksDB deletes a WAL without an edit for the column families that had no rows in it. */
+/**
+ * Returns whether the file is a WAL that RocksDB before 7.1 may have deleted after a flush. Those
+ * versions delete a WAL without a MANIFEST edit for the column families that had no rows in it.
+ */
 function mayBeFlushed(name: FileName | undefined, { state }: LocalDatabase): boolean {
   if (name?.type !== "wal" || state.minLogNumberToKeep > 0) return false;
   return [...state.columnFamilies.values()].some(({ logNumber }) => logNumber > name.number);
 }
 
-/** The tables that the image doesn't have yet are checked against RocksDB's own checksums. */
-async function checkNewTables(
+/**
+ * Verifies the live tables that the image doesn't have yet against RocksDB's own checksums, and
+ * returns the damaged ones. Starts no further table after `untilMs` on the monotonic clock.
+ */
+async function findDamagedNewTables(
   { fs, clock }: Deps,
   { location, state }: LocalDatabase,
   { image, untilMs }: { readonly image: ImageState; readonly untilMs: number },
@@ -193,7 +262,7 @@ async function checkNewTables(
       const { damage } = await findTableDamage(fs, local, { name, isBlockBased }, signal);
       if (damage !== undefined) found.push({ path, fault: `is damaged: ${damage}` });
     } catch (error) {
-      // It has the name of an old format, or a running master has deleted it.
+      // The table has a file name in an old format, or a running master has deleted it.
       if (!hasCode(error, "FileNotFound") && !hasCode(error, "FileChanged")) throw error;
     }
   }
@@ -202,7 +271,12 @@ async function checkNewTables(
 
 const OUT_OF_TIME = new Error("no time is left for tables");
 
-async function faultInTime(
+/**
+ * Compares one file with the image, and returns what is wrong with it, or undefined. A table or
+ * chunked file that looks unchanged is read only until `untilMs` on the monotonic clock, and then
+ * counts as intact.
+ */
+async function findFaultWithinTimeLimit(
   replica: Deps,
   each: readonly [ImagePath, ImageFile],
   { untilMs, identities }: Expectation & { readonly untilMs: number },
@@ -213,23 +287,25 @@ async function faultInTime(
   const known = identities?.get(path);
   const isLarge = file.kind === "table" || file.kind === "chunked";
   const stat = isLarge ? await fs.stat(layout.toLocal(path)) : undefined;
-  const mayWait = file.kind === "table" || (file.kind === "chunked" && hasIdentity(stat, known));
-  const isChanged = stat?.inode === known?.inode && stat?.modifiedNs !== known?.modifiedNs;
-  if (!mayWait || stat?.size !== file.size || isChanged)
-    return await faultOf(replica, each, signal);
+  const maySkip = file.kind === "table" || (file.kind === "chunked" && hasIdentity(stat, known));
+  const isModifiedInPlace = stat?.inode === known?.inode && stat?.modifiedNs !== known?.modifiedNs;
+  if (!maySkip || stat?.size !== file.size || isModifiedInPlace) {
+    return await findFileFault(replica, each, signal);
+  }
+
   const checkTime = async (): Promise<void> => {
     if (clock.monotonicMs() >= untilMs) throw OUT_OF_TIME;
   };
   try {
     await checkTime();
-    return await faultOf(replica, each, signal, checkTime);
+    return await findFileFault(replica, each, signal, checkTime);
   } catch (error) {
     if (error === OUT_OF_TIME) return undefined;
     throw error;
   }
 }
 
-/** The sizes of the image's WALs and MANIFESTs. */
+/** Returns the sizes of the image's WALs and MANIFESTs in bytes, by path. */
 export function appendFileSizes({ files }: Pick<ImageState, "files">): Map<ImagePath, number> {
   const sizes = new Map<ImagePath, number>();
   for (const [path, file] of files) if (file.kind === "append") sizes.set(path, file.size);

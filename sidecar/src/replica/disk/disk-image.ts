@@ -1,7 +1,7 @@
 import { dirname } from "node:path";
 import type { FileStat } from "../../base/file-system.ts";
 import type { Digest, ImagePath, Operation, PatchOperation } from "../../log/format/entry.ts";
-import { databaseWith, type ImageFile } from "../../log/format/image-state.ts";
+import { databaseOfCurrentFile, type ImageFile } from "../../log/format/image-state.ts";
 import { AppendFiles } from "./append-files.ts";
 import { placeChunks } from "./chunked-files.ts";
 import { Directories } from "./files/directories.ts";
@@ -18,19 +18,22 @@ type TableOperation = Extract<Operation, { type: "table" }>;
 type DirectoryOperation = Extract<Operation, { type: "directory" }>;
 type WriteOperation = Extract<Operation, { type: "write" }>;
 
-/** Recognizes the same file later. */
+/**
+ * Returns the inode, size and modification time of a file, which show later whether it has changed.
+ */
 export function fileIdentity({ inode, size, modifiedNs }: FileStat): FileIdentity {
   return { inode, size, modifiedNs };
 }
 
 /**
- * Applies log entries to the files on the disk.
+ * Applies log entries to the files on the disk, so that they equal the image: the state of all
+ * files at one slot of the log.
  *
- * A crash may bring back the last saved state, so nothing that it names may be lost before the next
- * state is saved. Files are removed only afterwards. A file that takes over a name gets a new
- * inode, and the old inode is kept aside, so that its number is not used again. Chunked files are
- * the exception: they change in place, and after a crash their digests show which chunks to
- * repair.
+ * After a crash the member continues from the last saved `state.json`, so no file that this state
+ * lists may be lost before the next state is saved. Files are therefore removed only afterwards. A
+ * file that takes over a name gets a new inode, and the old inode is kept aside, so that its number
+ * is not used again. Chunked files are the exception: they change in place, and after a crash their
+ * digests show which chunks to repair.
  */
 export class DiskImage {
   readonly directories: Directories;
@@ -40,12 +43,17 @@ export class DiskImage {
   readonly fetcher: TableFetcher;
   readonly own: OwnFiles;
   readonly #replica: ReplicaDeps;
-  /** A local path with this content. */
+  /** For each digest, the local path of one table with that content. */
   readonly #byDigest = new Map<Digest, string>();
-  /** By local path. */
+  /** The digest of each table, by local path. */
   readonly #tables = new Map<string, Digest>();
+  /** Files that were written since the last call of `updateIdentities`. */
   readonly #touched = new Set<ImagePath>();
-  /** Local paths. A database's files are extra files until the master has created all of it. */
+  /**
+   * The files to remove after the next saved state. These are local paths, because a file's path in
+   * the image can change: a database's files are extra files until the master has created all of
+   * it.
+   */
   readonly #removals = new Set<string>();
   /** Files that were removed since the last call of `updateIdentities`. */
   readonly #removed = new Set<ImagePath>();
@@ -61,24 +69,28 @@ export class DiskImage {
     this.appends = new AppendFiles(fs, this.directories, this.staging, this.access);
     this.fetcher = new TableFetcher(replica, replica.fetch);
     this.own = new OwnFiles(replica, localFilesOf(layout, { files }));
-    for (const [path, file] of files)
+    for (const [path, file] of files) {
       if (file.kind === "table") this.#addTable(layout.toLocal(path), file.sha256);
+    }
   }
 
-  /** Bytes written since the last saved state. */
+  /** Returns the number of bytes written since the last saved state. */
   get unsavedBytes(): number {
     return this.#unsavedBytes;
   }
 
   /**
-   * True if a file of the saved state was displaced, or a database removed. The next state should
-   * be saved soon.
+   * Returns whether the next state should be saved soon, because a file of the saved state was
+   * moved aside or a database was removed.
    */
   get shouldSave(): boolean {
     return this.#hasDisplaced;
   }
 
-  /** Downloads the tables in the operations that this disk doesn't have. Applies nothing. */
+  /**
+   * Downloads the tables that the operations add and this disk lacks, and reports the progress.
+   * Applies nothing. Throws `DiskFull` beforehand if they don't fit.
+   */
   async prefetch(operations: readonly Operation[], signal: AbortSignal): Promise<void> {
     const wanted = new Map<Digest, FetchRequest>();
     let total = 0;
@@ -87,19 +99,23 @@ export class DiskImage {
         operation.type !== "table" ||
         wanted.has(operation.sha256) ||
         this.#byDigest.has(operation.sha256)
-      )
+      ) {
         continue;
+      }
       wanted.set(operation.sha256, operation);
       total += operation.size;
     }
     if (wanted.size === 0) return;
+
     const { dataDirectory } = this.#replica.layout.layout;
     const { freeBytes: free } = await this.#replica.fs.space(dataDirectory);
-    if (total > free)
+    if (total > free) {
       checkFits(dataDirectory, {
         needed: await bytesToFetch(this.#replica, wanted.values()),
         free,
       });
+    }
+
     let done = 0;
     await this.fetcher.fetchAll([...wanted.values()], signal, (bytes) => {
       done += bytes;
@@ -108,44 +124,59 @@ export class DiskImage {
   }
 
   /**
-   * Applies entries that take effect together. If it fails at any point, it can be called again
+   * Applies entries that take effect together to the files, and downloads what they need. Files in
+   * their way that MetaMaster hasn't written move to quarantine. The changes are durable only after
+   * `sync`, and removals wait for `onStateSaved`. If it fails at any point, it can be called again
    * with the same entries.
    */
   async apply(effects: readonly EffectiveEntry[], signal: AbortSignal): Promise<void> {
     const operations = effects.flatMap(({ entry }) => entry.operations);
-    const last = new Map<ImagePath, Operation>();
-    for (const operation of operations)
-      if ("file" in operation) last.set(operation.file, operation);
+    const last = lastOperationByFile(operations);
     const isFinal = (operation: Operation): boolean =>
       !("file" in operation) || last.get(operation.file) === operation;
-    await this.prefetch(operations.filter(isFinal), signal);
-    await this.#claim(last);
-    const currents: WriteOperation[] = [];
-    // Directories come first, so that no file is in one that is too open.
-    for (const operation of operations)
-      if (operation.type === "directory" && isFinal(operation)) await this.#directory(operation);
+    const finalOperations = operations.filter(isFinal);
+
+    await this.prefetch(finalOperations, signal);
+    await this.#takeOwnership(last);
+
+    // Directories come first, so that no file lands in a directory whose permissions are too wide.
+    for (const operation of finalOperations) {
+      if (operation.type === "directory") await this.#placeDirectory(operation);
+    }
+
+    // A patch builds on the earlier patches of its file, so those are applied first, one by one.
     const patches = operations.filter((operation) => operation.type === "patch");
-    for (const patch of patches)
-      if (!isFinal(patch) && last.get(patch.file)?.type === "patch")
-        await this.#patch([patch], signal);
-    await this.#patch(patches.filter(isFinal), signal);
-    for (const operation of operations.filter(isFinal)) {
-      if (operation.type === "table") await this.#table(operation, signal);
-      else if (operation.type === "write" && operation.file.endsWith("/CURRENT"))
+    for (const patch of patches) {
+      if (!isFinal(patch) && last.get(patch.file)?.type === "patch") {
+        await this.#applyPatches([patch], signal);
+      }
+    }
+    await this.#applyPatches(patches.filter(isFinal), signal);
+
+    const currents: WriteOperation[] = [];
+    for (const operation of finalOperations) {
+      if (operation.type === "table") {
+        await this.#placeTable(operation, signal);
+      } else if (operation.type === "write" && operation.file.endsWith("/CURRENT")) {
         currents.push(operation);
-      else if (operation.type === "write") await this.#small(operation);
+      } else if (operation.type === "write") {
+        await this.#writeSmallFile(operation);
+      }
     }
+
     for (const effect of effects) {
-      if (effect.entry.operations.some(({ type }) => type === "append"))
+      if (effect.entry.operations.some(({ type }) => type === "append")) {
         await this.#appendAll(await effect.load(signal), last);
+      }
     }
-    // CURRENT comes after the MANIFEST that it names.
-    for (const current of currents) await this.#small(current);
-    this.#removeAll(last);
-    // A removed database's files must not stay beside those of the next one in its place, which
-    // the same entries may have created.
-    if (operations.some((each) => each.type === "remove" && databaseWith(each.file) !== undefined))
-      this.#hasDisplaced = true;
+
+    // CURRENT comes after the MANIFEST that it points to.
+    for (const current of currents) await this.#writeSmallFile(current);
+
+    this.#scheduleRemovals(last);
+    // Ask for an early save, which carries out the removals. A removed database's files must not
+    // stay beside those of its replacement, which the same entries may have created.
+    if (operations.some(removesDatabase)) this.#hasDisplaced = true;
   }
 
   /** Makes all changes so far durable. */
@@ -165,10 +196,15 @@ export class DiskImage {
     }
   }
 
-  /** Must be called after a state was saved. Removes the files that it no longer names. */
+  /**
+   * Deletes the files that the applied entries have removed or moved aside, and resets
+   * `unsavedBytes`, `shouldSave` and the journal of `OwnFiles`. Foreign files, and directories that
+   * still have data, stay. Must be called after a state was saved.
+   */
   async onStateSaved(): Promise<void> {
     this.#unsavedBytes = 0;
     const { fs } = this.#replica;
+
     // Directories come after the files in them.
     for (const local of [...this.#removals].toSorted().toReversed()) {
       const stat = await fs.stat(local);
@@ -182,26 +218,36 @@ export class DiskImage {
       }
       this.#removals.delete(local);
     }
+
     if (this.#hasDisplaced) await this.staging.clear();
     this.#hasDisplaced = false;
     await this.own.reset();
   }
 
-  /** Frees a path for another kind of file. What isn't ours there goes to quarantine. */
+  /**
+   * Frees a local path by moving whatever is there to the staging folder. Files that MetaMaster
+   * hasn't written go to quarantine instead.
+   */
   async displace(local: string): Promise<void> {
     await this.directories.ensure(dirname(local));
     await this.own.evacuate(local);
-    if ((await this.#replica.fs.stat(local)) !== undefined)
+    if ((await this.#replica.fs.stat(local)) !== undefined) {
       await this.staging.displace(this.directories, local);
-    else this.directories.forget(local);
+    } else {
+      this.directories.forget(local);
+    }
   }
 
+  /** Closes all open files, without syncing them. */
   close(): Promise<void> {
     return this.appends.close();
   }
 
-  /** `last`: the last operation for each file of a group. */
-  #claim(last: ReadonlyMap<ImagePath, Operation>): Promise<void> {
+  /**
+   * Records the files that are about to be written or removed as MetaMaster's own, and moves
+   * foreign files in their way to quarantine. `last` has the last operation for each file.
+   */
+  #takeOwnership(last: ReadonlyMap<ImagePath, Operation>): Promise<void> {
     const written: NewFile[] = [];
     const removed: string[] = [];
     for (const [path, operation] of last) {
@@ -209,10 +255,14 @@ export class DiskImage {
       if (operation.type === "remove" || operation.type === "directory") removed.push(local);
       else written.push({ local, bytes: operation.type === "write" ? operation.bytes : undefined });
     }
-    return this.own.claim(written, removed);
+    return this.own.takeOwnership(written, removed);
   }
 
-  async #directory(operation: DirectoryOperation): Promise<void> {
+  /**
+   * Creates a directory if necessary, and sets its permissions and owner. Moves anything else at
+   * its path aside.
+   */
+  async #placeDirectory(operation: DirectoryOperation): Promise<void> {
     const path = operation.file;
     const local = this.#replica.layout.toLocal(path);
     this.#removals.delete(local);
@@ -224,27 +274,34 @@ export class DiskImage {
     this.#touched.add(path);
   }
 
-  async #small(operation: WriteOperation): Promise<void> {
+  /** Atomically creates or replaces a file whose whole content is in the operation. */
+  async #writeSmallFile(operation: WriteOperation): Promise<void> {
     const { file, bytes } = operation;
     const local = await this.#clearPath(file);
     await this.staging.replace(this.directories, local, bytes, operation);
-    this.#changed(file, bytes.length);
+    this.#recordWrite(file, bytes.length);
   }
 
-  async #table(operation: TableOperation, signal: AbortSignal): Promise<void> {
+  /**
+   * Puts a table in place, as a hard link to an identical local table or else by a download. If the
+   * table is there already, only its permissions and owner are set.
+   */
+  async #placeTable(operation: TableOperation, signal: AbortSignal): Promise<void> {
     const { file, sha256, size } = operation;
     const local = this.#replica.layout.toLocal(file);
     this.#touched.add(file);
     if (this.#tables.get(local) === sha256) return await this.access.apply(local, operation);
+
     await this.#clearPath(file);
     await this.directories.ensure(dirname(local));
     const source = this.#byDigest.get(sha256);
     const stat = source === undefined ? undefined : await this.#replica.fs.stat(source);
     if (source !== undefined && stat?.size === size && this.access.matches(stat, operation)) {
       // Tables never change, so a second name can be a hard link.
-      const staged = await this.staging.name();
+      const staged = await this.staging.nextPath();
       await this.#replica.fs.link(source, staged);
       await this.#replica.fs.rename(staged, local);
+      // The rename leaves the staged name if both names were links to the same file.
       await this.#replica.fs.unlink(staged);
     } else {
       const fetched = await this.fetcher.fetch(operation, signal);
@@ -252,22 +309,31 @@ export class DiskImage {
       await this.#replica.fs.rename(fetched, local);
       this.#unsavedBytes += size;
     }
-    this.directories.changed(dirname(local));
+
+    this.directories.markChanged(dirname(local));
     this.#addTable(local, sha256);
   }
 
-  /** Each operation is for another file. Their chunks are downloaded in parallel. */
-  async #patch(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
-    for (const { file, creates } of operations) if (creates) await this.#create(file);
+  /**
+   * Applies changes to chunked files, and sets their sizes, permissions and owners. Each operation
+   * must be for a different file, because their chunks are downloaded in parallel.
+   */
+  async #applyPatches(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
+    for (const { file, creates } of operations) if (creates) await this.#vacatePath(file);
+
+    // First write the chunks that are replaced as a whole.
     const files = operations.map((operation) => ({
       ...operation,
       local: this.#replica.layout.toLocal(operation.file),
       chunks: operation.changes.filter((it) => it.replaces).map((it) => [it.index, it] as const),
     }));
     let written = await placeChunks(this, files, signal);
+
+    // Then write the patches of the other chunks over their old bytes.
     for (const { file, local, chunkBytes, changes, ...access } of files) {
       for (const { index, replaces, patches } of changes) {
-        for (const { offset, bytes } of replaces ? [] : patches) {
+        if (replaces) continue;
+        for (const { offset, bytes } of patches) {
           await this.appends.write(local, index * chunkBytes + offset, bytes);
           written += bytes.length;
         }
@@ -278,12 +344,19 @@ export class DiskImage {
     this.#unsavedBytes += written;
   }
 
-  /** Always a new inode: the saved state may still name a removed file of the same name. */
-  async #create(file: ImagePath): Promise<void> {
+  /**
+   * Moves aside whatever is at a file's path, so that the next write creates the file with a new
+   * inode. The saved state may still list a removed file of the same name.
+   */
+  async #vacatePath(file: ImagePath): Promise<void> {
     const local = await this.#clearPath(file);
     if ((await this.#replica.fs.stat(local)) !== undefined) await this.#displace(file, local);
   }
 
+  /**
+   * Writes the append operations of one entry to their files. Skips a file whose last operation,
+   * according to `last`, removes or replaces it.
+   */
   async #appendAll(
     { operations }: { readonly operations: readonly Operation[] },
     last: ReadonlyMap<ImagePath, Operation>,
@@ -292,18 +365,22 @@ export class DiskImage {
       if (operation.type !== "append" || last.get(operation.file)?.type !== "append") continue;
       const { file, offset, bytes } = operation;
       const local = this.#replica.layout.toLocal(file);
-      if (offset === 0) await this.#create(file);
+      if (offset === 0) await this.#vacatePath(file);
       await this.appends.write(local, offset, bytes);
       if (operation.permissions !== undefined) await this.access.apply(local, operation);
-      this.#changed(file, bytes.length);
+      this.#recordWrite(file, bytes.length);
     }
   }
 
-  /** `last`: the last operation for each file of a group. */
-  #removeAll(last: ReadonlyMap<ImagePath, Operation>): void {
+  /**
+   * Schedules the removal of each file whose last operation in `last` is `remove`, unless another
+   * operation writes the same local path. `onStateSaved` deletes the files.
+   */
+  #scheduleRemovals(last: ReadonlyMap<ImagePath, Operation>): void {
     const { layout } = this.#replica;
     const removed = [...last].flatMap(([path, { type }]) => (type === "remove" ? [path] : []));
     if (removed.length === 0) return;
+
     const written = new Set(
       [...last].flatMap(([path, { type }]) => (type === "remove" ? [] : [layout.toLocal(path)])),
     );
@@ -313,14 +390,15 @@ export class DiskImage {
       const local = layout.toLocal(path);
       if (written.has(local)) continue;
       this.#forgetTable(local);
-      // A directory is removed under its name as an extra file, and the data directory never.
+      // A path that ends in "/" is a database's directory, which is removed under its other name as
+      // an extra file, or the data directory, which always stays.
       if (!path.endsWith("/")) this.#removals.add(local);
     }
   }
 
   /**
-   * The path for a new file. Moves a directory or link aside that is in its place, and closes a
-   * growing file that it replaces.
+   * Prepares a path for a new file, and returns the local path. Cancels its pending removal, closes
+   * and forgets the old file, and moves aside anything that is not a regular file.
    */
   async #clearPath(path: ImagePath): Promise<string> {
     const local = this.#replica.layout.toLocal(path);
@@ -332,6 +410,10 @@ export class DiskImage {
     return local;
   }
 
+  /**
+   * Closes the file and moves it aside as `displace` does. Marks it as changed, and sets
+   * `shouldSave`.
+   */
   async #displace(path: ImagePath, local: string): Promise<void> {
     await this.appends.forget(local);
     await this.displace(local);
@@ -339,23 +421,47 @@ export class DiskImage {
     this.#hasDisplaced = true;
   }
 
-  #changed(path: ImagePath, bytes: number): void {
+  /** Marks a file as changed for `updateIdentities`, and adds `bytes` to `unsavedBytes`. */
+  #recordWrite(path: ImagePath, bytes: number): void {
     this.#touched.add(path);
     this.#unsavedBytes += bytes;
   }
 
+  /**
+   * Records the digest of the table at this local path, and makes it the source for hard links to
+   * that content. Writes no file.
+   */
   #addTable(path: string, sha256: Digest): void {
     this.#tables.set(path, sha256);
     this.#byDigest.set(sha256, path);
   }
 
+  /**
+   * Forgets the digest of the table at this local path. Another table with the same content, if
+   * there is one, becomes the source for hard links.
+   */
   #forgetTable(path: string): void {
     const sha256 = this.#tables.get(path);
     if (sha256 === undefined) return;
     this.#tables.delete(path);
     if (this.#byDigest.get(sha256) !== path) return;
     this.#byDigest.delete(sha256);
-    for (const [other, digest] of this.#tables)
+    for (const [other, digest] of this.#tables) {
       if (digest === sha256) this.#byDigest.set(sha256, other);
+    }
   }
+}
+
+/** Returns the last of these operations for each file. */
+function lastOperationByFile(operations: readonly Operation[]): Map<ImagePath, Operation> {
+  const last = new Map<ImagePath, Operation>();
+  for (const operation of operations) {
+    if ("file" in operation) last.set(operation.file, operation);
+  }
+  return last;
+}
+
+/** Returns whether the operation removes the CURRENT file of a database. */
+function removesDatabase(operation: Operation): boolean {
+  return operation.type === "remove" && databaseOfCurrentFile(operation.file) !== undefined;
 }

@@ -4,10 +4,13 @@ import type { FileHandle, FileStat, FileSystem } from "../../base/file-system.ts
 import type { Digest } from "../../log/format/entry.ts";
 import { extendCrc } from "../../rocksdb/crc32c.ts";
 
-/** One read and one step of the hash take 0.7 ms of the event loop at 1.5 GB/s. */
+/**
+ * The size of one read. Reading and hashing this much takes 0.7 ms of the event loop at 1.5 GB/s.
+ */
 const SLICE_BYTES = 1024 * 1024;
 const CACHE_MAX = 200_000;
 
+/** The sha256 of a file, and its size in bytes. */
 export interface Digested {
   readonly sha256: Digest;
   readonly size: number;
@@ -25,51 +28,59 @@ export class FileDigests {
     this.#fs = fs;
   }
 
-  /** Undefined if it was not read yet. */
-  known(stat: FileStat): Digest | undefined {
+  /** Returns the cached sha256 of the file with this `stat`, or undefined. Reads nothing. */
+  cachedDigest(stat: FileStat): Digest | undefined {
     return this.#known.get(identityOf(stat));
   }
 
   /**
-   * `expected` is the file when the caller chose it. Throws `FileChanged` (transient) if it changed
-   * since or changes during the read, and `FileNotFound` if it is gone.
+   * Returns the sha256 and size of a file. Unless the digest is cached, it reads the file and
+   * caches the result. `expected` is the file's `stat` when the caller chose it. A read throws
+   * `FileChanged` (transient) if the file has changed since then, and `FileNotFound` if it is
+   * gone.
    */
-  async of(path: string, expected: FileStat, signal: AbortSignal): Promise<Digested> {
+  async digestOf(path: string, expected: FileStat, signal: AbortSignal): Promise<Digested> {
     const identity = identityOf(expected);
     const known = this.#known.get(identity);
     if (known !== undefined) return { sha256: known, size: expected.size };
+
     const sha256 = await readDigest(this.#fs, path, expected, signal);
     if (this.#known.size >= CACHE_MAX) {
-      for (const oldest of this.#known.keys()) {
-        this.#known.delete(oldest);
-        break;
-      }
+      const [oldest] = this.#known.keys();
+      if (oldest !== undefined) this.#known.delete(oldest);
     }
     this.#known.set(identity, sha256);
     return { sha256, size: expected.size };
   }
 }
 
-/** The sha256 of a file. Throws like `FileDigests.of`. */
+/**
+ * Reads a file and returns its sha256. Throws `FileChanged` if the file differs from `expected`
+ * before or after the read.
+ */
 async function readDigest(
   fs: FileSystem,
   path: string,
   expected: FileStat,
   signal: AbortSignal,
 ): Promise<Digest> {
-  const [identity, { size }] = [identityOf(expected), expected];
+  const identity = identityOf(expected);
+  const { size } = expected;
   const file = await fs.open(path, "read");
   try {
-    if (identityOf(await file.stat()) !== identity) throw changed(path);
+    if (identityOf(await file.stat()) !== identity) throw fileChangedError(path);
     const hash = await hashOf(file, { offset: 0, size }, signal);
-    if (identityOf(await file.stat()) !== identity) throw changed(path);
+    if (identityOf(await file.stat()) !== identity) throw fileChangedError(path);
     return hash.digest("hex");
   } finally {
     await file.close();
   }
 }
 
-/** The sha256 of a part of a file. If the file ends before the part, of what there is. */
+/**
+ * Reads a range of a file into a sha256 hash, and returns the hash without finalizing it. Stops
+ * early at the end of the file.
+ */
 export async function hashOf(
   file: Pick<FileHandle, "read">,
   range: Range,
@@ -80,7 +91,10 @@ export async function hashOf(
   return hash;
 }
 
-/** Like `hashOf`, for the CRC32C. `before`: that of the bytes before the part. */
+/**
+ * Returns the CRC32C of a range of a file, stopping early at the end of the file. To continue a
+ * checksum, pass the CRC32C of the preceding bytes as `before`.
+ */
 export async function crcOf(
   file: Pick<FileHandle, "read">,
   range: Range,
@@ -92,12 +106,16 @@ export async function crcOf(
   return crc;
 }
 
+/** A range of bytes in a file. */
 export interface Range {
   readonly offset: number;
   readonly size: number;
 }
 
-/** A part of a file, piece by piece, up to the file's end. The next piece overwrites the last. */
+/**
+ * Reads a range of a file and yields it in slices, stopping early at the end of the file. All
+ * slices share one buffer, so each is valid only until the next.
+ */
 export async function* slicesOf(
   file: Pick<FileHandle, "read">,
   { offset, size }: Range,
@@ -114,12 +132,15 @@ export async function* slicesOf(
   }
 }
 
-/** A hard link has the identity of its file, because it doesn't change the modification time. */
+/**
+ * Returns a key of a file's device, inode, size and modification time. Creating a hard link doesn't
+ * change the key, and all links share it.
+ */
 export function identityOf({ device, inode, size, modifiedNs }: FileStat): string {
   return `${device}.${inode}.${size}.${modifiedNs}`;
 }
 
-function changed(path: string): MetaMasterError {
+function fileChangedError(path: string): MetaMasterError {
   return new MetaMasterError("FileChanged", `${path} changed while it was read.`, {
     details: { path },
   });

@@ -17,16 +17,23 @@ import type {
 import type { ImagePath } from "../../log/format/entry.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
-/** Called after each piece that was read, with its size in bytes. It may wait, or throw. */
+/**
+ * A callback after each read, with the number of bytes. It may wait to slow the reader down, or
+ * throw to stop it.
+ */
 export type Pace = (bytes: number) => Promise<void>;
 
+/** The result of `findFileFault` for a file that doesn't exist. */
 export const MISSING = "is missing";
 
 /**
- * Reads a file and compares it with the image. Returns the end of a sentence that says what is
- * wrong, or undefined. A file that grows may have more bytes than the image.
+ * Reads a file and compares it with its version in the log. Returns what is wrong as the end of a
+ * sentence, such as "is missing", or undefined if it matches. A WAL, MANIFEST or chunked file may
+ * have additional bytes at its end. An OPTIONS file may differ in the directories that
+ * `adaptForMaster` rewrites, and a large one only has to exist. Permissions and owners are not
+ * compared.
  */
-export async function faultOf(
+export async function findFileFault(
   replica: Pick<ReplicaDeps, "fs" | "layout">,
   [path, file]: readonly [ImagePath, ImageFile],
   signal: AbortSignal,
@@ -39,6 +46,7 @@ export async function faultOf(
   const kind = file.kind === "directory" ? "directory" : "file";
   if (stat.kind !== kind) return `is not a ${kind}`;
   if (file.kind === "directory") return undefined;
+
   try {
     if (file.kind === "small") {
       if (await holdsBytes(replica, { local, size: stat.size }, file)) return undefined;
@@ -46,23 +54,29 @@ export async function faultOf(
         ? undefined
         : DIFFERS;
     }
-    // The copy of another member's large OPTIONS names this member's directories.
+    // A large OPTIONS file is stored like a table. Its digest can't be compared, because the local
+    // copy was rewritten with this member's directories.
     if (file.kind === "table" && isOptions(layout, path)) return undefined;
-    if (stat.size < file.size || (file.kind === "table" && stat.size > file.size))
+    if (stat.size < file.size || (file.kind === "table" && stat.size > file.size)) {
       return `has ${stat.size} bytes, but ${file.size} in the log`;
+    }
     return (await hasChecksum(fs, local, file, signal, pace)) ? undefined : DIFFERS;
   } catch (error) {
     if (hasCode(error, "FileNotFound")) return MISSING;
     if (hasCode(error, "FileTooLarge")) return DIFFERS;
-    if (hasCode(error, "FileSystemFailure") && error.details["errno"] === "EIO")
+    if (hasCode(error, "FileSystemFailure") && error.details["errno"] === "EIO") {
       return "can't be read from the disk";
+    }
     throw error;
   }
 }
 
 const DIFFERS = "has other bytes than in the log";
 
-/** Does the file begin with the bytes that the image has? Throws the errors of the file system. */
+/**
+ * Returns whether the first `file.size` bytes of the local file have the checksum that `file`
+ * specifies. Throws the errors of the file system.
+ */
 async function hasChecksum(
   fs: FileSystem,
   local: string,
@@ -90,21 +104,32 @@ function isOptions(layout: ImageLayout, path: ImagePath): boolean {
   return layout.nameOf(path)?.type === "options";
 }
 
-/** True if OPTIONS differ only in their directories, which `adaptForMaster` sets. */
+/**
+ * Returns whether the local OPTIONS file equals `bytes`, apart from the directories that
+ * `adaptForMaster` rewrites.
+ */
 async function isAdapted(fs: FileSystem, local: string, bytes: Uint8Array): Promise<boolean> {
   const here = await fs.readFile(local, OPTIONS_BYTES_MAX);
   return Buffer.compare(rewriteOptions(here).bytes, rewriteOptions(bytes).bytes) === 0;
 }
 
-/** The WALs and MANIFESTs that this disk has up to their size in the image. */
+/**
+ * Returns the paths of the WALs and MANIFESTs whose bytes on this disk match the image, up to their
+ * size in the image.
+ */
 export async function findIntactAppends(
   replica: Pick<ReplicaDeps, "fs" | "layout">,
   { files }: Pick<ImageState, "files">,
   signal: AbortSignal,
 ): Promise<Set<ImagePath>> {
   const intact = new Set<ImagePath>();
-  for (const [path, file] of files)
-    if (file.kind === "append" && (await faultOf(replica, [path, file], signal)) === undefined)
+  for (const [path, file] of files) {
+    if (
+      file.kind === "append" &&
+      (await findFileFault(replica, [path, file], signal)) === undefined
+    ) {
       intact.add(path);
+    }
+  }
   return intact;
 }

@@ -31,12 +31,16 @@ export interface EffectiveEntry {
 }
 
 /**
- * Applies log entries to an image in memory. An open group may be larger than the memory that this
- * uses.
+ * Applies log entries to an image in memory: the state of all files at one slot of the log.
+ *
+ * Several entries can form a group, which takes effect only with its last entry
+ * (docs/reference/formats.md#groups). A group may be too large for the memory, so the builder keeps
+ * only some of its appended bytes, and reads the rest from the bucket again on demand.
  */
 export class ImageBuilder {
   readonly #replica: Pick<ReplicaDeps, "reader" | "layout">;
   readonly #image: Image;
+  /** Complete entries of the open group, by slot. */
   readonly #kept = new Map<number, ReadEntry>();
   #keptBytes = 0;
 
@@ -45,33 +49,44 @@ export class ImageBuilder {
     this.#image = new Image(image);
   }
 
+  /** Returns the image that the entries have built so far. Each `push` changes it in place. */
   get image(): Image {
     return this.#image;
   }
 
   /**
-   * Returns the entries that take effect with this one, in order. Throws `HistoryInvalid`, and like
-   * `ImageLayout.check` if the entry names a file that this member must not write. After that the
-   * builder can't be used any more.
+   * Applies the next entry to the image, and returns the entries that take effect with it, in
+   * order. Throws `HistoryInvalid`, or `ImagePathInvalid` if the entry has a file that this member
+   * must not write. After an error the builder can't be used any more.
    */
   push(entry: ReadEntry): readonly EffectiveEntry[] {
     this.#replica.layout.checkOperations(entry.operations);
     if (entry.header.kind === "claim") this.#forgetGroup();
-    const bytes = bytesOf(entry);
+
+    const bytes = appendedBytes(entry);
     if (this.#keptBytes + bytes <= KEPT_BYTES_MAX) {
       this.#kept.set(entry.position.slot, entry);
       this.#keptBytes += bytes;
     }
-    const effective = this.#image.push(stripped(entry));
+
+    const effective = this.#image.push(withoutAppendedBytes(entry));
     const effects = effective.map((each) =>
       this.#effectiveEntry(each, each.position.slot === entry.position.slot ? entry : undefined),
     );
+
     if (entry.header.kind === "wal" || entry.header.kind === "checkpoint") {
       if (effective.length > 0) this.#forgetGroup();
-    } else this.#forget(entry.position.slot);
+    } else {
+      this.#forget(entry.position.slot);
+    }
     return effects;
   }
 
+  /**
+   * Pairs an entry that lacks its appended bytes with a `load` function for the complete entry.
+   * `load` returns `whole` or a cached copy, or else reads the slot again and throws
+   * `HistoryChanged` if it differs.
+   */
   #effectiveEntry(entry: ReadEntry, whole: ReadEntry | undefined): EffectiveEntry {
     const kept = whole ?? this.#kept.get(entry.position.slot);
     if (kept !== undefined) return { entry, load: async () => kept };
@@ -81,39 +96,52 @@ export class ImageBuilder {
         const { slot, chain } = entry.position;
         const again = await this.#replica.reader.read(slot, signal);
         if (again?.position.chain === chain) return again;
+        const what = again === undefined ? "disappeared" : "changed";
         throw new MetaMasterError(
           "HistoryChanged",
-          `The entry in slot ${slot} ${again === undefined ? "disappeared" : "changed"} after it was read.`,
+          `The entry in slot ${slot} ${what} after it was read.`,
           { details: { slot } },
         );
       },
     };
   }
 
+  /** Drops the cached entry of this slot, if there is one. */
   #forget(slot: number): void {
     const entry = this.#kept.get(slot);
     if (entry === undefined) return;
     this.#kept.delete(slot);
-    this.#keptBytes -= bytesOf(entry);
+    this.#keptBytes -= appendedBytes(entry);
   }
 
+  /** Drops all cached entries. */
   #forgetGroup(): void {
     this.#kept.clear();
     this.#keptBytes = 0;
   }
 }
 
-function bytesOf(entry: ReadEntry): number {
+/** Returns the total number of bytes in the entry's append operations. */
+function appendedBytes(entry: ReadEntry): number {
   let bytes = 0;
-  for (const operation of entry.operations)
+  for (const operation of entry.operations) {
     if (operation.type === "append") bytes += operation.bytes.length;
+  }
   return bytes;
 }
 
-function stripped(entry: ReadEntry): ReadEntry {
+/**
+ * Returns a copy of the entry in which checksums and placeholders replace the appended bytes, to
+ * save memory.
+ */
+function withoutAppendedBytes(entry: ReadEntry): ReadEntry {
   return { ...entry, operations: entry.operations.map(withoutBytes) };
 }
 
+/**
+ * Returns a copy of an append operation with the CRC32C of its bytes, and a placeholder of the same
+ * length instead of them. Returns other operations unchanged.
+ */
 function withoutBytes(operation: Operation): Operation {
   if (operation.type !== "append" || operation.bytes.length > blank.length) return operation;
   const crc32c = extendCrc(0, operation.bytes);

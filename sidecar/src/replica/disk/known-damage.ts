@@ -3,10 +3,10 @@ import { Notify } from "../../base/concurrency/notify.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 
-/** A file of this disk that is not what it must be. */
+/** A file or database on this disk that is missing or has wrong content. */
 export interface Damage {
   readonly path: ImagePath;
-  /** The end of a sentence that begins with the path. */
+  /** What is wrong, as the end of a sentence that begins with the path, such as "is missing". */
   readonly fault: string;
 }
 
@@ -25,26 +25,37 @@ export class KnownDamage {
     this.#logger = logger;
   }
 
-  /** `LocalDamaged`, from the first report until the repair. */
+  /**
+   * Returns the `LocalDamaged` error of the first report since the last `clear`, or undefined if no
+   * damage is known.
+   */
   get error(): MetaMasterError | undefined {
     return this.#error;
   }
 
+  /** Returns the files that were reported as damaged since the last `clear`. */
   get paths(): readonly ImagePath[] {
     return [...this.#paths];
   }
 
-  /** If not, a master may have opened with less than the log has, and no checkpoint may follow. */
+  /**
+   * Returns whether all damaged files are table or blob files, or none is damaged. Otherwise the
+   * master may have opened its databases with less data than the log has, and no checkpoint may
+   * follow.
+   */
   get isOnlyTables(): boolean {
     return this.paths.every((path) => /\.(sst|ldb|blob)$/.test(path));
   }
 
-  /** Files since the process started. */
+  /** Returns how many damaged files were repaired since the process started. */
   get repaired(): number {
     return this.#repaired;
   }
 
-  /** Returns the error for the caller to throw. */
+  /**
+   * Records damaged files, wakes the callers of `wait`, and returns a `LocalDamaged` error for the
+   * caller to throw. Logs the error if no damage was known before.
+   */
   report(first: Damage, ...more: readonly Damage[]): MetaMasterError {
     for (const { path } of [first, ...more]) this.#paths.add(path);
     const others = more.length === 0 ? "" : ` (and ${more.length} more files are damaged)`;
@@ -53,6 +64,7 @@ export class KnownDamage {
       `This disk is damaged: ${first.path} ${first.fault}${others}.`,
       { details: { file: first.path } },
     );
+
     if (this.#error === undefined) this.#logger.error({ err: error }, messageWithHint(error));
     this.#error ??= error;
     this.#reported.notify();
@@ -70,7 +82,10 @@ export class KnownDamage {
     return this.#error;
   }
 
-  /** The disk equals the log again, or a person takes over. */
+  /**
+   * Forgets all damage, and counts the files as repaired. Call it when the disk equals the log
+   * again. If the repair is left to a person, pass false, so that they are not counted.
+   */
   clear(isRepaired = true): void {
     if (isRepaired) this.#repaired += this.#paths.size;
     this.#paths.clear();

@@ -1,3 +1,8 @@
+/**
+ * Lists the files in the data directory, and removes those that don't belong there according to an
+ * image: the state of all files at one slot of the log. A file has two paths. `path` is its name in
+ * the image, and `local` is its absolute path on this disk.
+ */
 import { databaseOf } from "../../log/format/database-name.ts";
 import { basename, dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
@@ -24,12 +29,16 @@ export interface LocalFile {
 }
 
 const CANT_REMOVE =
-  "has files that the log lacks, and this member has no permission to remove them. Remove them yourself, or it will replicate them as primary";
+  "has files that the log lacks, and this member has no permission to remove them. Remove them yourself, or this member will replicate them when it becomes primary";
 
 type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout">;
 type Files = Pick<ImageState, "files">;
 
-/** `databases`: those of the image that are not excluded, and those that only the disk has. */
+/**
+ * Scans the data directory for databases and extra files. The result's `databases` are those of the
+ * image that this member doesn't exclude, and those that only the disk has. Throws like
+ * `DataDirectory.list`.
+ */
 export async function listDataDirectory(
   { fs, clock, layout }: Deps,
   { files }: Files,
@@ -41,8 +50,9 @@ export async function listDataDirectory(
 }
 
 /**
- * Lists the replicated files on this disk. Those that the image has get its names for them. With
- * `own`, it also lists the crash dumps that this member has copied from the log.
+ * Lists the replicated files and directories on this disk. A file that the image has is listed
+ * under its path in the image. With `own`, it also lists the crash dumps that this member has
+ * copied from the log.
  */
 export async function listLocalFiles(
   replica: Deps,
@@ -51,46 +61,64 @@ export async function listLocalFiles(
 ): Promise<LocalFile[]> {
   const { fs, layout } = replica;
   const { databases, extraFiles, crashDumps } = await listDataDirectory(replica, image);
-  const found: LocalFile[] = [];
-  const roots = databases.flatMap((each) => rootsOf(layout.layout.dataDirectory, each));
-  for (const { root, directory, walOnly } of roots) {
-    for (const name of await databaseNames(replica, directory)) {
-      if (databaseFileKind(name) === undefined || (walOnly && parseFileName(name)?.type !== "wal"))
-        continue;
-      const stat = await fs.stat(`${directory}/${name}`);
-      if (stat?.kind === "file")
-        found.push({
-          path: `${root}/${name}`,
-          local: `${directory}/${name}`,
-          size: stat.size,
-          kind: "file",
-        });
-    }
-  }
+  const found = await listDatabaseFiles(replica, databases);
+
   for (const { path, local, stat } of extraFiles) {
     const kind = stat.kind === "file" ? "file" : "directory";
     if (path !== "") found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind });
   }
+
   for (const path of crashDumps) {
     const local = below(layout.layout.dataDirectory, path);
     const stat = await fs.stat(local);
     if (stat === undefined || own === undefined || (await own.isForeign(local, stat))) continue;
     found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind: "file" });
   }
+
   // The master may have opened a checkpoint, whose files the image has as extra files.
   const names = new Map([...image.files.keys()].map((path) => [layout.toLocal(path), path]));
   return found.map((file) => ({ ...file, path: names.get(file.local) ?? file.path }));
 }
 
-/** The files that would be replicated, without directories. Throws like `DataDirectory.list`. */
-export async function findData(replica: Deps): Promise<LocalFile[]> {
+/** Lists the replicated RocksDB files that these databases have on this disk. */
+async function listDatabaseFiles(
+  replica: Deps,
+  databases: readonly DatabaseLocation[],
+): Promise<LocalFile[]> {
+  const { fs, layout } = replica;
+  const found: LocalFile[] = [];
+  const roots = databases.flatMap((each) => rootsOf(layout.layout.dataDirectory, each));
+  for (const { root, directory, walOnly } of roots) {
+    for (const name of await listDatabaseFileNames(replica, directory)) {
+      if (databaseFileKind(name) === undefined) continue;
+      if (walOnly && parseFileName(name)?.type !== "wal") continue;
+
+      const local = `${directory}/${name}`;
+      const stat = await fs.stat(local);
+      if (stat?.kind === "file") {
+        found.push({ path: `${root}/${name}`, local, size: stat.size, kind: "file" });
+      }
+    }
+  }
+  return found;
+}
+
+/**
+ * Lists the files on this disk that would be replicated, without directories. Throws like
+ * `DataDirectory.list`.
+ */
+export async function listDataFiles(replica: Deps): Promise<LocalFile[]> {
   return (await listLocalFiles(replica, EMPTY_IMAGE)).filter(({ kind }) => kind === "file");
 }
 
 /**
- * Has the disk a file of one of the image's databases, or else only files of the image? RocksDB's
- * files in the place of such a database count too, because the log may have replaced all that a
- * power failure has left of a new standby.
+ * Returns whether the local files in `data` look like a copy of the image, judging only by their
+ * paths. They do if one of them is a database file of the image, or if all of them are in the
+ * image.
+ *
+ * For the second test, any RocksDB file in the directory of one of the image's databases counts
+ * too, because the log may have replaced all files that a new standby kept through a power
+ * failure.
  */
 export function isCopyOf(
   layout: Deps["layout"],
@@ -112,7 +140,10 @@ export function isCopyOf(
   );
 }
 
-/** Warns of the image's files that this member excludes. Throws like `ImageLayout.checkExclude`. */
+/**
+ * Logs a warning if this member's `exclude` matches files that the log has. Throws
+ * `DatabaseExcluded` if it matches a database or its WAL directory.
+ */
 export function checkExcluded(
   { layout, logger }: Pick<ReplicaDeps, "layout" | "logger">,
   { files }: Files,
@@ -124,30 +155,35 @@ export function checkExcluded(
   const names = topmost.slice(0, 20);
   logger.warn(
     { count: topmost.length },
-    `This member excludes ${names.join(", ")}, which the log has. As primary it removes them from the log and from all members. If the master needs them, correct \`exclude\` first`,
+    `This member excludes ${names.join(", ")}, which the log has. When it becomes primary, it removes these files from the log and from all members. If the master needs them, correct \`exclude\` first`,
   );
 }
 
-/** Names in a database's directory. Files in `archive/` have that prefix. */
-async function databaseNames(
+/**
+ * Lists the file names in a database's directory, and those in its archive as `archive/<name>`.
+ * Returns an empty list if the directory is missing.
+ */
+async function listDatabaseFileNames(
   { fs }: Pick<ReplicaDeps, "fs">,
   directory: string,
 ): Promise<string[]> {
   if ((await fs.stat(directory))?.kind !== "directory") return [];
   const names: string[] = [];
   for (const { name, kind } of await fs.list(directory)) {
-    if (kind === "file") names.push(name);
-    else if (kind === "directory" && name === "archive") {
+    if (kind === "file") {
+      names.push(name);
+    } else if (kind === "directory" && name === "archive") {
       // RocksDB needs no archived WAL, and this may be a person's folder.
       if (await isUnreadableDirectory(fs, `${directory}/archive`)) continue;
-      for (const archived of await fs.list(`${directory}/archive`))
+      for (const archived of await fs.list(`${directory}/archive`)) {
         names.push(`archive/${archived.name}`);
+      }
     }
   }
   return names;
 }
 
-/** The local paths of an image's files, without its directories. */
+/** Returns the local paths of an image's files, without its directories. */
 export function localFilesOf(layout: Deps["layout"], { files }: Files): string[] {
   return [...files].flatMap(([path, { kind }]) =>
     kind === "directory" ? [] : [layout.toLocal(path)],
@@ -155,8 +191,10 @@ export function localFilesOf(layout: Deps["layout"], { files }: Files): string[]
 }
 
 /**
- * Removes our files that are not in the image, unless `keep` selects them, and moves all other such
- * files to quarantine. Returns the directories whose content changed.
+ * Clears the data directory of files that the image doesn't have, except those that `keep` selects.
+ * Deletes MetaMaster's own files, and moves the others to quarantine. Files that this process may
+ * not remove stay, with a warning. It also calls `removeExcluded`. Returns the directories from
+ * which it has deleted something, without syncing them.
  */
 export async function removeUnknownFiles(
   replica: Deps & Pick<ReplicaDeps, "logger" | "folders">,
@@ -166,23 +204,25 @@ export async function removeUnknownFiles(
 ): Promise<readonly string[]> {
   const { fs, logger } = replica;
   await removeExcluded(replica, own, image);
+
   const unknown = (await listLocalFiles(replica, image, own)).filter(
     ({ path }) => !image.files.has(path) && !keep(path),
   );
   const foreign = new Set<string>();
-  for (const { local } of unknown)
+  for (const { local } of unknown) {
     if (await own.isForeign(local, await fs.stat(local))) foreign.add(local);
+  }
   await own.quarantine(await onlyMovable(replica, [...foreign]));
+
   const ours = unknown.filter(({ local }) => !foreign.has(local));
   const changed = new Set<string>();
-  // Directories come after the files in them.
-  for (const { local, kind } of ours.toSorted((left, right) =>
-    left.local < right.local ? 1 : -1,
-  )) {
+  const childrenFirst = ours.toSorted((left, right) => (left.local < right.local ? 1 : -1));
+  for (const { local, kind } of childrenFirst) {
     if (kind === "file") await removeIfPermitted(replica, local);
     else if (!(await removeIfUnused(fs, own, local))) continue;
     changed.add(dirname(local));
   }
+
   if (ours.length > 0) {
     const files = ours.slice(0, 20).map(({ path }) => path);
     logger.info(
@@ -193,7 +233,10 @@ export async function removeUnknownFiles(
   return [...changed];
 }
 
-/** Removes a file of ours. If it is in another user's directory, it stays, with a warning. */
+/**
+ * Deletes one of MetaMaster's own files. If the permissions forbid that, as in another user's
+ * directory, it only logs a warning.
+ */
 export async function removeIfPermitted(
   { fs, logger }: Pick<ReplicaDeps, "fs" | "logger">,
   local: string,
@@ -206,7 +249,10 @@ export async function removeIfPermitted(
   }
 }
 
-/** Leaves out the files in directories that this process may not change, such as one of root. */
+/**
+ * Returns the paths that are in directories which this process may change, and logs a warning for
+ * each other directory, such as one that root owns. Tests each directory with a temporary file.
+ */
 async function onlyMovable(
   { fs, logger }: Pick<ReplicaDeps, "fs" | "logger">,
   locals: readonly string[],
@@ -220,7 +266,10 @@ async function onlyMovable(
   return [...byDirectory.values()].flat();
 }
 
-/** Removes a directory that has nothing but what RocksDB leaves of a database. False otherwise. */
+/**
+ * Removes a directory if it is empty, or has only RocksDB's lock, text logs and temporary files.
+ * Returns false if it has anything else, or the permissions forbid the removal.
+ */
 export async function removeIfUnused(
   fs: FileSystem,
   own: OwnFiles,
@@ -231,6 +280,7 @@ export async function removeIfUnused(
     if (!isLeftover(name) || (await own.isForeign(path, await fs.stat(path)))) return false;
     if (kind === "directory" && (await fs.list(path)).length > 0) return false;
   }
+
   try {
     await fs.removeTree(directory);
     return true;
@@ -241,7 +291,10 @@ export async function removeIfUnused(
   }
 }
 
-/** Removes the copies of excluded files once the log no longer has any. */
+/**
+ * Deletes MetaMaster's copies in `.metamaster/excluded/`, once the image no longer has any file
+ * that this member excludes.
+ */
 export async function removeExcluded(
   { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
   own: OwnFiles,
@@ -253,7 +306,7 @@ export async function removeExcluded(
   await removeOwn(fs, folders.excluded, (path) => names.has(path));
 }
 
-/** True if the file at `local` has exactly these bytes and permissions. */
+/** Returns whether the file at `local` has exactly these bytes and permissions. */
 export async function holdsSmallFile(
   { fs }: Pick<ReplicaDeps, "fs">,
   local: string,
@@ -267,7 +320,10 @@ export async function holdsSmallFile(
   );
 }
 
-/** Like `holdsSmallFile`, whatever the permissions are: a kubelet changes them for `fsGroup`. */
+/**
+ * Returns whether the local file, whose size the caller passes, has exactly these bytes. Ignores
+ * the permissions, because a kubelet changes them for `fsGroup`.
+ */
 export async function holdsBytes(
   { fs }: Pick<ReplicaDeps, "fs">,
   { local, size }: Pick<LocalFile, "local" | "size">,

@@ -64,6 +64,15 @@ describe("the local state", () => {
     expect(await decodeState(await encodeState(follower), "state.json")).toEqual(follower);
   });
 
+  test.each([-1_800_000_000_123_456_789n, -1n, 0n, 1n])(
+    "keeps a modification time of %s ns since 1970",
+    async (modifiedNs) => {
+      const identities = new Map([["db/000005.sst", { inode: 1n, size: 9, modifiedNs }]]);
+      const again = await decodeState(await encodeState({ ...state, identities }), "state.json");
+      expect(again.identities).toEqual(identities);
+    },
+  );
+
   test("with thousands of files lets the event loop run, and stays the same", async () => {
     const paths = Array.from({ length: 2500 }, (_, index) => `db/${index}.sst`);
     const table = state.image.files.get("db/000005.sst")!;
@@ -85,8 +94,9 @@ describe("the local state", () => {
   });
 
   test("is unreadable if it is truncated anywhere", async () => {
-    for (let size = 0; size < encoded.length - 1; size += 7)
+    for (let size = 0; size < encoded.length - 1; size += 7) {
       expect(await codeOf(encoded.subarray(0, size))).toBe("StateUnreadable");
+    }
   });
 
   test.each([
@@ -115,8 +125,9 @@ describe("the local state", () => {
     expect(await codeOf(changed({ format: 2 }))).toBe("FormatTooNew"));
 
   test("is unreadable if any one bit is wrong", async () => {
-    for (let offset = 0; offset < encoded.length; offset++)
+    for (let offset = 0; offset < encoded.length; offset++) {
       expect(await codeOf(encoded.with(offset, encoded[offset]! ^ 1))).toBe("StateUnreadable");
+    }
   });
 
   test("is unreadable if it is binary", async () =>

@@ -31,6 +31,7 @@ export interface FileIdentity {
   readonly modifiedNs: bigint;
 }
 
+/** The identities of the verified files, by their path in the image. */
 export type Identities = ReadonlyMap<ImagePath, FileIdentity>;
 
 /** What a member remembers about its files over a restart, in `<data>/.metamaster/state.json`. */
@@ -50,12 +51,18 @@ export interface LocalState {
   /** The boot in which the state was saved. After a reboot unsynced data may be lost. */
   readonly bootId: string;
   /**
-   * `follower`: the disk holds at least this image. `primary`: the master has written at least this
-   * image. `restoring`: the disk may have some of its files.
+   * The state of all files at one slot of the log. Its meaning depends on the role:
+   *
+   * - `follower`: the disk holds at least this image.
+   * - `primary`: the master has written at least this image.
+   * - `restoring`: the disk may have some of its files.
    */
   readonly image: ImageState;
   readonly identities: Identities;
-  /** Only for a `primary`: see `Expectation` in damage.ts. */
+  /**
+   * Only for a `primary`: the time up to which `image` has the master's changes to extra files. See
+   * `Expectation` in damage.ts.
+   */
   readonly shippedThroughMs?: number;
   /** Only for a `primary`: the inode of `.metamaster`. A copy of the directory has another one. */
   readonly inode?: string;
@@ -63,12 +70,18 @@ export interface LocalState {
   readonly device?: string;
 }
 
-/** Whether the file system shows no change of a file since it had the `known` identity. */
+/**
+ * Returns whether a file still has the `known` inode, size and modification time. False if either
+ * argument is undefined.
+ */
 export function hasIdentity(stat: FileIdentity | undefined, known?: FileIdentity): boolean {
   return stat !== undefined && known !== undefined && identityKey(stat) === identityKey(known);
 }
 
-/** All hard links to a file have the same key. */
+/**
+ * Returns a key of a file's inode, size and modification time. All hard links to a file have the
+ * same key.
+ */
 export function identityKey({ inode, size, modifiedNs }: FileIdentity): string {
   return `${inode}.${size}.${modifiedNs}`;
 }
@@ -78,7 +91,10 @@ type Content =
   | Pick<ChunkedFile, "kind" | "size" | "chunks">
   | { readonly kind: "append" | "small" | "directory" };
 
-/** Whether two tables, or two chunked files, have the same bytes. False for all other files. */
+/**
+ * Returns whether two tables, or two chunked files, have the same bytes according to their digests.
+ * False for all other files.
+ */
 export function sameContent(was: Content | undefined, is: Content | undefined): boolean {
   if (was?.kind === "table" && is?.kind === "table") return was.sha256 === is.sha256;
   if (was?.kind !== "chunked" || is?.kind !== "chunked") return false;
@@ -87,8 +103,8 @@ export function sameContent(was: Content | undefined, is: Content | undefined): 
 }
 
 /**
- * Selects the saved file identities that are also valid for another image: those of the same tables
- * and chunked files.
+ * Returns the file identities of `state` that are still valid for another image: those of the
+ * tables and chunked files that have the same content in both.
  */
 export function identitiesIn(
   { files }: Pick<ImageState, "files">,
@@ -98,7 +114,7 @@ export function identitiesIn(
   return new Map(all.filter(([at]) => sameContent(state?.image.files.get(at), files.get(at))));
 }
 
-/** The digests of the tables that have an identity, by `identityKey`. */
+/** Returns the digests of the tables that have a saved identity, by `identityKey`. */
 export function digestsByIdentity(
   known: Pick<LocalState, "image" | "identities">,
 ): Map<string, Digest> {
@@ -110,6 +126,7 @@ export function digestsByIdentity(
   return digests;
 }
 
+/** The result of reading the state file. */
 export type StateFound =
   | { readonly found: "none" }
   | { readonly found: "state"; readonly state: LocalState }
@@ -121,7 +138,7 @@ export type StateFound =
  * role and slot its files belong to.
  */
 export class StateStore {
-  /** What this object has written last. */
+  /** The state that was last saved through this store, if any. */
   written: LocalState | undefined;
   readonly #fs: FileSystem;
   readonly #folders: LocalFolders;
@@ -132,14 +149,21 @@ export class StateStore {
     this.#folders = folders;
   }
 
-  /** Throws `FormatTooNew` (invalid) as `read` does, and decodes nothing. */
+  /**
+   * Reads the state file, and throws `FormatTooNew` (invalid) if its format is too new for this
+   * version. Decodes nothing else, and ignores a file whose checksum is wrong. Throws
+   * `FileNotFound` if there is none.
+   */
   async checkVersion(): Promise<void> {
     const { state } = this.#folders;
     const bytes = await this.#fs.readFile(state, STATE_BYTES_MAX);
     if (isSealed(bytes)) checkVersion("state", versionOf(bytes), state);
   }
 
-  /** Throws `FormatTooNew` (invalid). Other problems are returned as `unreadable`. */
+  /**
+   * Reads the state file, and returns the state, `none` if the file is missing, or `unreadable` if
+   * it is damaged. Throws `FormatTooNew` (invalid) and other errors of the file system.
+   */
   async read(): Promise<StateFound> {
     let bytes: Uint8Array;
     try {
@@ -149,6 +173,7 @@ export class StateStore {
       if (hasCode(error, "FileTooLarge")) return { found: "unreadable", error };
       throw error;
     }
+
     try {
       return { found: "state", state: await decodeState(bytes, this.#folders.state) };
     } catch (error) {
@@ -157,41 +182,58 @@ export class StateStore {
     }
   }
 
-  /** Atomic: after a crash the file has the old or the new content. */
+  /**
+   * Saves the state durably and atomically, and sets `written`. For a primary it adds the inode and
+   * device of `.metamaster`, by which a copy of the directory is recognized.
+   */
   async write(state: LocalState): Promise<void> {
     if (!this.#pathSynced) await this.#syncPath();
-    const now = state.role === "primary" ? await this.#place() : undefined;
-    // A clone that only saves the state of its original must stay recognizable.
+
+    const now = state.role === "primary" ? await this.#inodeAndDevice() : undefined;
+    // Keep a device that the state already has, so that a cloned volume stays recognizable after it
+    // has saved its original's state again.
     const place = now && { inode: now.inode, device: state.device ?? now.device };
     const bytes = await encodeState({ ...state, ...place });
-    // It holds the content of small extra files.
+
+    // The file is private, because it holds the content of small extra files.
     await this.#fs.writeFileAtomic(this.#folders.state, bytes, PRIVATE_FILE);
     this.written = state;
   }
 
   /**
-   * True if a primary has saved this state in another directory. A clone of the whole volume keeps
-   * its inodes, and is recognized by another member's name on another machine.
+   * Returns whether this data directory is a copy of the one in which a primary saved `state`. A
+   * copy has another inode. A clone of the whole volume keeps its inodes, and is recognized if both
+   * the member's name and the boot ID differ.
    */
   async isCopy(state: LocalState, run: Pick<LocalState, "member" | "bootId">): Promise<boolean> {
     if (state.member !== run.member && state.bootId !== run.bootId) return true;
-    return state.inode !== (await this.#place())?.inode;
+    return state.inode !== (await this.#inodeAndDevice())?.inode;
   }
 
-  /** False only if the primary ran in this very directory, whose lock proves that it has ended. */
+  /**
+   * Returns whether this disk may be a clone whose original still runs as primary: the boot ID,
+   * inode or device differs from `state`. If not, the primary ran in this very directory, whose
+   * lock proves that it has exited.
+   */
   async mayBeClone(state: LocalState, run: Pick<LocalState, "bootId">): Promise<boolean> {
-    const now = await this.#place();
+    const now = await this.#inodeAndDevice();
     return (
       state.bootId !== run.bootId || state.inode !== now?.inode || state.device !== now?.device
     );
   }
 
-  async #place(): Promise<{ readonly inode: string; readonly device: string } | undefined> {
+  /** Returns the inode and device of `.metamaster`, or undefined if it doesn't exist. */
+  async #inodeAndDevice(): Promise<
+    { readonly inode: string; readonly device: string } | undefined
+  > {
     const stat = await this.#fs.stat(this.#folders.root);
     return stat && { inode: stat.inode.toString(), device: stat.device.toString() };
   }
 
-  /** Makes the path to the state durable. A power failure could remove the directory otherwise. */
+  /**
+   * Creates `.metamaster` and syncs the directories above it, so that a power failure can't remove
+   * the path to the state file.
+   */
   async #syncPath(): Promise<void> {
     await this.#fs.makeDirectory(this.#folders.root);
     for (let path = dirname(this.#folders.root); ; path = dirname(path)) {
@@ -232,6 +274,7 @@ export async function encodeState(state: LocalState): Promise<Uint8Array> {
   return seal(before);
 }
 
+/** How the state file stores a `shippedThroughMs` of Infinity. */
 const ALL_SHIPPED = { shippedThroughMs: Number.MAX_SAFE_INTEGER };
 
 /** Reads the state's format version from the first field. 0 if it is missing. */
@@ -248,24 +291,29 @@ function versionOf(bytes: Uint8Array): number {
 export async function decodeState(bytes: Uint8Array, path: string): Promise<LocalState> {
   const fail = (reason: string): MetaMasterError =>
     new MetaMasterError("StateUnreadable", `${path} is damaged: ${reason}.`, { details: { path } });
+
   if (!isSealed(bytes)) throw fail("its sha256 doesn't match");
   checkVersion("state", versionOf(bytes), path);
   const raw = parse(bytes, fail);
   if (raw["format"] !== STATE_FORMAT) throw fail("its format is unknown");
+
   const text = (name: string): string => {
     const value = raw[name];
-    if (typeof value !== "string" || value === "" || value.length > 1024)
+    if (typeof value !== "string" || value === "" || value.length > 1024) {
       throw fail(`${name} is not a text`);
+    }
     return value;
   };
   const role = roleOf(raw["role"]);
   if (role === undefined) throw fail("its role is unknown");
   const epoch = raw["epoch"];
-  if (typeof epoch !== "number" || !Number.isSafeInteger(epoch) || epoch < 0)
+  if (typeof epoch !== "number" || !Number.isSafeInteger(epoch) || epoch < 0) {
     throw fail("epoch is not a number");
+  }
   const claim = raw["claim"] === undefined ? undefined : positionOf(raw["claim"], fail);
   const shipped = raw["shippedThroughMs"];
   if (role === "primary" && claim === undefined) throw fail("a primary's claim is missing");
+
   return {
     cluster: text("cluster"),
     member: text("member"),
@@ -284,12 +332,16 @@ export async function decodeState(bytes: Uint8Array, path: string): Promise<Loca
   };
 }
 
-/** A process that restarts more often without starting its master is in a loop. */
+/**
+ * The most nonces in `LocalState.runs`. A process that restarts more often without starting its
+ * master is in a crash loop.
+ */
 export const RUNS_MAX = 1000;
 
 type Fail = (reason: string) => MetaMasterError;
 type Raw = Readonly<Record<string, unknown>>;
 
+/** Parses the bytes as a JSON object, or throws the error that `fail` builds. */
 function parse(bytes: Uint8Array, fail: Fail): Raw {
   let value: unknown;
   try {
@@ -300,6 +352,10 @@ function parse(bytes: Uint8Array, fail: Fail): Raw {
   return objectOf(value, "it", fail);
 }
 
+/**
+ * Returns `value` if it is an object. Otherwise throws the error of `fail`, which calls the value
+ * `what`.
+ */
 function objectOf(value: unknown, what: string, fail: Fail): Raw {
   return new Check(fail).object(value, what);
 }
@@ -308,22 +364,33 @@ function roleOf(value: unknown): LocalRole | undefined {
   return value === "follower" || value === "primary" || value === "restoring" ? value : undefined;
 }
 
+/**
+ * Validates and returns the slot and chain digest of the state's `claim`, or throws the error of
+ * `fail`.
+ */
 function positionOf(value: unknown, fail: Fail): Position {
   const { slot, chain } = objectOf(value, "claim", fail);
-  if (typeof slot !== "number" || !Number.isSafeInteger(slot) || slot < 0)
+  if (typeof slot !== "number" || !Number.isSafeInteger(slot) || slot < 0) {
     throw fail("claim.slot is not a slot");
-  if (typeof chain !== "string" || !/^[0-9a-f]{64}$/.test(chain))
+  }
+  if (typeof chain !== "string" || !/^[0-9a-f]{64}$/.test(chain)) {
     throw fail("claim.chain is not a digest");
+  }
   return { slot, chain };
 }
 
+/**
+ * Validates and returns the state's `runs`, a list of 1 to `RUNS_MAX` nonces, or throws the error
+ * of `fail`.
+ */
 function runsOf(value: unknown, fail: Fail): string[] {
   const runs: unknown[] = Array.isArray(value) ? value : [];
   const known = runs.filter(
     (run): run is string => typeof run === "string" && run.length > 0 && run.length <= 128,
   );
-  if (known.length === 0 || known.length !== runs.length || runs.length > RUNS_MAX)
+  if (known.length === 0 || known.length !== runs.length || runs.length > RUNS_MAX) {
     throw fail("runs are not valid");
+  }
   return known;
 }
 
@@ -331,6 +398,12 @@ function isDigits(part: unknown): part is string {
   return typeof part === "string" && /^[0-9]{1,20}$/.test(part);
 }
 
+/** Returns whether `part` is a time in nanoseconds, which is negative before 1970. */
+function isTimestamp(part: unknown): part is string {
+  return typeof part === "string" && /^-?[0-9]{1,28}$/.test(part);
+}
+
+/** Decodes the state's `identities` into a map, or throws the error of `fail`. */
 async function identitiesOf(value: unknown, fail: Fail): Promise<Map<ImagePath, FileIdentity>> {
   const identities = new Map<ImagePath, FileIdentity>();
   const raw = objectOf(value, "identities", fail);
@@ -340,7 +413,7 @@ async function identitiesOf(value: unknown, fail: Fail): Promise<Map<ImagePath, 
       const [inode, size, modifiedNs]: unknown[] = Array.isArray(item) ? item : [];
       if (
         !isDigits(inode) ||
-        !isDigits(modifiedNs) ||
+        !isTimestamp(modifiedNs) ||
         typeof size !== "number" ||
         !Number.isSafeInteger(size) ||
         size < 0

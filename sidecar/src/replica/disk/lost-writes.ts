@@ -9,8 +9,9 @@ import { readWal, walNumbersFrom } from "./database/read-wal.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**
- * Finds out whether a master has opened a database without writes that the image has, and has then
- * given up their WAL. The database is consistent in that case. Returns what shows it.
+ * Detects that a master has opened a database without some writes that the log has, and has then
+ * discarded their WAL. Such a database is consistent, so only its sequence numbers show the loss.
+ * Returns the evidence as the end of a sentence, or undefined if there is none.
  *
  * In rare cases RocksDB uses sequence numbers again without a loss (`SequenceFloor` lists them).
  * The disk is then repaired although it was intact, which is safe.
@@ -28,26 +29,35 @@ export async function findLostWrites(
 
   const newest = Math.max(...shippedWals);
   const directory = location.walPath ?? location.path;
-  // A WAL that the MANIFEST has given up is never replayed, even if a power failure brings it back.
+  // A WAL that is obsolete according to the MANIFEST is never replayed, even if a power failure
+  // brings it back.
   const isKept = newest >= state.oldestWalToKeep();
-  if (isKept && (await fs.stat(`${directory}/${walFileName(newest)}`)) !== undefined)
+  if (isKept && (await fs.stat(`${directory}/${walFileName(newest)}`)) !== undefined) {
     return undefined;
+  }
 
   const last = BigInt(sequences.get(location.name) ?? 0);
   if (state.lastSequence < last) {
-    return `ends with sequence number ${state.lastSequence} without WAL ${newest}, and the log with ${last}`;
+    return `has lost WAL ${newest} and ends with sequence number ${state.lastSequence}, but the log has reached ${last}`;
   }
 
-  // RocksDB begins a new MANIFEST whenever it opens a database.
-  if (shipped.some((name) => name.type === "manifest" && name.number === manifestNumber))
+  // RocksDB begins a new MANIFEST whenever it opens a database. So if the log has the current one,
+  // the database was not opened since.
+  if (shipped.some((name) => name.type === "manifest" && name.number === manifestNumber)) {
     return undefined;
-  // A flush of newer writes hides the loss from the MANIFEST, but our link retains their WAL.
+  }
+
+  // A flush of newer writes hides the loss from the MANIFEST, but the hard link in
+  // `.metamaster/links/` retains their WAL.
   const next = await firstBatchAfter(fs, [directory, `${folders.links}/${location.name}`], newest);
   if (next === undefined || next.sequence > last) return undefined;
   return `begins WAL ${next.wal} with sequence number ${next.sequence}, but the log has reached ${last}`;
 }
 
-/** Finds the oldest batch in the WALs of these directories whose numbers are above `after`. */
+/**
+ * Returns the WAL number and sequence number of the oldest write batch in the WALs of these
+ * directories whose numbers are above `after`. Undefined if they have no batch.
+ */
 async function firstBatchAfter(
   fs: FileSystem,
   directories: readonly string[],

@@ -20,18 +20,19 @@ import type { RemovedDatabases } from "./database/removed-databases.ts";
 import { settledAtMs } from "./files/listing.ts";
 import { isUnreadableDirectory } from "./files/unreadable-files.ts";
 
+/** What `prepareForOpen` needs to know about this member's claim and its disk. */
 export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
   readonly store: StateStore;
   readonly run: RunIdentity;
-  /** The image at the claim. */
+  /** The state of all files according to the log, at the slot of the claim. */
   readonly image: ImageState;
   readonly claim: Position;
   readonly epoch: number;
   readonly disk: DiskImage;
   /** True if the disk holds exactly the image, false if it is ahead of it. */
   readonly matchesImage: boolean;
-  /** Of the state that was saved last. */
+  /** The local state that was saved last, if there is one. */
   readonly before:
     | Pick<LocalState, "image" | "identities" | "runs" | "shippedThroughMs">
     | undefined;
@@ -40,8 +41,9 @@ export interface PrepareForOpenInput {
 }
 
 /**
- * The image after this member's own claim. The claim discards an open group, but not the trims in
- * between.
+ * Applies this member's own claim to `image` (the log's state of all files), which it changes, and
+ * returns the resulting state. The claim discards entries that were to take effect together and
+ * were never completed. Trims of the log between those entries still count.
  */
 export function claimedImage(image: Image, claim: Position, epoch: number): ImageState {
   image.push({
@@ -65,19 +67,29 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
 }
 
 /**
- * Prepares the databases for the master: the files have the bytes of the log, no WAL or MANIFEST
- * has a second hard link, OPTIONS name only local directories, and the state names the new epoch.
- * Throws `LocalDamaged` and `ImageIncomplete` (corrupt).
+ * Prepares the data directory of a new primary before its master starts. Verifies the files against
+ * the log, separates WALs and MANIFESTs from other hard links, rewrites OPTIONS for the local
+ * directories, and adds an empty WAL where RocksDB requires one. It deletes the copies of excluded
+ * files if the log no longer has any. Then it syncs the disk, and saves the state as primary of the
+ * new epoch.
+ *
+ * If the disk equals the log, it also deletes the shipper's old hard links, and restores the
+ * permissions of extra files. If the disk is ahead, it truncates the WALs that `findTornWals`
+ * finds.
+ *
+ * Throws `LocalDamaged` and `ImageIncomplete` (corrupt), and `DatabaseExcluded` (invalid).
  */
 export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> {
   const { replica, store, run, image, claim, epoch, disk, matchesImage, before } = input;
   checkExcluded(replica, image);
-  const { fs, layout } = replica;
+  const { fs } = replica;
   if (matchesImage) await removeLinks(fs, replica.folders);
   await removeExcluded(replica, disk.own, image);
+
   const { databases, extraFiles } = await listDataDirectory(replica, image);
   if (matchesImage) await restoreAccess(input, extraFiles);
   for (const database of databases) await breakHardLinks(input, database);
+
   const identities = identitiesIn(image, before);
   const expectation = {
     ...(matchesImage ? EXACT : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
@@ -88,23 +100,18 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
   if (matchesImage) await checkMatchesImage(replica, image);
   else await truncateTornWals(replica, await findTornWals(fs, databases));
+
   await adaptForMaster(replica, disk, databases);
-  // A removal that a power failure takes back would count as the master's write from now on. An
-  // earlier run may have made it, so all directories are synced.
-  for (const archive of directoriesOf(databases).map((each) => `${each}/archive`)) {
-    if (!(await isUnreadableDirectory(fs, archive))) disk.directories.changed(archive);
-  }
-  for (const directory of [
-    layout.layout.dataDirectory,
-    ...directoriesOf(databases),
-    ...extraFiles.flatMap(({ local, stat }) => (stat.kind === "directory" ? local : [])),
-  ])
-    disk.directories.changed(directory);
-  await disk.sync();
-  // The master's first write may leave the time of such a new file as it is.
-  for (const { path, stat } of extraFiles)
-    if (settledAtMs(stat.modifiedNs) >= replica.clock.wallMs())
+  await syncAllDirectories(input, databases, extraFiles);
+
+  // Don't trust the identity of a file that has just changed, because the master's first write may
+  // leave its modification time as it is.
+  for (const { path, stat } of extraFiles) {
+    if (settledAtMs(stat.modifiedNs) >= replica.clock.wallMs()) {
       identities.delete(`${EXTRA_FILES}/${path}`);
+    }
+  }
+
   const runs = matchesImage ? [] : (before?.runs ?? []);
   await store.write({
     cluster: replica.reader.cluster.uid,
@@ -121,9 +128,38 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
 }
 
 /**
- * If a file has lost a right of its owner on this standby, the master may fail. The term would also
- * ship that change, and then the master would fail on every member. Rights that were added stay,
- * because a kubelet adds them for `fsGroup`.
+ * Syncs all replicated directories, and the pending writes of `disk`.
+ *
+ * From now on, a removed file that a power failure brings back would count as the master's write.
+ * An earlier process may have removed it, so even directories that look unchanged are synced.
+ */
+async function syncAllDirectories(
+  { replica, disk }: PrepareForOpenInput,
+  databases: readonly DatabaseLocation[],
+  extraFiles: ExtraFileListing,
+): Promise<void> {
+  const { fs, layout } = replica;
+  for (const directory of directoriesOf(databases)) {
+    const archive = `${directory}/archive`;
+    if (!(await isUnreadableDirectory(fs, archive))) disk.directories.markChanged(archive);
+  }
+
+  disk.directories.markChanged(layout.layout.dataDirectory);
+  for (const directory of directoriesOf(databases)) disk.directories.markChanged(directory);
+  for (const { local, stat } of extraFiles) {
+    if (stat.kind === "directory") disk.directories.markChanged(local);
+  }
+
+  await disk.sync();
+}
+
+/**
+ * Restores the permissions and owner that the log has, for each extra file that has lost a
+ * permission of its owner or has another owner.
+ *
+ * Otherwise the master may fail. This primary would also ship the change, and then the master would
+ * fail on every member. Added permissions alone cause no change, because a kubelet adds them for
+ * `fsGroup`.
  */
 async function restoreAccess(
   { image, disk }: PrepareForOpenInput,
@@ -139,8 +175,9 @@ async function restoreAccess(
 }
 
 /**
- * Gives every WAL and MANIFEST an inode of its own. The shipper's links are removed, other hard
- * links keep a copy.
+ * Makes sure that no WAL or MANIFEST of the database has a second hard link. Removes the file's
+ * link in `.metamaster/links/`. If another link remains, it replaces the file with a copy and logs
+ * a warning.
  */
 async function breakHardLinks(
   { replica, disk }: PrepareForOpenInput,
@@ -155,19 +192,24 @@ async function breakHardLinks(
       const path = `${directory}/${name}`;
       const stat = await fs.stat(path);
       if (stat === undefined || stat.links <= 1) continue;
+
       const link = `${folders.links}/${database.name}/${name}`;
       if ((await fs.stat(link))?.inode === stat.inode) await fs.unlink(link);
       if (((await fs.stat(path))?.links ?? 1) <= 1) continue;
+
       logger.warn(
         { path },
-        `${path} has another hard link; the database gets a copy, because RocksDB would change both`,
+        `${path} has another hard link. Replacing it with a copy, so that RocksDB's writes don't change the linked file`,
       );
       await breakLink(fs, disk.staging, disk.directories, path, disk.access);
     }
   }
 }
 
-/** Makes the files of an image fit for RocksDB on this machine. */
+/**
+ * Adapts replicated databases so that RocksDB can open them on this machine: rewrites the
+ * directories in their OPTIONS files, and adds an empty WAL where RocksDB requires one.
+ */
 export async function adaptForMaster(
   replica: ReplicaDeps,
   disk: DiskImage,
@@ -178,8 +220,8 @@ export async function adaptForMaster(
 }
 
 /**
- * OPTIONS from another member may name its directories. RocksDB would read and delete the WALs
- * there.
+ * Rewrites each OPTIONS file of the databases that refers to another member's directories, and logs
+ * the change. Otherwise RocksDB would read and delete the WALs in those directories.
  */
 async function rewriteAllOptions(
   { fs, logger }: ReplicaDeps,

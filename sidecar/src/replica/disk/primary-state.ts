@@ -23,12 +23,20 @@ export class PrimaryState {
     this.#store = store;
   }
 
-  /** See `saveCoveredManifests`. Throws the errors of the file system. One call at a time. */
+  /**
+   * Saves to `.metamaster/covered` that the log at `at` has all rows of the MANIFESTs up to these
+   * positions. Throws the errors of the file system. Calls must not overlap.
+   */
   saveCovered(at: Position & { claim: Position }, manifests: ManifestPositions): Promise<void> {
     return saveCoveredManifests(this.#replica, at, manifests);
   }
 
-  /** Throws the errors of the file system. One call at a time. */
+  /**
+   * Updates the primary's state file with a newer image, with `shippedThroughMs`, and with the
+   * identities of the tables and chunked files that `isShipped` confirms. Does nothing if the disk
+   * has no readable state of a primary. Throws the errors of the file system. Calls must not
+   * overlap.
+   */
   async save(image: ImageState, shippedThroughMs: number, isShipped: IsShipped): Promise<void> {
     const { fs, layout } = this.#replica;
     if (this.#saved === undefined) {
@@ -37,15 +45,19 @@ export class PrimaryState {
       if (found.found !== "state" || found.state.role !== "primary") return;
       this.#saved = found.state;
     }
+
     const identities = identitiesIn(image, this.#saved);
     for (const [path, file] of image.files) {
-      // The shipper may have learned of writes that the file's time doesn't show.
+      // Ask again for each chunked file, because the shipper may have learned of writes that its
+      // modification time doesn't show.
       if (file.kind === "chunked") identities.delete(path);
       else if (file.kind !== "table" || identities.has(path)) continue;
       const stat = await fs.stat(layout.toLocal(path));
-      if (stat !== undefined && isShipped(path, file, stat))
+      if (stat !== undefined && isShipped(path, file, stat)) {
         identities.set(path, fileIdentity(stat));
+      }
     }
+
     this.#saved = { ...this.#saved, image, identities, shippedThroughMs };
     await this.#store.write(this.#saved);
   }

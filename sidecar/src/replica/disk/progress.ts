@@ -1,5 +1,8 @@
 /** Receives the progress of long transfers. */
 export interface Progress {
-  /** `totalBytes` may grow. */
+  /**
+   * Reports how much of a phase is done. The total may grow between calls. The phase `log` counts
+   * slots instead of bytes, and `compare` counts tables.
+   */
   report(phase: string, doneBytes: number, totalBytes: number): void;
 }

@@ -1,6 +1,7 @@
 /**
- * Limits the memory for ranges that are downloaded or not written yet. Permits are granted in the
- * order of the requests, so the first range of a file never waits for a later one.
+ * A semaphore that limits how many byte ranges of downloads are in memory, from their request until
+ * they are written. Permits are granted in the order of the requests, so the first range of a file
+ * never waits for a later one.
  */
 export class RangePool {
   readonly #permits: number;
@@ -12,10 +13,12 @@ export class RangePool {
     this.#free = permits;
   }
 
+  /** Returns the total number of permits, including those in use. */
   get permits(): number {
     return this.#permits;
   }
 
+  /** Takes a permit, and waits for one if none is free. */
   async acquire(): Promise<void> {
     if (this.#free > 0) {
       this.#free--;
@@ -24,6 +27,7 @@ export class RangePool {
     await new Promise<void>((resolve) => this.#waiting.push(resolve));
   }
 
+  /** Gives a permit back. The caller that has waited longest gets it, if any is waiting. */
   release(): void {
     const next = this.#waiting.shift();
     if (next === undefined) this.#free++;

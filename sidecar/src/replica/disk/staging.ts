@@ -8,8 +8,9 @@ import { removeNamed, STAGED_NAME } from "./files/own-folders.ts";
 import { isDenied } from "./files/unreadable-files.ts";
 
 /**
- * Keeps new files until they are renamed into place, and displaced files until the next state is
- * saved. So no temporary file is ever in a database's directory.
+ * The folder `.metamaster/staging/`. It holds new files until they are renamed into place, and
+ * files that were moved aside until the next state is saved. So no temporary file is ever in a
+ * database's directory.
  */
 export class Staging {
   readonly #fs: FileSystem;
@@ -24,19 +25,30 @@ export class Staging {
     this.#folder = folders.staging;
   }
 
-  /** The caller sets the access before it moves the file into place. */
+  /**
+   * Creates and opens an empty file in the staging folder, with access for this user only. The
+   * caller closes it, and sets its permissions and owner before moving it into place.
+   */
   async create(): Promise<{ readonly path: string; readonly file: FileHandle }> {
-    const path = await this.name();
+    const path = await this.nextPath();
     return { path, file: await this.#fs.open(path, "createExclusive", PRIVATE_FILE) };
   }
 
-  /** An unused path. */
-  async name(): Promise<string> {
+  /**
+   * Returns an unused path in the staging folder. On first use it creates the folder, and removes
+   * what was staged earlier.
+   */
+  async nextPath(): Promise<string> {
     if (!this.#ready) await this.clear();
     return `${this.#folder}/staged-${this.#next++}`;
   }
 
-  /** Replaces a file atomically. It gets a new inode. */
+  /**
+   * Atomically creates or replaces a file with these bytes, permissions and owner. The file gets a
+   * new inode and is synced, but its name is durable only after `directories.sync`. If the rename
+   * is denied but the old file already has these bytes, that file stays with its inode, permissions
+   * and owner.
+   */
   async replace(
     directories: Directories,
     path: string,
@@ -51,33 +63,41 @@ export class Staging {
     } finally {
       await file.close();
     }
+
     await directories.ensure(dirname(path));
     try {
       await this.#fs.rename(staged, path);
     } catch (error) {
-      // Root may have made the directory while this member was primary. The next primary then ships
-      // the same bytes again, because its copy has another owner.
+      // A denied rename is harmless if the file already has these bytes. That happens if root has
+      // created the directory while this member was primary: the next primary ships the same bytes
+      // again, because its copy has another owner.
       if (!isDenied(error) || !(await this.#holds(path, bytes))) throw error;
     }
-    directories.changed(dirname(path));
+    directories.markChanged(dirname(path));
   }
 
+  /** Returns whether the file exists and has exactly these bytes. */
   async #holds(path: string, bytes: Uint8Array): Promise<boolean> {
     if ((await this.#fs.stat(path))?.size !== bytes.length) return false;
     return Buffer.compare(await this.#fs.readFile(path, bytes.length), bytes) === 0;
   }
 
   /**
-   * Moves a file or directory aside. Its inode stays in use until `clear`, so no new file can be
-   * mistaken for it. Throws `PathBlocked` if a symbolic link leads to it.
+   * Moves a file or directory into the staging folder. Its inode stays in use until `clear`, so no
+   * new file can be mistaken for it. Throws `PathBlocked` if one of its parent directories is a
+   * symbolic link.
    */
   async displace(directories: Directories, path: string): Promise<void> {
     await directories.ensure(dirname(path));
-    await this.#fs.rename(path, await this.name());
-    directories.changed(dirname(path));
+    await this.#fs.rename(path, await this.nextPath());
+    directories.markChanged(dirname(path));
     directories.forget(path);
   }
 
+  /**
+   * Deletes everything that was staged or moved aside, and creates the staging folder if it is
+   * missing.
+   */
   async clear(): Promise<void> {
     await removeNamed(this.#fs, this.#folder, STAGED_NAME);
     await this.#fs.makeDirectory(this.#folder);

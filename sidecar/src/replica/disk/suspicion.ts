@@ -1,9 +1,12 @@
 import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 
-/** A write that is half done ends sooner. So does the removal of one more file of a database. */
+/**
+ * How long a fault must last to count as damage. A master needs less time to finish a write, or to
+ * delete the next file of a database that it removes.
+ */
 const LASTING_MS = 2000;
-/** One long pause of this process is no proof. */
+/** How often a fault must be seen, so that one long pause of this process doesn't make it count. */
 const ROUNDS_MIN = 3;
 
 /** Decides when a fault in the files of a running master has lasted long enough to be damage. */
@@ -19,24 +22,35 @@ export class Suspicion {
     this.#directories = directories;
   }
 
+  /** Forgets the fault, so that its next sighting starts the count and the timer again. */
   clear(): void {
     this.#since = undefined;
   }
 
-  /** Call it each time that the fault is seen. */
-  async isLasting(): Promise<boolean> {
+  /**
+   * Records one more sighting of the fault, and returns whether it now counts as damage: it was
+   * seen `ROUNDS_MIN` times over at least `LASTING_MS`. Starts over if the directories have fewer
+   * files than at the first sighting, because the master may be removing a database.
+   */
+  async recordSighting(): Promise<boolean> {
     const files = await this.#countFiles();
     const atMs = this.#clock.monotonicMs();
-    if (this.#since === undefined || files < this.#since.files)
+    if (this.#since === undefined || files < this.#since.files) {
       this.#since = { files, atMs, rounds: 0 };
-    return ++this.#since.rounds >= ROUNDS_MIN && atMs - this.#since.atMs >= LASTING_MS;
+    }
+    this.#since.rounds++;
+    return this.#since.rounds >= ROUNDS_MIN && atMs - this.#since.atMs >= LASTING_MS;
   }
 
+  /**
+   * Counts the entries of the watched directories. A directory that can't be listed counts as
+   * empty.
+   */
   async #countFiles(): Promise<number> {
     let files = 0;
-    // A directory that can't be listed has none.
-    for (const path of this.#directories())
+    for (const path of this.#directories()) {
       files += (await this.#fs.list(path).catch(() => [])).length;
+    }
     return files;
   }
 }

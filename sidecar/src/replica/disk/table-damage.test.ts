@@ -29,7 +29,8 @@ class InterruptedFileSystem extends NodeFileSystem {
   }
 }
 
-const [table, blob] = [writeTable(), writeBlobFile([20])];
+const table = writeTable();
+const blob = writeBlobFile([20]);
 let fs: InterruptedFileSystem;
 let root: string;
 /** The caller may check a link with any name. */

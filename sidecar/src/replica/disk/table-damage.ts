@@ -6,14 +6,20 @@ import { checkTable, FOOTER_BYTES, hasTableMagic } from "../../rocksdb/table/che
 import { READ_BYTES_MAX, type TableCheck } from "../../rocksdb/table/table-check.ts";
 import { identityOf } from "./file-digests.ts";
 
+/** Describes the table or blob file that `findTableDamage` should verify. */
 export interface CheckedTable {
   /** RocksDB's name of the file, such as `000012.sst` or `000013.blob`. */
   readonly name: string;
-  /** See `usesOnlyBlockBasedTables`. If true, a file without a known magic number is damaged. */
+  /**
+   * The database uses only block-based tables, so a file without a known magic number is damaged.
+   */
   readonly isBlockBased: boolean;
 }
 
-/** Empty for an intact file. Each reason is a clause: "the footer fails its checksum". */
+/**
+ * The result of `findTableDamage`, which is empty for an intact file. Each reason is a clause, such
+ * as "the footer fails its checksum".
+ */
 export interface TableDamage {
   readonly damage?: string;
   /** Why a part of the file could not be verified. */
@@ -21,9 +27,9 @@ export interface TableDamage {
 }
 
 /**
- * Verifies a table or blob file against RocksDB's own checksums. An unfinished one counts as
- * damaged. EIO counts as damage. Throws `FileNotFound` if the file is gone, and `FileChanged`
- * (transient) if it changes during the check.
+ * Verifies a table or blob file against RocksDB's own checksums, and returns why it is damaged or
+ * could not be verified, or `{}`. An unfinished file and EIO count as damage. Throws `FileNotFound`
+ * if the file is gone, and `FileChanged` (transient) if it changes during the check.
  */
 export async function findTableDamage(
   fs: FileSystem,
@@ -35,10 +41,12 @@ export async function findTableDamage(
   try {
     check = await checkFile(fs, path, name, signal);
   } catch (error) {
-    if (hasCode(error, "FileSystemFailure") && error.details["errno"] === "EIO")
+    if (hasCode(error, "FileSystemFailure") && error.details["errno"] === "EIO") {
       return { damage: "the disk can't read the file (EIO)" };
+    }
     throw error;
   }
+
   if (check.kind === "intact") return {};
   if (check.kind === "damaged") return { damage: check.reason };
   if (check.kind === "unchecked") return { unchecked: check.reason };
@@ -46,7 +54,10 @@ export async function findTableDamage(
   return isBlockBased ? { damage: reason } : { unchecked: reason };
 }
 
-/** RocksDB writes the footer of a table or blob file last. Throws `FileNotFound`. */
+/**
+ * Returns whether a table or blob file of `size` bytes ends in a footer with RocksDB's magic
+ * number. RocksDB writes the footer last. Throws `FileNotFound`.
+ */
 export async function hasFooter(fs: FileSystem, path: string, size: number): Promise<boolean> {
   if (size < FOOTER_BYTES) return false;
   const file = await fs.open(path, "read");
@@ -59,6 +70,10 @@ export async function hasFooter(fs: FileSystem, path: string, size: number): Pro
   }
 }
 
+/**
+ * Verifies the checksums of a file as a table or a blob file, depending on `name`, and returns the
+ * result. Throws `FileChanged` or `FileNotFound` if the file changes or disappears meanwhile.
+ */
 async function checkFile(
   fs: FileSystem,
   path: string,
@@ -71,25 +86,35 @@ async function checkFile(
     const buffer = new Uint8Array(Math.min(READ_BYTES_MAX, stat.size));
     const read = async (offset: number, length: number): Promise<Uint8Array> => {
       const bytes = buffer.subarray(0, length);
-      if ((await file.read(bytes, offset)) < length) throw changed(path, await fs.stat(path));
+      if ((await file.read(bytes, offset)) < length) {
+        throw changedOrDeletedError(path, await fs.stat(path));
+      }
       return bytes;
     };
     const verify = parseFileName(name)?.type === "blob" ? checkBlobFile : checkTable;
     const check = await verify({ size: stat.size, read }, signal);
+
     // To delete a file slowly, RocksDB renames and then truncates it (file/delete_scheduler.cc).
     const now = await fs.stat(path);
-    if (now === undefined || identityOf(now) !== identityOf(stat)) throw changed(path, now);
+    if (now === undefined || identityOf(now) !== identityOf(stat)) {
+      throw changedOrDeletedError(path, now);
+    }
     return check;
   } finally {
     await file.close();
   }
 }
 
-function changed(path: string, now: FileStat | undefined): MetaMasterError {
+/**
+ * Builds the error for a file that changed while it was read: `FileNotFound` if `now` is undefined,
+ * or else `FileChanged`.
+ */
+function changedOrDeletedError(path: string, now: FileStat | undefined): MetaMasterError {
   const details = { path };
-  if (now === undefined)
+  if (now === undefined) {
     return new MetaMasterError("FileNotFound", `${path} was deleted while it was read.`, {
       details,
     });
+  }
   return new MetaMasterError("FileChanged", `${path} changed while it was read.`, { details });
 }

@@ -34,8 +34,9 @@ afterEach(() => rm(root, { recursive: true, force: true }));
 
 function content(size: number, seed = 1): Buffer {
   const bytes = Buffer.alloc(size);
-  for (let index = 0; index < size; index++)
+  for (let index = 0; index < size; index++) {
     bytes[index] = (index * 31 + seed * 7 + (index >> 8)) & 0xff;
+  }
   return bytes;
 }
 

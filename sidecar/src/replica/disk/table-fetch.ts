@@ -14,11 +14,13 @@ import type { LocalFolders } from "./files/local-folders.ts";
 import { RangePool } from "./range-pool.ts";
 import { DOWNLOAD_NAME, removeNamed } from "./files/own-folders.ts";
 
+/** The limits on the memory and the parallelism of downloads. */
 export interface FetchConfig {
   /** Size of one request for a part of a larger object. */
   readonly rangeBytes: number;
   /**
-   * Ranges in memory for all files together. The memory limit is this number times `rangeBytes`.
+   * How many ranges may be in memory for all files together. The memory limit is this number times
+   * `rangeBytes`.
    */
   readonly parallelRanges: number;
   /** Files that are downloaded at the same time. */
@@ -31,11 +33,15 @@ export const fetchDefaults: FetchConfig = {
   parallelFiles: 4,
 };
 
+/** An object to download from the bucket, with the size and digest that it must have. */
 export interface FetchRequest {
   readonly key: string;
   readonly size: number;
   readonly sha256: Digest;
-  /** Its ranges at a time, until a caller without this limit wants the same file. */
+  /**
+   * The most ranges of this file to download at a time. The limit ends when a caller without one
+   * asks for the same file.
+   */
   readonly rangesMax?: number;
 }
 
@@ -48,13 +54,13 @@ export interface FetchDeps {
 
 const REREAD_BYTES = MIB;
 
-/** Downloads of one file before it counts as damaged in the bucket. */
+/** How often a file is downloaded before it counts as damaged in the bucket. */
 const ATTEMPTS_MAX = 3;
 
 /**
  * Downloads tables to `.metamaster/incoming/<sha256>`. A file gets this name only after its digest
  * was verified and its bytes are durable. An interrupted download is resumed. A corrupt object is
- * downloaded a second time.
+ * downloaded up to `ATTEMPTS_MAX` times.
  */
 export class TableFetcher {
   readonly #deps: FetchDeps;
@@ -65,7 +71,10 @@ export class TableFetcher {
   readonly #unlimited = new Set<Digest>();
   /** The identities of the files that this object has verified. */
   readonly #downloaded = new Map<Digest, string>();
-  /** It grows while any download advances. A byte may count more than once. */
+  /**
+   * A counter that grows while any download advances. It only shows progress, because a byte may
+   * count more than once.
+   */
   receivedBytes = 0;
 
   constructor(deps: FetchDeps, config: FetchConfig = fetchDefaults) {
@@ -75,10 +84,13 @@ export class TableFetcher {
   }
 
   /**
-   * Returns the path of the verified, durable file. Only this user may read it. The caller sets the
-   * access and moves it away. `onBytes` reports progress, with negative numbers if bytes must be
-   * downloaded again. Throws `TableMissing`, `TableCorrupt` (corrupt), and errors of the bucket and
-   * the file system.
+   * Downloads an object to `.metamaster/incoming/`, and returns the path of the verified, durable
+   * file. Reuses a finished or running download of the same content. Only this user may read the
+   * file, so the caller sets its permissions and owner, and moves it into place.
+   *
+   * `onBytes` reports progress, with negative numbers if bytes must be downloaded again. A caller
+   * that joins a running download gets no progress, and its `signal` has no effect. Throws
+   * `TableMissing`, `TableCorrupt` (corrupt), and errors of the bucket and the file system.
    */
   fetch(
     wanted: FetchRequest,
@@ -88,6 +100,7 @@ export class TableFetcher {
     const running = this.#running.get(wanted.sha256);
     if (wanted.rangesMax === undefined) this.#unlimited.add(wanted.sha256);
     if (running !== undefined) return running;
+
     const mine = this.#fetch(wanted, signal, onBytes).finally(() => {
       this.#running.delete(wanted.sha256);
       this.#unlimited.delete(wanted.sha256);
@@ -96,21 +109,27 @@ export class TableFetcher {
     return mine;
   }
 
-  /** Downloads a small object into memory. Throws like `fetch`. */
+  /**
+   * Downloads a small object into memory, verifies its sha256, and returns its bytes. Retries and
+   * throws like `fetch`.
+   */
   async read(wanted: FetchRequest, signal: AbortSignal): Promise<Uint8Array> {
     for (let attempt = 1; ; attempt++) {
       try {
-        const bytes = await this.#range(wanted, 0, wanted.size, signal);
+        const bytes = await this.#downloadRange(wanted, 0, wanted.size, signal);
         this.#pool.release();
         if (sha256Hex(bytes) === wanted.sha256) return bytes;
-        throw corrupt(wanted, "its sha256 differs");
+        throw tableCorrupt(wanted, "its sha256 differs");
       } catch (error) {
         if (!isKind(error, "corrupt") || attempt === ATTEMPTS_MAX) throw error;
       }
     }
   }
 
-  /** Downloads all of them, `parallelFiles` at a time. The first error aborts the others. */
+  /**
+   * Downloads the objects to `.metamaster/incoming/`, `parallelFiles` at a time. The first error
+   * aborts the other downloads.
+   */
   async fetchAll(
     wanted: readonly FetchRequest[],
     signal: AbortSignal,
@@ -123,14 +142,20 @@ export class TableFetcher {
 
   /** Removes the downloads, complete or not, except those that are running or `kept`. */
   async clear(kept: ReadonlySet<Digest> = new Set()): Promise<void> {
-    for (const sha256 of this.#downloaded.keys())
+    for (const sha256 of this.#downloaded.keys()) {
       if (!kept.has(sha256)) this.#downloaded.delete(sha256);
+    }
     const isNeeded = (sha256: Digest): boolean => kept.has(sha256) || this.#running.has(sha256);
     await removeNamed(this.#deps.fs, this.#deps.folders.incoming, {
       test: (name) => DOWNLOAD_NAME.test(name) && !isNeeded(name.replace(/\.part$/, "")),
     });
   }
 
+  /**
+   * Downloads an object to a `.part` file, renames that after the verification, and returns the new
+   * path. Reuses a file that this fetcher has verified. If the object is missing or corrupt, it
+   * starts over, for `ATTEMPTS_MAX` attempts in all.
+   */
   async #fetch(
     wanted: FetchRequest,
     signal: AbortSignal,
@@ -150,6 +175,7 @@ export class TableFetcher {
       // An earlier run left it, so its bytes are verified again.
       await fs.rename(path, part);
     }
+
     for (let attempt = 1; ; attempt++) {
       let counted = 0;
       const count = (bytes: number): void => {
@@ -157,7 +183,7 @@ export class TableFetcher {
         onBytes(bytes);
       };
       try {
-        await this.#toPart(part, wanted, signal, count);
+        await this.#downloadToPartFile(part, wanted, signal, count);
         await fs.rename(part, path);
         const stat = await fs.stat(path);
         if (stat !== undefined) this.#downloaded.set(wanted.sha256, identityOf(stat));
@@ -173,7 +199,11 @@ export class TableFetcher {
     }
   }
 
-  async #toPart(
+  /**
+   * Downloads the bytes that the file `part` still lacks, verifies the whole file, and syncs it.
+   * Throws `TableCorrupt` if its sha256 differs.
+   */
+  async #downloadToPartFile(
     part: string,
     wanted: FetchRequest,
     signal: AbortSignal,
@@ -185,9 +215,12 @@ export class TableFetcher {
       const hash = createHash("sha256");
       const start = await this.#resume(file, wanted, hash, signal);
       onBytes(start);
-      await this.#ranges(file, wanted, start, hash, signal, onBytes);
+      await this.#downloadRanges(file, wanted, start, hash, signal, onBytes);
       if (hash.digest("hex") !== wanted.sha256) {
-        throw corrupt(wanted, start > 0 ? "the resumed part does not match" : "its sha256 differs");
+        throw tableCorrupt(
+          wanted,
+          start > 0 ? "the resumed part does not match" : "its sha256 differs",
+        );
       }
       await file.sync();
     } finally {
@@ -196,8 +229,9 @@ export class TableFetcher {
   }
 
   /**
-   * Hashes the part that an earlier run left, and returns its size. Parts have no gaps, because
-   * they are written in order.
+   * Feeds the bytes of an interrupted download into `hash`, and returns the offset at which to
+   * continue. The file has no gaps, because it is written in order. A file that is longer than the
+   * object is emptied.
    */
   async #resume(
     file: FileHandle,
@@ -211,6 +245,7 @@ export class TableFetcher {
       await file.truncate(0);
       return 0;
     }
+
     const slice = new Uint8Array(Math.min(REREAD_BYTES, size));
     for (let offset = 0; offset < size;) {
       signal.throwIfAborted();
@@ -222,7 +257,12 @@ export class TableFetcher {
     return size;
   }
 
-  async #ranges(
+  /**
+   * Downloads the object from offset `start` on with parallel range requests, and passes the bytes
+   * in order to `file` and `hash`. After an error it aborts the remaining requests, and releases
+   * their permits.
+   */
+  async #downloadRanges(
     file: FileHandle,
     wanted: FetchRequest,
     start: number,
@@ -234,21 +274,23 @@ export class TableFetcher {
     const stop = new AbortController();
     const inner = AbortSignal.any([signal, stop.signal]);
     const ahead: Promise<Uint8Array>[] = [];
-    let asked = start;
+    let requestedEnd = start;
     const limit = (): number | undefined =>
       this.#unlimited.has(wanted.sha256) ? undefined : wanted.rangesMax;
-    const more = (): boolean =>
-      asked < wanted.size && ahead.length < (limit() ?? this.#pool.permits);
+    const mayRequestMore = (): boolean =>
+      requestedEnd < wanted.size && ahead.length < (limit() ?? this.#pool.permits);
+
     try {
       for (let offset = start; offset < wanted.size;) {
-        while (more()) {
-          const length = Math.min(rangeBytes, wanted.size - asked);
-          const range = this.#range(wanted, asked, length, inner);
-          // Awaited below in order, or not at all if an earlier one fails.
+        while (mayRequestMore()) {
+          const length = Math.min(rangeBytes, wanted.size - requestedEnd);
+          const range = this.#downloadRange(wanted, requestedEnd, length, inner);
+          // Avoid an unhandled rejection if the range fails before its turn to be awaited.
           range.catch(() => undefined);
           ahead.push(range);
-          asked += length;
+          requestedEnd += length;
         }
+
         const bytes = await ahead[0];
         if (bytes === undefined) break;
         const written = file.write(bytes, offset);
@@ -272,8 +314,12 @@ export class TableFetcher {
     }
   }
 
-  /** Holds a permit when it resolves, none if it rejects. */
-  async #range(
+  /**
+   * Takes a permit from the pool, and downloads one range of an object. After a success the caller
+   * must release the permit. Throws `TableMissing`, or `TableCorrupt` if the object has the wrong
+   * size.
+   */
+  async #downloadRange(
     wanted: FetchRequest,
     offset: number,
     length: number,
@@ -289,12 +335,14 @@ export class TableFetcher {
         signal,
         maxBytes: requested,
         range: { offset, length: requested },
-        // On a slow link, the parallel ranges all end late.
-        onReceived: (count) => (this.receivedBytes += count),
+        // Count bytes as they arrive, because on a slow link all parallel ranges finish late.
+        onReceived: (count) => {
+          this.receivedBytes += count;
+        },
       });
       if (bytes === undefined) throw tableMissing(wanted);
       if (bytes.length !== length) {
-        throw corrupt(
+        throw tableCorrupt(
           wanted,
           bytes.length > length ? "it is too long" : `it ends at ${offset + bytes.length}`,
         );
@@ -302,18 +350,24 @@ export class TableFetcher {
       return bytes;
     } catch (error) {
       this.#pool.release();
-      if (hasCode(error, "ObjectTooLarge")) throw corrupt(wanted, "it is too long");
+      if (hasCode(error, "ObjectTooLarge")) throw tableCorrupt(wanted, "it is too long");
       throw error;
     }
   }
 }
 
-/** The digests of the tables among these files, which are the names of their downloads. */
+/**
+ * Returns the digests of the tables among these files. They are also the file names of their
+ * downloads.
+ */
 export function tableDigests(files: ImageState["files"]): ReadonlySet<Digest> {
   return new Set([...files.values()].flatMap((it) => (it.kind === "table" ? [it.sha256] : [])));
 }
 
-/** The space that these downloads need, apart from what earlier attempts have left. */
+/**
+ * Returns how many bytes of disk space these downloads still need, after subtracting what is
+ * already downloaded.
+ */
 export async function bytesToFetch(
   { fs, folders }: FetchDeps,
   wanted: Iterable<FetchRequest>,
@@ -327,14 +381,18 @@ export async function bytesToFetch(
   return bytes;
 }
 
-/** Throws `DiskFull` before a download that would fill the disk and then fail. */
+/**
+ * Throws `DiskFull` if a download needs more bytes than are free. Otherwise the download would fill
+ * the disk and then fail.
+ */
 export function checkFits(path: string, { needed, free }: Record<"needed" | "free", number>): void {
   if (needed <= free) return;
   const message = `${path} has ${free} bytes free, but the download needs ${needed}.`;
   throw new MetaMasterError("DiskFull", message, { details: { path, needed, free } });
 }
 
-function corrupt({ key, size, sha256 }: FetchRequest, why: string): MetaMasterError {
+/** Builds the error `TableCorrupt` for an object that differs from what the log describes. */
+function tableCorrupt({ key, size, sha256 }: FetchRequest, why: string): MetaMasterError {
   return new MetaMasterError(
     "TableCorrupt",
     `The object ${key} differs from the file of ${size} bytes that the log describes: ${why}.`,
@@ -342,7 +400,7 @@ function corrupt({ key, size, sha256 }: FetchRequest, why: string): MetaMasterEr
   );
 }
 
-/** The error for an object that the bucket lacks. */
+/** Builds the error `TableMissing` for an object that the log refers to, but the bucket lacks. */
 export function tableMissing({ key, size, sha256 }: FetchRequest): MetaMasterError {
   return new MetaMasterError(
     "TableMissing",

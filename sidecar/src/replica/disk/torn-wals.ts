@@ -9,18 +9,21 @@ import type { DatabaseLocation } from "./files/layout.ts";
 import { QuarantineFolder } from "./files/quarantine-folder.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
+/** A WAL whose first write batch is incomplete or damaged. */
 export interface TornWal {
   readonly path: string;
   /** Where the incomplete record begins. */
   readonly wholeEnd: number;
-  /** Whole records may follow it. RocksDB would not replay them. */
+  /** Complete records may follow the incomplete one. RocksDB would not replay them. */
   readonly hasMore: boolean;
 }
 
 /**
- * The WALs whose first batch is incomplete, in databases with two-phase commit. RocksDB keeps such
- * a WAL and can't record where its recovery stopped. So every later start stops there too, and
- * drops all newer WALs or refuses the database (db/db_impl/db_impl_open.cc, `RecoverLogFiles`).
+ * Returns the WALs whose first batch is incomplete or damaged, in databases with two-phase commit.
+ *
+ * RocksDB keeps such a WAL and can't record where its recovery stopped. So every later start stops
+ * there too, and drops all newer WALs or refuses the database (db/db_impl/db_impl_open.cc,
+ * `RecoverLogFiles`).
  */
 export async function findTornWals(
   fs: FileSystem,
@@ -31,6 +34,7 @@ export async function findTornWals(
     if ((await fs.stat(directory))?.kind !== "directory") continue;
     if (!(await hasTwoPhaseCommit(fs, directory))) continue;
     if ((await fs.stat(walPath))?.kind !== "directory") continue;
+
     for (const { name } of await fs.list(walPath)) {
       const parsed = parseFileName(name);
       if (parsed?.type !== "wal") continue;
@@ -41,8 +45,9 @@ export async function findTornWals(
         const { state, last, wholeEnd } = await readWalHead(file, path, parsed.number, size);
         // A power failure can also leave a hole in what was not synced.
         const hasMore = state.kind === "corrupt";
-        if ((hasMore || state.kind === "torn") && last === undefined)
+        if ((hasMore || state.kind === "torn") && last === undefined) {
           found.push({ path, wholeEnd, hasMore });
+        }
       } finally {
         await file.close();
       }
@@ -51,7 +56,11 @@ export async function findTornWals(
   return found;
 }
 
-/** Call it while no master runs, and after the disk was compared with the log. */
+/**
+ * Durably truncates each WAL before its incomplete record, and logs a warning. If complete records
+ * may follow, it first copies the WAL to quarantine. Call it while no master runs, and after the
+ * disk was compared with the log.
+ */
 export async function truncateTornWals(
   replica: ReplicaDeps,
   wals: readonly TornWal[],
@@ -73,6 +82,7 @@ export async function truncateTornWals(
   }
 }
 
+/** Durably copies a WAL into a new quarantine directory, and returns the path of the copy. */
 async function keepCopy({ fs, clock, folders }: ReplicaDeps, path: string): Promise<string> {
   const folder = new QuarantineFolder(fs, folders.quarantine);
   const directory = await folder.unusedPath("wal", clock.wallMs());

@@ -1,5 +1,6 @@
 import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
 
+/** The codes of the errors that `isUnreadableObject` accepts. */
 export const unreadableObjectCodes: ReadonlySet<ErrorCode> = new Set([
   "EntryCorrupt",
   "SnapshotCorrupt",
@@ -10,8 +11,8 @@ export const unreadableObjectCodes: ReadonlySet<ErrorCode> = new Set([
 ]);
 
 /**
- * Whether the error says that an object of the history is damaged, missing or archived. A primary
- * stores its data again.
+ * Returns whether the error says that an entry, snapshot or table in the bucket is damaged, missing
+ * or archived. A primary repairs that by storing its data again.
  */
 export function isUnreadableObject(error: unknown): error is MetaMasterError {
   return error instanceof MetaMasterError && unreadableObjectCodes.has(error.code);

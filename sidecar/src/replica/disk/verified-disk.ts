@@ -1,13 +1,13 @@
 import type { ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
-/** A member's disk, as its current role uses it. */
+/** What the verification of a member's disk needs from the member's current role. */
 export interface VerifiedDisk {
   /** The files that the disk must hold. */
   readonly image: Pick<ImageState, "files">;
   /**
-   * A file differed from `image`. Finds out whether it has only changed in the meantime, and
-   * reports it to `KnownDamage` if not.
+   * Checks a file again that differed from `image`, and reports it to `KnownDamage`, unless a
+   * regular change in the meantime explains the difference.
    */
   confirm(path: ImagePath, signal: AbortSignal): Promise<void>;
 }

@@ -13,7 +13,7 @@ let database: ModelDatabase;
 beforeEach(async () => {
   world = await World.open();
   ({ member: primary, database } = await world.primary());
-  primary.shipper?.masterStarting();
+  primary.shipper?.recordMasterStart();
   await database.reopen();
   await primary.barrier();
 });
@@ -27,9 +27,11 @@ async function treeOf({ directory }: Member): Promise<Record<string, string>> {
   const tree: Record<string, string> = {};
   for (const path of await readdir(directory, { recursive: true })) {
     const stat = path.startsWith(".metamaster") ? undefined : statSync(`${directory}/${path}`);
-    if (stat?.isDirectory() === true) tree[path] = "directory";
-    else if (stat !== undefined && stat.size > 0)
+    if (stat?.isDirectory() === true) {
+      tree[path] = "directory";
+    } else if (stat !== undefined && stat.size > 0) {
       tree[path] = await readFile(`${directory}/${path}`, "hex");
+    }
   }
   return tree;
 }
@@ -49,7 +51,8 @@ const changes: Readonly<Record<string, () => Promise<readonly string[]>>> = {
     return ["db", "shards:7"];
   },
   "creates one with a WAL directory": async () => {
-    const [path, walPath] = [`${primary.directory}/s`, `${primary.directory}/a/wal`];
+    const path = `${primary.directory}/s`;
+    const walPath = `${primary.directory}/a/wal`;
     await (await ModelDatabase.create(new NodeFileSystem(), { path, walPath })).put(1);
     return ["db", "s"];
   },
@@ -137,7 +140,8 @@ describe.each(Object.entries(changes))("after the master %s", (_, change) => {
       ).toEqual([]);
       await primary.checkpoint();
       await catchUp();
-      const [ours, theirs] = [await treeOf(primary), await treeOf(standby)];
+      const ours = await treeOf(primary);
+      const theirs = await treeOf(standby);
       expect(ours).toMatchObject(theirs);
       // The master deletes obsolete files later than the log does.
       const missing = Object.keys(ours).filter((path) => !(path in theirs));
@@ -153,7 +157,7 @@ describe.each(Object.entries(changes))("after the master %s", (_, change) => {
 
 describe("a database that is gone stays in the log, and counts as damage, if the master", () => {
   test.each<[string, () => Promise<unknown> | undefined]>([
-    ["has crashed and starts again", () => primary.shipper?.beforeRestart(deadline())],
+    ["has crashed and starts again", () => primary.shipper?.shipBeforeRestart(deadline())],
     ["has crashed and is given up", () => primary.shipper?.finish(deadline(), false)],
     ["was stopped and has left no other", () => primary.shipper?.finish(deadline(), true)],
   ])("%s", async (_, end) => {

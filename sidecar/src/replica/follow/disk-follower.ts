@@ -1,5 +1,5 @@
 import { basename } from "node:path";
-import { faultOf } from "../disk/file-fault.ts";
+import { findFileFault } from "../disk/file-fault.ts";
 import { isUnreadableObject } from "../disk/unreadable-object.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
 import { MIB, type ImagePath, type Position, type ReadEntry } from "../../log/format/entry.ts";
@@ -35,21 +35,33 @@ export interface FollowerDeps {
    * the newest snapshot.
    */
   readonly onSnapshotRequired: () => void;
-  /** Whether a restore would end a `DiskFull`, because it removes old files first. */
-  readonly restoreHelps: (signal: AbortSignal) => Promise<boolean>;
+  /**
+   * Checks whether a restore would resolve a `DiskFull`, because it removes old files before it
+   * downloads new ones. May delete the hard links that a killed primary left behind.
+   */
+  readonly removeLinksAndCheckRestore: (signal: AbortSignal) => Promise<boolean>;
 }
 
 function isManifest(file: ImagePath): boolean {
   return parseFileName(basename(file))?.type === "manifest";
 }
 
+/**
+ * Returns the MANIFESTs that the entry appends to. Other changes, such as the removal of a
+ * MANIFEST, don't count.
+ */
 function manifestsChangedBy({ entry }: EffectiveEntry): ImagePath[] {
   return entry.operations.flatMap((operation) =>
     operation.type === "append" && isManifest(operation.file) ? [operation.file] : [],
   );
 }
 
-/** `DiskImage` orders the changes so that a crash at any point does no harm. */
+/**
+ * Keeps a standby's disk up to date. It reads log entries, applies them to the image (the state of
+ * all files) in memory, and then writes the changes to the disk. It syncs the files and saves the
+ * local state only from time to time. `DiskImage` orders the changes so that a crash at any point
+ * does no harm.
+ */
 export class DiskFollower implements Follower, VerifiedDisk {
   readonly #deps: FollowerDeps;
   readonly #stream: EntryStream;
@@ -58,16 +70,23 @@ export class DiskFollower implements Follower, VerifiedDisk {
   readonly #prefetcher: Prefetcher;
   readonly #identities: Map<ImagePath, FileIdentity>;
   readonly #mutex = new Mutex();
-  /** Applied to the image in memory, but not to the disk yet. More than one only after an error. */
+  /**
+   * Entries that are applied to the image in memory, but not to the disk yet. There is more than
+   * one batch only after an error.
+   */
   readonly #batches: (readonly EffectiveEntry[])[] = [];
   /** Entries that no poll has returned yet. */
   #unreported: ReadEntry[] = [];
   #image: ImageState;
   #savedSlot: number;
+  /** Whether tables may have been downloaded since `#removeUnusedDownloads` last cleaned up. */
   #hasDownloads = true;
-  /** The last save has found the disk full. A poll repeats it, because only that makes room. */
+  /**
+   * Whether the last save failed on a full disk. A poll then repeats it, because replaced files are
+   * only deleted after a save.
+   */
   #isSaveDue = false;
-  /** Where the log last ended. */
+  /** The last slot of the log when a poll last reached its end. Undefined before the first time. */
   #endSlot: number | undefined;
   #manifestChanges = 0;
   /** Why this follower can't be used any more. */
@@ -83,51 +102,78 @@ export class DiskFollower implements Follower, VerifiedDisk {
     this.#identities = new Map(deps.identities);
     this.#image = image;
     this.#savedSlot = image.position.slot;
-    for (const [path, { kind }] of image.files)
+    for (const [path, { kind }] of image.files) {
       if (kind === "append" && isManifest(path)) this.#keepParsed(path);
+    }
   }
 
+  /** Returns the image on the disk. It doesn't advance while entries are only partly written. */
   get image(): ImageState {
-    if (this.#batches.length === 0 && this.#image.position !== this.#builder.image.position)
+    if (this.#batches.length === 0 && this.#image.position !== this.#builder.image.position) {
       this.#image = this.#builder.image.state();
+    }
     return this.#image;
   }
 
+  /** Returns the position of the last entry that was read, which may not be applied yet. */
   get seen(): Position {
     return this.#stream.position;
   }
 
+  /**
+   * Returns a counter that grows when a hot standby must reopen its databases. Undefined until the
+   * end of the log was reached once.
+   */
   get generation(): number | undefined {
     if (this.#endSlot === undefined) return undefined;
     return this.#manifestChanges + this.#disk.appends.copies;
   }
 
+  /** Returns the progress of the tables that are downloaded in advance. */
   get downloads(): Downloads {
     return this.#prefetcher.downloads;
   }
 
+  /**
+   * Reads a limited number of new entries, applies them to the disk and returns them. Returns [] at
+   * the end of the log. Also starts to download announced tables in the background.
+   *
+   * If an error occurs after entries were read, it returns them although they may not be applied,
+   * unless `signal` has aborted. The next call repeats what failed. It calls `onSnapshotRequired`
+   * if the bucket lacks what it needs, and tries to free space on a full disk. See `Follower.poll`
+   * for the errors.
+   */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     return this.#mutex.runExclusive(async () => {
       try {
         await this.#advance(signal);
         this.#prefetcher.update(signal);
       } catch (error) {
-        // A table may be deleted long before the entry that names it, if no kept snapshot needs the
-        // table. And the primary stores a snapshot that doesn't need a damaged object.
-        if (hasCode(error, "TrimmedAway") || isUnreadableObject(error))
+        // A newer snapshot also helps with an unreadable object. A table that no kept snapshot
+        // needs may be deleted long before the entry that refers to it, and a primary that finds a
+        // damaged object stores a snapshot that doesn't need it.
+        if (hasCode(error, "TrimmedAway") || isUnreadableObject(error)) {
           this.#deps.onSnapshotRequired();
-        if (this.#unreported.length === 0 && hasCode(error, "DiskFull"))
-          await this.#makeRoom(error, signal);
+        }
+        if (this.#unreported.length === 0 && hasCode(error, "DiskFull")) {
+          await this.#freeDiskSpace(error, signal);
+        }
         // Return the entries that were read. The next call repeats what failed, and throws then.
         if (this.#unreported.length === 0 || signal.aborted) throw error;
         this.#deps.replica.logger.debug({ err: error }, `a poll ended early: ${messageOf(error)}`);
       }
+
       const entries = this.#unreported;
       this.#unreported = [];
       return entries;
     });
   }
 
+  /**
+   * Syncs the applied entries, saves the local state, and deletes the files that it no longer
+   * lists. Does nothing if this position is already saved or entries are only partly written. After
+   * a `DiskFull`, the next poll that reaches the end of the log tries again.
+   */
   save(): Promise<void> {
     return this.#mutex
       .runExclusive(() => this.#save())
@@ -137,23 +183,33 @@ export class DiskFollower implements Follower, VerifiedDisk {
       });
   }
 
+  /**
+   * Compares a suspect file with the image again while no entry is being applied, and reports it as
+   * damaged if it still differs. Does nothing if entries are partly written or this follower is
+   * unusable.
+   */
   confirm(path: ImagePath, signal: AbortSignal): Promise<void> {
     return this.#mutex.runExclusive(async () => {
       const { replica } = this.#deps;
       const file = this.image.files.get(path);
       if (file === undefined || this.#broken !== undefined || this.#batches.length > 0) return;
-      const fault = await faultOf(replica, [path, file], signal);
+      const fault = await findFileFault(replica, [path, file], signal);
       if (fault !== undefined) replica.damage.report({ path, fault });
     });
   }
 
-  /** Closes the files, for a follower that is no longer used. Saves nothing. */
+  /**
+   * Stops the downloads and closes the files, when this follower is no longer used. Saves nothing.
+   */
   async close(): Promise<void> {
     await this.#prefetcher.stop();
     await this.#disk.close();
   }
 
-  /** After `prepareForOpen`, while the master starts. Never rejects. */
+  /**
+   * Stops the downloads and deletes the tables that were downloaded in advance. Call it after
+   * `prepareForOpen`, while the master starts. Logs errors instead of rejecting.
+   */
   async removeDownloads(): Promise<void> {
     await this.#prefetcher.stop();
     await this.#disk.fetcher.clear().catch((error: unknown) => {
@@ -162,9 +218,15 @@ export class DiskFollower implements Follower, VerifiedDisk {
     });
   }
 
+  /**
+   * Hands the disk over to the master after this member has won the claim at `claim`. Syncs and
+   * checks the files, saves the new epoch in the local state, and returns the image after the
+   * claim. The follower can't be used afterwards. Throws `ApplyPending` if entries are only partly
+   * written.
+   */
   prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
     return this.#mutex.runExclusive(async () => {
-      this.#check();
+      this.#throwIfBroken();
       if (this.#batches.length > 0) {
         throw new MetaMasterError(
           "ApplyPending",
@@ -180,6 +242,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
         "FollowerClosed",
         "This follower was used after the master took over its disk.",
       );
+
       const { replica, store, run } = this.#deps;
       const image = claimedImage(this.#builder.image, claim, epoch);
       await prepareForOpen({
@@ -199,11 +262,16 @@ export class DiskFollower implements Follower, VerifiedDisk {
     });
   }
 
+  /**
+   * Reads and applies entries until the log ends or a limit of one poll is reached, and adds them
+   * to `#unreported`. It also stops after the first entry that follows the last known end of the
+   * log. If the disk is known to be damaged, it only saves the local state and throws.
+   */
   async #advance(signal: AbortSignal): Promise<void> {
-    this.#check();
+    this.#throwIfBroken();
     const { error } = this.#deps.replica.damage;
     if (error !== undefined) {
-      // So that the repair need not read the entries again that this disk has.
+      // Save first, so that the repair need not read the entries again that this disk has.
       await this.#save();
       throw error;
     }
@@ -212,16 +280,21 @@ export class DiskFollower implements Follower, VerifiedDisk {
     let bytes = 0;
     for (let count = 0; count < POLL_ENTRIES && bytes < POLL_BYTES; count++) {
       const entry = await this.#stream.next(signal);
-      if (entry === undefined) return this.#atEnd();
+      if (entry === undefined) return this.#handleEndOfLog();
       this.#unreported.push(entry);
       bytes += entry.size;
       await this.#applyEntry(entry, signal);
-      // The first entry after the end is often the last one. The caller polls until it gets none, so
-      // the empty slot after it would be read twice.
+      // The first new entry is often the only one, so stop after it. The caller polls until it gets
+      // no entry, and the empty slot that follows would otherwise be read twice.
       if (entry.position.slot - 1 === this.#endSlot) return;
     }
   }
 
+  /**
+   * Applies one entry to the image and to the disk. If the entry takes effect only together with
+   * later ones (its group is still open), only its tables are downloaded. An invalid entry makes
+   * this follower unusable.
+   */
   async #applyEntry(entry: ReadEntry, signal: AbortSignal): Promise<void> {
     let effective: readonly EffectiveEntry[];
     try {
@@ -230,14 +303,20 @@ export class DiskFollower implements Follower, VerifiedDisk {
       this.#broken = error;
       throw error;
     }
+
     if (effective.length > 0) this.#batches.push(effective);
     else if (entry.header.more) await this.#prefetch(entry, signal);
     await this.#applyPending(signal);
-    // A busy standby may never see the end of the log.
-    if (entry.operations.some(({ type }) => type === "discard")) await this.#removeUnused();
+    // Delete discarded downloads now, because a busy standby may never reach the end of the log.
+    if (entry.operations.some(({ type }) => type === "discard")) {
+      await this.#removeUnusedDownloads();
+    }
   }
 
-  /** Also repeats a save that was due and has failed, before another entry is read. */
+  /**
+   * Writes the pending batches to the disk, and saves the local state if that is due. This also
+   * repeats a failed save before another entry is read.
+   */
   async #applyPending(signal: AbortSignal): Promise<void> {
     for (;;) {
       const [batch] = this.#batches;
@@ -249,18 +328,27 @@ export class DiskFollower implements Follower, VerifiedDisk {
       for (const path of changed) this.#keepParsed(path);
       this.#batches.shift();
     }
-    // The first entry is a claim, without files. Files without a state would look like a stranger's.
+
+    // Save after the first entry, which is a claim and has no files. After a crash, files without a
+    // local state would look as if another program had written them.
     const isFirst = this.#savedSlot < 0;
-    if (isFirst || this.#disk.unsavedBytes >= SAVE_BYTES || this.#disk.shouldSave)
+    if (isFirst || this.#disk.unsavedBytes >= SAVE_BYTES || this.#disk.shouldSave) {
       await this.#save();
+    }
   }
 
+  /**
+   * Has a MANIFEST's new edits parsed in the background, so that a takeover has few left to parse.
+   */
   #keepParsed(manifest: ImagePath): void {
     const { manifests, layout } = this.#deps.replica;
-    manifests.hasGrown(layout.toLocal(manifest));
+    manifests.markGrown(layout.toLocal(manifest));
   }
 
-  /** Downloads the tables of an open group, so that they are ready when it takes effect. */
+  /**
+   * Downloads the tables of an entry that takes effect only together with later ones, so that they
+   * are ready by then. A failed download is only logged.
+   */
   async #prefetch(entry: ReadEntry, signal: AbortSignal): Promise<void> {
     this.#hasDownloads = true;
     try {
@@ -274,42 +362,63 @@ export class DiskFollower implements Follower, VerifiedDisk {
     }
   }
 
-  async #atEnd(): Promise<void> {
+  /**
+   * Records that the end of the log was reached, deletes unused downloads, and repeats a save that
+   * failed on a full disk.
+   */
+  async #handleEndOfLog(): Promise<void> {
     this.#endSlot = this.#stream.position.slot;
-    await this.#removeUnused();
+    await this.#removeUnusedDownloads();
     if (this.#isSaveDue) await this.#save();
     this.#isSaveDue = false;
   }
 
-  /** Removes the downloads that no entry needs yet. Throws if the old tables must go too. */
-  async #makeRoom(cause: MetaMasterError, signal: AbortSignal): Promise<void> {
-    this.#prefetcher.giveUp();
+  /**
+   * Frees disk space after a `DiskFull` by deleting the downloads that no entry needs yet, and
+   * stops downloading the currently announced tables in advance. If a restore would help, because
+   * it deletes old tables first, requests one and throws a `DiskFull` with `details.needsRestore`.
+   */
+  async #freeDiskSpace(cause: MetaMasterError, signal: AbortSignal): Promise<void> {
+    this.#prefetcher.skipCurrentUploads();
     await this.#disk.fetcher.clear(tableDigests(this.#builder.image.files));
-    if (!(await this.#deps.restoreHelps(signal))) return;
+    if (!(await this.#deps.removeLinksAndCheckRestore(signal))) return;
+
     this.#deps.onSnapshotRequired();
-    const message = `The disk has no room for the new files beside the old ones. This member removes the old ones first, and can't take over until it has the new ones. A larger disk avoids that. ${cause.message}`;
+    const message = `The disk has too little free space for both the old and the new files. This member removes the old ones first, and can't take over until it has the new ones. A larger disk avoids that. ${cause.message}`;
     throw new MetaMasterError("DiskFull", message, { cause, details: { needsRestore: true } });
   }
 
-  /** Outside a group, downloads that are no uploads were discarded, or their group was. */
-  async #removeUnused(): Promise<void> {
-    if (!this.#hasDownloads || this.#stream.position.slot !== this.#builder.image.position.slot)
+  /**
+   * Deletes the tables that were downloaded in advance but that the log has since discarded. Does
+   * nothing while entries that were read have not taken effect, because they may need these
+   * tables.
+   */
+  async #removeUnusedDownloads(): Promise<void> {
+    if (!this.#hasDownloads || this.#stream.position.slot !== this.#builder.image.position.slot) {
       return;
+    }
     const { uploads } = this.#builder.image;
     await this.#disk.fetcher.clear(new Set([...uploads.values()].map(({ sha256 }) => sha256)));
     this.#hasDownloads = false;
   }
 
+  /**
+   * Syncs the files, saves the local state, and deletes the files that it no longer lists. Does
+   * nothing if the position is already saved or entries are partly written. The caller must hold
+   * the mutex.
+   */
   async #save(): Promise<void> {
-    this.#check();
+    this.#throwIfBroken();
     const { position, epoch } = this.#builder.image;
     if (this.#batches.length > 0 || position.slot === this.#savedSlot) return;
+
     const { replica, store, run } = this.#deps;
     try {
       await this.#disk.sync();
     } catch (error) {
-      throw this.#lost(error);
+      throw this.#recordSyncFailure(error);
     }
+
     await this.#disk.updateIdentities(this.#identities);
     await store.write({
       cluster: replica.reader.cluster.uid,
@@ -327,11 +436,14 @@ export class DiskFollower implements Follower, VerifiedDisk {
   }
 
   /**
-   * After a failed fsync the kernel may drop the data and report success for the next one. So
-   * everything since the last saved state must be applied again. The kind is conflict, because the
-   * member has to reconcile.
+   * Returns the `SyncFailed` error for a failed sync, and makes this follower unusable unless the
+   * cause is of the kind `invalid`.
+   *
+   * After a failed fsync the kernel may drop the data and report success for the next one. So the
+   * member must reconcile and apply everything since the last saved state again, which is why the
+   * error's kind is `conflict`.
    */
-  #lost(error: unknown): MetaMasterError {
+  #recordSyncFailure(error: unknown): MetaMasterError {
     const lost = new MetaMasterError(
       "SyncFailed",
       `Applied changes could not be synced to the disk: ${messageOf(error)}`,
@@ -342,7 +454,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
     return lost;
   }
 
-  #check(): void {
+  #throwIfBroken(): void {
     if (this.#broken !== undefined) throw this.#broken;
   }
 }

@@ -134,9 +134,11 @@ describe("a corrupt object", () => {
       const member = world.member("r");
       // A newer snapshot may make the entry unnecessary.
       const error = await failure(member.reconcile());
-      if (error !== "none")
+      if (error !== "none") {
         expect(error).toMatchObject({ code, kind: "corrupt", details: { key } });
-      else expect(kind).toBe("entry");
+      } else {
+        expect(kind).toBe("entry");
+      }
       world.bucket.poke(key, right);
       await member.restart();
       await member.follow();
@@ -203,8 +205,9 @@ describe("a corrupt object", () => {
       Object.assign(other.cluster, { uid: "decaf" });
       const stranger = other.member("x");
       await stranger.lead();
-      for (const [key, bytes] of other.bucket.entries())
+      for (const [key, bytes] of other.bucket.entries()) {
         if (key.startsWith(LOG_PREFIX)) world.bucket.poke(key, bytes);
+      }
     } finally {
       await other.close();
     }
@@ -218,10 +221,11 @@ describe("a corrupt object", () => {
 function filling(full: (path: string) => boolean): FileSystem {
   const real = new NodeFileSystem();
   const refuse = (path: string): void => {
-    if (full(path))
+    if (full(path)) {
       throw new MetaMasterError("DiskFull", `${path}: no space is left`, {
         details: { path },
       });
+    }
   };
   const guarded = (file: FileHandle, path: string): FileHandle =>
     new Proxy(file, {
@@ -352,8 +356,9 @@ test("after a failed fsync the follower goes back to the last saved state", asyn
           const file = await target.open(path, mode, permissions);
           const sync = file.sync.bind(file);
           file.sync = async () => {
-            if (broken && path.endsWith(".log"))
+            if (broken && path.endsWith(".log")) {
               throw new MetaMasterError("FileSystemFailure", "EIO");
+            }
             await sync();
           };
           return file;

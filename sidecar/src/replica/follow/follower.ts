@@ -1,21 +1,24 @@
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
-/** How far a standby is with the tables that `upload` entries name. */
+/** A standby's progress in downloading the tables that `upload` entries announce. */
 export interface Downloads {
-  /** It has those of the entries up to this slot, or their download has failed. */
+  /** Every table that was announced up to this slot is downloaded, or its download has failed. */
   readonly slot: number;
-  /** The size of those that it lacks. */
+  /** The total size of the announced tables that the standby doesn't have yet. */
   readonly lagBytes: number;
-  /** It grows while any download advances. */
+  /** The bytes downloaded so far. Grows while any download makes progress. */
   readonly receivedBytes: number;
 }
 
 /** Applies the log to this member's disk. */
 export interface Follower {
-  /** The image on the disk. */
+  /** The image on the disk: the state of all files after the last applied entry. */
   readonly image: ImageState;
-  /** The last entry that was read. Ahead of `image.position` only while a group is open. */
+  /**
+   * The last entry that was read. It is ahead of `image.position` while a group is open. A group is
+   * a series of entries that take effect together, and it is open until its last entry arrives.
+   */
   readonly seen: Position;
   /**
    * Grows when a RocksDB secondary instance must be opened again: a MANIFEST has changed, or a file
@@ -26,15 +29,19 @@ export interface Follower {
   readonly generation: number | undefined;
   readonly downloads: Downloads;
   /**
-   * Reads and applies new entries. Returns them in order, including those of an open group. [] at
-   * the end of the log.
+   * Reads and applies a limited number of new entries. Returns them in order, including those of an
+   * open group, or [] at the end of the log. If an entry was read but can't be applied, it is still
+   * returned, and the next call tries to apply it again.
    *
    * Throws `TrimmedAway` (conflict) if the next entries were deleted, and errors of the log, the
    * bucket and the disk. Reconcile again after an error that is not transient, and after a
    * `DiskFull` with `details.needsRestore`.
    */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]>;
-  /** Makes the applied entries durable and saves the local state. */
+  /**
+   * Makes the applied entries durable and saves the local state. Does nothing while entries are
+   * only partly written to the disk.
+   */
   save(): Promise<void>;
   /**
    * Prepares the disk for the master, after this member's claim was won at `claim`. Throws

@@ -8,13 +8,13 @@ import type { TableFetcher } from "../disk/table-fetch.ts";
 import type { Downloads } from "./follower.ts";
 
 const RETRY = { minMs: 1000, maxMs: 60_000 };
-/** The downloads that run at once leave half of the free space to the WAL. */
+/** The share of the free disk space that parallel downloads may use. The rest is for the WAL. */
 const FREE_SHARE_MAX = 0.5;
 
 /**
- * Downloads the image's uploads while the follower applies later entries, so that it has the tables
- * when an entry adds them. Nothing depends on it: that entry downloads what is missing, and reports
- * the errors.
+ * Downloads tables in the background as soon as an `upload` entry announces them, so that the
+ * follower has them when a later entry adds them to the image. This is only an optimization: the
+ * later entry downloads whatever is missing, and reports any errors.
  */
 export class Prefetcher {
   readonly #replica: ReplicaDeps;
@@ -22,10 +22,10 @@ export class Prefetcher {
   readonly #image: Pick<Image, "uploads" | "position">;
   readonly #stopped = new AbortController();
   readonly #backoff = new Backoff(RETRY);
-  /** By key, like the next two. */
+  /** The downloads in progress. Like `#done` and `#retryMs`, it uses the keys of the objects. */
   readonly #running = new Map<string, Promise<void>>();
   readonly #done = new Set<string>();
-  /** When a failed download may be repeated, monotonic. */
+  /** The monotonic time from which each failed download may be repeated. */
   readonly #retryMs = new Map<string, number>();
 
   constructor(
@@ -38,8 +38,10 @@ export class Prefetcher {
     this.#image = image;
   }
 
+  /** Returns how far the announced tables are downloaded. */
   get downloads(): Downloads {
-    let [{ slot }, lagBytes] = [this.#image.position, 0];
+    let { slot } = this.#image.position;
+    let lagBytes = 0;
     for (const upload of this.#image.uploads.values()) {
       if (this.#done.has(upload.key)) continue;
       if (!this.#retryMs.has(upload.key)) slot = Math.min(slot, upload.slot - 1);
@@ -48,26 +50,40 @@ export class Prefetcher {
     return { slot, lagBytes, receivedBytes: this.#fetcher.receivedBytes };
   }
 
-  /** Call it after each poll. The downloads end with `signal`. */
+  /**
+   * Forgets the uploads that the image no longer lists, and starts to download the missing ones in
+   * the background. Call it after each poll. `signal` aborts the downloads.
+   */
   update(signal: AbortSignal): void {
     const { uploads } = this.#image;
-    for (const known of [this.#done, this.#retryMs])
+    for (const known of [this.#done, this.#retryMs]) {
       for (const key of known.keys()) if (!uploads.has(key)) known.delete(key);
+    }
     this.#start(signal);
   }
 
-  /** Leaves the present uploads to the entry that adds them, because their space is needed. */
-  giveUp(): void {
+  /**
+   * Marks all tables that are announced now as not downloaded, and starts no further download of
+   * them, because their disk space is needed. The entry that adds a table downloads it instead.
+   * Deletes nothing. A download that is already running continues, and is retried if it fails.
+   */
+  skipCurrentUploads(): void {
     this.#done.clear();
     for (const key of this.#image.uploads.keys()) this.#retryMs.set(key, Infinity);
   }
 
-  /** Aborts at once, and resolves when no download uses the disk any more. Never rejects. */
+  /**
+   * Aborts all downloads for good, and resolves when none uses the disk any more. Never rejects.
+   */
   async stop(): Promise<void> {
     this.#stopped.abort(new Error("this member no longer follows the log"));
     await Promise.all(this.#running.values());
   }
 
+  /**
+   * Starts the downloads that are due, up to `fetch.parallelFiles` at once. Each one starts the
+   * next when it finishes.
+   */
   #start(signal: AbortSignal): void {
     if (signal.aborted || this.#stopped.signal.aborted) return;
     const { clock, fetch } = this.#replica;
@@ -83,29 +99,37 @@ export class Prefetcher {
     }
   }
 
+  /**
+   * Downloads one announced table if the disk has space for it. On an error, it sets the time for a
+   * retry instead of rejecting.
+   */
   async #download(upload: PendingUpload, signal: AbortSignal): Promise<void> {
     const { clock, logger, fetch } = this.#replica;
-    // No range waits in the queue, where it would delay a download that an entry needs.
+    // Limit the range requests, so that none waits in the queue and delays a download that an entry
+    // needs.
     const rangesMax = Math.max(1, Math.floor(fetch.parallelRanges / fetch.parallelFiles));
     const scope = new Scope(signal, this.#stopped.signal);
     try {
       await this.#checkSpace(upload);
-      // An entry may have used it in the meantime.
-      if (this.#image.uploads.has(upload.key))
+      // An entry may have added the table to the image in the meantime.
+      if (this.#image.uploads.has(upload.key)) {
         await this.#fetcher.fetch({ ...upload, rangesMax }, scope.signal);
+      }
       this.#done.add(upload.key);
       this.#backoff.reset();
     } catch (error) {
-      // An old snapshot may name an upload that is long gone.
+      // An old snapshot may list an upload that was deleted long ago.
       const level = scope.signal.aborted || hasCode(error, "TableMissing") ? "debug" : "warn";
-      if (!this.#retryMs.has(upload.key))
+      if (!this.#retryMs.has(upload.key)) {
         logger[level]({ err: error }, `Can't download a table in advance: ${messageOf(error)}`);
+      }
       this.#retryMs.set(upload.key, clock.monotonicMs() + this.#backoff.nextMs());
     } finally {
       scope.close();
     }
   }
 
+  /** Throws `DiskFull` if parallel downloads of this size would use over half of the free space. */
   async #checkSpace({ size }: PendingUpload): Promise<void> {
     const { fs, layout, fetch } = this.#replica;
     const path = layout.layout.dataDirectory;

@@ -79,8 +79,9 @@ class Machine {
       this.disk.makeDirectory(directory);
       for (const { name, kind } of await real.list(directory)) {
         const path = `${directory}/${name}`;
-        if (kind === "directory") await walk(path);
-        else {
+        if (kind === "directory") {
+          await walk(path);
+        } else {
           const file = this.disk.create(path);
           this.disk.write(file, await real.readFile(path, 1e9), 0);
           file.data.sync();
@@ -90,8 +91,9 @@ class Machine {
         let each = directory;
         each !== "/";
         each = each.slice(0, Math.max(1, each.lastIndexOf("/")))
-      )
+      ) {
         this.disk.syncDirectory(each);
+      }
       this.disk.syncDirectory("/");
     };
     await walk(from);
@@ -222,8 +224,9 @@ describe("after a crash or power failure at any disk operation", () => {
           const state = await new StateStore(fs, member.replica.folders).read();
           const role = state.found === "state" ? state.state.role : state.found;
           // An incomplete directory is marked as `restoring`.
-          if (there.size > 0 && differences(there, files).length > 0)
+          if (there.size > 0 && differences(there, files).length > 0) {
             expect(role).toBe("restoring");
+          }
         });
       }
       await settled(machine, member);
@@ -300,15 +303,16 @@ describe.each(["this run", "an earlier run"])("what %s has removed as a standby"
       const world = await World.open();
       try {
         const { member: primary, database } = await world.primary();
-        primary.shipper?.masterStarting();
+        primary.shipper?.recordMasterStart();
         await database.reopen();
         const shard = await primary.create("shards/s");
         await shard.put(2);
         await shard.flush();
         await shard.put(1);
         await mkdir(`${primary.directory}/meta`);
-        for (const name of ["top", "meta/inner"])
+        for (const name of ["top", "meta/inner"]) {
           await writeFile(`${primary.directory}/${name}`, "1");
+        }
         await primary.checkpoint();
         const { disk, random, scheduler } = new Machine(seed);
         const fs = new SimulatedFileSystem(

@@ -9,9 +9,13 @@ import type { ImageState } from "../../log/format/image-state.ts";
 import { type RestoreDeps, startsWithBase, replayFrom } from "../restore/restore.ts";
 
 /**
- * The WALs and MANIFESTs on the disk that have other bytes than the image. Checksums decide, except
- * for a file that is shorter than in the image. If the image was made from this disk (`isOwn`),
- * such a file has only lost its end. Otherwise it is compared with the entries.
+ * Returns the WALs and MANIFESTs on the disk whose bytes differ from the image. Missing files don't
+ * count.
+ *
+ * Checksums decide, except for a file that is shorter than in the image. If the image was made from
+ * this disk (`isOwn`), such a file has only lost its end and doesn't count. Otherwise it is
+ * compared with the bytes in the log. If those are gone or unreadable, all such files count as
+ * different.
  */
 export async function findDifferentFiles(
   { replica, snapshots }: Pick<RestoreDeps, "replica" | "snapshots">,
@@ -29,18 +33,21 @@ export async function findDifferentFiles(
     else if (!isOwn) shorter.set(path, size);
   }
   if (shorter.size === 0) return different;
+
   const sink = new CompareSink(replica.fs, replica.layout);
   try {
     const target = { kind: "slot", slot: image.position.slot } as const;
     const from = await findReplayStart(replica, snapshots, target, signal);
-    for (const { path, base } of basesOf(from))
-      if (!(await startsWithBase(replica, replica.layout.toLocal(path), base, signal)))
-        sink.differs(path, base.size);
+    for (const { path, base } of basesOf(from)) {
+      if (!(await startsWithBase(replica, replica.layout.toLocal(path), base, signal))) {
+        sink.recordDifferentBase(path, base.size);
+      }
+    }
     await replayFrom(replica, sink, from, target, signal);
-    return new Set([...different, ...sink.different(shorter)]);
+    return new Set([...different, ...sink.differentFiles(shorter)]);
   } catch (error) {
     if (!isOutOfReach(error)) throw error;
-    // It is better to save too much than too little.
+    // The files can't be compared, and it is better to quarantine too much than too little.
     return new Set([...different, ...shorter.keys()]);
   } finally {
     await sink.close();

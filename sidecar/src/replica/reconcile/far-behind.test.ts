@@ -52,8 +52,9 @@ test("a standby at the end of the log ignores a snapshot that the log has not re
   const end = standby.follower!.seen;
   await standby.restart();
   await write(20);
-  for (const { position } of await world.entries())
+  for (const { position } of await world.entries()) {
     if (position.slot > end.slot) await world.bucket.delete(logKey(position.slot), {});
+  }
   expect(await standby.reconcile()).toMatchObject({ how: "Followed", image: { position: end } });
 });
 

@@ -2,12 +2,13 @@ import { oldestSlotNeeded } from "../../log/format/image.ts";
 import type { LogReader, SnapshotReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 
-/** A restore compares every file, so it pays only if it skips this many entries. */
+/** How many entries a restore must skip to be worth its cost of comparing every file. */
 export const FAR_SLOTS = 1024;
 
 /**
- * Whether a follower at `slot` should restore the newest snapshot. That skips the entries before
- * the snapshot, and the tables that they add and remove again.
+ * Returns whether a follower at `slot` should restore the newest snapshot, because that skips at
+ * least `farSlots` entries. It also skips the tables that these entries add and remove again.
+ * Returns false if the snapshot is unreadable or doesn't belong to this log.
  */
 export async function isFarBehind(
   reader: LogReader,
@@ -18,6 +19,7 @@ export async function isFarBehind(
   const near = slot + farSlots;
   const newest = (await snapshots.list(signal, near)).at(-1) ?? -1;
   if (newest <= near) return false;
+
   try {
     const snapshot = await snapshots.read(newest, signal);
     if (snapshot === undefined || oldestSlotNeeded(snapshot) <= near) return false;

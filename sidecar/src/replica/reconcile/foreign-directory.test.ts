@@ -74,8 +74,9 @@ describe("a directory without a database", () => {
     await primary.barrier();
     const member = world.member("x");
     await mkdir(member.directory);
-    for (const name of ["config.json", "thesis.odt"])
+    for (const name of ["config.json", "thesis.odt"]) {
       await writeFile(`${member.directory}/${name}`, "mine");
+    }
     expect(await codeOf(member.reconcile())).toBe("ForeignFiles");
   });
 

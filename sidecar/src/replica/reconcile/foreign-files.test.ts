@@ -63,8 +63,9 @@ describe.each(Object.keys(EVENTS))("after %s", (event) => {
     await database.flush();
     await member.checkpoint();
     await standby.catchUp();
-    for (const name of ["old", "brief"])
+    for (const name of ["old", "brief"]) {
       await rm(`${member.directory}/${name}`, { recursive: true });
+    }
     await database.put(3);
     await database.flush();
     await member.checkpoint();
@@ -109,7 +110,9 @@ describe.each(["following", "restoring"])("while %s", (how) => {
       await standby.restart();
       await EVENTS["a repair"]!(standby);
       await standby.follow();
-    } else await standby.catchUp();
+    } else {
+      await standby.catchUp();
+    }
     expect(quarantined(standby)).toEqual(expected);
     expect(await world.differencesFromLog(standby)).toEqual([]);
     expect(await readdir(outside.directory)).toEqual(["new"]);
@@ -202,7 +205,8 @@ test("a person's files in MetaMaster's folders stay, and stop no role", async ()
   await member.checkpoint();
   for (const { directory, fs, replica } of [member, standby]) {
     await removeUndoFiles(fs, replica.folders);
-    for (const path of paths)
+    for (const path of paths) {
       expect(readFileSync(`${directory}/${path}`, "utf8")).toBe(`a person's ${path}`);
+    }
   }
 });

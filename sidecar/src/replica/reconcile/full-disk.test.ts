@@ -77,8 +77,9 @@ class SmallDisk extends NodeFileSystem {
   }
 
   #take(bytes: number): void {
-    if (this.capacity < Infinity && this.used + bytes > this.capacity)
+    if (this.capacity < Infinity && this.used + bytes > this.capacity) {
       throw new MetaMasterError("DiskFull", "No space is left.");
+    }
   }
 }
 
@@ -98,7 +99,8 @@ function small(name: string): Small {
 
 beforeEach(async () => {
   world = await World.open();
-  [primary, standby] = [small("a"), small("b")];
+  primary = small("a");
+  standby = small("b");
   await primary.lead();
   database = await primary.create();
   await database.ingest(ROWS);
@@ -254,8 +256,9 @@ test("the old tables stay if the bucket lacks a new one", async () => {
   standby.fs.leave(SPARE_BYTES);
   await compact();
   await primary.die();
-  for (const [key] of world.bucket.entries())
+  for (const [key] of world.bucket.entries()) {
     if (key.startsWith(TABLE_PREFIX)) await world.bucket.delete(key, {});
+  }
   expect(await codeOf(recovers(standby))).toBe("TableMissing");
   expect(tablesOf(standby)).toEqual(tables);
 });
@@ -281,8 +284,9 @@ describe("another table has the name and the size of a new one", () => {
     async (free) => {
       const tables = tablesOf(standby);
       standby.fs.leave(free);
-      for (const [key] of world.bucket.entries())
+      for (const [key] of world.bucket.entries()) {
         if (key.includes(".sst")) await world.bucket.delete(key, {});
+      }
       expect(await codeOf(recovers(standby))).toBe("TableMissing");
       expect(tablesOf(standby)).toEqual(tables);
     },
@@ -293,7 +297,8 @@ test("a table that only gets another name needs no room", async () => {
   const found = await standby.deps.store.read();
   if (found.found !== "state") throw new Error("The standby has no state.");
   const { state } = found;
-  const [from, to] = [`db/${tablesOf(standby)[0]}`, "db/000999.sst"];
+  const from = `db/${tablesOf(standby)[0]}`;
+  const to = "db/000999.sst";
   const renamed = <T>(map: ReadonlyMap<string, T>): Map<string, T> =>
     new Map([...map].map(([path, value]) => [path === from ? to : path, value]));
   renameSync(`${standby.directory}/${from}`, `${standby.directory}/${to}`);
@@ -347,8 +352,9 @@ describe("a former primary that has compacted", () => {
     await database.compact();
     const { size } = statSync(database.manifestFile);
     await primary.barrier();
-    while ((await readCoveredManifests(primary.replica, at, deadline())).get("db")?.end !== size)
+    while ((await readCoveredManifests(primary.replica, at, deadline())).get("db")?.end !== size) {
       await sleep(10);
+    }
     await primary.die();
     await standby.lead();
   });
@@ -366,7 +372,8 @@ describe("a former primary that has compacted", () => {
   });
 
   test("removes the links of a checkpoint that it has not completed", async () => {
-    const [folder, table] = [`${primary.replica.folders.links}/db`, database.tableFiles[0]!];
+    const folder = `${primary.replica.folders.links}/db`;
+    const table = database.tableFiles[0]!;
     mkdirSync(folder, { recursive: true });
     linkSync(table, `${folder}/${basename(table)}`);
     expect(await rejoins()).toBe(true);

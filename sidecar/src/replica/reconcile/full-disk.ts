@@ -2,61 +2,66 @@ import type { ImageState } from "../../log/format/image-state.ts";
 import { comparePosition } from "../../log/log-positions.ts";
 import { removeLinks } from "../disk/files/own-folders.ts";
 import { imageAt } from "../restore/image-at.ts";
-import { findRoom, removeReplaced, type Room } from "../restore/restore-room.ts";
+import { planSpace, removeReplaced, type SpacePlan } from "../restore/restore-room.ts";
 import { replayFrom, type RestoreDeps } from "../restore/restore.ts";
 
 const END = { kind: "end" } as const;
 
 /**
- * Decides whether the end of the log fits on a full disk, without the files that the log has
- * replaced (docs/decisions/0080). It writes nothing, so it needs no free byte.
+ * Works out whether the files at the end of the log fit on a full disk once the files that they
+ * replace are deleted (docs/decisions/0080). It deletes files but writes none, so it needs no free
+ * space.
  */
 export class FullDisk {
   readonly #deps: RestoreDeps;
-  /** Kept, so that a member that waits for space reads each entry only once. */
+  /**
+   * The last known image at the end of the log. With it, a member that waits for disk space reads
+   * each entry only once.
+   */
   #end: ImageState | undefined;
 
   constructor(deps: RestoreDeps) {
     this.#deps = deps;
   }
 
-  /** The room that a restore would make. Undefined: it would not help. */
-  async room(signal: AbortSignal): Promise<Room | undefined> {
-    const room = await this.#find(signal);
-    if (room === undefined || room.replacedBytes === 0) return undefined;
-    return room.needed <= room.free + room.replacedBytes ? room : undefined;
+  /**
+   * Deletes leftover hard links, and then the files that the log has replaced, if that lets a
+   * restore fit. Deletes nothing if the disk may have data that the log lacks. Call it after a
+   * restore has failed before it could free space itself, while no follower uses the disk. The
+   * local state may still list the deleted files, which `rollBack` notices.
+   */
+  async makeRoom(signal: AbortSignal): Promise<void> {
+    const room = await this.removeLinksAndMeasure(signal);
+    if (room !== undefined && wouldRestoreHelp(room)) {
+      await removeReplaced(this.#deps.replica, room, signal);
+    }
   }
 
   /**
-   * For a restore that has failed before it could make room. No follower may use the disk. The
-   * state may still name the removed files, which `rollBack` notices.
+   * Deletes the hard links that a killed primary left in `.metamaster/links/`, and then measures
+   * how much disk space a restore to the end of the log needs and can free. Returns undefined and
+   * deletes nothing if the disk may have data that the log lacks.
    */
-  async makeRoom(signal: AbortSignal): Promise<void> {
-    const room = await this.room(signal);
-    if (room !== undefined) await removeReplaced(this.#deps.replica, room, signal);
-  }
-
-  /** Whether another restore would only repeat its downloads. */
-  async isTooSmall(signal: AbortSignal): Promise<boolean> {
-    const room = await this.#find(signal);
-    return room !== undefined && room.needed > room.free + room.replacedBytes;
-  }
-
-  /** Undefined: the disk may have data that the log lacks. */
-  async #find(signal: AbortSignal): Promise<Room | undefined> {
+  async removeLinksAndMeasure(signal: AbortSignal): Promise<SpacePlan | undefined> {
     const { replica, store } = this.#deps;
     const found = await store.read();
     if (found.found !== "state" || found.state.role === "primary") return undefined;
     const saved = found.state.image;
-    if ((await comparePosition(replica.reader, saved.position, signal)) === "lost")
+    if ((await comparePosition(replica.reader, saved.position, signal)) === "lost") {
       return undefined;
+    }
     const end = await this.#readEnd(saved, signal);
     if (end.files.size === 0 || end.position.slot < saved.position.slot) return undefined;
-    // A primary that was killed has left them. The log or a quarantine has their rows by now.
+
+    // By now the log or a quarantine has the rows of the linked files.
     await removeLinks(replica.fs, replica.folders);
-    return await findRoom(replica, end, saved);
+    return await planSpace(replica, end, saved);
   }
 
+  /**
+   * Computes and caches the image at the end of the log. Continues from the cached image unless
+   * there is a newer snapshot.
+   */
   async #readEnd(saved: ImageState, signal: AbortSignal): Promise<ImageState> {
     const { replica, snapshots } = this.#deps;
     const image = this.#end;
@@ -68,4 +73,14 @@ export class FullDisk {
         : await replayFrom(replica, undefined, { image, errorIfTrimmed: undefined }, END, signal);
     return this.#end;
   }
+}
+
+/** Returns whether a restore would not fit even after deleting the files that it replaces. */
+export function isTooSmall({ needed, free, replacedBytes }: SpacePlan): boolean {
+  return needed > free + replacedBytes;
+}
+
+/** Returns whether a restore would free disk space by deleting replaced files, and then fit. */
+export function wouldRestoreHelp(room: SpacePlan): boolean {
+  return room.replacedBytes !== 0 && !isTooSmall(room);
 }

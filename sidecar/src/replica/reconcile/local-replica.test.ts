@@ -75,8 +75,9 @@ describe("a standby that was away until the log was trimmed", () => {
     const oldest = Math.min(oldestSlotNeeded(kept), kept.position.slot);
     expect(oldest).toBeGreaterThan(at + 1);
     for (const { header } of await world.entries()) {
-      if (header.kind !== "claim" && header.slot < oldest)
+      if (header.kind !== "claim" && header.slot < oldest) {
         await world.bucket.delete(logKey(header.slot), {});
+      }
     }
     await standby.restart();
     expect(await standby.reconcile()).toMatchObject({ how: "Followed" });

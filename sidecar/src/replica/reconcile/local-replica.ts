@@ -3,7 +3,7 @@ import {
   type ManifestPositions,
 } from "../disk/database/covered-manifests.ts";
 import { hasCode } from "../../base/errors.ts";
-import { FullDisk } from "./full-disk.ts";
+import { FullDisk, isTooSmall, wouldRestoreHelp } from "./full-disk.ts";
 import { identitiesIn, type Identities } from "../disk/local-state.ts";
 import { TABLES_BEFORE_OPEN_MS, findDamage } from "../disk/damage.ts";
 import type { Position } from "../../log/format/entry.ts";
@@ -40,8 +40,8 @@ export class LocalReplica {
   readonly #deps: ReconcileDeps;
   readonly #reconciler: Reconciler;
   #fullDisk: FullDisk;
-  /** The `DiskFull` that has ended the last reconciliation. */
-  #noRoom: Error | undefined;
+  /** The `DiskFull` error with which the last reconciliation failed, if it did. */
+  #diskFullError: Error | undefined;
   #last: ReconcileResult | undefined;
   #follower: DiskFollower | undefined;
   /**
@@ -49,9 +49,15 @@ export class LocalReplica {
    * snapshot.
    */
   #snapshotRequired = false;
-  /** Of the epoch before `prepareAhead`. If the new one can't be opened, the next one has none. */
+  /**
+   * How far the log has the rows of each MANIFEST, as recorded in the epoch before `prepareAhead`.
+   * If the new epoch fails to open, the one after it gets no such positions.
+   */
   #coveredManifests: ManifestPositions = new Map();
-  /** Set it to each term's shipper. The next reconciliation asks it, and then lets it go. */
+  /**
+   * The primary's shipper, which the caller sets each time this member becomes primary. The next
+   * reconciliation reads from it which databases the master removed, and clears this field.
+   */
   shipper: { readonly removedDatabases: RemovedDatabases } | undefined;
 
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
@@ -60,34 +66,53 @@ export class LocalReplica {
     this.#fullDisk = new FullDisk(deps);
   }
 
-  /** What the shipper needs after `prepareAhead`. */
+  /**
+   * Returns what a new shipper must know about the previous epoch after `prepareAhead`: how far the
+   * log has the rows of each MANIFEST, and which databases the master removed.
+   */
   get lastEpoch(): { manifests: ManifestPositions; removed: RemovedDatabases } {
     return { manifests: this.#coveredManifests, removed: this.#reconciler.removed };
   }
 
-  /** For the shipper, once the disk is prepared for the master. */
+  /**
+   * Returns the file identities from the last saved local state that are valid for `image`. The
+   * shipper asks for them once the disk is prepared for the master.
+   */
   identitiesIn(image: ImageState): Identities {
     return identitiesIn(image, this.#deps.store.written);
   }
 
+  /**
+   * Closes the current follower, compares the disk with the log, and repairs or restores the disk
+   * if needed (see `Reconciler`).
+   *
+   * After a `DiskFull` it tries to free space, and rethrows. Later calls throw the same error
+   * without another restore for as long as the disk is too small.
+   */
   async reconcile(signal: AbortSignal): Promise<Reconciled> {
     this.#last = undefined;
     await this.#follower?.close();
-    // Frees its lists of all files.
+    // Free the memory of the follower's file lists.
     this.#follower = undefined;
     if (this.shipper !== undefined) this.#reconciler.removed = this.shipper.removedDatabases;
     this.shipper = undefined;
-    if (this.#noRoom !== undefined && (await this.#fullDisk.isTooSmall(signal))) throw this.#noRoom;
-    this.#noRoom = undefined;
+
+    if (this.#diskFullError !== undefined) {
+      const room = await this.#fullDisk.removeLinksAndMeasure(signal);
+      // Another restore would only repeat its downloads and fail again.
+      if (room !== undefined && isTooSmall(room)) throw this.#diskFullError;
+    }
+    this.#diskFullError = undefined;
     try {
       this.#last = await this.#reconciler.run(signal, this.#snapshotRequired);
     } catch (error) {
       if (!hasCode(error, "DiskFull")) throw error;
       await this.#fullDisk.makeRoom(signal);
-      this.#noRoom = error;
+      this.#diskFullError = error;
       throw error;
     }
-    // Frees its image.
+
+    // Free the memory of the cached image.
     this.#fullDisk = new FullDisk(this.#deps);
     if (this.#last.reconciled.state !== "Ahead") this.#reconciler.removed = new Map();
     this.#snapshotRequired = false;
@@ -95,35 +120,44 @@ export class LocalReplica {
   }
 
   /**
-   * Before and after a claim behind `end`: `trimmed` if the log was longer once, so that the claim
-   * would be in a gap. A store that has lost its newest entries may still have a snapshot of them.
-   * Throws like `findPosition`.
+   * Checks that a claim may follow `end`, which this member takes for the end of the log. Call it
+   * before the claim, and afterwards with `willWrite: false`, which costs fewer requests.
+   *
+   * Returns `in` if so, and `trimmed` if entries were deleted there, so that the claim would land
+   * in a gap. If a newer snapshot shows the gap, the next reconciliation restores it. That includes
+   * a store that has lost its newest entries but still has a snapshot of them. Throws
+   * `HistoryMismatch` if the bucket holds another log.
    */
   async findEnd(end: Position, signal: AbortSignal, willWrite = true): Promise<PositionFound> {
     const { replica, snapshots } = this.#deps;
     const { reader } = replica;
     const { slot, chain } = end;
-    // In parallel, because a failover waits for it.
+    // The requests run in parallel, because a failover waits for them.
     const [slots, found, gap] = await Promise.all([
       snapshots.list(signal, slot),
       comparePosition(reader, end, signal),
       reader.findGap(slot + 1, signal, willWrite),
     ]);
+
     const newest = slots.at(-1) ?? -1;
     const isBehind =
       newest > slot && (await readUnlessDamaged(reader, slot + 1, signal)) === undefined;
-    // The snapshot may be newer than the list.
+    // `findGap` may have seen a snapshot that was stored after the listing.
     if (isBehind || gap === "trimmed") {
       this.#snapshotRequired = true;
       return "trimmed";
     }
+
     if (found !== "lost") return found;
     const snapshot = newest === slot ? await snapshots.read(slot, signal) : undefined;
     if (snapshot?.position.chain === chain) return "in";
     throw historyMismatch(slot, "the log ends before it, or the slot holds another entry");
   }
 
-  /** `image` comes from the last `Following` result, or is empty. */
+  /**
+   * Creates the follower that applies the log from `image` on, and keeps it until the next
+   * reconciliation closes it. `image` must come from the last `Following` result, or be empty.
+   */
   makeFollower(image: ImageState): Follower & VerifiedDisk {
     const { replica, store, run } = this.#deps;
     const identities = this.#last?.identities ?? new Map<never, never>();
@@ -137,19 +171,26 @@ export class LocalReplica {
       image,
       identities,
       onSnapshotRequired,
-      restoreHelps: async (signal) => (await this.#fullDisk.room(signal)) !== undefined,
+      removeLinksAndCheckRestore: async (signal) => {
+        const room = await this.#fullDisk.removeLinksAndMeasure(signal);
+        return room !== undefined && wouldRestoreHelp(room);
+      },
     });
     return this.#follower;
   }
 
-  /** A primary has no use for the tables that it has downloaded in advance. Never rejects. */
+  /**
+   * Deletes the tables that the follower downloaded in advance, because a primary has no use for
+   * them. Never rejects.
+   */
   async removeDownloads(): Promise<void> {
     await this.#follower?.removeDownloads();
   }
 
   /**
-   * Prepares an `Ahead` or `Adoptable` disk for the master, after this member's claim. What the
-   * disk has beyond `image` is shipped first.
+   * Prepares an `Ahead` or `Adoptable` disk for the master after this member's claim. Checks the
+   * files, saves the new epoch in the local state, and returns the image after the claim. What the
+   * disk has beyond `image` stays, and is the first thing that the new primary ships.
    */
   async prepareAhead(
     image: ImageState,
@@ -160,10 +201,12 @@ export class LocalReplica {
     const { replica, store, run } = this.#deps;
     const disk = new DiskImage(replica, new Map());
     await disk.staging.clear();
+
     const found = await store.read();
     const before = found.found === "state" ? found.state.claim : undefined;
     const { slot } = image.position;
     this.#coveredManifests = await readCoveredManifests(replica, { claim: before, slot }, signal);
+
     const claimed = claimedImage(new Image(image), claim, epoch);
     await prepareForOpen({
       replica,
@@ -182,9 +225,11 @@ export class LocalReplica {
   }
 
   /**
-   * Before the master starts again in the same epoch. `image` is what the log has, and `isShipped`
-   * is true if that is all that the master wrote. Throws `LocalDamaged` (corrupt) and `WalTorn`
-   * (transient).
+   * Checks the disk for damage before the master restarts in the same epoch. In databases with
+   * two-phase commit, it also truncates the WALs whose first batch is incomplete or damaged.
+   * `image` is what the log has, and `isShipped` is true if that is all that the master wrote.
+   * Throws `LocalDamaged` (corrupt), or `WalTorn` (transient) if a WAL needs truncating but writes
+   * are not shipped yet.
    */
   async checkBeforeRestart(
     image: ImageState,
@@ -202,9 +247,10 @@ export class LocalReplica {
       removed: this.shipper?.removedDatabases,
     };
     replica.damage.throwIfAny(await findDamage(replica, image, expectation, signal));
+
     const { databases } = await listDataDirectory(replica, image);
     const torn = await findTornWals(replica.fs, databases);
-    // The shipper may still read it. The next promotion truncates it before it ships.
+    // The shipper may still be reading the WAL. The next promotion truncates it before shipping.
     if (torn[0] !== undefined && !isShipped) throw walTorn(torn[0].path);
     await truncateTornWals(replica, torn);
   }

@@ -19,8 +19,9 @@ afterEach(() => world.close());
 
 /** Loses all entries from `slot` on. */
 async function loseFrom(slot: number): Promise<void> {
-  for (const [key] of world.bucket.entries())
+  for (const [key] of world.bucket.entries()) {
     if (key.startsWith(LOG_PREFIX) && key >= logKey(slot)) await world.bucket.delete(key, {});
+  }
 }
 
 async function newestSnapshot(): Promise<number> {
@@ -39,8 +40,9 @@ test("a copy of the primary's directory ships again what the log has lost", asyn
   await database.put(7);
   await primary.shipper!.finish(deadline());
   await loseFrom(slot + 1);
-  for (const newer of await world.snapshots.list(deadline()))
+  for (const newer of await world.snapshots.list(deadline())) {
     if (newer > slot) await world.bucket.delete(snapshotKey(newer), {});
+  }
   await cp(primary.directory, `${primary.directory}.copy`, { recursive: true });
   const copy = world.member("a", { directory: `${primary.directory}.copy` });
   expect(await copy.reconcile()).toMatchObject({ state: "Ahead" });
@@ -150,8 +152,9 @@ test.each([
   await primary.die();
   const slot = await newestSnapshot();
   const kept = late.map((index) => [snapshotKey(slot), logKey(slot)][index]);
-  for (const [key] of world.bucket.entries())
+  for (const [key] of world.bucket.entries()) {
     if (!kept.includes(key)) await world.bucket.delete(key, {});
+  }
   await standby.localReplica.findEnd(standby.follower!.seen, deadline()).catch(() => undefined);
   await expect(standby.reconcile()).rejects.toMatchObject({
     code: "ClusterDeleted",

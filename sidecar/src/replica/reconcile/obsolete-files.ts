@@ -26,15 +26,15 @@ export async function findObsoleteFiles(
 ): Promise<ReadonlySet<ImagePath>> {
   const obsolete = new Set<ImagePath>();
   for (const location of replica.layout.databasesOf(image.files)) {
-    const namesIn = (paths: Iterable<ImagePath>): Named[] =>
+    const namesIn = (paths: Iterable<ImagePath>): ParsedPath[] =>
       [...paths].flatMap((path) => {
         const name = databaseOf(path) === location.name ? fileNameOf(path) : undefined;
         return name === undefined ? [] : [{ path, name }];
       });
     const own = namesIn(files.map(({ path }) => path));
     const newest = {
-      options: newestOf("options", own),
-      wal: newestOf("wal", namesIn(image.files.keys())),
+      options: highestFileNumber("options", own),
+      wal: highestFileNumber("wal", namesIn(image.files.keys())),
     };
     const isObsolete = await obsoleteFilter(replica, location, newest);
     for (const { path, name } of own) if (isObsolete(name)) obsolete.add(path);
@@ -44,6 +44,10 @@ export async function findObsoleteFiles(
 
 const none = (): boolean => false;
 
+/**
+ * Reads a database's MANIFEST, and returns a predicate that is true for the files that RocksDB no
+ * longer needs. The predicate is always false if the MANIFEST can't be read to its end.
+ */
 async function obsoleteFilter(
   deps: DatabaseDeps,
   location: LocalDatabase["location"],
@@ -52,7 +56,8 @@ async function obsoleteFilter(
   try {
     const database = await readLocalDatabase(deps, location);
     if (database === undefined || database.manifestEnd !== database.manifestSize) return none;
-    const live = new Set(database.state.liveFiles().map((name) => nameNumber(name)));
+
+    const live = new Set(database.state.liveFiles().map((name) => fileNumberOf(name)));
     const { previousLogNumber } = database.state;
     const floor = Math.min(database.state.oldestWalToKeep(), newest.wal);
     return (name) => {
@@ -67,20 +72,24 @@ async function obsoleteFilter(
   }
 }
 
-interface Named {
+interface ParsedPath {
   readonly path: ImagePath;
   readonly name: FileName;
 }
 
-function newestOf(type: "options" | "wal", names: readonly Named[]): number {
+/** Returns the highest file number among the files of this type, or 0 if there are none. */
+function highestFileNumber(type: "options" | "wal", names: readonly ParsedPath[]): number {
   return names.reduce(
     (newest, { name }) => (name.type === type ? Math.max(newest, name.number) : newest),
     0,
   );
 }
 
-/** Tables and blob files share one sequence of numbers. */
-function nameNumber(name: string): number | undefined {
+/**
+ * Returns the number in a RocksDB file name, if it has one. The number identifies a table or a blob
+ * file, because both types share one sequence of numbers.
+ */
+function fileNumberOf(name: string): number | undefined {
   const parsed = parseFileName(name);
   return parsed !== undefined && "number" in parsed ? parsed.number : undefined;
 }

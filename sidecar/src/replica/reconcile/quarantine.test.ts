@@ -28,8 +28,9 @@ describe("a primary's disk", () => {
     await member.restart();
     const result = await member.reconcile();
     expect(result).toMatchObject({ state: "Following", how: "Rewound" });
-    if (result.state !== "Following" || result.quarantine === undefined)
+    if (result.state !== "Following" || result.quarantine === undefined) {
       throw new Error("no quarantine");
+    }
     const { directory, epoch, databases, forkedAt } = result.quarantine;
     expect(epoch).toBe(1);
     expect(databases).toEqual([
@@ -135,12 +136,14 @@ describe("a primary's disk", () => {
     await world.snapshots.list(deadline());
     await standby.checkpoint();
     for (const { header } of await world.entries()) {
-      if (header.kind !== "claim" && header.slot < fork)
+      if (header.kind !== "claim" && header.slot < fork) {
         await world.bucket.delete(logKey(header.slot), {});
+      }
     }
     for (const slot of await world.snapshots.list(deadline())) {
-      if (slot < fork)
+      if (slot < fork) {
         await world.bucket.delete(`${SNAPSHOT_PREFIX}${String(slot).padStart(20, "0")}.json`, {});
+      }
     }
     await member.restart();
     expect(await member.reconcile()).toMatchObject({ how: "Rewound" });
@@ -238,8 +241,9 @@ describe("a primary's disk", () => {
     await standby.follow();
     await member.die();
     await standby.lead();
-    for (const name of await readdir(`${member.directory}/db`))
+    for (const name of await readdir(`${member.directory}/db`)) {
       await chmod(`${member.directory}/db/${name}`, 0o664);
+    }
     await member.restart();
     const result = await member.reconcile();
     expect(result).toMatchObject({ state: "Following" });

@@ -10,7 +10,7 @@ import { findObsoleteFiles } from "./obsolete-files.ts";
 import { EXTRA_FILES } from "../disk/files/extra-files.ts";
 import { databaseFileKind } from "../disk/files/image-layout.ts";
 import type { QuarantineReport } from "./reconciled.ts";
-import { faultOf } from "../disk/file-fault.ts";
+import { findFileFault } from "../disk/file-fault.ts";
 import { FileDigests } from "../disk/file-digests.ts";
 import { holdsBytes, listLocalFiles, type LocalFile } from "../disk/local-files.ts";
 import type { ManifestPositions } from "../disk/database/covered-manifests.ts";
@@ -22,10 +22,14 @@ import { QuarantineFolder } from "../disk/files/quarantine-folder.ts";
 import { OwnFiles } from "../disk/own-files.ts";
 import { Staging } from "../disk/staging.ts";
 
-/** Above either limit, each new quarantine logs an error. Only a person removes one. */
+/**
+ * Limits on the number and total size of quarantines. Above either, each new quarantine logs an
+ * error, because only a person may remove one.
+ */
 const COUNT_MAX = 10;
 const BYTES_MAX = 10 * 1024 * MIB;
 
+/** Describes a disk that may have data that the log lacks. The fork is where the two diverged. */
 export interface Diverged {
   /** The image at the fork. If the log no longer goes back that far, the image at its end. */
   readonly image: ImageState;
@@ -37,7 +41,7 @@ export interface Diverged {
   readonly different: ReadonlySet<ImagePath>;
   /** If false, tables are compared by digest, not only by size. */
   readonly trustTables: boolean;
-  /** See `saveCoveredManifests`. */
+  /** How far the log has all rows of each MANIFEST. See `saveCoveredManifests`. */
   readonly coveredManifests?: ManifestPositions | undefined;
 }
 
@@ -65,8 +69,11 @@ export class Quarantine {
   }
 
   /**
-   * Undefined if the disk has no data beyond the image. Afterwards a restore may remove all files
-   * that were compared. Changes nothing outside `.metamaster/`.
+   * Saves the files that have data beyond the image to a quarantine, and returns its report, or
+   * undefined if there is no such data. Reuses an earlier quarantine of the same data.
+   *
+   * In both cases it records the compared files as MetaMaster's own, so that a restore may remove
+   * them. Changes nothing outside `.metamaster/`.
    */
   async keep(diverged: Diverged, signal: AbortSignal): Promise<QuarantineReport | undefined> {
     const listed = await listLocalFiles(this.#replica, diverged.image);
@@ -74,14 +81,22 @@ export class Quarantine {
     const unshipped = await this.#findUnshipped(files, diverged, signal);
     const covered = await this.#findCovered(files, diverged);
     const kept = withoutRewritten(unshipped, covered, diverged);
-    const report = kept.some((file) => !covered.has(file.path) && holdsData(file, diverged.image))
-      ? ((await this.#findEarlier(diverged, kept)) ?? (await this.#save(diverged, kept, signal)))
-      : undefined;
-    await new OwnFiles(this.#replica).recordLeft(files.map(({ local }) => local));
+
+    let report: QuarantineReport | undefined;
+    if (kept.some((file) => !covered.has(file.path) && holdsData(file, diverged.image))) {
+      report = await this.#findEarlier(diverged, kept);
+      report ??= await this.#save(diverged, kept, signal);
+    }
+
+    await new OwnFiles(this.#replica).recordLeftByMaster(files.map(({ local }) => local));
     return report;
   }
 
-  /** The MANIFESTs whose edits beyond the image add no rows, each with its CURRENT. */
+  /**
+   * Returns the paths of the MANIFESTs whose edits beyond the image are only flushes and
+   * compactions, together with their CURRENT files. They are "covered", because such edits add no
+   * rows that the log lacks.
+   */
   async #findCovered(
     files: readonly LocalFile[],
     { coveredManifests, different }: Diverged,
@@ -96,19 +111,24 @@ export class Quarantine {
     return covered;
   }
 
+  /**
+   * Creates a quarantine with these files and a `report.json`, logs a warning, and returns the
+   * report. The quarantine gets its final name only once it is complete and synced.
+   */
   async #save(
     diverged: Diverged,
     kept: readonly UnshippedFile[],
     signal: AbortSignal,
   ): Promise<QuarantineReport> {
     const { fs, clock, folders, layout, logger } = this.#replica;
-    const staged = await new Staging(fs, folders, new FileAccess(fs, logger)).name();
+    const staged = await new Staging(fs, folders, new FileAccess(fs, logger)).nextPath();
     for (const file of kept) {
       signal.throwIfAborted();
       const path = relativeTo(layout.layout.dataDirectory, file.local);
-      await this.#copy(file, `${staged}/files/${path}`);
+      await this.#copyOrLink(file, `${staged}/files/${path}`);
     }
-    await this.#syncAll(staged);
+    await this.#syncDirectories(staged);
+
     const directory = await this.#folder.unusedPath(`epoch${diverged.epoch}`, clock.wallMs());
     const report: QuarantineReport = {
       directory,
@@ -122,16 +142,18 @@ export class Quarantine {
       `${staged}/${REPORT}`,
       Buffer.from(`${JSON.stringify({ ...report, run, files }, undefined, 2)}\n`),
     );
+
     await this.#folder.moveIn(staged, directory);
     logger.warn(
       { ...report, files: kept.length },
       `saved data that is not in the log to ${directory}`,
     );
-    await this.#checkLimits();
+    await this.#logIfOverLimits();
     return report;
   }
 
-  async #checkLimits(): Promise<void> {
+  /** Logs an error if there are too many quarantines, or if they use too much disk space. */
+  async #logIfOverLimits(): Promise<void> {
     const { folders, logger } = this.#replica;
     const directory = folders.quarantine;
     const { count } = await this.#folder.summary();
@@ -143,6 +165,12 @@ export class Quarantine {
     );
   }
 
+  /**
+   * Returns the files that are new, longer or different compared with the image, each with the
+   * offset from which the log lacks its bytes. Leaves out small files that have become empty. With
+   * `trustTables` it compares tables only by size, and unless a WAL or MANIFEST differs, it also
+   * leaves out new files that are already obsolete.
+   */
   async #findUnshipped(
     files: readonly LocalFile[],
     { image, different, trustTables }: Diverged,
@@ -155,38 +183,46 @@ export class Quarantine {
     const obsolete = isUntouched
       ? await findObsoleteFiles(this.#replica, files, image)
       : new Set<ImagePath>();
+
     for (const file of files) {
       const known = image.files.get(file.path);
       const keep = (from: number): unknown => kept.push({ ...file, from });
       if (known === undefined && obsolete.has(file.path)) continue;
-      if (known === undefined) keep(0);
-      else if (known.kind === "append") {
+      if (known === undefined) {
+        keep(0);
+      } else if (known.kind === "append") {
         if (different.has(file.path)) keep(0);
         else if (file.size > known.size) keep(known.size);
       } else if (known.kind === "chunked") {
-        if ((await faultOf(this.#replica, [file.path, known], signal)) !== undefined) keep(0);
+        if ((await findFileFault(this.#replica, [file.path, known], signal)) !== undefined) keep(0);
         else if (file.size > known.size) keep(known.size);
       } else if (known.kind === "small") {
         if (!(await holdsBytes(this.#replica, file, known)) && file.size !== 0) keep(0);
       } else if (known.kind === "table") {
-        if (known.size !== file.size) keep(0);
-        else if (!trustTables && (await this.#digest(digests, file, signal)) !== known.sha256)
+        if (known.size !== file.size) {
           keep(0);
+        } else if (!trustTables && (await this.#digest(digests, file, signal)) !== known.sha256) {
+          keep(0);
+        }
       }
     }
     return kept;
   }
 
+  /** Returns the SHA-256 of a local file, or undefined if it doesn't exist. */
   async #digest(
     digests: FileDigests,
     { local }: LocalFile,
     signal: AbortSignal,
   ): Promise<string | undefined> {
     const stat = await this.#replica.fs.stat(local);
-    return stat === undefined ? undefined : (await digests.of(local, stat, signal)).sha256;
+    return stat === undefined ? undefined : (await digests.digestOf(local, stat, signal)).sha256;
   }
 
-  /** Returns the report if this data was saved before. */
+  /**
+   * Returns the report of an existing quarantine with the same data, if there is one, after syncing
+   * the quarantine folder.
+   */
   async #findEarlier(
     diverged: Diverged,
     kept: readonly UnshippedFile[],
@@ -200,14 +236,15 @@ export class Quarantine {
         forkedAt.slot === diverged.forkedAt.slot &&
         JSON.stringify(files) === JSON.stringify(summaryOf(kept));
       if (!same) continue;
-      // The process may have died before the name was durable.
+      // The process that created it may have died before it synced the folder.
       await this.#folder.sync();
       return { directory, epoch, forkedAt, databases };
     }
     return undefined;
   }
 
-  async #copy(file: LocalFile, to: string): Promise<void> {
+  /** Copies a WAL or MANIFEST to `to`. Any other file is synced and hard-linked instead. */
+  async #copyOrLink(file: LocalFile, to: string): Promise<void> {
     const { fs } = this.#replica;
     await fs.makeDirectory(dirname(to));
     const kind = databaseFileKind(file.path.slice(file.path.indexOf("/") + 1));
@@ -220,14 +257,19 @@ export class Quarantine {
     await copyFile(fs, file.local, to);
   }
 
-  async #syncAll(directory: string): Promise<void> {
+  /** Syncs a directory and all directories below it, but not their files. */
+  async #syncDirectories(directory: string): Promise<void> {
     const { fs } = this.#replica;
     for (const { name, kind } of await fs.list(directory)) {
-      if (kind === "directory") await this.#syncAll(`${directory}/${name}`);
+      if (kind === "directory") await this.#syncDirectories(`${directory}/${name}`);
     }
     await fs.syncDirectory(directory);
   }
 
+  /**
+   * Reads the WALs among these files, and returns for each database what the log lacks: the bytes,
+   * the number of operations, and their range of sequence numbers.
+   */
   async #measure(kept: readonly UnshippedFile[]): Promise<QuarantineReport["databases"]> {
     const { fs } = this.#replica;
     const names = new Set(kept.flatMap(({ path }) => databaseOf(path) || []));
@@ -258,9 +300,9 @@ export class Quarantine {
 }
 
 /**
- * False for files that hold no data by themselves: files without bytes beyond the image, OPTIONS,
- * and tables that no image names. Such a table is live only if a MANIFEST says so, and that
- * MANIFEST then counts as data.
+ * Returns whether an unshipped file has data that justifies a quarantine. That is false for files
+ * without bytes beyond the image, for OPTIONS, and for tables that the image doesn't list. Such a
+ * table is live only if a MANIFEST says so, and that MANIFEST then counts as data.
  */
 function holdsData({ path, size, from }: UnshippedFile, image: ImageState): boolean {
   if (size === from) return false;
@@ -269,51 +311,63 @@ function holdsData({ path, size, from }: UnshippedFile, image: ImageState): bool
 }
 
 /**
- * Leaves out what a covered MANIFEST's flushes and compactions have written. The image and the WALs
- * have those rows, and links to the tables could take the space of a second database.
+ * Returns `files` without the results of mere flushes and compactions: the MANIFEST, CURRENT and
+ * new tables of each database whose unshipped MANIFESTs are all `covered`. The image and the WALs
+ * have those rows, and links to the tables could take the space of a second database. Drops nothing
+ * if any shipped bytes differ on the disk.
  */
 function withoutRewritten(
   files: readonly UnshippedFile[],
   covered: ReadonlySet<ImagePath>,
   { image, different }: Diverged,
 ): readonly UnshippedFile[] {
-  const databases = new Set(different.size > 0 ? [] : [...covered].map(databaseOf));
-  for (const { path } of files)
-    if (typeOf(path) === "manifest" && !covered.has(path)) databases.delete(databaseOf(path));
-  return files.filter(
-    ({ path }) =>
-      !databases.has(databaseOf(path)) || !(covered.has(path) || isNewTable(path, image)),
-  );
+  if (different.size > 0) return files;
+
+  const coveredDatabases = new Set([...covered].map(databaseOf));
+  for (const { path } of files) {
+    if (typeOf(path) === "manifest" && !covered.has(path)) {
+      coveredDatabases.delete(databaseOf(path));
+    }
+  }
+  const isRewritten = (path: ImagePath): boolean =>
+    coveredDatabases.has(databaseOf(path)) && (covered.has(path) || isNewTable(path, image));
+  return files.filter(({ path }) => !isRewritten(path));
 }
 
+/** Returns whether the path is that of a table or blob file that the image doesn't list. */
 function isNewTable(path: ImagePath, image: ImageState): boolean {
   return (typeOf(path) === "table" || typeOf(path) === "blob") && !image.files.has(path);
 }
 
+/** Returns the RocksDB type of a file by its name, or undefined if it is no name of RocksDB. */
 function typeOf(path: ImagePath): FileName["type"] | undefined {
   return fileNameOf(path)?.type;
 }
 
-interface Total {
+interface RecordTotals {
   records: number;
   first: bigint | undefined;
   last: bigint | undefined;
 }
 
-/** Counts the operations in records that end after `from`. */
+/**
+ * Reads a WAL, and adds its records that end after `from` to `total`: the number of their
+ * operations, and their lowest and highest sequence number.
+ */
 async function countRecords(
   fs: FileSystem,
   { local, from }: UnshippedFile,
   number: number,
-  total: Total,
+  total: RecordTotals,
 ): Promise<void> {
   const cursor = new WalCursor({ fileNumber: number, file: local });
   for await (const records of readWal(fs, cursor)) {
     for (let index = 0; index < records.length; index++) {
       if (records.end(index) <= from) continue;
       total.records += records.count(index);
-      const [first, last] = [records.sequence(index), records.lastSequence(index)];
-      // A prepared transaction uses no numbers yet.
+      const first = records.sequence(index);
+      const last = records.lastSequence(index);
+      // A prepared transaction uses no sequence numbers yet.
       if (last < first) continue;
       if (total.first === undefined || first < total.first) total.first = first;
       if (total.last === undefined || last > total.last) total.last = last;
@@ -321,13 +375,17 @@ async function countRecords(
   }
 }
 
+/** Returns the list of files for `report.json`, with the path, size and offset of each. */
 function summaryOf(kept: readonly UnshippedFile[]): object[] {
   return kept.map(({ path, size, from }) => ({ path, size, from }));
 }
 
 type StoredReport = QuarantineReport & { readonly run: string; readonly files: unknown };
 
-/** Undefined if it can't be read. The data is then saved once more. */
+/**
+ * Reads a quarantine's `report.json`. Returns undefined on any error, so that the caller saves the
+ * data once more.
+ */
 async function readReport(fs: FileSystem, path: string): Promise<StoredReport | undefined> {
   try {
     const text = Buffer.from(await fs.readFile(path, REPORT_BYTES_MAX)).toString();

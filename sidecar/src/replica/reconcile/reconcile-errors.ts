@@ -5,11 +5,15 @@ import type { LocalFile } from "../disk/local-files.ts";
 
 const NAMES_SHOWN = 3;
 
-/** The log doesn't go back that far, or an object can't be read. A newer snapshot may help. */
+/**
+ * Returns whether the error says that needed log entries are gone, or that an object can't be read.
+ * A newer snapshot may help in both cases.
+ */
 export function isOutOfReach(error: unknown): boolean {
   return hasCode(error, "TrimmedAway", "LogGap", "TargetTooOld") || isUnreadableObject(error);
 }
 
+/** Builds the error for databases that are found damaged before the bucket has a copy of them. */
 export function adoptionDamaged(why: string): MetaMasterError {
   return new MetaMasterError(
     "AdoptionDamaged",
@@ -17,6 +21,7 @@ export function adoptionDamaged(why: string): MetaMasterError {
   );
 }
 
+/** Builds the error for a log that ends at `slot`, although a later slot has a snapshot. */
 export function entriesLost(slot: number, snapshot: number): MetaMasterError {
   return new MetaMasterError(
     "LogGap",
@@ -28,6 +33,7 @@ export function entriesLost(slot: number, snapshot: number): MetaMasterError {
   );
 }
 
+/** Builds the error for a WAL whose incomplete last record prevents a restart of the master. */
 export function walTorn(path: string): MetaMasterError {
   return new MetaMasterError(
     "WalTorn",
@@ -36,6 +42,7 @@ export function walTorn(path: string): MetaMasterError {
   );
 }
 
+/** Builds the error for local files that can't be compared, because the log has no files yet. */
 export function notInHistory({ layout }: ReplicaDeps, why: string): MetaMasterError {
   const path = layout.layout.dataDirectory;
   return new MetaMasterError(
@@ -45,6 +52,7 @@ export function notInHistory({ layout }: ReplicaDeps, why: string): MetaMasterEr
   );
 }
 
+/** Builds the error for an empty log and a disk with files that this member may not adopt. */
 export function adoptionRefused(data: readonly LocalFile[]): MetaMasterError {
   return new MetaMasterError(
     "AdoptionRefused",
@@ -53,6 +61,7 @@ export function adoptionRefused(data: readonly LocalFile[]): MetaMasterError {
   );
 }
 
+/** Builds the error for a data directory that has files, but no database of this cluster. */
 export function foreignFiles(data: readonly LocalFile[]): MetaMasterError {
   return new MetaMasterError(
     "ForeignFiles",
@@ -61,6 +70,7 @@ export function foreignFiles(data: readonly LocalFile[]): MetaMasterError {
   );
 }
 
+/** Formats the first few paths for a message, followed by the number of the others. */
 function namesOf(data: readonly LocalFile[]): string {
   const shown = data.slice(0, NAMES_SHOWN).map(({ local }) => local);
   const more = data.length - shown.length;

@@ -4,6 +4,7 @@ import {
   appendFile,
   cp,
   link,
+  mkdir,
   readFile,
   rename,
   rm,
@@ -11,12 +12,13 @@ import {
   unlink,
   writeFile,
 } from "node:fs/promises";
-import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX, snapshotKey } from "../../log/format/entry.ts";
 import { encodeEntry } from "../../log/format/entry-codec.ts";
 import { compression } from "../../log/testing/log-harness.ts";
 import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { StateStore } from "../disk/local-state.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { loseWal } from "../testing/lost-wal.ts";
 import { deadline, differences, rowCount, World, type Member } from "../testing/replica-world.ts";
@@ -67,8 +69,9 @@ describe("with an empty log", () => {
     await member.die();
     const before = await standby.disk();
     const emptied = async (keeps: readonly string[]): Promise<string[]> => {
-      for (const [key] of world.bucket.entries())
+      for (const [key] of world.bucket.entries()) {
         if (!keeps.includes(key)) await world.bucket.delete(key, {});
+      }
       await standby.restart();
       await member.restart();
       return [await codeOf(standby.reconcile()), await codeOf(member.reconcile())];
@@ -197,6 +200,39 @@ describe("a follower's disk", () => {
     expect(await world.differencesFromLog(standby)).toEqual([]);
   });
 
+  const SHAPES = {
+    "a small file": (path: string) => writeFile(path, "text"),
+    "an empty directory": (path: string) => mkdir(path),
+    "a directory with a small file": async (path: string) => {
+      await mkdir(path);
+      await writeFile(`${path}/inner`, "text");
+    },
+  };
+
+  test.each([
+    ["a small file", "an empty directory"],
+    ["a small file", "a directory with a small file"],
+    ["an empty directory", "a small file"],
+    ["a directory with a small file", "a small file"],
+  ] as const)("follows again if %s became %s after its state was saved", async (before, after) => {
+    const path = `${member.directory}/extra`;
+    await SHAPES[before](path);
+    await member.barrier();
+    await standby.follow();
+
+    await rm(path, { recursive: true });
+    await SHAPES[after](path);
+    await member.barrier();
+    // The process dies after it has applied the change, but before it has saved the state.
+    const saving = jest.spyOn(StateStore.prototype, "write").mockRejectedValue(new Error("killed"));
+    await standby.catchUp().catch(() => undefined);
+    expect(saving).toHaveBeenCalled();
+    saving.mockRestore();
+    await standby.restart();
+    await standby.follow();
+    expect(await world.differencesFromLog(standby)).toEqual([]);
+  });
+
   test("gets an overwritten CURRENT back", async () => {
     await writeFile(`${standby.directory}/db/CURRENT`, "MANIFEST-009999\n");
     expect(await standby.reconcile()).toMatchObject({ how: "Followed" });
@@ -230,8 +266,9 @@ describe("a follower's disk", () => {
       ),
     );
     for (const { header } of entries) {
-      if (header.kind !== "claim" && header.slot < oldest)
+      if (header.kind !== "claim" && header.slot < oldest) {
         await world.bucket.delete(logKey(header.slot), {});
+      }
     }
     expect(await standby.reconcile()).toMatchObject({ state: "Following", how: "Restored" });
     expect(rowCount(await standby.disk())).toBe(35n);
@@ -484,8 +521,9 @@ describe.each([
       await database.reopen(lost);
       await database.put(5);
 
-      if (fate === "flushed") await database.flush({ keepWals: true });
-      else if (fate !== "not flushed") {
+      if (fate === "flushed") {
+        await database.flush({ keepWals: true });
+      } else if (fate !== "not flushed") {
         // The shipper has linked the WAL, as it does with each one that it has not shipped.
         const inLinks = `${member.directory}/.metamaster/links`;
         await link(database.walFile, database.walFile.replace(member.directory, inLinks));

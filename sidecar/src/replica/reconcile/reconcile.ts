@@ -24,7 +24,7 @@ import {
   historyMismatch,
   type Fork,
 } from "../../log/log-positions.ts";
-import { checkExcluded, findData, isCopyOf, type LocalFile } from "../disk/local-files.ts";
+import { checkExcluded, listDataFiles, isCopyOf, type LocalFile } from "../disk/local-files.ts";
 import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Beginning, Reconciled } from "./reconciled.ts";
 import { imageAt } from "../restore/image-at.ts";
@@ -37,7 +37,7 @@ import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 
 export interface ReconcileConfig {
   readonly beginning: Beginning;
-  /** See `isFarBehind`. */
+  /** How many entries a restore must skip to be preferred to following. See `isFarBehind`. */
   readonly farSlots: number;
 }
 
@@ -47,26 +47,38 @@ export interface ReconcileDeps extends RestoreDeps {
    * only this disk may have.
    */
   readonly untilConformant: (signal: AbortSignal) => Promise<void>;
-  /** The disk is a primary's, which may claim at once. So that check should begin now. */
+  /**
+   * Called if a primary has last used the disk. Such a member may claim at once, so the bucket's
+   * conformance check should begin now.
+   */
   readonly onPrimaryDisk?: () => void;
 }
 
 export interface ReconcileResult {
   readonly reconciled: Reconciled;
-  /** The files of a `Following` image. */
+  /** The identities of the files on the disk. Empty unless the result is `Following`. */
   readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
 }
 
-type Primary = LocalState & { readonly claim: Position };
+/** The local state that a primary has saved. */
+type SavedPrimaryState = LocalState & { readonly claim: Position };
 
 const END = { kind: "end" } as const;
 
 /**
- * Compares this member's disk with the log and makes them match. docs/reference/data-directory.md
- * lists the cases.
+ * Compares this member's disk with the log and makes them match, after a restart or when the member
+ * can't continue in its role. The local state on the disk says what the member did last:
+ *
+ * - A follower's disk is rolled back to its saved image, the state of all files at one slot. If that
+ *   is not possible, the disk is restored.
+ * - A primary's disk may have writes that the log lacks. It keeps them if it is intact and no other
+ *   member has claimed since. Otherwise they go to quarantine, and the disk is restored.
+ * - Files without a local state are adopted, repaired or refused.
+ *
+ * docs/reference/data-directory.md lists all cases.
  */
 export class Reconciler {
-  /** From the last term of this process. */
+  /** The databases that the master removed when this process was last primary. */
   removed: RemovedDatabases = new Map();
   readonly #deps: ReconcileDeps;
   readonly #config: ReconcileConfig;
@@ -79,9 +91,12 @@ export class Reconciler {
   }
 
   /**
-   * `snapshotRequired`: the bucket no longer holds what a follower needs to continue from the saved
-   * position, although the entry at that position may exist (claims are never deleted). Or the disk
-   * has no room for that.
+   * Reconciles the disk with the log, and returns the state that it is in afterwards. This may
+   * quarantine, delete and download files. Throws if the disk can't be used for this cluster.
+   *
+   * `snapshotRequired` forces a follower to restore. Set it if the disk has no space to follow the
+   * log, or if the bucket no longer holds what follows the saved position. The entry at that
+   * position doesn't prove otherwise, because claims are never deleted.
    */
   async run(signal: AbortSignal, snapshotRequired = false): Promise<ReconcileResult> {
     try {
@@ -91,37 +106,52 @@ export class Reconciler {
       return result;
     } catch (error) {
       const { bucket, reader } = this.#deps.replica;
-      // If the cluster was deleted, report that instead. Late puts can leave any part of a history.
-      if (isKind(error, "corrupt") || hasCode(error, "AdoptionRefused"))
+      // If the cluster was deleted, report that instead. Late PUT requests can leave any part of
+      // its log behind.
+      if (isKind(error, "corrupt") || hasCode(error, "AdoptionRefused")) {
         await checkNotDeleted(bucket, reader.cluster, signal);
+      }
       throw error;
     }
   }
 
+  /**
+   * Makes the disk match the log, depending on its local state: rolls a follower's disk back, keeps
+   * or quarantines a primary's unshipped writes, repairs or refuses files without a state, and
+   * restores an empty or half-restored disk. If the log is empty, it only reports whether the disk
+   * is `Empty` or `Adoptable`.
+   */
   async #run(signal: AbortSignal, snapshotRequired: boolean): Promise<ReconcileResult> {
     const { replica, store } = this.#deps;
     await replica.fs.makeDirectory(replica.folders.root);
-    const data = await findData(replica);
+    const data = await listDataFiles(replica);
     const hasData = data.length > 0;
     const found = await store.read();
-    if (found.found === "unreadable")
+    if (found.found === "unreadable") {
       replica.logger.error({ err: found.error }, messageOf(found.error));
+    }
+
     const state = found.found === "state" ? found.state : undefined;
     if (state !== undefined) this.#checkCluster(state);
     if (state?.role === "primary") this.#deps.onPrimaryDisk?.();
     if (state === undefined && hasData) await this.#deps.untilConformant(signal);
-    if (!(await hasEntries(replica.reader, signal)))
+
+    if (!(await hasEntries(replica.reader, signal))) {
       return { reconciled: this.#reconcileEmptyLog(state, data), identities: new Map() };
-    if (state === undefined)
+    }
+    if (state === undefined) {
       return hasData
         ? await this.#reconcileUnknown(data, signal)
         : await this.#restore("Restored", signal);
+    }
     if (state.role === "restoring") return await this.#restore("Restored", signal);
-    if (state.role === "primary" && state.claim !== undefined)
+    if (state.role === "primary" && state.claim !== undefined) {
       return await this.#reconcilePrimary({ ...state, claim: state.claim }, signal);
+    }
     return await this.#reconcileFollower(state, snapshotRequired, signal);
   }
 
+  /** Throws `ForeignCluster` if the local state belongs to another cluster than the bucket. */
   #checkCluster(state: LocalState): void {
     const { uid } = this.#deps.replica.reader.cluster;
     const { folders } = this.#deps.replica;
@@ -134,17 +164,27 @@ export class Reconciler {
     }
   }
 
+  /**
+   * Decides whether the disk is `Empty` or `Adoptable` when the log has no entries. Changes
+   * nothing. Throws `HistoryMismatch` if the disk comes from a log that is gone, and
+   * `AdoptionRefused` if it has files that this member may not adopt.
+   */
   #reconcileEmptyLog(state: LocalState | undefined, data: readonly LocalFile[]): Reconciled {
     const slot = state?.claim?.slot ?? state?.image.position.slot ?? -1;
     if (slot >= 0) throw historyMismatch(slot, "the log is empty");
     if (data.length === 0) return { state: "Empty" };
-    if (state?.role === "restoring")
+    if (state?.role === "restoring") {
       throw historyMismatch(0, "the log is empty, but this directory was being restored from it");
+    }
     if (this.#config.beginning.mayAdopt) return { state: "Adoptable", image: EMPTY_IMAGE };
     throw adoptionRefused(data);
   }
 
-  /** The last run was a follower. */
+  /**
+   * Reconciles a disk that a follower has last used, by rolling it back to its saved state.
+   * Restores it instead if it is damaged or far behind, or if the log can't be followed from there.
+   * If the bucket has lost the saved position, `#reconcileLost` decides.
+   */
   async #reconcileFollower(
     state: LocalState,
     snapshotRequired: boolean,
@@ -161,6 +201,7 @@ export class Reconciler {
       );
       return await this.#restore("Restored", signal);
     }
+
     const { slot } = position;
     if (
       await isFarBehind(replica.reader, this.#deps.snapshots, { ...this.#config, slot }, signal)
@@ -168,6 +209,7 @@ export class Reconciler {
       replica.logger.info({ slot }, `slot ${slot} is far behind, restoring the newest snapshot`);
       return await this.#restore("Restored", signal);
     }
+
     const isDamaged = replica.damage.error !== undefined;
     const identities = isDamaged ? undefined : await rollBack(this.#deps, state, signal);
     if (identities !== undefined) {
@@ -180,18 +222,21 @@ export class Reconciler {
   }
 
   /**
-   * The store lost entries that this follower has applied. If a newer epoch has continued the log,
-   * its entries usually have the same data, because the primary shipped it again. Anything else
-   * goes to quarantine. Without a newer epoch the disk stays as it is.
+   * Reconciles a follower that has applied entries which the bucket has lost. If a newer epoch has
+   * continued the log, it quarantines what the log lacks and restores the disk. That is usually
+   * nothing, because the primary shipped the data again. Without a newer epoch it throws
+   * `HistoryMismatch` and leaves the disk as it is, unless the slot was only trimmed.
    */
   async #reconcileLost(state: LocalState, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica, untilConformant } = this.#deps;
     const { slot } = state.image.position;
     const image = await imageAt(this.#deps, END, signal);
-    // A void claim may have filled the slot after its deletion.
+    // A trimmed slot looks lost if a late, invalid claim has filled it after its deletion.
     const isTrimmed = image.epoch === state.image.epoch && slot <= image.trimmedThrough;
-    if (image.epoch <= state.image.epoch && !isTrimmed)
+    if (image.epoch <= state.image.epoch && !isTrimmed) {
       throw historyMismatch(slot, `the log ends at slot ${image.position.slot}`);
+    }
+
     await this.#checkSameDatabase(image);
     await untilConformant(signal);
     replica.logger.error(
@@ -204,23 +249,39 @@ export class Reconciler {
     );
   }
 
-  /** The last run was a primary. The disk is ahead of the log, diverged or damaged. */
-  async #reconcilePrimary(state: Primary, signal: AbortSignal): Promise<ReconcileResult> {
+  /**
+   * Reconciles a disk that a primary has last used. Returns `Ahead` and keeps the files, unless
+   * another member has claimed since, or the disk is damaged or a copy. In those cases it
+   * quarantines what the log lacks and restores the disk.
+   *
+   * A copy is treated like the original while the log has no files, or ends before the saved image.
+   * With `Ahead`, this process's nonce is saved in the local state. Throws `HistoryMismatch` if the
+   * bucket has lost the claim, and `AdoptionDamaged` if adopted databases are damaged before the
+   * log has any files.
+   */
+  async #reconcilePrimary(state: SavedPrimaryState, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica } = this.#deps;
     const { slot } = state.claim;
     const claim = await findPosition(replica.reader, state.claim, signal);
     const image = await this.#imageAtTakeover(state, signal);
-    // Claims are never trimmed. The bucket has lost it, but a newer snapshot still names it.
-    if (claim === "trimmed" && !image.claims.includes(slot))
+    // Claims are never trimmed, so the bucket has lost this one. That is acceptable only if a newer
+    // snapshot still lists it.
+    if (claim === "trimmed" && !image.claims.includes(slot)) {
       throw historyMismatch(slot, "its claim is missing");
+    }
     replica.layout.check(image.files);
+
     const fork = await findFork(replica.reader, image.claims, state, signal);
-    // The other member has checked the bucket before its claim.
+    // This needs no `untilConformant`, because the other member checked the bucket before its
+    // claim.
     if (fork !== undefined) return await this.#reconcileDiverged(state, fork, image, signal);
+
     // If the bucket has no files yet or has lost entries, even a copy may be the only one.
     const hasBucketAll = image.files.size > 0 && state.image.position.slot <= image.position.slot;
-    if (hasBucketAll && (await this.#deps.store.isCopy(state, this.#deps.run)))
+    if (hasBucketAll && (await this.#deps.store.isCopy(state, this.#deps.run))) {
       return await this.#reconcileCopy(state, image, signal);
+    }
+
     const found = await this.#findDamage(state, image, signal);
     const [first] = found;
     if (first === undefined && replica.damage.error === undefined) {
@@ -239,15 +300,19 @@ export class Reconciler {
     );
   }
 
-  /** The original may still lead, or may have written more. So the epoch is not this disk's own. */
+  /**
+   * Turns a copy of a primary's data directory into a follower's: quarantines what the log lacks,
+   * and restores the disk. The copy must not continue as primary, because the original may still be
+   * primary or may have written more.
+   */
   async #reconcileCopy(
-    state: Primary,
+    state: SavedPrimaryState,
     image: ImageState,
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     this.#deps.replica.logger.warn(
       { member: state.member, epoch: state.epoch },
-      `This data directory is a copy of that of the primary ${state.member}, so it follows the log. If it is no copy, give the member a name that survives a reboot`,
+      `This data directory was copied from the primary ${state.member}, so this member follows the log as a standby. If it is not a copy, give the member a name that survives a reboot`,
     );
     await this.#deps.untilConformant(signal);
     return await this.#quarantineAndRestore(
@@ -256,7 +321,10 @@ export class Reconciler {
     );
   }
 
-  /** The bucket has no files yet, so it can't repair the disk. A person must decide. */
+  /**
+   * Throws `AdoptionDamaged` if the disk has known damage, and clears that record. The bucket has
+   * no files yet with which to repair the disk, so a person must decide.
+   */
   #refuseDamagedAdoption(): void {
     const { damage } = this.#deps.replica;
     const { error } = damage;
@@ -265,36 +333,47 @@ export class Reconciler {
     throw adoptionDamaged(error.message);
   }
 
+  /**
+   * Reconciles a former primary's disk after another member took over at `fork`: quarantines the
+   * writes that never reached the log, and restores the disk. `newer` is an image after the other
+   * member's claim.
+   *
+   * If the disk may hold adopted databases that never reached the log, it throws instead while the
+   * log has no files (`NotInHistory`), or has other databases (`ForeignDatabase`).
+   */
   async #reconcileDiverged(
-    state: Primary,
+    state: SavedPrimaryState,
     fork: Fork,
     newer: ImageState,
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const { logger } = this.#deps.replica;
     const { by, at: forkedAt } = fork;
-    // Normal after a switchover. Data that only this disk has causes a warning of its own.
+    // This is normal after a switchover. Data that only this disk has causes a warning of its own.
     logger.info(
       { epoch: state.epoch, by, slot: forkedAt.slot },
       `member ${by} took over after epoch ${state.epoch} of this disk`,
     );
-    // A claim changes no file.
+
+    // A claim changes no file, so the image at the claim has the same files as that at the fork.
     const isAtClaim = newer.position.slot === forkedAt.slot + 1;
     const shared = isAtClaim ? newer : await this.#imageAt(forkedAt.slot, state, signal);
     // The log has none of the adopted files, so the disk is compared with the other member's.
     if (shared?.files.size === 0 && this.#config.beginning.mayPredate) {
       const end = await imageAt(this.#deps, END, signal);
-      if (end.files.size === 0)
+      if (end.files.size === 0) {
         throw notInHistory(
           this.#deps.replica,
           `member ${by} took over before any of their files were in the bucket`,
         );
+      }
       await this.#checkSameDatabase(end);
       return await this.#quarantineAndRestore(
         { image: end, forkedAt, state, how: "Rewound", trustTables: false },
         signal,
       );
     }
+
     const isOwn = shared !== undefined;
     return await this.#quarantineAndRestore(
       { image: shared ?? newer, forkedAt, state, how: "Rewound", trustTables: isOwn, isOwn },
@@ -302,10 +381,13 @@ export class Reconciler {
     );
   }
 
-  /** Undefined if the log no longer goes back that far. */
+  /**
+   * Computes the image at a slot. Returns undefined if the log no longer goes back that far, or if
+   * an object can't be read.
+   */
   async #imageAt(
     slot: number,
-    state: Primary,
+    state: SavedPrimaryState,
     signal: AbortSignal,
   ): Promise<ImageState | undefined> {
     try {
@@ -316,8 +398,11 @@ export class Reconciler {
     }
   }
 
-  /** An image after the first claim of another member, or else the one at the end of the log. */
-  async #imageAtTakeover(state: Primary, signal: AbortSignal): Promise<ImageState> {
+  /**
+   * Computes an image at or after the claim with which another member took over from this disk.
+   * Without such a claim, returns the image at the end of the log.
+   */
+  async #imageAtTakeover(state: SavedPrimaryState, signal: AbortSignal): Promise<ImageState> {
     const { reader } = this.#deps.replica;
     const target = { kind: "takeover", slot: state.claim.slot, runs: state.runs } as const;
     return await imageAt(this.#deps, target, signal, {
@@ -327,10 +412,17 @@ export class Reconciler {
   }
 
   /**
-   * After a reboot, data that was only in the page cache may be lost. A change of an extra file may
-   * then be a lost write, and shipping it would delete acknowledged data on all members.
+   * Returns the damaged files on a former primary's disk.
+   *
+   * The check is stricter after a reboot, which may have lost data that was only in the page cache.
+   * It then also looks for gaps between WALs. And a changed extra file may be a lost write, so that
+   * shipping it would delete acknowledged data on all members.
    */
-  async #findDamage(state: Primary, image: ImageState, signal: AbortSignal): Promise<Damage[]> {
+  async #findDamage(
+    state: SavedPrimaryState,
+    image: ImageState,
+    signal: AbortSignal,
+  ): Promise<Damage[]> {
     const { replica, run } = this.#deps;
     const hasRebooted = state.bootId !== run.bootId;
     const expectation = {
@@ -347,16 +439,21 @@ export class Reconciler {
   }
 
   /**
-   * Remembers this run, so that its claims count as this member's own even if it never starts the
-   * master.
+   * Adds this process's nonce to the local state on the disk, so that its claims count as this
+   * member's own even if it never starts the master.
    */
-  async #recordRun(state: Primary): Promise<void> {
+  async #recordRun(state: SavedPrimaryState): Promise<void> {
     const { store, run } = this.#deps;
     if (state.runs.includes(run.nonce)) return;
     await store.write({ ...state, runs: [run.nonce, ...state.runs].slice(0, RUNS_MAX) });
   }
 
-  /** The disk has databases, but no readable state. */
+  /**
+   * Reconciles a disk that has files but no readable local state. If they are this cluster's
+   * databases, it quarantines what the log lacks and restores the disk. It throws if they are not,
+   * or if they look like a second adoption (see `refuseSecondAdoption`). If the log has no files
+   * yet, `#reconcileUnshipped` decides.
+   */
   async #reconcileUnknown(
     data: readonly LocalFile[],
     signal: AbortSignal,
@@ -364,11 +461,14 @@ export class Reconciler {
     const { replica } = this.#deps;
     const image = await imageAt(this.#deps, END, signal);
     if (image.files.size === 0) return await this.#reconcileUnshipped(image, signal);
-    // The repair would move all files away, and the path may be that of another directory.
+
+    // Refuse unrelated files. A repair would move them all away, and the configured path may be
+    // wrong.
     if (!isCopyOf(replica.layout, data, image)) throw foreignFiles(data);
     await this.#checkSameDatabase(image);
     const { mayAdopt, mayBeEmpty } = this.#config.beginning;
     if (mayAdopt && !mayBeEmpty) await refuseSecondAdoption(this.#deps, image, signal);
+
     replica.logger.warn(
       { slot: image.position.slot },
       "the databases on this disk have no state, comparing them with the bucket and repairing them",
@@ -380,8 +480,9 @@ export class Reconciler {
   }
 
   /**
-   * The bucket has no files to compare the databases with. Only the member that started to adopt
-   * them may continue.
+   * Decides about databases without a local state, when the log has entries but no files to compare
+   * them with. Returns `Adoptable` if this member may adopt and wrote all claims, so that it
+   * continues its own adoption. Otherwise throws `NotInHistory`.
    */
   async #reconcileUnshipped(image: ImageState, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica, run } = this.#deps;
@@ -397,8 +498,9 @@ export class Reconciler {
   }
 
   /**
-   * Throws `ForeignDatabase` (invalid) if the disk's databases never belonged to this cluster. They
-   * must not be moved. One known database is enough: the master may have created the others again.
+   * Throws `ForeignDatabase` (invalid) if the IDENTITY files show that the disk's databases never
+   * belonged to this cluster, because a repair must not move those. One matching database is
+   * enough, since the master may have recreated the others.
    */
   async #checkSameDatabase(image: ImageState): Promise<void> {
     const { fs, layout } = this.#deps.replica;
@@ -418,6 +520,10 @@ export class Reconciler {
     if (foreign !== undefined) throw foreign;
   }
 
+  /**
+   * Quarantines what the disk has beyond `input.image`, and then restores the disk to the end of
+   * the log. The result includes the report of the quarantine, if one was needed.
+   */
   async #quarantineAndRestore(
     input: {
       readonly image: ImageState;
@@ -443,11 +549,16 @@ export class Reconciler {
       coveredManifests: await readCoveredManifests(this.#deps.replica, { claim, slot }, signal),
     };
     const quarantine = await this.#quarantine.keep(diverged, signal);
+
     const result = await this.#restore(how, signal);
     if (quarantine === undefined || result.reconciled.state !== "Following") return result;
     return { ...result, reconciled: { ...result.reconciled, quarantine } };
   }
 
+  /**
+   * Restores the disk to the end of the log, logs that, and returns a `Following` result. `how`
+   * only labels the result.
+   */
   async #restore(
     how: "Restored" | "Rewound" | "Repaired",
     signal: AbortSignal,
@@ -462,8 +573,9 @@ export class Reconciler {
   }
 
   /**
-   * Repeats the restore while newer snapshots appear. A long restore may lose the objects of an old
-   * one to garbage collection.
+   * Restores the disk to the end of the log. If entries or objects are missing or unreadable, it
+   * tries once more, and then for as long as newer snapshots appear. Garbage collection may delete
+   * the objects of an old snapshot during a long restore.
    */
   async #restoreToEnd(signal: AbortSignal): Promise<Restored> {
     const { replica, snapshots } = this.#deps;
@@ -486,6 +598,7 @@ export class Reconciler {
   }
 }
 
+/** Returns the content of an IDENTITY file as text of at most 80 characters, for an error. */
 function textOf(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("latin1").trim().slice(0, 80);
 }

@@ -1,13 +1,15 @@
 import type { Position } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
-/** How this member's disk may begin the history, while the log has no files. */
+/** The ways in which this member may initialize the cluster, while the log has no files. */
 export interface Beginning {
-  /** It may begin without data. */
+  /** Whether it may initialize the cluster without data. */
   readonly mayBeEmpty: boolean;
-  /** It may begin with the data on the disk. */
+  /** Whether it may initialize the cluster with the data on its disk. */
   readonly mayAdopt: boolean;
-  /** The data may be older than the cluster, so an empty log is no copy of any of it. */
+  /**
+   * Whether the data may be older than the cluster. A log without files must then not replace it.
+   */
   readonly mayPredate: boolean;
 }
 
@@ -28,13 +30,14 @@ export type Reconciled =
       readonly quarantine?: QuarantineReport;
     }
   /**
-   * This member was the last primary, and its disk has writes that are not in the log. `image` is
+   * This member was the last primary, and its disk may have writes that the log lacks. `image` is
    * the end of the log. After a new claim the member can ship these writes. If another member
    * claims first, reconcile again. `mayBeClone`: a reboot looks like a clone of the volume on
    * another machine, whose original may still be the primary.
    */
   | { readonly state: "Ahead"; readonly image: ImageState; readonly mayBeClone?: boolean };
 
+/** Where a quarantine is, and how much WAL it has of each database that never reached the log. */
 export interface QuarantineReport {
   readonly directory: string;
   readonly epoch: number;

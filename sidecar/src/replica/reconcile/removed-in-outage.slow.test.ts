@@ -21,12 +21,13 @@ let storesWithoutAnswer: boolean;
 beforeEach(async () => {
   world = await World.open();
   ({ member: primary, database: main } = await world.primary());
-  primary.shipper?.masterStarting();
+  primary.shipper?.recordMasterStart();
   await main.reopen();
   shard = await primary.create("s");
   await shard.put(2);
   await primary.checkpoint();
-  [entriesLeft, storesWithoutAnswer] = [Infinity, false];
+  entriesLeft = Infinity;
+  storesWithoutAnswer = false;
   const put = world.bucket.putIfAbsent.bind(world.bucket);
   world.bucket.putIfAbsent = async (key, bytes, call) => {
     if (!key.startsWith("log/") || entriesLeft-- > 0) return await put(key, bytes, call);
@@ -82,7 +83,8 @@ const replacements: Readonly<Record<string, () => Promise<void>>> = {
     await until(() => entriesLeft < 0);
   },
   "in a group whose answer is lost": async () => {
-    [entriesLeft, storesWithoutAnswer] = [0, true];
+    entriesLeft = 0;
+    storesWithoutAnswer = true;
     await replace();
     await until(() => entriesLeft < 0);
     await sleep(CHECKS_MS);
@@ -153,8 +155,9 @@ test("a database that was away for a while is repaired if it is lost after the t
 test("a replacement that the bucket has stored is repaired if it loses its WAL", async () => {
   await replacements["in a group whose answer is lost"]?.();
   await endTerm();
-  for (const name of readdirSync(shard.path))
+  for (const name of readdirSync(shard.path)) {
     if (name.endsWith(".log")) truncateSync(`${shard.path}/${name}`);
+  }
   await expectRepair();
 });
 

@@ -4,9 +4,11 @@ import { readUnlessDamaged } from "../../log/log-positions.ts";
 import type { RestoreDeps } from "../restore/restore.ts";
 
 /**
- * Throws `ForeignDatabase` (invalid) if the member that began the log comes back with databases
- * that a master has used outside the cluster, as after a rehearsal on a copy of the volume. A
- * repair would serve the older data. Only a master writes RocksDB's `LOG`.
+ * Throws `ForeignDatabase` (invalid) if the member that initialized the cluster returns with
+ * databases that a master has used outside the cluster. That happens after an adoption was
+ * rehearsed on a copy of the volume, and a repair would replace the data with the older copy.
+ * RocksDB's `LOG` file shows such use, because only a master writes it. Checks nothing if the local
+ * state is unreadable, or the log's first entry is missing or damaged.
  */
 export async function refuseSecondAdoption(
   { replica: { fs, layout, reader }, store, run }: RestoreDeps,
@@ -16,8 +18,9 @@ export async function refuseSecondAdoption(
   if ((await store.read()).found === "unreadable") return;
   const first = await readUnlessDamaged(reader, 0, signal);
   if (first === "damaged" || first?.header.writer.member !== run.member) return;
+
   for (const { path } of layout.databasesOf(image.files)) {
-    const message = `The bucket has adopted the database in ${path} before, and this copy may be newer.`;
+    const message = `This cluster has already adopted the database in ${path}, and this copy may be newer than the one in the bucket.`;
     if (await fs.stat(`${path}/LOG`)) throw new MetaMasterError("ForeignDatabase", message);
   }
 }

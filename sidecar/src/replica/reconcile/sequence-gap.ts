@@ -25,34 +25,44 @@ export async function findSequenceGap(
   const { fs } = replica;
   for (const location of (await listDataDirectory(replica, image)).databases) {
     const database = await readLocalDatabase(replica, location);
-    const gap = database === undefined ? undefined : await gapOf(fs, database, image);
+    const gap = database === undefined ? undefined : await describeFirstGap(fs, database, image);
     if (gap !== undefined) return { path: `${location.name}/`, fault: `lacks writes: ${gap}` };
   }
   return undefined;
 }
 
-async function gapOf(
+/**
+ * Reads one database's live WALs, and describes the first gap before or between their sequence
+ * numbers. Returns undefined if there is none.
+ */
+async function describeFirstGap(
   fs: FileSystem,
   { location, state }: LocalDatabase,
   image: ImageState,
 ): Promise<string | undefined> {
   const directory = location.walPath ?? location.path;
   let last = BigInt(image.sequences.get(location.name) ?? 0);
-  for (const { largestSequence } of state.tables())
+  for (const { largestSequence } of state.tables()) {
     if (largestSequence > last) last = largestSequence;
+  }
+
   const sequenceCounter = new SequenceCounter();
   for (const number of await walNumbersFrom(fs, directory, state.oldestWalToKeep())) {
     const path = `${directory}/${walFileName(number)}`;
     const range = await sequencesOf(fs, path, number, sequenceCounter);
     if (range === undefined) continue;
-    if (range.first > last + 1n)
+    if (range.first > last + 1n) {
       return `${path} begins with sequence number ${range.first}, but number ${last + 1n} is missing`;
-    if (range.last > last) ({ last } = range);
+    }
+    if (range.last > last) last = range.last;
   }
   return undefined;
 }
 
-/** The sequence numbers of the complete records; undefined if there are none. */
+/**
+ * Reads a WAL, and returns the first and last sequence number of its complete records, or undefined
+ * if it has none.
+ */
 async function sequencesOf(
   fs: FileSystem,
   path: string,

@@ -1,13 +1,16 @@
 import { SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
 import type { ClusterIdentity, Continuation } from "../../log/log-types.ts";
 
-/** Slots begin again in each timeline of a prefix (docs/decisions/0066). */
+/**
+ * Identifies a backup. The slot alone is not enough, because slots begin again in each timeline
+ * (docs/decisions/0066).
+ */
 export interface BackupPosition {
   readonly timeline: number;
   readonly slot: number;
 }
 
-/** How users name a backup that has no name, such as `1-1034`. */
+/** Formats a timeline and a slot as the ID by which users select a backup, such as `1-1034`. */
 export function backupId({ timeline, slot }: BackupPosition): string {
   return `${timeline}-${slot}`;
 }
@@ -29,7 +32,7 @@ export function compareBackups(
   return (left?.timeline ?? 0) - (right?.timeline ?? 0) || (left?.slot ?? 0) - (right?.slot ?? 0);
 }
 
-/** The key of a backup's snapshot in the prefix of the backups. */
+/** Returns the key of a backup's snapshot, relative to the prefix of the backups. */
 export function backupKey({ timeline, slot }: BackupPosition): string {
   return `${SNAPSHOT_PREFIX}${timeline}-${String(slot).padStart(20, "0")}.json`;
 }
@@ -40,7 +43,11 @@ export function positionInKey(key: string): BackupPosition | undefined {
   return position !== undefined && backupKey(position) === key ? position : undefined;
 }
 
-/** The timeline of a cluster in a prefix of backups. Undefined if it has none there. */
+/**
+ * Returns the timeline that the cluster with this UID has in a prefix of backups. That is 1 for the
+ * original cluster, the timeline in `continues` for one that was recovered from these backups, and
+ * undefined for any other.
+ */
 export function timelineIn(
   prefix: Pick<ClusterIdentity, "uid">,
   cluster: string,

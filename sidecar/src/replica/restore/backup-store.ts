@@ -2,7 +2,7 @@ import type { Compression } from "../../base/compression.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { isBackupName } from "../../bucket/backup-name.ts";
-import { pagesOf } from "../../bucket/list-pages.ts";
+import { listPages } from "../../bucket/list-pages.ts";
 import { SNAPSHOT_PREFIX, TABLE_PREFIX, type StoredPart } from "../../log/format/entry.ts";
 import { objectsOf, oldestSlotNeeded } from "../../log/format/image.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
@@ -19,23 +19,32 @@ export const TIMELINE_PREFIX = "timelines/";
 export const LAST_RUN_KEY = "last-run";
 const PARALLEL_READS = 4;
 
-/** A snapshot that needs no log. A named backup is a copy of its snapshot under `names/`. */
+/**
+ * A backup as a listing shows it. A backup is a snapshot that needs no log. A named backup is a
+ * copy of such a snapshot under `names/`.
+ */
 export interface ListedBackup extends ListedObject {
-  /** Only under `snapshots/`. */
+  /** The timeline and slot in the key. A named backup has `name` instead. */
   readonly position?: BackupPosition;
   readonly name?: string;
 }
 
+/** A listed backup under `snapshots/`, which has no name. */
 export interface ListedSnapshot extends ListedObject {
   readonly position: BackupPosition;
 }
 
-/** Undefined if it is gone, and the error if it can't be read. */
+/**
+ * The result of reading a backup: its snapshot, the reason why it is unreadable, or undefined if it
+ * doesn't exist.
+ */
 export type ReadBackup = Snapshot | MetaMasterError | undefined;
 
-/** The backups of one slot of one timeline. */
+/** Describes the backup of one slot of one timeline, with all its names. */
 export interface BackupSummary {
-  /** Selects the backup. Undefined for a name that can't be read, and so is `slot`. */
+  /**
+   * The ID that selects the backup. Like `slot`, it is undefined for an unreadable named backup.
+   */
   readonly id: string | undefined;
   readonly slot: number | undefined;
   /** The time of the slot, ISO 8601. */
@@ -46,10 +55,14 @@ export interface BackupSummary {
   readonly error?: string;
 }
 
+/** The content of the object `last-run`, which a backup run writes after its snapshot. */
 export interface LastRun {
-  /** Shows that the newest backup is lost. */
+  /** The newest backup. It is recorded so that its loss can be noticed. */
   readonly newest: BackupPosition;
-  /** The reused objects that were due until this time have been read. */
+  /**
+   * How far the periodic check of reused objects has come: all that were due up to this time, in
+   * milliseconds since 1970, have been read.
+   */
   readonly checkedMs: number;
 }
 
@@ -62,8 +75,8 @@ export interface BackupStoreDeps {
 }
 
 /**
- * Gives access to a prefix with the backups of one cluster, and of those that were recovered from
- * them (docs/reference/formats.md#backups).
+ * Lists and reads the backups in a prefix: those of one cluster, and of the clusters that were
+ * recovered from them (docs/reference/formats.md#backups).
  */
 export class BackupStore {
   readonly bucket: Bucket;
@@ -76,7 +89,10 @@ export class BackupStore {
     this.cluster = cluster;
   }
 
-  /** The snapshots, oldest first, then the names. */
+  /**
+   * Lists all backups without reading them: the unnamed ones, oldest first, and then the named
+   * ones.
+   */
   async list(signal: AbortSignal): Promise<ListedBackup[]> {
     const snapshots = await this.listSnapshots(signal);
     const names = (await listAll(this.bucket, NAME_PREFIX, signal))
@@ -85,20 +101,29 @@ export class BackupStore {
     return [...snapshots, ...names];
   }
 
-  /** Like `list`, with the newest backup even if it is lost. `read` then returns an error. */
+  /**
+   * Lists all backups like `list`, and adds the newest backup according to `last-run` if it is
+   * lost. `read` returns an error for that one, so that nobody uses an older backup unknowingly.
+   */
   async listExpected(signal: AbortSignal): Promise<ListedBackup[]> {
-    // In this order, because a run writes its snapshot first.
+    // Read `last-run` before the listing, because a backup run writes it after its snapshot.
     const position = (await this.lastRun(signal))?.newest;
     const all = await this.list(signal);
-    if (position === undefined || all.some((each) => compareBackups(each.position, position) >= 0))
+    if (
+      position === undefined ||
+      all.some((each) => compareBackups(each.position, position) >= 0)
+    ) {
       return all;
-    for await (const [, found] of this.readEach(all.filter(isNamed), signal))
+    }
+    for await (const [, found] of this.readEach(all.filter(isNamed), signal)) {
       if (isReadable(found) && compareBackups(this.positionOf(found), position) >= 0) return all;
+    }
+
     const lost = { key: backupKey(position), size: 0, modifiedMs: Number.NaN, position };
     return all.toSpliced(all.findLastIndex((each) => !isNamed(each)) + 1, 0, lost);
   }
 
-  /** Oldest first. */
+  /** Lists the unnamed backups, oldest first. */
   async listSnapshots(signal: AbortSignal): Promise<ListedSnapshot[]> {
     return (await listAll(this.bucket, SNAPSHOT_PREFIX, signal))
       .flatMap((object) => {
@@ -108,7 +133,10 @@ export class BackupStore {
       .toSorted((a, b) => compareBackups(a.position, b.position));
   }
 
-  /** The objects that backups can refer to, by key. */
+  /**
+   * Lists the tables and other data objects that backups can refer to, by key. Leaves out keys that
+   * are not MetaMaster's.
+   */
   async listObjects(
     signal: AbortSignal,
     prefix = TABLE_PREFIX,
@@ -117,14 +145,20 @@ export class BackupStore {
     return new Map(objects.filter(({ key }) => isOurs(key)).map((each) => [each.key, each]));
   }
 
-  /** Undefined if it is missing or damaged. */
+  /**
+   * Reads what the last backup run has recorded. Returns undefined if that is missing or damaged.
+   */
   async lastRun(signal: AbortSignal): Promise<LastRun | undefined> {
     const [id, time = ""] = (await this.readLine(LAST_RUN_KEY, signal))?.split(" ") ?? [];
-    const [newest, checkedMs] = [parseBackupId(id), Date.parse(time)];
+    const newest = parseBackupId(id);
+    const checkedMs = Date.parse(time);
     return newest === undefined || Number.isNaN(checkedMs) ? undefined : { newest, checkedMs };
   }
 
-  /** An object of one short line. Undefined if it is missing or can't be read. */
+  /**
+   * Reads an object of one short line as trimmed text. Returns undefined if the object is missing
+   * or unreadable, and throws errors that concern the whole bucket.
+   */
   async readLine(key: string, signal: AbortSignal): Promise<string | undefined> {
     try {
       const bytes = await this.bucket.get(key, { maxBytes: 256, signal });
@@ -135,7 +169,13 @@ export class BackupStore {
     }
   }
 
-  /** Throws `FormatTooNew`, because callers replace and delete what they can't read. */
+  /**
+   * Reads the backup with this key, and returns its snapshot, or undefined if it doesn't exist.
+   * Returns the error if the backup is unreadable twice, or is the newest one and lost.
+   *
+   * Throws errors that concern the whole bucket. It also throws `FormatTooNew`, because callers
+   * replace and delete unreadable backups.
+   */
   async read(key: string, signal: AbortSignal): Promise<ReadBackup> {
     for (let attempt = 1; ; attempt++) {
       try {
@@ -147,7 +187,10 @@ export class BackupStore {
     }
   }
 
-  /** Keeps the order, and only a few snapshots in memory. */
+  /**
+   * Yields each backup with the result of `read`, in the given order. Reads a few in parallel, and
+   * keeps only those in memory.
+   */
   async *readEach<T extends ListedBackup>(
     backups: readonly T[],
     signal: AbortSignal,
@@ -160,6 +203,11 @@ export class BackupStore {
     }
   }
 
+  /**
+   * Reads and decodes a backup once. Returns undefined if it doesn't exist. Throws
+   * `SnapshotCorrupt` if it is the newest backup and missing, is no backup of this prefix, or was
+   * copied from another key.
+   */
   async #read(key: string, signal: AbortSignal): Promise<Snapshot | undefined> {
     const bytes = await this.bucket.get(key, { maxBytes: SNAPSHOT_BYTES_MAX, signal });
     if (bytes === undefined) {
@@ -170,26 +218,34 @@ export class BackupStore {
         `The newest backup, ${backupId(newest)}, is lost: ${key} is missing.`,
       );
     }
+
     const snapshot = await decodeSnapshot(bytes, key, this.compression);
     const position = this.positionOf(snapshot);
     if (position.timeline === 0 || oldestSlotNeeded(snapshot) <= position.slot) {
       throw new MetaMasterError(
         "SnapshotCorrupt",
-        `${key} is no backup of this cluster: it was copied from slot ${position.slot} of the cluster ${snapshot.cluster}.`,
+        `${key} is not a backup of this cluster: it was copied from slot ${position.slot} of the cluster ${snapshot.cluster}.`,
       );
     }
+
     const isName = key.startsWith(NAME_PREFIX) && snapshot.name !== undefined;
     const origin = isName ? NAME_PREFIX + snapshot.name : backupKey(position);
     if (key === origin) return snapshot;
     throw new MetaMasterError("SnapshotCorrupt", `${key} is a copy of another backup, ${origin}.`);
   }
 
-  /** The timeline is 0 for a snapshot that belongs elsewhere. `read` returns no such one. */
+  /**
+   * Returns the timeline and slot of a snapshot. The timeline is 0 for a snapshot of an unrelated
+   * cluster, which `read` never returns.
+   */
   positionOf({ cluster, continues, position: { slot } }: Snapshot): BackupPosition {
     return { timeline: timelineIn(this.cluster, cluster, continues) ?? 0, slot };
   }
 
-  /** `selector`: a name, an ID or `latest`. Throws `BackupMissing`. */
+  /**
+   * Finds the backup that `selector` specifies: a name, an ID or `latest`. The backup may be
+   * unreadable. Throws `BackupMissing` if there is none.
+   */
   async select(selector: string, signal: AbortSignal): Promise<ListedBackup> {
     const all = await this.listExpected(signal);
     const wanted = parseBackupId(selector);
@@ -200,29 +256,38 @@ export class BackupStore {
         ? await this.#latestOf(all, signal)
         : all.find(({ name, position }) => name === selector || isWanted(position));
     if (found !== undefined) return found;
-    // A name outlives the snapshot of its slot.
-    for await (const [each, snapshot] of this.readEach(wanted ? all.filter(isNamed) : [], signal))
+
+    // A named backup may have this ID, because it stays when the unnamed one of its slot expires.
+    for await (const [each, snapshot] of this.readEach(wanted ? all.filter(isNamed) : [], signal)) {
       if (isReadable(snapshot) && isWanted(this.positionOf(snapshot))) return each;
+    }
     throw backupMissing(this.bucket, selector === "latest" ? "" : ` ${selector}`);
   }
 
   /**
-   * A name is the latest backup if the snapshot of its slot is lost. So may be one that can't be
-   * read, unless a later backup was written.
+   * Returns the backup with the highest timeline and slot, if there is any. That is a named backup
+   * if the unnamed one of its slot is lost. An unreadable named backup might be the latest too, so
+   * it is returned unless the best other candidate was stored after it.
    */
   async #latestOf(all: ListedBackup[], signal: AbortSignal): Promise<ListedBackup | undefined> {
     let latest = all.findLast((each) => !isNamed(each));
     let highest = latest?.position;
     const unreadable: ListedBackup[] = [];
     for await (const [each, snapshot] of this.readEach(all.filter(isNamed), signal)) {
-      if (snapshot instanceof MetaMasterError) unreadable.push(each);
-      else if (snapshot !== undefined && compareBackups(this.positionOf(snapshot), highest) > 0)
-        [latest, highest] = [each, this.positionOf(snapshot)];
+      if (snapshot instanceof MetaMasterError) {
+        unreadable.push(each);
+      } else if (snapshot !== undefined && compareBackups(this.positionOf(snapshot), highest) > 0) {
+        latest = each;
+        highest = this.positionOf(snapshot);
+      }
     }
     return unreadable.find(({ modifiedMs }) => modifiedMs >= (latest?.modifiedMs ?? 0)) ?? latest;
   }
 
-  /** Never takes another backup instead. Throws `BackupMissing` and `BackupDamaged`. */
+  /**
+   * Reads the snapshot of the backup that `selector` specifies: a name, an ID or `latest`. Throws
+   * `BackupMissing` or `BackupDamaged` rather than fall back to another backup.
+   */
   async load(selector: string, signal: AbortSignal): Promise<Snapshot> {
     const snapshot = await this.read((await this.select(selector, signal)).key, signal);
     if (isReadable(snapshot)) return snapshot;
@@ -231,12 +296,18 @@ export class BackupStore {
       : asBackupError(this.bucket, snapshot);
   }
 
-  /** The last backup whose slot was written at or before this time. Throws like `load`. */
+  /**
+   * Reads the last backup whose slot was written at or before `wallMs` (milliseconds since 1970).
+   * Throws `BackupMissing` if there is none, and `BackupDamaged` if an unreadable backup might be
+   * the right one.
+   */
   async loadAt(wallMs: number, signal: AbortSignal): Promise<Snapshot> {
     const time = new Date(wallMs).toISOString();
     const all = await this.summaries(signal);
     const last = all.findLast((each) => each.time !== undefined && each.time <= time);
-    // One that can't be read may be the right one.
+
+    // An unreadable backup has no known time. It may be the right one if it comes next, or has no
+    // ID.
     const next = all[last === undefined ? 0 : all.indexOf(last) + 1];
     const unknown = next?.error === undefined ? all.find(({ id }) => id === undefined) : next;
     if (unknown !== undefined) {
@@ -247,13 +318,17 @@ export class BackupStore {
         { hint: "Run `metamaster backup list`, and choose a backup by its name or ID." },
       );
     }
+
     if (last?.id === undefined) throw backupMissing(this.bucket, ` from ${time} or earlier`);
     return await this.load(last.id, signal);
   }
 
-  /** The value of `continues` for a cluster that is founded from these backups now. */
+  /**
+   * Returns the field `continues` for a cluster that is recovered from these backups now, with the
+   * next free timeline and the ID of the newest backup. Doesn't reserve the timeline.
+   */
   async continuation(signal: AbortSignal): Promise<Continuation> {
-    // In this order, because a run takes its timeline before it writes a snapshot.
+    // List the snapshots first, because a backup run reserves its timeline before it writes one.
     const newest = (await this.listSnapshots(signal)).at(-1)?.position;
     const taken = (await listAll(this.bucket, TIMELINE_PREFIX, signal))
       .map(({ key }) => key.slice(TIMELINE_PREFIX.length))
@@ -262,19 +337,25 @@ export class BackupStore {
     return { backups: this.cluster.uid, timeline, ...(newest && { after: backupId(newest) }) };
   }
 
-  /** The backup that `latest` selects. It has `error` if it can't be read. */
+  /**
+   * Returns a summary of the backup that `latest` selects, or undefined if there are no backups.
+   * The summary has `error` if the backup can't be read.
+   */
   async newest(
     signal: AbortSignal,
   ): Promise<(BackupSummary & { readonly clusterUid: string | undefined }) | undefined> {
     const found = await this.#latestOf(await this.listExpected(signal), signal);
     if (found === undefined) return undefined;
-    // One that has expired in the meantime must not look like having no backups.
+    // If the backup has expired since the listing, report an error rather than no backups.
     const snapshot = await this.read(found.key, signal);
     const summary = this.summaryOf(found, snapshot ?? backupMissing(this.bucket, ` ${found.key}`));
     return { ...summary, clusterUid: isReadable(snapshot) ? snapshot.cluster : undefined };
   }
 
-  /** Oldest first. */
+  /**
+   * Reads all backups and returns their summaries, oldest first. Readable backups with the same ID
+   * share one summary. Unreadable named backups come last.
+   */
   async summaries(signal: AbortSignal): Promise<BackupSummary[]> {
     const all: BackupSummary[] = [];
     for await (const [each, snapshot] of this.readEach(await this.listExpected(signal), signal)) {
@@ -284,12 +365,14 @@ export class BackupStore {
       if (same === undefined || summary.error !== undefined) all.push(summary);
       else same.names.push(...summary.names);
     }
+
     const last = { timeline: Number.MAX_SAFE_INTEGER, slot: 0 };
     return all.toSorted((a, b) =>
       compareBackups(parseBackupId(a.id) ?? last, parseBackupId(b.id) ?? last),
     );
   }
 
+  /** Builds the summary of one backup from its snapshot, or from the error of reading it. */
   summaryOf(
     { name, position }: { readonly name?: string | undefined; readonly position?: BackupPosition },
     snapshot: Snapshot | MetaMasterError,
@@ -309,20 +392,21 @@ function isNamed({ name }: ListedBackup): boolean {
   return name !== undefined;
 }
 
-/** The total size of an image's files, in bytes. */
+/** Returns the total size of an image's files, in bytes. */
 export function bytesIn({ files }: Pick<ImageState, "files">): number {
   let bytes = 0;
-  for (const file of files.values())
+  for (const file of files.values()) {
     if (file.kind !== "directory") bytes += file.kind === "small" ? file.bytes.length : file.size;
+  }
   return bytes;
 }
 
-/** Whether reading a backup has returned its snapshot, and not an error or nothing. */
+/** Returns whether the result of reading a backup is a snapshot, and not an error or undefined. */
 export function isReadable(found: ReadBackup): found is Snapshot {
   return found !== undefined && !(found instanceof MetaMasterError);
 }
 
-/** The objects that the files refer to, each once. */
+/** Returns the objects in the bucket that an image's files refer to, without duplicates. */
 export function partsIn({ files }: Pick<ImageState, "files">): StoredPart[] {
   const parts = [...files.values()].flatMap(objectsOf);
   return [...new Map(parts.map((part) => [part.key, part])).values()];
@@ -343,6 +427,6 @@ export async function listAll(
   signal: AbortSignal,
 ): Promise<ListedObject[]> {
   const objects: ListedObject[] = [];
-  for await (const page of pagesOf(bucket, prefix, signal)) objects.push(...page);
+  for await (const page of listPages(bucket, prefix, signal)) objects.push(...page);
   return objects;
 }

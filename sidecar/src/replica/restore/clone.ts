@@ -4,13 +4,13 @@ import { databaseNames, EMPTY_IMAGE } from "../../log/format/image-state.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import type { ClusterLocation } from "../../log/cluster-location.ts";
-import { startEmpty } from "../../base/only-copy.ts";
+import { emptyDirectoryAdvice } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { ClusterIdentity, LogReader, SnapshotReader } from "../../log/log-types.ts";
 import { DiskImage } from "../disk/disk-image.ts";
 import type { Layout } from "../disk/files/layout.ts";
-import { findData, listDataDirectory } from "../disk/local-files.ts";
+import { listDataFiles, listDataDirectory } from "../disk/local-files.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
 import { restore } from "./restore.ts";
 import type { RestoreTarget } from "./restore-target.ts";
@@ -21,17 +21,27 @@ import { removeNamed, removeOwn } from "../disk/files/own-folders.ts";
 
 /** The setting `bootstrap.from`. */
 export interface CloneSource {
-  /** The member that restores the other cluster's state. Undefined: `metamaster bootstrap` does. */
+  /**
+   * The member that restores the other cluster's state, or undefined if `metamaster bootstrap`
+   * does.
+   */
   readonly member: string | undefined;
   readonly url: string;
-  /** At most one of these three. None: the newest state. */
+  /**
+   * The slot to restore. At most one of `slot`, `time` and `backup` is set. Without any, the newest
+   * state is restored.
+   */
   readonly slot?: number | undefined;
   /** Milliseconds since 1970. */
   readonly time?: number | undefined;
   readonly backup?: string | undefined;
-  /** A person has named the backup for this recovery, so it is no setting that was left behind. */
+  /**
+   * Whether a person chose the backup for this recovery, unlike a setting left from an earlier one.
+   */
   readonly isChosen?: boolean;
-  /** Only if the source is encrypted. */
+  /**
+   * The URLs to compare with the one in the source's `cluster.json`. Undefined without encryption.
+   */
   readonly location?: ClusterLocation | undefined;
 }
 
@@ -52,10 +62,11 @@ export interface CloneDeps {
   readonly snapshots: SnapshotReader;
   /** Undefined if `bootstrap.from` is not set. */
   readonly source: CloneSource | undefined;
+  /** Opens the source for a restore into the directory of `layout`. The caller must close it. */
   openSource(source: CloneSource, layout: Layout, signal: AbortSignal): Promise<OpenSource>;
 }
 
-interface Cloning extends CloneDeps {
+interface CloneContext extends CloneDeps {
   readonly source: CloneSource;
   readonly folders: CloneFolders;
 }
@@ -67,46 +78,60 @@ const RECORD_BYTES_MAX = 65_536;
 
 /**
  * Restores another cluster's state into this member's empty directory, as the first state of a new
- * cluster (docs/decisions/0014). The files are restored to `.metamaster/clone` and moved into place
- * when they are complete. An interrupted run continues at the next start, before anything else uses
- * the directory.
+ * cluster (docs/decisions/0014). Starts no restore unless `bootstrap.from` specifies this member
+ * and the cluster has no data yet.
+ *
+ * The files are restored to `.metamaster/clone` and moved into place when they are complete. An
+ * interrupted clone continues at the next start, before anything else uses the directory.
+ *
+ * Throws `AdoptionRefused` if the directory has other data, `BootstrapEmptied` if the restored
+ * databases were removed before the bucket had them, and `BootstrapSourceUnusable` if the source
+ * can't be restored.
  */
 export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void> {
   const { replica, source, logger } = deps;
   const { fs } = replica;
   const folders = new CloneFolders(replica.folders);
   if (await hasCopyFor(fs, replica.folders, replica.reader.cluster)) {
-    // Already done. A power failure may have brought back leftovers.
+    // The clone is finished, but a power failure may have brought back its temporary files.
     await removeClone(fs, folders);
-    if (source !== undefined && (await isEmptied(deps, source, signal)))
+    if (source !== undefined && (await isEmptied(deps, source, signal))) {
       throw bootstrapEmptied(source, folders);
+    }
     await checkSameSource(deps, folders.cloned, signal);
     return;
   }
+
   if ((await fs.stat(folders.whole)) === undefined) {
     const cloning = source && { ...deps, source, folders };
-    if (cloning === undefined || !(await isWanted(cloning, signal))) {
-      // An interrupted restore can continue as long as the cluster has not begun without it.
+    if (cloning === undefined || !(await mustClone(cloning, signal))) {
+      // Keep an interrupted restore, which can continue, until the cluster has data from elsewhere.
       const isLeft = (await fs.stat(folders.root)) !== undefined;
-      if (isLeft && (await hasContent(replica.reader, deps.snapshots, signal)))
+      if (isLeft && (await hasContent(replica.reader, deps.snapshots, signal))) {
         await removeClone(fs, folders);
+      }
       return;
     }
-    // For the log of a pod. `metamaster bootstrap` has warned before it founded the cluster.
+    // This is for the log of a pod. `metamaster bootstrap` has already shown the warning.
     logger.info({}, GOING_BACK_WARNING);
     await usingSource(cloning.source, signal, () => restoreFrom(cloning, signal));
-  } else await checkSameSource(deps, folders.whole, signal);
+  } else {
+    await checkSameSource(deps, folders.whole, signal);
+  }
+
   const disk = new DiskImage(replica, new Map());
   await moveIn(replica, disk, folders);
   await adaptForMaster(replica, disk, (await listDataDirectory(replica, EMPTY_IMAGE)).databases);
   await disk.sync();
   await disk.staging.clear();
+
   const record = { ...(await readRecord(fs, folders.whole)), into: replica.reader.cluster.uid };
   await fs.writeFileAtomic(folders.cloned, Buffer.from(`${JSON.stringify(record)}\n`));
   await removeClone(fs, folders);
   logger.info({}, "restored the other cluster's state; this cluster starts with it");
 }
 
+/** Deletes the temporary files in `.metamaster/clone`, and the folder if nothing else is in it. */
 async function removeClone(fs: FileSystem, folders: CloneFolders): Promise<void> {
   await removeNamed(fs, folders.root, /^(data|whole\.json(\..+\.tmp)?)$/);
   await removeOwn(fs, folders.root, () => false);
@@ -116,9 +141,11 @@ async function removeClone(fs: FileSystem, folders: CloneFolders): Promise<void>
 export class CloneFolders {
   readonly root: string;
   readonly data: string;
-  /** Exists as soon as the restore is complete. Files are moved only after that. */
+  /**
+   * The file that marks the restore as complete. Files are moved into place only once it exists.
+   */
   readonly whole: string;
-  /** Records permanently where the data came from. */
+  /** The file that records permanently where the data came from. */
   readonly cloned: string;
 
   constructor({ root }: LocalFolders) {
@@ -130,8 +157,8 @@ export class CloneFolders {
 }
 
 /**
- * True if this is the configured member, and neither its disk nor the bucket has any state of this
- * cluster.
+ * Returns whether this member may initialize the cluster from the source: it is the configured
+ * member, its disk has no local state, and the log has no files.
  */
 async function mayBegin(
   { member, replica, snapshots }: CloneDeps,
@@ -143,7 +170,7 @@ async function mayBegin(
   return state.found === "none" && !(await hasContent(replica.reader, snapshots, signal));
 }
 
-/** Whether `clone` has restored this data directory as the first state of this cluster. */
+/** Returns whether `clone` has restored this data directory as the first state of this cluster. */
 export async function hasCopyFor(
   fs: FileSystem,
   folders: LocalFolders,
@@ -153,7 +180,10 @@ export async function hasCopyFor(
   return (await fs.stat(cloned)) !== undefined && (await readRecord(fs, cloned))["into"] === uid;
 }
 
-/** The slot of the source that `clone` has restored, and for a backup its time in ISO 8601. */
+/**
+ * Reads from `cloned.json` which slot of the source `clone` has restored. For a backup it also
+ * returns the time of that slot, in ISO 8601.
+ */
 export async function copiedState(
   fs: FileSystem,
   folders: LocalFolders,
@@ -163,18 +193,25 @@ export async function copiedState(
   return { slot: Number(slot), time };
 }
 
-/** Empty if it is damaged: it only matters until the cluster has begun, and then none does. */
+/**
+ * Reads the fields of `cloned.json` or `whole.json`. Returns no fields if the JSON is damaged,
+ * because the record no longer matters once the cluster is initialized.
+ */
 async function readRecord(fs: FileSystem, path: string): Promise<Record<string, unknown>> {
   const text = Buffer.from(await fs.readFile(path, RECORD_BYTES_MAX)).toString();
   const record = tryParseJson(text);
   return fieldsOf(record);
 }
 
-function wantedOf({ url, slot, time, backup }: CloneSource): object {
+/** Returns the fields of `bootstrap.from` that say which state to restore. */
+function requestedStateOf({ url, slot, time, backup }: CloneSource): object {
   return { url, slot, time, backup };
 }
 
-/** Throws `AdoptionRefused` if `bootstrap.from` has changed before the cluster has started. */
+/**
+ * Throws `AdoptionRefused` if `bootstrap.from` now asks this member for another state than it has
+ * restored according to `recordPath`, and the log has no files yet.
+ */
 async function checkSameSource(
   { member, replica, snapshots, source }: CloneDeps,
   recordPath: string,
@@ -182,32 +219,32 @@ async function checkSameSource(
 ): Promise<void> {
   if (source?.member !== member) return;
   const record = Buffer.from(await replica.fs.readFile(recordPath, RECORD_BYTES_MAX)).toString();
-  if (record.includes(JSON.stringify(wantedOf(source)))) return;
+  if (record.includes(JSON.stringify(requestedStateOf(source)))) return;
   if (await hasContent(replica.reader, snapshots, signal)) return;
   throw new MetaMasterError(
     "AdoptionRefused",
-    `This directory already has another state than the one that is now asked for. ${recordPath} names it.`,
+    `This directory was already restored from a different source, slot, time or backup than the one requested now. ${recordPath} records what was restored.`,
     {
-      hint: `To start with the restored state, ask for it again. ${startEmpty("To restore the other one")}`,
+      hint: `To start with the restored state, repeat the earlier request. ${emptyDirectoryAdvice("To restore the other one")}`,
       details: { path: recordPath },
     },
   );
 }
 
-/** True if the restored databases were removed before the cluster started with them. */
+/** Returns whether the restored databases were removed before the cluster started with them. */
 async function isEmptied(
   deps: CloneDeps,
   source: CloneSource,
   signal: AbortSignal,
 ): Promise<boolean> {
-  return (await findData(deps.replica)).length === 0 && (await mayBegin(deps, source, signal));
+  return (await listDataFiles(deps.replica)).length === 0 && (await mayBegin(deps, source, signal));
 }
 
 /**
- * True if this member must restore the other cluster's state. Throws `AdoptionRefused` (invalid) if
- * the directories contain files.
+ * Returns whether this member must restore the other cluster's state. Throws `AdoptionRefused`
+ * (invalid) if it must, but its data directory already has files.
  */
-async function isWanted(parts: Cloning, signal: AbortSignal): Promise<boolean> {
+async function mustClone(parts: CloneContext, signal: AbortSignal): Promise<boolean> {
   const { source, replica } = parts;
   if (!(await mayBegin(parts, source, signal))) return false;
   await checkNoData(replica, source);
@@ -216,24 +253,25 @@ async function isWanted(parts: Cloning, signal: AbortSignal): Promise<boolean> {
 
 /** Throws `AdoptionRefused` (invalid) if the data directory has files. */
 export async function checkNoData(
-  replica: Parameters<typeof findData>[0],
+  replica: Parameters<typeof listDataFiles>[0],
   source: CloneSource,
 ): Promise<void> {
-  const taken = (await findData(replica))[0]?.local;
+  const taken = (await listDataFiles(replica))[0]?.local;
   if (taken === undefined) return;
   throw new MetaMasterError(
     "AdoptionRefused",
     `This cluster starts from ${source.url} (bootstrap.from), but ${taken} already exists. MetaMaster changed nothing.`,
     {
-      hint: `To start the cluster with the existing data, use \`bootstrap.type: Adopt\` without a source, and a new prefix for any backups. If the file is no data, for example that of an init container, add it to \`exclude\`. ${startEmpty("To start from the other cluster")}`,
+      hint: `To start the cluster with the existing data, use \`bootstrap.type: Adopt\` without a source, and a new prefix for any backups. If the file is not the master's data, for example because an init container wrote it, add it to \`exclude\`. ${emptyDirectoryAdvice("To start from the other cluster")}`,
       details: { path: taken },
     },
   );
 }
 
 /**
- * True if the log has any files. Entries of a term that failed before its first checkpoint have
- * none.
+ * Returns whether the cluster has stored any data: a snapshot, or a `wal` or `checkpoint` entry. A
+ * primary that failed before its first checkpoint leaves only entries without data. A log of
+ * `ENTRIES_MAX` or more entries counts as having data.
  */
 export async function hasContent(
   reader: LogReader,
@@ -250,8 +288,9 @@ export async function hasContent(
 }
 
 /**
- * Reports every error of the source as transient, because it can be fixed. MetaMaster must not
- * start an empty cluster instead.
+ * Runs `work`, and wraps its errors in the transient `BootstrapSourceUnusable`, except for aborts
+ * and errors of the local disk. The source can be fixed, and MetaMaster must not start an empty
+ * cluster instead.
  */
 export async function usingSource<T>(
   source: CloneSource,
@@ -270,7 +309,12 @@ export async function usingSource<T>(
   }
 }
 
-async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void> {
+/**
+ * Restores the source into `.metamaster/clone/data`, adapts the files for the master, and marks the
+ * result as complete with `whole.json`. Throws if the source is this cluster itself or has no
+ * database.
+ */
+async function restoreFrom(cloning: CloneContext, signal: AbortSignal): Promise<void> {
   const { member, logger, source, folders } = cloning;
   const { fs, reader } = cloning.replica;
   const layout = { ...cloning.replica.layout.layout, dataDirectory: folders.data };
@@ -280,6 +324,7 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
     const { uid } = replica.reader.cluster;
     if (uid === reader.cluster.uid) throw sameCluster(source);
     checkFoundedFor(cloning, replica.reader.cluster);
+
     logger.info(
       { url: source.url, slot: source.slot },
       `restoring ${source.url} as the first state of this cluster`,
@@ -294,11 +339,14 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
       target,
       signal,
     );
+
     // A log that is being deleted may seem to end early.
-    if (target.kind !== "backup")
+    if (target.kind !== "backup") {
       await checkNotDeleted(replica.bucket, replica.reader.cluster, signal);
+    }
     if (databaseNames(image).length === 0) throw databasesMissing(source);
     replica.layout.checkExclude(image.files);
+
     // After the move, only OPTIONS tell where a database has its WALs.
     const moved = cloning.replica.layout.databasesOf(image.files);
     const staged = replica.layout.databasesOf(image.files);
@@ -306,10 +354,17 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
     const databases = staged.map((each, index) => ({ ...each, walPath: moved[index]?.walPath }));
     await adaptForMaster(replica, disk, databases);
     await disk.sync();
+
     const { slot } = image.position;
     logger.info({ slot, bytes: fetchedBytes + logBytes }, `restored ${source.url} at slot ${slot}`);
     const wallTimeMs = target.kind === "backup" ? target.snapshot.wallTimeMs : undefined;
-    const record = { url: source.url, cluster: uid, slot, wallTimeMs, wanted: wantedOf(source) };
+    const record = {
+      url: source.url,
+      cluster: uid,
+      slot,
+      wallTimeMs,
+      wanted: requestedStateOf(source),
+    };
     await fs.writeFileAtomic(folders.whole, Buffer.from(`${JSON.stringify(record)}\n`));
   } finally {
     await opened.close();
@@ -317,34 +372,39 @@ async function restoreFrom(cloning: Cloning, signal: AbortSignal): Promise<void>
 }
 
 /**
- * `cluster.json` is written once. It names one restorer, and the backups that the cluster
- * continues.
+ * Throws `ClusterExists` unless this cluster's `cluster.json` specifies this member as its
+ * restorer, and continues the source's backups (or none, if the source is a cluster). That file is
+ * written only once, so neither can change later.
  */
-function checkFoundedFor({ member, replica }: Cloning, source: ClusterIdentity): void {
+function checkFoundedFor({ member, replica }: CloneContext, source: ClusterIdentity): void {
   const { restorer, continues } = replica.reader.cluster;
   const backups = source.hasBackups === true ? source.uid : undefined;
   if (restorer === member && continues?.backups === backups) return;
-  const how =
-    restorer === undefined
-      ? "without a source"
-      : restorer === member
-        ? "for another source"
-        : `by the member ${restorer}`;
+
+  let how = `by the member ${restorer}`;
+  if (restorer === undefined) how = "without a source";
+  else if (restorer === member) how = "for another source";
   throw new MetaMasterError(
     "ClusterExists",
-    `${replica.bucket.url} already holds a cluster that was founded ${how}. It has no data yet.`,
+    `${replica.bucket.url} already holds a cluster that was initialized ${how}. It has no data yet.`,
     { hint: "If no member is about to upload its first data, empty the prefix and try again." },
   );
 }
 
-/** Moves the files into place. The other cluster's `.metamaster` directory is removed. */
+/**
+ * Moves the restored files into the data directory. First deletes the `.metamaster` directory among
+ * them, whose state belongs to the other cluster.
+ */
 async function moveIn(replica: ReplicaDeps, disk: DiskImage, folders: CloneFolders): Promise<void> {
   const { fs, layout } = replica;
   await fs.removeTree(new LocalFolders(folders.data).root);
   await moveDirectory(fs, disk, folders.data, layout.layout.dataDirectory);
 }
 
-/** Moves a directory with its permissions and owner. */
+/**
+ * Creates `to` with the permissions and owner of the directory `from`, and moves all files there.
+ * Does nothing if `from` doesn't exist.
+ */
 async function moveDirectory(
   fs: FileSystem,
   disk: DiskImage,
@@ -367,11 +427,15 @@ async function moveFiles(fs: FileSystem, disk: DiskImage, from: string, to: stri
   const { directories } = disk;
   await directories.ensure(to);
   await directories.sync();
+
   for (const { name, kind } of await fs.list(from)) {
-    const [here, there] = [`${from}/${name}`, `${to}/${name}`];
-    if (kind === "directory") await moveDirectory(fs, disk, here, there);
-    else if ((await fs.stat(there)) === undefined) await fs.rename(here, there);
-    else {
+    const here = `${from}/${name}`;
+    const there = `${to}/${name}`;
+    if (kind === "directory") {
+      await moveDirectory(fs, disk, here, there);
+    } else if ((await fs.stat(there)) === undefined) {
+      await fs.rename(here, there);
+    } else {
       throw new MetaMasterError(
         "FileExists",
         `${here} can't be moved, because ${there} already exists.`,
@@ -382,13 +446,15 @@ async function moveFiles(fs: FileSystem, disk: DiskImage, from: string, to: stri
       );
     }
   }
-  directories.changed(to);
+
+  directories.markChanged(to);
   await directories.sync();
 }
 
 /**
- * No other member may start the cluster. And MetaMaster must not restore the state again without
- * being asked: writes since the first restore would be lost.
+ * Builds the error for restored databases that were removed before the bucket had them. A person
+ * must decide, because no other member may initialize the cluster, and a second restore would lose
+ * the writes since the first.
  */
 function bootstrapEmptied({ url }: CloneSource, { cloned }: CloneFolders): MetaMasterError {
   return new MetaMasterError(
@@ -401,6 +467,7 @@ function bootstrapEmptied({ url }: CloneSource, { cloned }: CloneFolders): MetaM
   );
 }
 
+/** Builds the error for a source that is this cluster's own prefix. */
 function sameCluster({ url }: CloneSource): MetaMasterError {
   return new MetaMasterError(
     "ForeignCluster",
@@ -411,10 +478,10 @@ function sameCluster({ url }: CloneSource): MetaMasterError {
   );
 }
 
+/** Builds the error for a source that contains no database. */
 function databasesMissing({ url, slot }: CloneSource): MetaMasterError {
-  return new MetaMasterError(
-    "HistoryMissing",
-    `${url} contains no database${slot === undefined ? "" : ` at slot ${slot}`}.`,
-    { hint: "Check `bootstrap.from`." },
-  );
+  const atSlot = slot === undefined ? "" : ` at slot ${slot}`;
+  return new MetaMasterError("HistoryMissing", `${url} contains no database${atSlot}.`, {
+    hint: "Check `bootstrap.from`.",
+  });
 }

@@ -4,11 +4,16 @@ import { replayFrom, type RestoreDeps } from "./restore.ts";
 import { findReplayStart, type RestoreTarget } from "./restore-target.ts";
 
 export interface ImageAtOptions {
-  /** The replay starts at this image if the log has it, and the snapshot is not newer. */
+  /**
+   * A known image at which the replay starts, if the log has its position and the snapshot is not
+   * newer.
+   */
   readonly saved?: ImageState;
   /** If true for the snapshot before the target, that snapshot is returned without a replay. */
   readonly isEnough?: (snapshot: ImageState) => boolean | Promise<boolean>;
-  /** The caller builds the files later, so a snapshot whose entries are trimmed doesn't count. */
+  /**
+   * Whether to skip snapshots that need trimmed entries. Set it if the files will be built later.
+   */
   readonly needsEntries?: boolean;
 }
 
@@ -25,6 +30,7 @@ export async function imageAt(
   const imageOnly = !needsEntries;
   const found = await findReplayStart(replica, snapshots, target, signal, { imageOnly });
   if (isEnough !== undefined && (await isEnough(found.image))) return found.image;
+
   const isNewer =
     saved !== undefined &&
     saved.position.slot >= found.image.position.slot &&

@@ -13,14 +13,16 @@ export interface AppendSink {
 }
 
 /**
- * Rebuilds the image at a restore's target, and its WALs and MANIFESTs, from the log. Reads the log
- * once, from the oldest slot that a WAL or MANIFEST of the first image needs, to the target. Passes
- * the appended bytes to the sink, and applies the entries after the first image.
+ * Rebuilds the image at a restore's target, and its WALs and MANIFESTs, from the log. The start
+ * image, usually a snapshot, has only the sizes of these files. Their first bytes may be in objects
+ * of their own (the base), and the rest is in earlier entries. So the replay reads the log once,
+ * from the oldest slot that such a file needs to the target. It passes the appended bytes to the
+ * sink, and applies the entries after the start image.
  *
- * The bytes of an open group are passed on at once, although a claim may still discard the group.
- * That does no harm: later bytes overwrite them, or they are beyond the end of the file. The
- * exception is a group that recreates an existing file. Its bytes wait until the group takes
- * effect.
+ * A group is a series of entries that take effect together. The bytes of an open group are passed
+ * on at once, although a claim may still discard the group. That does no harm, because later bytes
+ * overwrite them, or they are beyond the end of the file. Only if a group recreates an existing
+ * file do its bytes wait until the group takes effect.
  */
 export class LogReplay {
   readonly #replica: ReplicaDeps;
@@ -49,11 +51,16 @@ export class LogReplay {
     this.#intact = intact;
     this.#target = target;
     this.#builder = new ImageBuilder(replica, start);
-    for (const [path, { kind }] of start.files)
+    for (const [path, { kind }] of start.files) {
       if (kind === "append") this.#covered.set(path, this.#knownSize(path));
+    }
   }
 
-  /** The bytes at the beginning of a file that are not taken from entries. */
+  /**
+   * Returns how many bytes at the start of a file need not come from log entries: all that the
+   * start image has if the file is intact on the disk, and otherwise those that are stored in
+   * objects of their own.
+   */
   #knownSize(path: ImagePath): number {
     const file = this.#start.files.get(path);
     if (file?.kind !== "append") return 0;
@@ -61,13 +68,14 @@ export class LogReplay {
   }
 
   /**
-   * The image at the target. Throws `LogGap`, `ChainBroken`, `ImageIncomplete` (corrupt),
-   * `TargetNotReached` (invalid).
+   * Replays the log into the sink, and returns the image at the target. Throws `LogGap`,
+   * `ChainBroken` and `ImageIncomplete` (corrupt), and `TargetNotReached` (invalid).
    */
   async run(signal: AbortSignal): Promise<ImageState> {
     await this.#replayBefore(signal);
     this.#recreated.clear();
     await this.#replayAfter(signal);
+
     const image = this.#builder.image.state();
     if (this.#target.kind === "slot" && this.#seen.slot < this.#target.slot) {
       throw new MetaMasterError(
@@ -80,97 +88,130 @@ export class LogReplay {
     return image;
   }
 
-  /** Reads the slots up to the first image, for the bytes of its WALs and MANIFESTs. */
+  /**
+   * Reads the entries up to the start image, and passes the bytes of its WALs and MANIFESTs to the
+   * sink. Does nothing without a sink.
+   */
   async #replayBefore(signal: AbortSignal): Promise<void> {
     const { reader, clock, progress } = this.#replica;
     const { position } = this.#start;
     const files = new Map([...this.#start.files].filter(([path]) => !this.#intact.has(path)));
     const oldest = oldestSlotNeeded({ position, files });
     if (this.#sink === undefined || oldest > position.slot) return;
+
     const first = await reader.read(oldest, signal);
-    if (first === undefined) throw gap(oldest, position.slot);
+    if (first === undefined) throw logGapError(oldest, position.slot);
     const stream = new EntryStream(reader, clock, {
       slot: oldest - 1,
       chain: first.header.previous,
     });
+
     for (let slot = oldest; slot <= position.slot; slot++) {
       const entry = await stream.next(signal);
-      if (entry === undefined) throw gap(slot, position.slot);
+      if (entry === undefined) throw logGapError(slot, position.slot);
       if (entry.header.kind === "claim") this.#recreated.clear();
       for (const operation of entry.operations) {
         if (operation.type !== "append") continue;
         const file = files.get(operation.file);
         if (file?.kind !== "append" || slot < file.firstSlot) continue;
-        // If the group had taken effect, the file would have a later first slot.
-        if (!this.#recreates(operation)) await this.#append(operation, file.base?.size ?? 0);
+        // A group that recreates the file here was discarded, or the file would have a later
+        // `firstSlot`.
+        if (!this.#markIfRecreated(operation)) await this.#append(operation, file.base?.size ?? 0);
       }
       progress.report("log", slot - oldest + 1, position.slot - oldest + 1);
     }
     checkChain(stream.position, position);
   }
 
+  /**
+   * Applies the entries after the start image, up to the target or the end of the log, and passes
+   * their appended bytes to the sink.
+   */
   async #replayAfter(signal: AbortSignal): Promise<void> {
     const { reader, clock } = this.#replica;
     const stream = new EntryStream(reader, clock, this.#start.position);
-    // Stop at the target. Damage behind it may be the reason for the restore.
+    // Read no further than the target, because damage after it may be the reason for the restore.
     let entry: ReadEntry | undefined;
     while (!isReached(this.#target, stream.position, entry?.header)) {
       entry = await stream.next(signal);
       if (entry === undefined) return;
       if (isBeyond(this.#target, entry)) return;
+
       const effective = this.#builder.push(entry);
       this.#seen = entry.position;
       const { kind } = entry.header;
       if (kind === "claim") this.#recreated.clear();
-      const open = effective.length === 0;
+      const isGroupOpen = effective.length === 0;
       for (const operation of entry.operations) {
         if (operation.type !== "append") continue;
-        if (open ? this.#recreates(operation) : this.#recreated.has(operation.file)) continue;
+        const isHeldBack = isGroupOpen
+          ? this.#markIfRecreated(operation)
+          : this.#recreated.has(operation.file);
+        if (isHeldBack) continue;
         await this.#append(operation, this.#knownSize(operation.file));
       }
       if (kind === "wal" || kind === "checkpoint") await this.#appendRecreated(effective, signal);
     }
   }
 
-  /** True if the operation belongs to a file that the open group recreates. */
-  #recreates({ file, offset }: AppendOperation): boolean {
+  /**
+   * Marks the file as recreated by the open group if this append restarts an existing file at
+   * offset 0. Returns whether the file is marked, now or from before.
+   */
+  #markIfRecreated({ file, offset }: AppendOperation): boolean {
     if (offset === 0 && (this.#covered.get(file) ?? 0) > 0) this.#recreated.add(file);
     return this.#recreated.has(file);
   }
 
-  /** The group took effect, so the bytes of its recreated files are passed on. */
+  /**
+   * Passes the bytes of recreated files, which were held back, to the sink once their group has
+   * taken effect, and clears the marks. `effective` has the group's entries, or none while it is
+   * open.
+   */
   async #appendRecreated(effective: readonly EffectiveEntry[], signal: AbortSignal): Promise<void> {
     if (effective.length === 0 || this.#recreated.size === 0) return;
     for (const effect of effective) {
-      const waits = effect.entry.operations.some(
+      const hasHeldBackBytes = effect.entry.operations.some(
         (each) => each.type === "append" && this.#recreated.has(each.file),
       );
-      for (const operation of waits ? (await effect.load(signal)).operations : []) {
-        if (operation.type === "append" && this.#recreated.has(operation.file))
+      if (!hasHeldBackBytes) continue;
+      for (const operation of (await effect.load(signal)).operations) {
+        if (operation.type === "append" && this.#recreated.has(operation.file)) {
           await this.#append(operation, 0);
+        }
       }
     }
     this.#recreated.clear();
   }
 
+  /**
+   * Passes an append to the sink, if there is one, and records how much of the file is known.
+   * Throws `ImageIncomplete` if the append would leave a hole.
+   */
   async #append({ file, offset, bytes }: AppendOperation, baseSize: number): Promise<void> {
     if (this.#sink === undefined) return;
     const covered = this.#covered.get(file) ?? 0;
-    if (offset > covered) throw holeIn(file, covered, offset);
+    if (offset > covered) throw missingBytesError(file, covered, offset);
     // Offset 0 starts a new file of that name.
     this.#covered.set(file, Math.max(offset === 0 ? 0 : baseSize, offset + bytes.length));
     await this.#sink.append(file, offset, bytes);
   }
 
+  /** Throws `ImageIncomplete` if the replay lacks bytes of one of the image's WALs or MANIFESTs. */
   #checkCovered(image: ImageState): void {
     for (const [path, file] of image.files) {
       const covered = this.#covered.get(path) ?? 0;
-      if (file.kind === "append" && covered < file.size) throw holeIn(path, covered, file.size);
+      if (file.kind === "append" && covered < file.size) {
+        throw missingBytesError(path, covered, file.size);
+      }
     }
   }
 }
 
-/** The files whose first bytes must be taken from objects of their own. */
+/**
+ * Returns the WALs and MANIFESTs of the start image that have a base, which means that their first
+ * bytes are in objects of their own. Leaves out files that are intact on the disk.
+ */
 export function basesOf({
   image,
   intact,
@@ -184,6 +225,7 @@ export function basesOf({
 
 type AppendOperation = Extract<Operation, { type: "append" }>;
 
+/** Throws `ChainBroken` if the position in the log differs from the one that the snapshot has. */
 function checkChain(found: Position, wanted: Position): void {
   if (found.slot === wanted.slot && found.chain === wanted.chain) return;
   throw new MetaMasterError(
@@ -196,7 +238,8 @@ function checkChain(found: Position, wanted: Position): void {
   );
 }
 
-function gap(slot: number, end: number): MetaMasterError {
+/** Builds the error for a missing entry that the snapshot at slot `end` needs. */
+function logGapError(slot: number, end: number): MetaMasterError {
   return new MetaMasterError(
     "LogGap",
     `The log entry in slot ${slot} is missing, but the snapshot at slot ${end} needs it.`,
@@ -207,7 +250,8 @@ function gap(slot: number, end: number): MetaMasterError {
   );
 }
 
-function holeIn(path: ImagePath, from: number, to: number): MetaMasterError {
+/** Builds the error for a range of a file's bytes that the log lacks. */
+function missingBytesError(path: ImagePath, from: number, to: number): MetaMasterError {
   return new MetaMasterError(
     "ImageIncomplete",
     `The log lacks the bytes ${from} to ${to} of ${path}.`,

@@ -1,3 +1,9 @@
+/**
+ * Manages disk space during a restore. It is safest to download the new files before deleting the
+ * old ones, because a new table may turn out to be damaged in the bucket. If the disk is too small
+ * for both, the old files are deleted first, but only after checking that the new ones exist in the
+ * bucket.
+ */
 import { basename } from "node:path";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { hasCode } from "../../base/errors.ts";
@@ -15,37 +21,42 @@ import type { FetchRequest } from "../disk/table-fetch.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { KnownFiles, TableRestore } from "./restore-tables.ts";
 
-/** Old rows stay only on a disk that has this many times the size of the download free. */
+/** Old WALs and tables stay during a download only if this many times its size is free. */
 const SPARE_TIMES = 2;
 
-/** What a disk lacks of an image. All numbers are bytes. */
+/**
+ * The objects of an image that a disk lacks, the bytes that it needs, and the bytes that are free.
+ */
 interface Space {
   readonly missing: readonly FetchRequest[];
   readonly needed: number;
   readonly free: number;
 }
 
-export interface Room extends Space {
+/** The disk space that a restore needs, and what it can delete to free some. */
+export interface SpacePlan extends Space {
   /** The local paths of our files and downloads that the image doesn't need. */
   readonly replaced: readonly string[];
+  /** The disk space that is gained by deleting `replaced`. */
   readonly replacedBytes: number;
 }
 
-interface Restoring {
+interface RestoreContext {
   readonly replica: ReplicaDeps;
   readonly disk: DiskImage;
   readonly image: ImageState;
   readonly known: KnownFiles;
-  /** After `reuse`. */
+  /** The restore of the tables, whose `reuse` must have been called. */
   readonly tables: TableRestore;
 }
 
 /**
- * Makes room for `download`, and runs it. A new table may be damaged in the bucket, so the WALs and
- * tables that it replaces stay for now, unless the download needs their room.
+ * Removes the files that the image doesn't need, then runs `download` and returns its result. If
+ * the disk has plenty of space, old WALs and tables stay for now, because a new table may be
+ * damaged in the bucket. Throws `DiskFull` if the download doesn't fit.
  */
-export async function withRoom<T>(
-  { replica, disk, image, known, tables }: Restoring,
+export async function freeSpaceAndDownload<T>(
+  { replica, disk, image, known, tables }: RestoreContext,
   signal: AbortSignal,
   download: () => Promise<T>,
 ): Promise<T> {
@@ -53,24 +64,30 @@ export async function withRoom<T>(
   const { needed, free } = await spaceFor(replica, image, tables);
   const keepsRows = needed > 0 && free >= SPARE_TIMES * needed;
   const makeRoom = async (): Promise<void> =>
-    await removeReplaced(replica, await findRoom(replica, image, known.image, tables), signal);
+    await removeReplaced(replica, await planSpace(replica, image, known.image, tables), signal);
+
   if (needed > 0 && !keepsRows) await makeRoom();
   const own = await disk.own.names();
   const isKept = (path: ImagePath): boolean =>
     keepsRows && hasRows(path, image) && own.has(replica.layout.toLocal(path));
   await removeUnknown(replica, disk, image, (path) => isReused(path) || isKept(path));
-  if (!keepsRows)
+  if (!keepsRows) {
     checkFits(replica.layout.layout.dataDirectory, await spaceFor(replica, image, tables));
+  }
+
   try {
     return await download();
   } catch (error) {
-    // The free space doesn't show every quota. The next attempt gets the room.
+    // The reported free space doesn't reflect every quota. Free space for the next attempt.
     if (hasCode(error, "DiskFull")) await makeRoom();
     throw error;
   }
 }
 
-/** Removes the files that are not in the image, unless `keep` selects them. */
+/**
+ * Removes the files that are not in the image, unless `keep` selects them, and marks their
+ * directories for the next sync. Files that are not MetaMaster's move to quarantine instead.
+ */
 export async function removeUnknown(
   replica: ReplicaDeps,
   disk: DiskImage,
@@ -78,16 +95,17 @@ export async function removeUnknown(
   keep?: (path: ImagePath) => boolean,
 ): Promise<void> {
   const changed = await removeUnknownFiles(replica, disk.own, image, keep);
-  for (const directory of changed) disk.directories.changed(directory);
+  for (const directory of changed) disk.directories.markChanged(directory);
 }
 
+/** Returns whether the path is a WAL, table or blob file of a database that the image still has. */
 function hasRows(path: ImagePath, { files }: ImageState): boolean {
   const type = parseFileName(basename(path))?.type;
   const isData = type === "wal" || type === "table" || type === "blob";
   return isData && files.has(`${databaseOf(path)}/CURRENT`);
 }
 
-/** Selects the tables of `saved` whose content `image` has, under any name. */
+/** Returns a predicate for the tables of `saved` whose content `image` also has, under any name. */
 function reusedBy(image: ImageState, saved: ImageState): (path: ImagePath) => boolean {
   const wanted = tableDigests(image.files);
   return (path) => {
@@ -96,7 +114,11 @@ function reusedBy(image: ImageState, saved: ImageState): (path: ImagePath) => bo
   };
 }
 
-/** Without `tables`, a file with the name and the size of a table counts as that table. */
+/**
+ * Returns the tables that the disk lacks of an image, the additional bytes that the image needs,
+ * and the free disk space. Without `tables`, a file with the name and the size of a table counts as
+ * that table.
+ */
 async function spaceFor(
   replica: ReplicaDeps,
   image: ImageState,
@@ -112,54 +134,44 @@ async function spaceFor(
     if (file.kind !== "table") {
       const parts = file.kind === "append" ? [file] : objectsOf(file);
       needed += Math.max(0, parts.reduce((sum, { size }) => sum + size, 0) - (stat?.size ?? 0));
-    } else if (tables === undefined && stat?.size === file.size) present.add(file.sha256);
-    else absent.set(file.sha256, file);
+    } else if (tables === undefined && stat?.size === file.size) {
+      present.add(file.sha256);
+    } else {
+      absent.set(file.sha256, file);
+    }
   }
+
   const missing = [...absent.values()].filter(({ sha256 }) => !present.has(sha256));
   needed += await bytesToFetch(replica, missing);
   return { missing, needed, free: (await fs.space(layout.layout.dataDirectory)).freeBytes };
 }
 
-/** Compares the disk with `image`. `saved`: the image of its state, which is not a primary's. */
-export async function findRoom(
+/**
+ * Works out how much disk space a restore of `image` needs, and which files it can delete first.
+ * Deletes nothing. `saved` is the image in the disk's local state, which must not be a primary's.
+ */
+export async function planSpace(
   replica: ReplicaDeps,
   image: ImageState,
   saved: ImageState,
   tables?: TableRestore,
-): Promise<Room> {
-  const { fs, layout, folders } = replica;
-  const own = await new OwnFiles(replica, localFilesOf(layout, saved)).names();
-  const [isReused, wanted] = [reusedBy(image, saved), tableDigests(image.files)];
-  const replaced: string[] = [];
-  const shortened = new Map<string, ChunkedFile>();
-  for (const { path, local, kind, size } of await listLocalFiles(replica, image)) {
-    const file = image.files.get(path);
-    if (kind !== "file" || !own.has(local)) continue;
-    if (file ? isOther(file, size, tables?.placed.has(path)) : !isReused(path))
-      replaced.push(local);
-    else if (file?.kind === "chunked" && file.size < size) shortened.set(local, file);
-  }
-  const list: typeof fs.list = async (path) => ((await fs.stat(path)) ? await fs.list(path) : []);
-  for (const { name } of await list(folders.incoming))
-    if (DOWNLOAD_NAME.test(name) && !wanted.has(basename(name, ".part")))
-      replaced.push(`${folders.incoming}/${name}`);
-  for (const { name, kind } of await list(folders.staging))
-    if (kind === "file" && STAGED_NAME.test(name)) replaced.push(`${folders.staging}/${name}`);
-  let replacedBytes = 0;
-  // Only the last name of a file frees its space, and a quarantine may have one.
-  const names = new Map<bigint, number>();
-  for (const local of replaced) {
-    const stat = await fs.stat(local);
-    if (stat === undefined) continue;
-    names.set(stat.inode, (names.get(stat.inode) ?? 0) + 1);
-    if (names.get(stat.inode) === stat.links) replacedBytes += stat.size;
-  }
+): Promise<SpacePlan> {
+  const { fs } = replica;
+  const { replaced, shortened } = await findReplacedFiles(replica, image, saved, tables);
+  for (const local of await findUnusedTemporaryFiles(replica, image)) replaced.push(local);
+  let replacedBytes = await bytesFreedBy(replica, replaced);
+
   const space = await spaceFor(replica, image, tables);
-  // A size doesn't prove that the disk has a new table.
-  const [missing, old] = [new Set(space.missing), tableDigests(saved.files)];
-  for (const file of tables ? [] : image.files.values())
-    if (file.kind === "table" && !old.has(file.sha256)) missing.add(file);
-  // These go only if the rest is not enough, because what is left of them is downloaded again.
+  const missing = new Set(space.missing);
+  if (tables === undefined) {
+    // Only sizes were compared, and a size doesn't prove that the disk has a new table.
+    const old = tableDigests(saved.files);
+    for (const file of image.files.values()) {
+      if (file.kind === "table" && !old.has(file.sha256)) missing.add(file);
+    }
+  }
+
+  // Delete shortened files only as a last resort, because they must then be downloaded again.
   for (const [local, file] of shortened) {
     const stat = await fs.stat(local);
     if (stat?.links !== 1 || space.needed < space.free + replacedBytes) continue;
@@ -170,27 +182,100 @@ export async function findRoom(
   return { ...space, missing: [...missing], replaced, replacedBytes };
 }
 
-/** Whether the local file of this size has only its name in common with the image's. */
-function isOther(file: ImageFile, size: number, isPlaced: boolean | undefined): boolean {
+/**
+ * Returns the local paths of MetaMaster's own files that `image` has no use for (`replaced`), and
+ * of the chunked files that are shorter in `image` than on the disk (`shortened`).
+ */
+async function findReplacedFiles(
+  replica: ReplicaDeps,
+  image: ImageState,
+  saved: ImageState,
+  tables: TableRestore | undefined,
+): Promise<{ replaced: string[]; shortened: Map<string, ChunkedFile> }> {
+  const own = await new OwnFiles(replica, localFilesOf(replica.layout, saved)).names();
+  const isReused = reusedBy(image, saved);
+  const replaced: string[] = [];
+  const shortened = new Map<string, ChunkedFile>();
+  for (const { path, local, kind, size } of await listLocalFiles(replica, image)) {
+    const file = image.files.get(path);
+    if (kind !== "file" || !own.has(local)) continue;
+    const isReplaced = file
+      ? sharesOnlyName(file, size, tables?.placed.has(path))
+      : !isReused(path);
+    if (isReplaced) {
+      replaced.push(local);
+    } else if (file?.kind === "chunked" && file.size < size) {
+      shortened.set(local, file);
+    }
+  }
+  return { replaced, shortened };
+}
+
+/** Returns the paths of the downloads that are not tables of `image`, and of all staged files. */
+async function findUnusedTemporaryFiles(
+  { fs, folders }: ReplicaDeps,
+  image: ImageState,
+): Promise<string[]> {
+  const wanted = tableDigests(image.files);
+  const list: typeof fs.list = async (path) => ((await fs.stat(path)) ? await fs.list(path) : []);
+  const unused: string[] = [];
+  for (const { name } of await list(folders.incoming)) {
+    if (DOWNLOAD_NAME.test(name) && !wanted.has(basename(name, ".part"))) {
+      unused.push(`${folders.incoming}/${name}`);
+    }
+  }
+  for (const { name, kind } of await list(folders.staging)) {
+    if (kind === "file" && STAGED_NAME.test(name)) unused.push(`${folders.staging}/${name}`);
+  }
+  return unused;
+}
+
+/**
+ * Returns how many bytes deleting these paths would free. A file counts only if all its hard links
+ * are among them, and a quarantine may hold another one.
+ */
+async function bytesFreedBy({ fs }: ReplicaDeps, locals: readonly string[]): Promise<number> {
+  let bytes = 0;
+  const linksByInode = new Map<bigint, number>();
+  for (const local of locals) {
+    const stat = await fs.stat(local);
+    if (stat === undefined) continue;
+    const links = (linksByInode.get(stat.inode) ?? 0) + 1;
+    linksByInode.set(stat.inode, links);
+    if (links === stat.links) bytes += stat.size;
+  }
+  return bytes;
+}
+
+/**
+ * Returns whether a local file of this size shares only its name with the image's file, so that it
+ * can be deleted. `isPlaced` says whether a table was verified. If it is undefined, the size
+ * decides.
+ */
+function sharesOnlyName(file: ImageFile, size: number, isPlaced: boolean | undefined): boolean {
   // The masters of two members give the same numbers to different tables.
   if (file.kind === "table") return !(isPlaced ?? file.size === size);
   if (file.kind === "small") return size > Math.max(file.bytes.length, SMALL_FILE_BYTES_MAX);
   return file.kind === "directory";
 }
 
-/** Throws `TableMissing` (corrupt) and removes nothing, unless the bucket has all new tables. */
+/**
+ * Deletes the files in `replaced` to free disk space. First checks that the bucket has all objects
+ * in `missing`, and otherwise throws `TableMissing` (corrupt) without deleting anything.
+ */
 export async function removeReplaced(
   { fs, bucket, fetch, logger }: ReplicaDeps,
-  { missing, replaced, replacedBytes: bytes }: Room,
+  { missing, replaced, replacedBytes: bytes }: SpacePlan,
   signal: AbortSignal,
 ): Promise<void> {
   if (replaced.length === 0) return;
   await eachParallel(missing, fetch.parallelRanges, signal, async (table, inner) => {
     if ((await bucket.head(table.key, { signal: inner })) === undefined) throw tableMissing(table);
   });
+
   for (const local of replaced) await fs.unlink(local);
   logger.info(
     { bytes },
-    `Removed ${replaced.length} files that the log has replaced, to make room`,
+    `Removed ${replaced.length} files that the log has replaced, to free disk space`,
   );
 }

@@ -14,7 +14,10 @@ import {
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { syncFile } from "../disk/files/copy-file.ts";
 
-/** Files on this disk whose content is known from an earlier run, if they have an identity. */
+/**
+ * The files of the saved local state. A file's content is known without reading it if the file
+ * still has its saved identity.
+ */
 export type KnownFiles = Pick<LocalState, "image" | "identities">;
 
 type Tables = (readonly [ImagePath, TableFile])[];
@@ -34,8 +37,9 @@ export class TableRestore {
   readonly #digests: FileDigests;
   readonly #known: KnownFiles;
   readonly #knownDigests: ReadonlyMap<string, Digest>;
-  /** Local paths by digest. */
+  /** For each digest, a local file with that content, to which other tables can be linked. */
   readonly sources = new Map<Digest, string>();
+  /** The tables that are in place with the right content. */
   readonly placed = new Map<ImagePath, FileIdentity>();
   fetchedBytes = 0;
   reusedBytes = 0;
@@ -49,7 +53,10 @@ export class TableRestore {
     this.#knownDigests = digestsByIdentity(known);
   }
 
-  /** Calls `save` from time to time, when the tables in `placed` are durable. */
+  /**
+   * Downloads or links the `missing` tables into place, several at once, and reports the progress.
+   * After each `SAVE_BYTES` of downloads it makes the tables in `placed` durable and calls `save`.
+   */
   async run(missing: Tables, signal: AbortSignal, save: () => Promise<void>): Promise<void> {
     const wanted = new Map<Digest, Tables>();
     let total = 0;
@@ -59,11 +66,13 @@ export class TableRestore {
       if (same === undefined) total += table.size;
       wanted.set(table.sha256, [...(same ?? []), each]);
     }
+
     let done = 0;
     const count = (bytes: number): void => {
       done += bytes;
       this.#replica.progress.report("tables", done, total);
     };
+
     // The largest first, so that only small ones are left at the end.
     const order = [...wanted.values()].toSorted(
       (left, right) => (right[0]?.[1].size ?? 0) - (left[0]?.[1].size ?? 0),
@@ -77,13 +86,18 @@ export class TableRestore {
     });
   }
 
-  /** Keeps tables that are already in place, and returns the others. */
+  /**
+   * Finds the image's tables that are already in place, records them in `placed` and `sources`, and
+   * returns the others. A file that the saved state doesn't vouch for is hashed, and synced if it
+   * matches.
+   */
   async reuse(image: Pick<ImageState, "files">, signal: AbortSignal): Promise<Tables> {
     const { fs, layout, progress } = this.#replica;
     await this.#indexKnown();
     const tables = [...image.files].filter(
       (each): each is [ImagePath, TableFile] => each[1].kind === "table",
     );
+
     const missing: Tables = [];
     let checked = 0;
     for (const [path, table] of tables) {
@@ -99,37 +113,53 @@ export class TableRestore {
         missing.push([path, table]);
         continue;
       }
+
       const known = this.#knownDigests.get(identityKey(stat)) === table.sha256;
-      const sha256 = known ? table.sha256 : (await this.#digests.of(local, stat, signal)).sha256;
+      const sha256 = known
+        ? table.sha256
+        : (await this.#digests.digestOf(local, stat, signal)).sha256;
       if (sha256 !== table.sha256) {
         missing.push([path, table]);
         continue;
       }
+
       // Another process may have written it without a sync.
       if (!known) await syncFile(fs, local);
       this.sources.set(sha256, local);
       this.placed.set(path, fileIdentity(stat));
       this.reusedBytes += table.size;
     }
-    // Another table of the same size may take the place of a source before it is linked.
+
+    // Forget the sources that will be overwritten. Another table of the same size could take the
+    // place of one before it is linked.
     const replaced = new Set(missing.map(([path]) => layout.toLocal(path)));
-    for (const [sha256, local] of this.sources)
+    for (const [sha256, local] of this.sources) {
       if (replaced.has(local)) this.sources.delete(sha256);
+    }
     return missing;
   }
 
-  /** Finds unchanged tables of the saved state, also under other names. */
+  /**
+   * Adds the unchanged tables of the saved state to `sources`, so that they can be reused under any
+   * name.
+   */
   async #indexKnown(): Promise<void> {
     const { fs, layout } = this.#replica;
     for (const [path, file] of this.#known.image.files) {
       if (file.kind !== "table") continue;
       const local = layout.toLocal(path);
       const stat = await fs.stat(local);
-      if (stat?.kind === "file" && this.#knownDigests.get(identityKey(stat)) === file.sha256)
+      if (stat?.kind === "file" && this.#knownDigests.get(identityKey(stat)) === file.sha256) {
         this.sources.set(file.sha256, local);
+      }
     }
   }
 
+  /**
+   * Puts one table at its path, replacing what is there, and records it in `placed` and `sources`.
+   * Hard-links a local file with the same content and permissions if there is one, and otherwise
+   * downloads the table. `count` receives the progress in bytes.
+   */
   async #place(
     path: ImagePath,
     table: TableFile,
@@ -141,6 +171,7 @@ export class TableRestore {
     const there = await fs.stat(local);
     if (there !== undefined && there.kind !== "file") await this.#disk.displace(local);
     await this.#disk.directories.ensure(dirname(local));
+
     const source = this.sources.get(table.sha256);
     const stat = source === undefined ? undefined : await fs.stat(source);
     if (
@@ -148,7 +179,7 @@ export class TableRestore {
       stat?.size === table.size &&
       this.#disk.access.matches(stat, table)
     ) {
-      const staged = await this.#disk.staging.name();
+      const staged = await this.#disk.staging.nextPath();
       await fs.link(source, staged);
       await fs.rename(staged, local);
       await fs.unlink(staged);
@@ -160,7 +191,8 @@ export class TableRestore {
       await fs.rename(fetched, local);
       this.fetchedBytes += table.size;
     }
-    this.#disk.directories.changed(dirname(local));
+
+    this.#disk.directories.markChanged(dirname(local));
     this.sources.set(table.sha256, local);
     const placed = await fs.stat(local);
     if (placed !== undefined) this.placed.set(path, fileIdentity(placed));

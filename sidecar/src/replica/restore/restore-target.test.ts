@@ -42,10 +42,11 @@ test("a search by time reads at most 11 of a day's snapshots", async () => {
 });
 
 test("a search by time finds the newest intact snapshot before it", async () => {
-  for (const slot of SLOTS)
+  for (const slot of SLOTS) {
     expect((await search(10 * slot, (each) => (each % 3 === 0 ? 10 * each : undefined))).slot).toBe(
       slot - (slot % 3),
     );
+  }
 });
 
 test("a search by time passes snapshots whose primary's clock was far ahead", async () => {

@@ -18,40 +18,52 @@ export type RestoreTarget =
   | { readonly kind: "time"; readonly wallMs: number }
   /** A snapshot that needs no log. No other one is used instead. */
   | { readonly kind: "backup"; readonly snapshot: Snapshot }
-  /** The first claim after `slot` by none of these runs, included. Without one, the end. */
+  /**
+   * Up to and including the first claim after `slot` by a process whose nonce is not in `runs`.
+   * Without such a claim, the end of the log.
+   */
   | { readonly kind: "takeover"; readonly slot: number; readonly runs: readonly string[] };
 
-/** Whether a log entry is later than the slot or the time that a restore should end at. */
+/** Returns whether a log entry is later than the slot or the time at which a restore should end. */
 export function isBeyond(target: RestoreTarget, { header, position }: ReadEntry): boolean {
   if (target.kind === "slot") return position.slot > target.slot;
   return target.kind === "time" && header.wallTimeMs > target.wallMs;
 }
 
-/** Whether a restore can stop reading the log, because no later entry can be part of the target. */
+/**
+ * Returns whether a restore can stop reading the log, because no later entry can be part of the
+ * target. `last` is the header of the entry at this position.
+ */
 export function isReached(target: RestoreTarget, { slot }: Position, last?: EntryHeader): boolean {
   if (target.kind === "backup") return true;
   if (target.kind !== "takeover") return target.kind === "slot" && slot >= target.slot;
   return last?.kind === "claim" && slot > target.slot && !target.runs.includes(last.writer.nonce);
 }
 
-function covers(target: RestoreTarget, snapshot: Snapshot): boolean {
+/** Returns whether a snapshot is at or before the target's slot or time. True for other targets. */
+function isAtOrBeforeTarget(target: RestoreTarget, snapshot: Snapshot): boolean {
   if (target.kind === "slot") return snapshot.position.slot <= target.slot;
   return target.kind !== "time" || snapshot.wallTimeMs <= target.wallMs;
 }
 
+/** The image from which a replay of the log starts. */
 export interface ReplayStart {
   readonly image: ImageState;
   /** The error to throw if the log after `image` was trimmed. */
   readonly errorIfTrimmed: MetaMasterError | undefined;
-  /** Files of `image` that the disk has. Neither their bases nor their entries are read. */
+  /**
+   * The WALs and MANIFESTs of `image` that the disk already has, so that they are not downloaded.
+   */
   readonly intact?: ReadonlySet<ImagePath>;
 }
 
 /**
- * Finds the image from which to replay the log: the newest snapshot before the target, or the empty
- * image if the log is complete. Skips snapshots that are corrupt or need trimmed entries, because
- * an older one leads to the same result. With `imageOnly` no file is built, so a snapshot needs no
- * entries. `before`: only snapshots of earlier slots count. Throws like `ImageLayout.check`.
+ * Finds the image from which to replay the log: the newest snapshot before the target, or else the
+ * empty image, which needs the whole log. Skips snapshots that are corrupt or need trimmed entries,
+ * with a warning, because an older one leads to the same result. Throws like `ImageLayout.check`.
+ *
+ * Set `imageOnly` if no files will be built, so that trimmed entries don't matter. `before` limits
+ * the search to snapshots of earlier slots.
  */
 export async function findReplayStart(
   replica: Pick<ReplicaDeps, "reader" | "layout" | "logger">,
@@ -64,6 +76,7 @@ export async function findReplayStart(
     replica.layout.check(target.snapshot.files);
     return { image: target.snapshot, errorIfTrimmed: undefined };
   }
+
   const slots = await snapshots.list(signal);
   let unusable: MetaMasterError | undefined;
   const end = Math.min(before, await firstSlotAfter(snapshots, slots, target, signal));
@@ -72,7 +85,7 @@ export async function findReplayStart(
     try {
       const snapshot = await snapshots.read(slot, signal);
       if (snapshot === undefined) continue;
-      if (!covers(target, snapshot)) continue;
+      if (!isAtOrBeforeTarget(target, snapshot)) continue;
       const problem = imageOnly ? undefined : await findMissingEntry(replica, snapshot, signal);
       if (problem === undefined) {
         replica.layout.check(snapshot.files);
@@ -90,10 +103,12 @@ export async function findReplayStart(
 }
 
 /**
- * For a time: the slot of the first snapshot after it, by binary search. If a clock has gone back,
- * the log passes that time more than once, and this finds one of those places. It skips a snapshot
- * whose time is after that of a later one: a clock that was far ahead must not hide all later
- * ones.
+ * Returns the slot of the first snapshot after the target's time, by binary search. Returns
+ * Infinity if there is none, or if the target is not a time.
+ *
+ * If a clock has gone back, the log passes that time more than once, and this finds one of those
+ * places. It skips a snapshot whose time is after that of a later one, because a clock that was far
+ * ahead must not hide all later snapshots.
  */
 async function firstSlotAfter(
   snapshots: SnapshotReader,
@@ -101,25 +116,34 @@ async function firstSlotAfter(
   target: RestoreTarget,
   signal: AbortSignal,
 ): Promise<number> {
-  let [after, afterMs] = [Infinity, Infinity];
+  let after = Infinity;
+  let afterMs = Infinity;
   if (target.kind !== "time") return after;
+
   // Most searches are for a recent time, so the newest snapshot comes first.
   for (let left = slots, index = left.length - 1; left.length > 0; index = left.length >> 1) {
     const slot = left[index]!;
     const snapshot = await snapshots.read(slot, signal).catch((error: unknown) => {
-      // The caller reports it if it is the one to start from.
+      // The caller reports an unreadable snapshot if it is the one to start from.
       if (!isUnusableObject(error)) throw error;
       return undefined;
     });
-    if (snapshot === undefined || snapshot.wallTimeMs > afterMs) left = left.toSpliced(index, 1);
-    else if (covers(target, snapshot)) left = left.slice(index + 1);
-    else [after, afterMs, left] = [slot, snapshot.wallTimeMs, left.slice(0, index)];
+    if (snapshot === undefined || snapshot.wallTimeMs > afterMs) {
+      left = left.toSpliced(index, 1);
+    } else if (isAtOrBeforeTarget(target, snapshot)) {
+      left = left.slice(index + 1);
+    } else {
+      after = slot;
+      afterMs = snapshot.wallTimeMs;
+      left = left.slice(0, index);
+    }
   }
   return after;
 }
 
 /**
- * A snapshot may need trimmed entries if its primary wrote it during a trim. Older snapshots are
+ * Returns a `LogGap` error if the oldest entry that the snapshot needs is missing, and otherwise
+ * undefined. That can happen if the primary wrote the snapshot during a trim. Older snapshots are
  * kept in this case.
  */
 async function findMissingEntry(
@@ -129,8 +153,9 @@ async function findMissingEntry(
 ): Promise<MetaMasterError | undefined> {
   const { slot } = snapshot.position;
   const oldest = oldestSlotNeeded(snapshot);
-  if (oldest > slot || (await readUnlessDamaged(reader, oldest, signal)) !== undefined)
+  if (oldest > slot || (await readUnlessDamaged(reader, oldest, signal)) !== undefined) {
     return undefined;
+  }
   return new MetaMasterError(
     "LogGap",
     `The log entry in slot ${oldest} is missing, but the snapshot at slot ${slot} needs it.`,
@@ -141,7 +166,10 @@ async function findMissingEntry(
   );
 }
 
-/** Refuses a time before the first entry. An empty image is not a useful result. */
+/**
+ * Throws `TargetTooOld` if a restore to a time has applied no entry, because the log begins later.
+ * An empty image is not a useful result.
+ */
 export function checkNotBefore(target: RestoreTarget, { position }: ImageState): void {
   if (target.kind !== "time" || position.slot >= 0) return;
   const asked = new Date(target.wallMs).toISOString();
@@ -151,6 +179,7 @@ export function checkNotBefore(target: RestoreTarget, { position }: ImageState):
   });
 }
 
+/** Builds the error for a target that is older than what the bucket still holds. */
 function tooOld(oldestSlot: number | undefined): MetaMasterError {
   const kept =
     oldestSlot === undefined

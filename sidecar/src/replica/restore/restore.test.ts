@@ -68,8 +68,9 @@ describe("a restore to a point in the log", () => {
 
   test("removes nothing from the disk if the bucket was emptied a moment ago", async () => {
     const rows = rowCount(await primary.disk());
-    for (const key of [...keys("log/"), ...keys(SNAPSHOT_PREFIX)])
+    for (const key of [...keys("log/"), ...keys(SNAPSHOT_PREFIX)]) {
       await world.bucket.delete(key, {});
+    }
     const restoring = restore(primary.deps, { kind: "end" }, deadline());
     expect(await codeOf(restoring)).toBe("HistoryMismatch");
     expect(rowCount(await primary.disk())).toBe(rows);
@@ -79,8 +80,9 @@ describe("a restore to a point in the log", () => {
     expect(await codeOf(restored({ kind: "slot", slot: 10_000 }))).toBe("TargetNotReached");
     const snapshots = await world.snapshots.list(deadline());
     for (let slot = 1; slot < snapshots.at(-1)!; slot++) {
-      if ((await world.entries())[slot]?.header.kind !== "claim")
+      if ((await world.entries())[slot]?.header.kind !== "claim") {
         await world.bucket.delete(logKey(slot), {}).catch(() => undefined);
+      }
       break;
     }
     for (const slot of snapshots.slice(0, -1)) await world.bucket.delete(snapshotKey(slot), {});

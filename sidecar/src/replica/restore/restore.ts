@@ -18,7 +18,7 @@ import {
   type ReplayStart,
   type RestoreTarget,
 } from "./restore-target.ts";
-import { removeUnknown, withRoom } from "./restore-room.ts";
+import { removeUnknown, freeSpaceAndDownload } from "./restore-room.ts";
 import { TableRestore, type KnownFiles } from "./restore-tables.ts";
 import { adaptForMaster } from "../disk/prepare-for-open.ts";
 import { FileDigests, hashOf } from "../disk/file-digests.ts";
@@ -38,6 +38,7 @@ export interface RestoreDeps {
   readonly run: RunIdentity;
 }
 
+/** The result of a restore: the image that the disk now holds, and how much work that took. */
 export interface Restored {
   readonly image: ImageState;
   readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
@@ -50,9 +51,13 @@ export interface Restored {
 }
 
 /**
- * Makes the disk equal to the image at a point in the log. Downloads and writes only what differs,
- * and verifies the result. Until it is done the state says `restoring`, so that no master opens the
- * directory. An interrupted restore continues with the files that exist.
+ * Makes the disk equal to the image (the state of all files) at a point in the log. Downloads and
+ * writes only what differs, removes other files, verifies the result, and saves a follower's local
+ * state. Files that are not MetaMaster's move to quarantine instead of being removed or
+ * overwritten. A successful restore clears the known damage.
+ *
+ * Until then the local state says `restoring`, so that no master opens the directory. An
+ * interrupted restore continues with the files that exist.
  */
 export async function restore(
   deps: RestoreDeps,
@@ -62,36 +67,49 @@ export async function restore(
   const { replica, store } = deps;
   const known = await knownFiles(replica, store);
   await writeRestoring(deps, known);
+
   const disk = new DiskImage(replica, new Map());
   try {
     await disk.staging.clear();
-    // The states that follow no longer name them.
+    // Record the old files as ours, because the states that are saved from now on don't list them.
     await disk.own.record(localFilesOf(replica.layout, known.image));
+
+    // Rebuild the WALs and MANIFESTs. The replay also computes the image.
     const base = await placeStart(deps, disk, { target, saved: known.image }, signal);
     const sink = new DiskSink(replica, disk);
     const image = await replayFrom(replica, sink, base, target, signal);
-    // The bucket was emptied a moment ago, and this disk may have the last copy.
+    // Stop if the bucket was emptied a moment ago, because this disk may have the last copy.
     if (image.position.slot < 0) throw historyMismatch(0, "the log is empty");
-    await disk.own.claim(newFilesOf(replica, image));
+    await disk.own.takeOwnership(newFilesOf(replica, image));
     await sink.finish(image);
+
+    // Put all other files in place.
     const tables = new TableRestore(replica, disk, new FileDigests(replica.fs), known);
     const missing = await tables.reuse(image, signal);
-    const chunkBytes = await withRoom({ replica, disk, image, known, tables }, signal, async () => {
-      await tables.run(missing, signal, () =>
-        writeRestoring(deps, { image, identities: tables.placed }),
-      );
-      return await placeChunked(replica, disk, image, signal);
-    });
+    const chunkBytes = await freeSpaceAndDownload(
+      { replica, disk, image, known, tables },
+      signal,
+      async () => {
+        await tables.run(missing, signal, () =>
+          writeRestoring(deps, { image, identities: tables.placed }),
+        );
+        return await placeChunked(replica, disk, image, signal);
+      },
+    );
     await placeSmall(replica, disk, image);
-    for (const [path, file] of image.files)
+    for (const [path, file] of image.files) {
       await disk.access.apply(replica.layout.toLocal(path), file);
+    }
     await removeUnknown(replica, disk, image);
+
+    // Sync and verify the files before the local state says that they are complete.
     await disk.sync();
     await syncExisting(replica, disk, image, tables.placed);
     const identities = await identitiesOf(replica, image);
     replica.damage.throwIfAny(await findDamage(replica, image, { ...EXACT, identities }, signal));
     await checkMatchesImage(replica, image);
     await store.write(stateOf(deps, { role: "follower", image, identities, epoch: image.epoch }));
+
     replica.damage.clear();
     await disk.own.reset();
     await disk.fetcher.clear(new Set([...image.uploads.values()].map(({ sha256 }) => sha256)));
@@ -128,20 +146,24 @@ export async function restoreAppends(
 }
 
 /**
- * Marks the disk so that the next reconciliation makes it equal to the log. It keeps nothing of the
- * databases and of the files in `shipped`, which must have all that the master wrote.
+ * Sets the local state to `restoring`, so that the next reconciliation makes the disk equal to the
+ * log. That restore may delete the databases' files and the files in `shipped` without a
+ * quarantine, so `shipped` must have all that the master wrote.
  */
 export async function markRestoring(deps: RestoreDeps, shipped: ImageState): Promise<void> {
   const files = (await listLocalFiles(deps.replica, shipped)).filter(
     ({ path, kind }) => kind === "file" && (shipped.files.has(path) || databaseOf(path) !== ""),
   );
-  await new OwnFiles(deps.replica).recordLeft(files.map(({ local }) => local));
+  await new OwnFiles(deps.replica).recordLeftByMaster(files.map(({ local }) => local));
   await writeRestoring(deps, await knownFiles(deps.replica, deps.store));
 }
 
 /**
- * Chooses the image from which to replay the log, and downloads its bases. That is the saved image
- * if it is newer than all snapshots and the disk has its WALs and MANIFESTs.
+ * Chooses the image from which to replay the log, creates its directories, and downloads the first
+ * bytes of its WALs and MANIFESTs. Falls back to an older snapshot if those are unreadable.
+ *
+ * A restore to the end of the log starts from `saved` instead, if no snapshot is newer and the disk
+ * has its WALs and MANIFESTs.
  */
 async function placeStart(
   { replica, snapshots }: RestoreDeps,
@@ -157,6 +179,7 @@ async function placeStart(
       (await comparePosition(replica.reader, saved.position, signal)) === "in";
     if (isUsable) return { image: saved, errorIfTrimmed: undefined, intact };
   }
+
   let unusable: MetaMasterError | undefined;
   for (let before = Infinity; ;) {
     const found = await findReplayStart(replica, snapshots, target, signal, { before });
@@ -176,8 +199,9 @@ async function placeStart(
 }
 
 /**
- * Restores a directory for a master without MetaMaster: also removes other members' directories
- * from OPTIONS.
+ * Restores a directory like `restore`, and then adapts it for a master that runs without
+ * MetaMaster: rewrites other members' directories in the OPTIONS files, and adds an empty WAL where
+ * RocksDB requires one.
  */
 export async function restoreForMaster(
   deps: RestoreDeps,
@@ -194,8 +218,9 @@ export async function restoreForMaster(
 }
 
 /**
- * Replays the log from `base` to the target and returns the image. Throws `base.errorIfTrimmed` if
- * the log no longer goes back that far.
+ * Replays the log from `base` to the target and returns the image. The sink, if given, receives the
+ * bytes of WALs and MANIFESTs. Throws `base.errorIfTrimmed` if the log no longer goes back that
+ * far.
  */
 export async function replayFrom(
   replica: ReplicaDeps,
@@ -209,12 +234,17 @@ export async function replayFrom(
     checkNotBefore(target, image);
     return image;
   } catch (error) {
-    if (base.errorIfTrimmed !== undefined && hasCode(error, "TrimmedAway"))
+    if (base.errorIfTrimmed !== undefined && hasCode(error, "TrimmedAway")) {
       throw base.errorIfTrimmed;
+    }
     throw error;
   }
 }
 
+/**
+ * Returns the local paths of all the image's files for `OwnFiles.takeOwnership`, with the content
+ * of small files and without directories.
+ */
 function newFilesOf({ layout }: ReplicaDeps, { files }: ImageState): NewFile[] {
   return [...files].flatMap(([path, file]) =>
     file.kind === "directory"
@@ -223,6 +253,7 @@ function newFilesOf({ layout }: ReplicaDeps, { files }: ImageState): NewFile[] {
   );
 }
 
+/** Builds a local state from these fields and the identities of this cluster and process. */
 function stateOf(
   { replica, run }: RestoreDeps,
   state: Pick<LocalState, "role" | "image" | "identities" | "epoch">,
@@ -237,11 +268,16 @@ function stateOf(
   };
 }
 
-/** The saved state. Its tables stay valid as long as the files don't change. */
+/**
+ * Reads the image and the file identities from the local state, or returns empty ones if it is
+ * missing or unreadable. Leaves out the identities of damaged files, so that a restore doesn't
+ * trust them.
+ */
 async function knownFiles(replica: ReplicaDeps, store: StateStore): Promise<KnownFiles> {
   const before = await store.read();
   if (before.found !== "state") return { image: EMPTY_IMAGE, identities: new Map() };
   const { image, identities } = before.state;
+
   // Several names may be hard links to one damaged file.
   const damaged = new Set<bigint | undefined>();
   for (const path of replica.damage.paths) {
@@ -253,12 +289,18 @@ async function knownFiles(replica: ReplicaDeps, store: StateStore): Promise<Know
   return { image, identities: trusted };
 }
 
-/** Marks the directory as incomplete, except for the tables that have an identity. */
+/**
+ * Saves a local state with the role `restoring`, which marks the directory as incomplete. The next
+ * attempt can still trust the tables that have an identity in `known`.
+ */
 function writeRestoring(deps: RestoreDeps, known: KnownFiles): Promise<void> {
   return deps.store.write(stateOf(deps, { role: "restoring", ...known, epoch: 0 }));
 }
 
-/** Creates the databases' directories for this user only. They are opened once they are complete. */
+/**
+ * Creates the missing directories of the databases, accessible only to this user. The restore sets
+ * their real permissions once they are complete.
+ */
 async function makeRoots(
   { fs, layout }: ReplicaDeps,
   { directories }: DiskImage,
@@ -272,7 +314,10 @@ async function makeRoots(
   }
 }
 
-/** Downloads the first bytes of WALs and MANIFESTs. The log continues from there. */
+/**
+ * Downloads the bases of WALs and MANIFESTs into these files, except for the parts that they
+ * already have. A base is a file's first bytes, and the log continues from there.
+ */
 async function placeBases(
   replica: ReplicaDeps,
   disk: DiskImage,
@@ -282,23 +327,27 @@ async function placeBases(
   const { fs, layout } = replica;
   for (const { path, base } of basesOf(start)) {
     const local = layout.toLocal(path);
-    await disk.own.claim([{ local }]);
+    await disk.own.takeOwnership([{ local }]);
     let offset = 0;
     for (const part of base.parts) {
       if (!(await holdsPart(fs, local, offset, part, signal))) {
         const fetched = await disk.fetcher.fetch(part, signal);
         await disk.directories.ensure(dirname(local));
-        // The base of a newer snapshot may have been begun.
-        if (offset === 0) await disk.appends.forget(local);
-        if (offset === 0) await fs.rename(fetched, local);
-        else await appendPart(replica, disk, { fetched, local, offset });
-        disk.directories.changed(dirname(local));
+        if (offset === 0) {
+          // An attempt with a newer snapshot may have begun to write this file.
+          await disk.appends.forget(local);
+          await fs.rename(fetched, local);
+        } else {
+          await appendPart(replica, disk, { fetched, local, offset });
+        }
+        disk.directories.markChanged(dirname(local));
       }
       offset += part.size;
     }
   }
 }
 
+/** Copies the downloaded file `fetched` into `local` at `offset`, and deletes the download. */
 async function appendPart(
   { fs }: ReplicaDeps,
   { appends }: DiskImage,
@@ -319,7 +368,10 @@ async function appendPart(
   await fs.unlink(part.fetched);
 }
 
-/** True if the file begins with the content of the base. */
+/**
+ * Returns whether the local file begins with the bytes of a base, the objects that store the start
+ * of a WAL or MANIFEST. It hashes the file, and downloads nothing.
+ */
 export async function startsWithBase(
   { fs }: Pick<ReplicaDeps, "fs">,
   local: string,
@@ -334,6 +386,7 @@ export async function startsWithBase(
   return true;
 }
 
+/** Returns whether the local file exists and has the part's bytes at `offset`, by hashing them. */
 async function holdsPart(
   fs: FileSystem,
   local: string,
@@ -351,7 +404,10 @@ async function holdsPart(
   }
 }
 
-/** Returns the bytes that it wrote. */
+/**
+ * Makes the large extra files, which are stored in chunks, equal to the image. Returns the number
+ * of bytes written.
+ */
 async function placeChunked(
   { fs, layout }: ReplicaDeps,
   disk: DiskImage,
@@ -369,6 +425,11 @@ async function placeChunked(
   return await placeChunks(disk, files, signal);
 }
 
+/**
+ * Creates the image's directories, and writes the small files that are missing or differ. Whatever
+ * has such a path but the wrong type is discarded, or moves to quarantine if it is not
+ * MetaMaster's.
+ */
 async function placeSmall(replica: ReplicaDeps, disk: DiskImage, image: ImageState): Promise<void> {
   const { fs, layout } = replica;
   // CURRENT comes last, after the MANIFEST that it names.
@@ -382,13 +443,15 @@ async function placeSmall(replica: ReplicaDeps, disk: DiskImage, image: ImageSta
     if (stat !== undefined && stat.kind !== (file.kind === "small" ? "file" : "directory")) {
       await disk.displace(local);
     }
-    if (file.kind === "directory") await disk.directories.ensure(local);
-    else if (stat?.kind !== "file" || !(await holdsSmallFile(replica, local, file))) {
+    if (file.kind === "directory") {
+      await disk.directories.ensure(local);
+    } else if (stat?.kind !== "file" || !(await holdsSmallFile(replica, local, file))) {
       await disk.staging.replace(disk.directories, local, file.bytes, file);
     }
   }
 }
 
+/** Reads the current identity of each of the image's files from the disk. Skips missing files. */
 async function identitiesOf(
   { fs, layout }: ReplicaDeps,
   image: ImageState,
@@ -402,8 +465,9 @@ async function identitiesOf(
 }
 
 /**
- * Syncs files that were already correct. The master or an interrupted run may have written them
- * without a sync. Tables are synced elsewhere.
+ * Syncs all files and directories of the image, except `tables`, which are already synced. A file
+ * that needed no change may have been written without a sync, by the master or an interrupted
+ * restore.
  */
 async function syncExisting(
   { fs, layout }: ReplicaDeps,
@@ -414,7 +478,7 @@ async function syncExisting(
   for (const [path, file] of image.files) {
     const local = layout.toLocal(path);
     await disk.directories.ensure(file.kind === "directory" ? local : dirname(local));
-    disk.directories.changed(dirname(local));
+    disk.directories.markChanged(dirname(local));
     if (file.kind !== "directory" && !tables.has(path)) await syncFile(fs, local);
   }
   await disk.directories.sync();

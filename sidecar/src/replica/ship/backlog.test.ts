@@ -27,14 +27,17 @@ let isDenied: boolean;
 
 beforeEach(async () => {
   world = await World.open();
-  [allowedPuts, puts, isDenied] = [Infinity, [], false];
+  allowedPuts = Infinity;
+  puts = [];
+  isDenied = false;
 });
 afterEach(() => world.close());
 
 function primaryMember(bootstrap: "New" | "Adopt" = "New"): Member {
   const put: Bucket["put"] = async (key, source, call) => {
-    if (allowedPuts-- <= 0)
+    if (allowedPuts-- <= 0) {
       await untilAborted(Promise.withResolvers().promise, call.signal ?? deadline());
+    }
     await world.bucket.put(key, source, call);
     if (isDenied) throw new MetaMasterError("BucketAccessDenied", "denied");
     puts.push(key);
@@ -127,8 +130,9 @@ test("a restore keeps a table that was downloaded in advance", async () => {
   await eventually(() => follower.downloads.slot > slot);
   await standby.restart();
   const found = await standby.deps.store.read();
-  if (found.found === "state")
+  if (found.found === "state") {
     await standby.deps.store.write({ ...found.state, role: "restoring" });
+  }
   expect(await standby.reconcile()).toMatchObject({ how: "Restored" });
   expect(await incomingOf(standby)).toHaveLength(1);
 });
@@ -137,7 +141,8 @@ test("a finished table is uploaded before a MANIFEST names it, and discarded if 
   const { primary, database } = await checkpointed();
   const standby = world.member("b");
   const follower = await standby.follow();
-  const [slot, before] = [slotOf(primary), puts.length];
+  const slot = slotOf(primary);
+  const before = puts.length;
   const table = writeTable();
   await writeFile(`${database.path}/000900.sst`, table);
   await writeFile(`${database.path}/000901.sst`, table.subarray(0, -1));
@@ -227,8 +232,9 @@ async function loseFlushedRows(): Promise<{ primary: Member; last: ReadEntry }> 
   await untilSaved(primary, database);
   await primary.restart();
   allowedPuts = Infinity;
-  for (let slot = slotOf(primary); slot > last.position.slot; slot--)
+  for (let slot = slotOf(primary); slot > last.position.slot; slot--) {
     await world.bucket.delete(logKey(slot), {});
+  }
   return { primary, last };
 }
 
@@ -247,8 +253,9 @@ const REFILLS = {
   },
   "own claims that began no term": async (primary, { header, position }) => {
     await primary.reconcile();
-    for (let end = position, { epoch } = header; end.slot < slotOf(primary);)
+    for (let end = position, { epoch } = header; end.slot < slotOf(primary);) {
       end = (await primary.claim(end, ++epoch)).position;
+    }
     await primary.restart();
   },
 } satisfies Record<string, (primary: Member, last: ReadEntry) => Promise<void>>;
@@ -297,7 +304,7 @@ test.each([
   await database.put(5);
   await primary.lead();
   expect(rowCount(await world.files())).toBe(30n);
-  primary.shipper?.masterStarting();
+  primary.shipper?.recordMasterStart();
   await database.reopen();
   await database.put(5);
   await primary.barrier();

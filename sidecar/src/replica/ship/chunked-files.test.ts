@@ -45,7 +45,8 @@ class WatchedFileSystem extends HookedFileSystem {
   override async open(...call: Parameters<HookedFileSystem["open"]>): Promise<FileHandle> {
     const handle = await super.open(...call);
     if (call[0] !== journal) return handle;
-    const [read, statOf] = [handle.read.bind(handle), handle.stat.bind(handle)];
+    const read = handle.read.bind(handle);
+    const statOf = handle.stat.bind(handle);
     return Object.assign(handle, {
       stat: async () => this.#shown(await statOf()),
       read: async (target: Uint8Array, position: number) => {
@@ -149,7 +150,7 @@ test.each([1, 2])("the log has the file after any change (seed %i)", async (seed
     async () => {
       await bench.die();
       bench.restart();
-      if (random.chance(0.5)) await bench.shipper.diskEqualsImage();
+      if (random.chance(0.5)) await bench.shipper.startFromImage();
       write(0, randomBytes(8));
       bench.start();
     },
@@ -174,7 +175,7 @@ test.each([false, true])(
     if (isNewEpoch) {
       await bench.die();
       bench.restart();
-      await bench.shipper.diskEqualsImage();
+      await bench.shipper.startFromImage();
       bench.start();
     }
     for (const text of ["a", "bb"]) {
@@ -206,7 +207,7 @@ test.each([8, 127, 128, 200])(
   },
 );
 
-test.each(["beforeRestart", "finish"] as const)(
+test.each(["shipBeforeRestart", "finish"] as const)(
   "a change in the middle of a large file that grows is shipped by `%s`",
   async (end) => {
     await start(randomBytes(600_000));
@@ -226,14 +227,14 @@ test.each([true, false])(
     await start(100 * CHUNK);
     writeMapped(50 * CHUNK, "message");
     expect(await cost()).toEqual({ read: 0, uploaded: 0 });
-    bench.shipper.fileSynced((await stat(journal, { bigint: true })).ino, isMapping);
+    bench.shipper.recordFileSync((await stat(journal, { bigint: true })).ino, isMapping);
     expect((await cost()).uploaded).toBe(BLOCK);
     expect(await isShipped()).toBe(true);
   },
 );
 
 function syncAll(): ReturnType<typeof cost> {
-  bench.shipper.fileSynced("All", false);
+  bench.shipper.recordFileSync("All", false);
   return cost();
 }
 

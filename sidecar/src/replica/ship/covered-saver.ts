@@ -5,11 +5,14 @@ import { messageOf } from "../../base/errors.ts";
 import type { ManifestPositions } from "../disk/database/covered-manifests.ts";
 import type { ShipDeps } from "./ship-config.ts";
 
+/** The shortest pause between two saves. */
 const INTERVAL_MS = 100;
 
 /**
- * Saves how much of the MANIFESTs the log covers, as soon as that changes. After a flush that is
- * not saved, the next start of this member waits for a checkpoint.
+ * Saves on the local disk how much of each MANIFEST the log covers, as soon as that changes. The
+ * log covers a part of a MANIFEST if it has all of its rows, and lacks only flushes and
+ * compactions. If the master has flushed beyond the saved position, the next start of this member
+ * waits for a checkpoint.
  */
 export class CoveredSaver {
   readonly #deps: Pick<ShipDeps, "clock" | "logger" | "state" | "image" | "writer">;
@@ -21,14 +24,17 @@ export class CoveredSaver {
     this.#deps = deps;
   }
 
-  /** The bucket has all rows of the MANIFESTs up to there. */
-  covered(manifests: ManifestPositions): void {
+  /**
+   * Records that the bucket has all rows of the MANIFESTs up to these positions. If the positions
+   * are new, it wakes `run` to save them.
+   */
+  recordCovered(manifests: ManifestPositions): void {
     if (isDeepStrictEqual(manifests, this.#manifests)) return;
     this.#manifests = manifests;
     this.#changed.notify();
   }
 
-  /** Until `signal` aborts. Never rejects. */
+  /** Saves the covered positions after each change, until `signal` aborts. Never rejects. */
   async run(signal: AbortSignal): Promise<void> {
     let since = 0;
     do {
@@ -38,16 +44,24 @@ export class CoveredSaver {
     } while (await pause(this.#deps.clock, INTERVAL_MS, signal));
   }
 
-  /** Not while `run` runs. Never rejects, because the check of the disk reports its errors. */
+  /**
+   * Saves to the disk, for each MANIFEST, the offset up to which the log has the rows of its edits.
+   * Does nothing if these offsets are saved already. Don't call it while `run` is active. A failure
+   * is only logged, because the check of the disk reports disk errors.
+   */
   async save(): Promise<void> {
     const { state, image, writer, logger } = this.#deps;
     const manifests = this.#manifests;
     if (manifests === this.#saved) return;
+
     try {
       await state.saveCovered({ claim: image.position, ...writer.position }, manifests);
       this.#saved = manifests;
     } catch (error) {
-      logger.debug({ err: error }, `Can't save what the log covers: ${messageOf(error)}`);
+      logger.debug(
+        { err: error },
+        `Can't save how much of the MANIFESTs the log covers: ${messageOf(error)}`,
+      );
     }
   }
 }

@@ -1,17 +1,18 @@
 import type { Clock } from "../../base/clock.ts";
 import { DamageFound } from "./source/damage-found.ts";
-import { unsettled } from "./ship-errors.ts";
+import { checkpointUnsettled } from "./ship-errors.ts";
 import { type Cut, CutOutdated } from "./source/cut.ts";
 import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
 import { Checkpoints, type FollowedCut } from "./checkpoint/checkpoints.ts";
 import { MasterFiles } from "./source/master-files.ts";
 import { type ShipWalDeps, shipWal } from "./append/ship-wal.ts";
 
-/**
- * Cuts that are taken in a row, while the master changes its files, before an error is reported.
- */
+/** How many cuts in a row the master may outdate by changing its files, before the round fails. */
 const CUTS_MAX = 20;
-/** While the master removes a database file by file, that looks like damage. */
+/**
+ * The pause before another cut if the files look damaged. They also look so while the master
+ * removes a database file by file.
+ */
 const REMOVAL_PAUSE_MS = 10;
 
 export interface CutShipperDeps extends ShipWalDeps {
@@ -21,11 +22,14 @@ export interface CutShipperDeps extends ShipWalDeps {
   readonly required: RequiredCheckpoint;
   /** Aborts when the epoch ends. */
   readonly signal: AbortSignal;
-  /** The master has ended. */
+  /** Returns whether the master has exited and the shipper is shipping its last writes. */
   readonly isFinishing: () => boolean;
 }
 
-/** The work of one round: takes a cut, and hands all of it to the log writer. */
+/**
+ * Does the work of one round of shipping. It takes a cut (the sizes of all files at one instant),
+ * and hands everything up to those sizes to the log writer.
+ */
 export class CutShipper {
   readonly #deps: CutShipperDeps;
 
@@ -33,52 +37,80 @@ export class CutShipper {
     this.#deps = deps;
   }
 
-  /** Undefined if a checkpoint became required before everything was shipped. */
+  /**
+   * Takes a cut (the sizes of all files at one instant), hands its new data to the log writer, and
+   * returns the cut. The data may not be durable yet. It also makes or advances a checkpoint that
+   * is due. Returns undefined if a checkpoint became required before everything was shipped.
+   *
+   * If the master's changes outdate the cut, or the files may only look damaged, it starts again
+   * with a new cut. After `CUTS_MAX` attempts it throws `CheckpointUnsettled` or the
+   * `DamageFound`.
+   */
   async ship(): Promise<Cut | undefined> {
     for (let cuts = 1; ; cuts++) {
       try {
         const followed = await this.takeCut();
         return (await this.#shipCut(followed)) ? followed.cut : undefined;
       } catch (error) {
-        if (error instanceof DamageFound && !error.isCertain && cuts < CUTS_MAX)
+        if (error instanceof DamageFound && !error.isCertain && cuts < CUTS_MAX) {
           await this.#deps.clock.sleep(REMOVAL_PAUSE_MS, this.#deps.signal);
-        else if (!(error instanceof CutOutdated)) throw error;
-        else if (cuts >= CUTS_MAX) throw unsettled(CUTS_MAX, error);
+        } else if (!(error instanceof CutOutdated)) {
+          throw error;
+        } else if (cuts >= CUTS_MAX) {
+          throw checkpointUnsettled(CUTS_MAX, error);
+        }
       }
     }
   }
 
+  /**
+   * Hands the cut to the log writer in one of three ways: as a required checkpoint, as one group
+   * with dependent changes, or as plain WAL. In the last two cases it also advances the background
+   * checkpoint, unless the shipper is finishing. Returns false if a checkpoint became required in
+   * the meantime. Throws if something could not be shipped, such as a damaged WAL.
+   */
   async #shipCut(followed: FollowedCut): Promise<boolean> {
     const { files, checkpoints, required, signal } = this.#deps;
     const { cut, requirement } = followed;
     const { cause } = required;
     if (cause !== undefined) {
-      await checkpoints.blocking(followed, cause.reason, signal);
-      files.extraFiles.shipped(cut.extraFiles);
-      this.#throwProblem();
+      await checkpoints.makeBlocking(followed, cause.reason, signal);
+      files.extraFiles.recordShipped(cut.extraFiles);
+      this.#throwIfProblem();
       return required.cause === undefined;
     }
+
     const dependent = files.dependentChanges(cut);
     const isPaused = (): boolean => required.version !== requirement;
     if (dependent !== undefined) {
-      // Nothing may follow damage in any database, unless the group's MANIFEST is past it.
+      // Nothing may be shipped after a damaged WAL of any database, unless this group has a
+      // MANIFEST of that database, which may be past the damage.
       for (const database of files.databases) {
-        if (database.wals.problem() !== undefined && !dependent.databases.includes(database))
+        if (database.wals.problem() !== undefined && !dependent.databases.includes(database)) {
           throw database.problem(false);
+        }
       }
-      await checkpoints.dependent(followed, dependent, signal);
-      files.extraFiles.shipped(cut.extraFiles);
-    } else await shipWal(files.databases, cut, this.#deps, isPaused);
-    // Something is missing in the log, for example WAL that was given up in the meantime.
+      await checkpoints.shipDependent(followed, dependent, signal);
+      files.extraFiles.recordShipped(cut.extraFiles);
+    } else {
+      await shipWal(files.databases, cut, this.#deps, isPaused);
+    }
+
+    // A newly required checkpoint means that the log lacks something, for example WAL that was
+    // given up in the meantime.
     if (isPaused()) return false;
-    this.#throwProblem();
-    if (files.haveManifestsGrown) checkpoints.manifestGrew();
+    this.#throwIfProblem();
+
+    if (files.haveManifestsGrown) checkpoints.recordManifestGrowth();
     if (!this.#deps.isFinishing()) await checkpoints.continueInBackground(followed, signal);
     return true;
   }
 
   /**
-   * Repeated until no checkpoint was required while it was taken: one of this cut satisfies all.
+   * Measures all files at one instant, and reads the MANIFESTs up to there. If the cut must be
+   * shipped as a group, it also reads and checks the WAL up to there. If a checkpoint becomes
+   * required meanwhile, it starts again, so a checkpoint of the returned cut satisfies every
+   * requirement so far. Throws `CheckpointUnsettled` after `CUTS_MAX` attempts.
    */
   async takeCut(): Promise<FollowedCut> {
     const { files, checkpoints, required, signal } = this.#deps;
@@ -86,16 +118,18 @@ export class CutShipper {
       const requirement = required.version;
       checkpoints.beginCut();
       const cut = await files.takeCut(signal);
-      // Once a group has begun nothing can be left out of it: gaps and read errors must be known
-      // before.
-      if (required.cause !== undefined || files.dependentChanges(cut) !== undefined)
+      // Nothing can be left out of a group once it has begun, so look for gaps and read errors in
+      // the WAL first.
+      if (required.cause !== undefined || files.dependentChanges(cut) !== undefined) {
         await files.readAhead(cut, signal);
+      }
       if (requirement === required.version) return { cut, requirement };
     }
-    throw unsettled(CUTS_MAX, undefined);
+    throw checkpointUnsettled(CUTS_MAX, undefined);
   }
 
-  #throwProblem(): void {
+  /** Throws if something on the disk could not be shipped, such as a damaged WAL. */
+  #throwIfProblem(): void {
     const problem = this.#deps.files.problem(this.#deps.isFinishing());
     if (problem !== undefined) throw problem;
   }

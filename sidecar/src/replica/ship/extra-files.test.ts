@@ -26,7 +26,8 @@ describe("extra files", () => {
     await mkdir(`${bench.directory}/ck`);
     for (let round = 1; round <= 3; round++) {
       // A round may begin at any moment, so the directories appear and disappear as a whole.
-      const [created, removed] = [`${bench.directory}/new`, `${bench.directory}/old`];
+      const created = `${bench.directory}/new`;
+      const removed = `${bench.directory}/old`;
       await mkdir(created);
       await writeFile(`${created}/a`, `a${round}`);
       await writeFile(`${created}/b`, "b".repeat(300_000));
@@ -43,8 +44,9 @@ describe("extra files", () => {
     await bench.replay((files) => {
       const rows = rowsOf(files, "db")?.size ?? 0;
       const version = files.get("@extra/VERSION");
-      if (rows > 0)
+      if (rows > 0) {
         expect(Number(Buffer.from(version ?? []).toString())).toBeGreaterThanOrEqual(rows);
+      }
       for (let round = 1; round <= 3; round++) {
         const there = [`@extra/ck/${round}`, `@extra/ck/${round}/a`, `@extra/ck/${round}/b`].map(
           (file) => files.has(file),
@@ -92,7 +94,8 @@ test("files that come and go all the time stop no barrier, hide no other change,
   const fs = new HookedFileSystem(new NodeFileSystem());
   await open({ fs });
   const database = await bench.create();
-  const [tmp, state] = [`${bench.directory}/tmp`, `${bench.directory}/tmp/state`];
+  const tmp = `${bench.directory}/tmp`;
+  const state = `${bench.directory}/tmp/state`;
   await mkdir(tmp);
   let calls = 0;
   fs.before = (call, path) => {
@@ -128,7 +131,8 @@ test.each([
   const fs = new HookedFileSystem(new NodeFileSystem());
   await open({ fs });
   await (await bench.create()).put(1);
-  const [table, aside] = [`${bench.directory}/000007.sst`, `${bench.directory}/.metamaster/aside`];
+  const table = `${bench.directory}/000007.sst`;
+  const aside = `${bench.directory}/.metamaster/aside`;
   bench.start();
   await bench.barrier();
   fs.before = (call, path) => {

@@ -2,9 +2,15 @@ import { codeOf, type ErrorCode } from "../../base/errors.ts";
 
 /** A failure lasts if so many rounds in a row have failed, over at least this time. */
 const LASTING = { rounds: 3, ms: 4000 };
-/** Failed rounds follow each other sooner. After this time, a long round is making progress. */
+/**
+ * How long a failure counts without a repetition. Failed rounds follow each other sooner, so after
+ * this time a long round must be making progress.
+ */
 const OUTDATED_MS = 10_000;
-/** Another member would not do better, or the primary steps down for it anyway. */
+/**
+ * Errors that don't count, because another member would do no better, or because the primary steps
+ * down for them anyway.
+ */
 const NOT_LOCAL: readonly ErrorCode[] = ["DeadlineExceeded", "DatabaseIgnored", "LocalDamaged"];
 
 /** A primary can't ship, and the bucket is not the reason. */
@@ -18,6 +24,7 @@ export interface LocalFailure {
 export class FailedRounds {
   #failing: { error: Error; rounds: number; firstMs: number; lastMs: number } | undefined;
 
+  /** Counts a failed round. It ignores errors of the bucket and those in `NOT_LOCAL`. */
   recordFailure(error: unknown, nowMs: number): void {
     const code = codeOf(error);
     if (!(error instanceof Error) || code.startsWith("Bucket") || NOT_LOCAL.includes(code)) return;
@@ -25,12 +32,16 @@ export class FailedRounds {
     this.#failing = { error, rounds: rounds + 1, firstMs, lastMs: nowMs };
   }
 
+  /** Forgets the failures so far, because a round has succeeded. */
   recordSuccess(): void {
     this.#failing = undefined;
   }
 
-  /** Returns the failure once it has lasted, and for as long as it repeats. */
-  lasting(nowMs: number): LocalFailure | undefined {
+  /**
+   * Returns the latest error and how long rounds have been failing, if they have failed for long
+   * enough (`LASTING`) and still do. Otherwise returns undefined.
+   */
+  lastingFailure(nowMs: number): LocalFailure | undefined {
     if (this.#failing === undefined) return undefined;
     const { error, rounds, firstMs, lastMs } = this.#failing;
     const hasLasted = rounds >= LASTING.rounds && lastMs - firstMs >= LASTING.ms;

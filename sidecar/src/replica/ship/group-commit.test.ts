@@ -19,7 +19,7 @@ function setup(putMs = PUT_MS): Setup {
   const clock = new ManualClock();
   const waiters = new SharedFlush<number>(clock);
   const commit = new GroupCommit(clock, waiters);
-  for (let i = 0; i < 100; i++) commit.putTook(putMs);
+  for (let i = 0; i < 100; i++) commit.recordPutLatency(putMs);
   return {
     clock,
     waiters,
@@ -29,7 +29,7 @@ function setup(putMs = PUT_MS): Setup {
     },
     answer: () => {
       const batch = waiters.take();
-      commit.answering(batch.length);
+      commit.recordAnswered(batch.length);
       resolveAll(batch, 1);
     },
   };
@@ -72,7 +72,7 @@ describe("group commit", () => {
     ask(40);
     const first = waiters.take();
     ask(24);
-    commit.answering(first.length);
+    commit.recordAnswered(first.length);
     resolveAll(first, 1);
     const gathered = commit.gather(never);
     ask(39);

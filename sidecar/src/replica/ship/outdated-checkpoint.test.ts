@@ -62,7 +62,8 @@ test("WAL waits for a checkpoint that was out of date several times", async () =
     isBlocking ||= message.startsWith("The master changes its files faster");
   };
   await open({ bucket, databases: ["db", "other"], logger: { ...silent, warn } });
-  const [database, other] = [await bench.create(), await bench.create("other")];
+  const database = await bench.create();
+  const other = await bench.create("other");
   bench.start();
   await bench.barrier();
   /** Flushes rows that are shipped as WAL: the table can wait for a checkpoint. */

@@ -3,23 +3,27 @@ import type { FileSystem } from "../../base/file-system.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 
-/** This much is shipped without waiting for the delay. */
+/** This much unread WAL starts a round before `wal.maxDelay` is over. */
 const EARLY_BYTES = 4 * 1024 * 1024;
+/** How often the WALs are measured during one `wal.maxDelay`. */
 const TICKS_PER_DELAY = 8;
 const TICK_MS_MIN = 10;
-/** After this many rounds without new data the watcher takes over. */
+/**
+ * After this many rounds without new data, the pacer waits for a file watcher instead of the delay.
+ */
 const QUIET_ROUNDS = 4;
-/** A watcher may miss changes. */
+/** The longest wait for the file watcher, which may miss changes. */
 const POLL_MS = 5_000;
 
 export interface PacerDeps {
   readonly wal: { readonly maxDelayMs: number };
+  /** Returns the directories to watch for changes. */
   readonly directories: () => readonly string[];
-  /** Bytes of WAL on the disk that were not read yet. */
+  /** Returns how many bytes of WAL on the disk were not read yet. */
   readonly peek: () => Promise<number>;
-  /** Milliseconds until a round is due although nothing has changed. */
+  /** Returns the milliseconds until a round is due even if nothing changes. */
   readonly dueInMs: () => number;
-  /** A caller waits for a round. */
+  /** Returns whether a round is needed at once, for example because a barrier waits. */
   readonly isUrgent: () => boolean;
 }
 
@@ -27,8 +31,11 @@ export interface PacerDeps {
 export type Outcome = "shipped" | "nothing" | "failed";
 
 /**
- * Decides when the next round begins: at once if a caller waits, after a delay while data flows,
- * when the watcher reports a change while nothing happens.
+ * Decides when the shipper's next round begins:
+ *
+ * - at once, if a caller waits;
+ * - after `wal.maxDelay`, while the master keeps writing;
+ * - when a file watcher reports a change, while the master is idle.
  */
 export class Pacer {
   readonly #fs: FileSystem;
@@ -37,7 +44,8 @@ export class Pacer {
   readonly #wakes = new Notify();
   /** The count of `#wakes` when the last sleep ended. */
   #seenWakes = 0;
-  #quiet = 0;
+  /** The number of rounds in a row without new data. */
+  #quietRounds = 0;
   readonly #backoff = new Backoff({ minMs: 100, maxMs: 5_000 });
 
   constructor(fs: FileSystem, clock: Clock, deps: PacerDeps) {
@@ -46,25 +54,36 @@ export class Pacer {
     this.#deps = deps;
   }
 
+  /** Interrupts the current or next sleep of `pause`, so that an urgent round can begin at once. */
   wake(): void {
     this.#wakes.notify();
   }
 
-  /** After a round that began at `startedMs`. */
+  /**
+   * Waits until the next round should begin, with a backoff after a failure. `outcome` and
+   * `startedMs` (monotonic) describe the last round. Rejects if `signal` aborts.
+   */
   async pause(outcome: Outcome, startedMs: number, signal: AbortSignal): Promise<void> {
     if (outcome === "failed") {
       await this.#sleep(this.#backoff.nextMs(), signal);
       return;
     }
+
     this.#backoff.reset();
-    this.#quiet = outcome === "shipped" ? 0 : this.#quiet + 1;
+    this.#quietRounds = outcome === "shipped" ? 0 : this.#quietRounds + 1;
     if (this.#deps.isUrgent()) return;
-    if (this.#quiet < QUIET_ROUNDS) await this.#flow(startedMs + this.#deps.wal.maxDelayMs, signal);
-    else await this.#idle(signal);
+    if (this.#quietRounds < QUIET_ROUNDS) {
+      await this.#waitForDelay(startedMs + this.#deps.wal.maxDelayMs, signal);
+    } else {
+      await this.#waitForChange(signal);
+    }
   }
 
-  /** Measures the WALs until the delay is over or much was written. */
-  async #flow(untilMs: number, signal: AbortSignal): Promise<void> {
+  /**
+   * Waits until the monotonic time `untilMs`. Returns earlier if a round becomes urgent, or if
+   * `EARLY_BYTES` of WAL are unread.
+   */
+  async #waitForDelay(untilMs: number, signal: AbortSignal): Promise<void> {
     const tickMs = Math.max(TICK_MS_MIN, this.#deps.wal.maxDelayMs / TICKS_PER_DELAY);
     for (;;) {
       const leftMs = untilMs - this.#clock.monotonicMs();
@@ -75,25 +94,34 @@ export class Pacer {
     }
   }
 
-  /** The watcher exists only while nothing happens: it would slow down a busy master. */
-  async #idle(signal: AbortSignal): Promise<void> {
+  /**
+   * Waits until a file changes, `wake` is called or a round is due, for at most `POLL_MS`. The file
+   * watcher exists only during this wait, because it would slow down a busy master.
+   */
+  async #waitForChange(signal: AbortSignal): Promise<void> {
     let changed = false;
     const watch = this.#fs.watch(this.#deps.directories(), () => {
       changed = true;
       this.#wakes.notify();
     });
+
     try {
-      // Changes before the watcher existed.
-      if ((await this.#deps.peek()) > 0) changed = true;
-      else if (!this.#deps.isUrgent())
+      // Look for writes from before the watcher existed.
+      if ((await this.#deps.peek()) > 0) {
+        changed = true;
+      } else if (!this.#deps.isUrgent()) {
         await this.#sleep(Math.min(POLL_MS, this.#deps.dueInMs()), signal);
+      }
     } finally {
       watch.close();
     }
-    if (changed) this.#quiet = 0;
+    if (changed) this.#quietRounds = 0;
   }
 
-  /** Until `ms` have passed or `wake` was called since the last sleep. Rejects when aborted. */
+  /**
+   * Sleeps for `ms`, or until `wake` has been called since the last sleep. Rejects if `signal`
+   * aborts.
+   */
   async #sleep(ms: number, signal: AbortSignal): Promise<void> {
     const since = { notify: this.#wakes, since: this.#seenWakes };
     await sleepOrNotified(this.#clock, ms, since, signal);

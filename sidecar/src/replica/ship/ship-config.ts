@@ -16,11 +16,12 @@ import type { Identities } from "../disk/local-state.ts";
 export interface ShipConfig {
   readonly layout: Layout;
   readonly wal: {
-    /**
-     * A WAL byte waits at most this long before its put begins.
-     */
+    /** The longest time that a byte of WAL waits before its PUT request begins. */
     readonly maxDelayMs: number;
-    /** Past this, files that only our links retain are given up, and a checkpoint replaces them. */
+    /**
+     * The limit for files that the master has deleted and only the sidecar's hard links retain.
+     * Above it they are given up, and a checkpoint replaces them.
+     */
     readonly maxRetainedBytes: number;
   };
   readonly checkpoint: {
@@ -28,11 +29,12 @@ export interface ShipConfig {
     /** A checkpoint is due once this much WAL was shipped since the last one. */
     readonly walBytes: number;
   };
-  /** Tables uploaded at a time. */
+  /** How many tables are uploaded at a time. */
   readonly transfer: { readonly parallel: number };
   /**
-   * Writes may wait for so many bytes of new tables. More are uploaded before a checkpoint needs
-   * them, and standbys download them before it takes effect (docs/decisions/0060).
+   * The most bytes of new tables that writes may have to wait for. A larger backlog is uploaded
+   * before a checkpoint needs it, and standbys download it before the checkpoint takes effect
+   * (docs/decisions/0060).
    */
   readonly backlogBytesMax: number;
   /** The most bytes in an entry's body before compression, up to ENTRY_BODY_BYTES_MAX. */
@@ -42,17 +44,18 @@ export interface ShipConfig {
   /** With `durability: OnSync`: where the library in the master lists its writes. */
   readonly writeListDirectory?: string | undefined;
   /**
-   * The next snapshot stores a WAL or MANIFEST as a base object if it began more than this many
-   * slots ago. Then the log can be trimmed.
+   * If a WAL or MANIFEST began more than this many slots ago, the next snapshot stores its content
+   * in objects of its own, a base. Then the log can be trimmed.
    */
   readonly baseAfterSlots: number;
   /**
-   * It also does if a restore would read this many bytes of the log for the file, and several times
-   * its size.
+   * A WAL or MANIFEST also gets a base if a restore would read more than this many bytes of the log
+   * for it, and several times the file's size.
    */
   readonly baseAfterBytes: number;
 }
 
+/** The default settings of shipping. */
 export const shipDefaults: Omit<ShipConfig, "layout"> = {
   wal: { maxDelayMs: 500, maxRetainedBytes: 8 * 1024 ** 3 },
   checkpoint: { intervalMs: 300_000, walBytes: 256 * 1024 ** 2 },
@@ -64,32 +67,40 @@ export const shipDefaults: Omit<ShipConfig, "layout"> = {
   baseAfterBytes: 16 * 1024 ** 2,
 };
 
-/** Every method returns at once. */
+/** Receives the events of shipping that the metrics count. No method may block. */
 export interface ShipMetrics extends CheckpointMetrics {
-  walShipped(database: string, bytes: number): void;
+  recordShippedWal(database: string, bytes: number): void;
   gapFound(database: string): void;
   databaseRemoved(database: string): void;
 }
 
+/** What the shipper of one epoch needs from its member. */
 export interface ShipDeps extends TransferDeps {
   readonly metrics: ShipMetrics;
   /** The state of the log at this epoch's claim. */
   readonly image: ImageState;
-  /** A file that still has its identity has the content of `image`, so it is not read. */
+  /**
+   * How the files looked on the disk when they had the content of `image`. A file that still has
+   * its identity need not be read.
+   */
   readonly identities: Identities;
   readonly snapshots: SnapshotStore;
   readonly state: Pick<PrimaryState, "save" | "saveCovered">;
   readonly damage: KnownDamage;
   readonly manifests: ParsedManifests;
-  /** A file differs from the image, but the master may have replaced it. */
+  /**
+   * Called when a file on the disk differs from the image. That need not be damage, because the
+   * master may have replaced the file.
+   */
   readonly onDiffers: (file: ImagePath) => void;
   readonly untilDownloaded?: UntilDownloaded | undefined;
-  /** Does a process hold RocksDB's lock on this file? */
+  /** Returns whether a process holds RocksDB's lock on this file. */
   readonly isLocked: (path: string) => boolean;
   /** Returns the name of this member, and the names and addresses of its host. */
   readonly ownNames: () => readonly string[];
   /**
-   * Called before a cut with a substitute is shipped (database-use.ts). It rejects to forbid that.
+   * Waits for permission to ship a cut with a substitute, and rejects to forbid it. A substitute is
+   * an empty database that the master uses instead of the replicated one (database-use.ts).
    */
   readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
   /** Whether a client may be waiting for the barrier of the current cut. */

@@ -1,6 +1,9 @@
 import { MetaMasterError, isKind, messageOf } from "../../base/errors.ts";
 
-/** The error of a barrier that can't confirm earlier writes. */
+/**
+ * Wraps `cause` in the error `BarrierFailed`, for a barrier that can't confirm earlier writes. An
+ * error of the kind `fenced` is returned as it is.
+ */
 export function barrierFailed(cause: unknown): unknown {
   if (isKind(cause, "fenced")) return cause;
   return new MetaMasterError(
@@ -13,7 +16,7 @@ export function barrierFailed(cause: unknown): unknown {
 /**
  * Builds the error for a checkpoint that was given up, because the master kept changing its files.
  */
-export function unsettled(tries: number, cause: unknown): MetaMasterError {
+export function checkpointUnsettled(tries: number, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "CheckpointUnsettled",
     `The master changed its files during each of ${tries} attempts to make a checkpoint.`,

@@ -19,6 +19,7 @@ import type { ShippedDatabaseDeps } from "./source/shipped-database.ts";
 import { ShippedImage } from "./source/shipped-image.ts";
 import { WalRetention } from "./wal-retention.ts";
 
+/** The components that the shipper of one epoch works with. */
 export interface ShipParts {
   readonly required: RequiredCheckpoint;
   readonly files: MasterFiles;
@@ -33,21 +34,23 @@ export interface ShipParts {
 
 /** What the parts need of the shipper. */
 interface Owner extends AppendQueueDeps, Pick<ShippedDatabaseDeps, "master"> {
-  /** As the stored entries make it. */
+  /** The state of all files according to the entries that the bucket has stored. */
   readonly image: Image;
   readonly lag: Lag;
   readonly isFinishing: () => boolean;
   readonly onShipped: (walBytes: number) => void;
-  /** A background checkpoint is uploaded. */
+  /** Called when the uploads of a background checkpoint have finished or failed. */
   readonly onUploaded: () => void;
 }
 
-/** Connects the parts that the rounds of one epoch use. */
+/** Creates and connects the components that ship the files of one epoch. It starts none of them. */
 export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner): ShipParts {
   const { fs, clock, writer, logger, metrics } = deps;
   const { entryBodyBytesMax: bodyBytesMax, layout, backlogBytesMax } = config;
   const { signal, lag, master, isFinishing, onUploaded } = owner;
-  const [links, shipped] = [new Links(fs, layout), new ShippedImage(deps.image)];
+
+  const links = new Links(fs, layout);
+  const shipped = new ShippedImage(deps.image);
   const buffers = new BufferPool(bodyBytesMax);
   const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
   const required = new RequiredCheckpoint(logger);
@@ -57,20 +60,22 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     master,
     partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
     requireCheckpoint: (cause) => required.require(cause),
-    onSeen: (bytes) => lag.saw(bytes, clock.monotonicMs()),
-    onObsolete: (bytes) => lag.settled(bytes),
+    onSeen: (bytes) => lag.recordSeen(bytes, clock.monotonicMs()),
+    onObsolete: (bytes) => lag.recordSettled(bytes),
   });
   const databases = (): MasterFiles["databases"] => files.databases;
+
   const appendQueue = new AppendQueue(writer, shipped, owner);
   const shipWalDeps: ShipWalDeps = {
     appendQueue,
     bodyBytesMax,
     onShipped: (database, bytes) => {
       owner.onShipped(bytes);
-      checkpoints.walShipped(bytes);
-      metrics.walShipped(database, bytes);
+      checkpoints.recordShippedWal(bytes);
+      metrics.recordShippedWal(database, bytes);
     },
   };
+
   const uploader = new Uploader({ ...config.transfer, backlogBytesMax }, { ...shared, signal });
   const newTables = new NewTables(backlogBytesMax, { ...shared, uploader, databases });
   const toLocal = (file: ImagePath): string | undefined => files.toLocal(file);
@@ -86,6 +91,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     snapshotter,
     onUploaded,
   });
+
   const cuts = new CutShipper({
     ...shipWalDeps,
     clock,
@@ -103,6 +109,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     findRemovals: () => files.findRemovals(),
     restartCheckpoint: () => checkpoints.restartBackground(),
   });
+
   return {
     required,
     files,

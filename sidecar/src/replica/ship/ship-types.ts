@@ -18,29 +18,39 @@ export type { BackgroundError, InfoLogResult } from "../../rocksdb/info-log.ts";
 
 export type { CheckpointReason, UntilDownloaded, NewestFiles };
 
+/** The progress of shipping, for the member's status and metrics. */
 export interface ShipStatus extends UploadStatus {
   readonly durable: Position;
   /** Age of the oldest byte seen on disk that is not yet durable; 0 if none. */
   readonly durableLagSeconds: number;
   /** All bytes that are not uploaded yet, including `tableLagBytes`. */
   readonly durableLagBytes: number;
+  /** The largest extra file that the current round still has to read or upload. */
   readonly awaitedFile?: AwaitedFile | undefined;
   readonly unprotectedFiles: readonly UnprotectedFile[];
+  /** The disk space that only the sidecar's links and copies of the master's files use. */
   readonly retainedBytes: number;
   readonly lastCheckpointSlot: number | undefined;
   readonly lastCheckpointWallMs: number | undefined;
+  /** How often in this epoch WAL was missing, so that a checkpoint had to replace it. */
   readonly gaps: number;
 }
 
-/** Bytes of WALs and extra files that are not durable. */
+/**
+ * Returns how many bytes of WALs and extra files are not durable, or 0 without a status. Tables
+ * don't count.
+ */
 export function writeLagBytes(status: ShipStatus | undefined): number {
   return status === undefined ? 0 : status.durableLagBytes - status.tableLagBytes;
 }
 
-/** The log has everything that was on the disk at one moment. */
+/** The result of a barrier: everything that was on the disk at one moment is durable. */
 export interface ShippedCut {
   readonly position: Position;
-  /** There was no database yet, or not all that `databases` lists. */
+  /**
+   * The error to report if there was no database yet, or not all that the setting `databases`
+   * lists.
+   */
   readonly absent: MetaMasterError | undefined;
   readonly waitedMs: number;
 }
@@ -48,51 +58,81 @@ export interface ShippedCut {
 /** Ships the primary's files for one epoch. */
 export interface Shipper {
   /**
-   * Resolves when it is finished, rejects when the signal aborts or the writer is fenced. Retries
-   * transient errors and reports them as problems. If it could not begin it may be run again; once
-   * it has ended it rejects with the same error at once.
+   * Keeps shipping the master's files until `finish` is called. Retries transient errors and
+   * reports them as problems. Rejects when the signal aborts or the writer is fenced.
+   *
+   * If it fails before shipping has begun, it may be called again. After a later failure, another
+   * call rejects with the same error at once.
    */
   run(signal: AbortSignal): Promise<void>;
   /**
-   * All whole WAL records (and dependent MANIFEST edits) on the disk at the call are durable.
-   * Rejects with the reason. `barrierRefusal` decides whether they may be acknowledged.
+   * Waits until all whole WAL records, dependent MANIFEST edits and extra files that were on the
+   * disk at the call are durable, or rejects with the reason why not. `barrierRefusal` decides
+   * whether the writes may then be acknowledged.
    */
   barrier(signal: AbortSignal): Promise<ShippedCut>;
-  /** Call it before the barrier of a sync: a modification time may not show mapped writes. */
-  fileSynced(inode: bigint | "All", isMapping: boolean): void;
-  /** The files of a `CachedBarrier` (member/cached-barrier.ts). */
+  /**
+   * Records that the master syncs a file, or all files, so that the next round compares those extra
+   * files with the log. Call it before the barrier of the sync, because a modification time may not
+   * show writes through a memory mapping.
+   */
+  recordFileSync(inode: bigint | "All", isMapping: boolean): void;
+  /**
+   * Returns files and directories of which at least one changes with any further write of the
+   * master, for a `CachedBarrier` (member/cached-barrier.ts). The list is empty if that isn't
+   * certain.
+   */
   changingFiles(): readonly ChangingFile[];
+  /** What the databases' files show of the master's writes and of RocksDB's background errors. */
   readonly activity: Pick<DatabaseActivity, "writes" | "backgroundErrors">;
-  /** Which of its databases the master has opened, and whether it has a substitute for one. */
+  /**
+   * Which of its databases the master has opened, and whether it uses a substitute: an empty
+   * database in place of a replicated one.
+   */
   readonly databaseUse: Omit<
     DatabaseUse,
-    "admit" | "filesToDiscard" | "mayHaveCopied" | "keepsInLog" | "keepsDatabase"
+    "admit" | "filesToDiscard" | "mayHaveCopied" | "keepsInLog" | "decideKeepInLog"
   >;
+  /**
+   * Requests a checkpoint, and resolves with the log's position once the checkpoint is in the
+   * bucket.
+   */
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
-  /** Before the master first starts on a disk that is ahead: makes all of its writes durable. */
+  /**
+   * Makes all writes on the disk durable. Call it before the master first starts on a disk that is
+   * ahead of the log.
+   */
   catchUp(signal: AbortSignal): Promise<void>;
   /**
-   * The master has ended and will start again: makes its last writes durable. If it then only
-   * recovers its databases, new WAL need not wait for a checkpoint. Rejects like `barrier`.
+   * Makes the last writes of a master durable that has exited and will start again. If the master
+   * then only recovers its databases, new WAL need not wait for a checkpoint. Rejects like
+   * `barrier`.
    */
-  beforeRestart(signal: AbortSignal): Promise<void>;
-  /** The master is started: a checkpoint may be required before more WAL. */
-  masterStarting(): void;
+  shipBeforeRestart(signal: AbortSignal): Promise<void>;
   /**
-   * The master has ended: ships its last records, and a checkpoint unless that has many new tables.
-   * Resolves with the last durable position. `wasStopped`: it has not crashed, so it may have
-   * removed a database on its way out. If `databaseUse.mustDiscard`, it ships nothing more, and
-   * removes the substitute from the disk and the log.
+   * Records that the master is starting. Unless it starts with exactly the data that the log has, a
+   * checkpoint becomes required before more WAL is shipped.
+   */
+  recordMasterStart(): void;
+  /**
+   * Ends shipping after the master has exited. It ships the last records, and a checkpoint unless
+   * that has many new tables. Resolves with the last durable position.
+   *
+   * `wasStopped` says that the master did not crash, so it may have removed a database on its way
+   * out. If `databaseUse.mustDiscard` is set, it ships nothing more, and removes the substitute
+   * database from the disk and the log.
    */
   finish(signal: AbortSignal, wasStopped?: boolean): Promise<Position>;
   /**
-   * Another part of the primary made an entry durable. Only trims matter: they change what is
-   * garbage.
+   * Records an entry that another part of the primary has stored in the log. Trims and uploads
+   * matter, because they change the image's lists of objects.
    */
-  othersStored(draft: Draft, appended: Appended): void;
-  /** The state at the last durable entry. */
+  recordOtherEntry(draft: Draft, appended: Appended): void;
+  /** The state of all files at the last entry that the bucket has stored. */
   readonly image: ImageState;
-  /** Nothing more can be shipped in this epoch. */
+  /**
+   * Whether the shipper has stopped for good, so that nothing more can be shipped in this epoch.
+   */
   readonly hasEnded: boolean;
   /** Set while rounds keep failing for a reason on this machine, such as an unreadable file. */
   readonly localFailure: LocalFailure | undefined;

@@ -103,7 +103,7 @@ describe("a barrier", () => {
 
   test("rejects behind damage in a WAL, unless the master flushes right then", async () => {
     const database = await startShipping();
-    bench.shipper.masterStarting();
+    bench.shipper.recordMasterStart();
     await database.put(1);
     await bench.barrier();
     const good = database.batch(1, 100);
@@ -129,7 +129,7 @@ test("a checkpoint that is required while a group is appended comes before the b
   const append = writer.append.bind(writer);
   writer.append = (draft, signal) => {
     writer.append = append;
-    bench.shipper.masterStarting();
+    bench.shipper.recordMasterStart();
     appendFileSync(database.walFile, database.batch());
     return append(draft, signal);
   };
@@ -158,13 +158,14 @@ test.each(["a dependent edit", "a required checkpoint"])(
     const fs = new HookedFileSystem(new NodeFileSystem());
     const database = await afterBarrier(1, { fs });
     fs.before = (call, path) => {
-      if (call === "open" && path.includes("/links/") && path.endsWith(".log"))
+      if (call === "open" && path.includes("/links/") && path.endsWith(".log")) {
         throw new MetaMasterError("FileSystemFailure", "too many open files");
+      }
     };
     await database.switchWal();
     await database.put(5);
     await database.ingest(3);
-    if (kind === "a required checkpoint") bench.shipper.masterStarting();
+    if (kind === "a required checkpoint") bench.shipper.recordMasterStart();
     await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "FileSystemFailure" } });
     // Without the five rows the three ingested ones must not be there.
     expect(await bench.prefixes()).toBe(1n);

@@ -193,7 +193,7 @@ describe("tables", () => {
       }
       await database.compact();
       for (let batch = 0; batch < 20; batch++) await database.put(10, 100);
-      bench.shipper.masterStarting();
+      bench.shipper.recordMasterStart();
       await bench.barrier();
     }
     expect(bench.writer.entries.some(({ header }) => header.more)).toBe(true);
@@ -222,8 +222,9 @@ describe("tables", () => {
     const database = await afterBarrier(0, { fs });
     let rolls = 3;
     fs.before = async (call, path) => {
-      if (call === "open" && path.includes("/MANIFEST-") && rolls-- > 0)
+      if (call === "open" && path.includes("/MANIFEST-") && rolls-- > 0) {
         await database.rollManifest();
+      }
     };
     await database.put(3);
     await database.rollManifest();

@@ -19,7 +19,8 @@ async function shipFirstRow(): Promise<ModelDatabase> {
 
 /** The rows of all WAL records, in the order of the log. */
 function rowsInLog(): number[] {
-  const [group, cursors] = [new GroupAssembler(), new Map<string, WalCursor>()];
+  const group = new GroupAssembler();
+  const cursors = new Map<string, WalCursor>();
   const sequenceCounter = new SequenceCounter();
   const entries = bench.writer.entries.flatMap((entry) => group.push(entry));
   return entries
@@ -168,7 +169,8 @@ test("a removed WAL that a power failure brings back is not shipped again", asyn
   await database.put();
   bench.start();
   await bench.barrier();
-  const [path, bytes] = [database.walFile, await readFile(database.walFile)];
+  const path = database.walFile;
+  const bytes = await readFile(database.walFile);
   await database.flush({ walFirst: true });
   await database.put();
   await bench.checkpoint();

@@ -151,8 +151,8 @@ test.each(detours)(
 
 test("an idle primary still ships new WAL at once after its master was restarted", async () => {
   const database = await idle();
-  await bench.shipper.beforeRestart(AbortSignal.timeout(20_000));
-  bench.shipper.masterStarting();
+  await bench.shipper.shipBeforeRestart(AbortSignal.timeout(20_000));
+  bench.shipper.recordMasterStart();
   await database.reopen();
   await database.put(1);
   const { length } = bench.writer.entries;

@@ -33,8 +33,9 @@ async function start(
   const plain = new NodeFileSystem();
   fs = new HookedFileSystem(plain);
   fs.before = (call, file) => {
-    if (!links && call === "link" && file.endsWith(".log"))
+    if (!links && call === "link" && file.endsWith(".log")) {
       throw new MetaMasterError("DiskFull", "no room for a name");
+    }
   };
   await openBench({ fs, config: { entryBodyBytesMax: 16_384 } });
   const where = walPath === path ? {} : { walPath: at(walPath) };

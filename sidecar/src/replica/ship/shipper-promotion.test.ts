@@ -23,9 +23,9 @@ async function promote(bucket = new GatedBucket()): Promise<ModelDatabase> {
   await bench.barrier();
   await bench.die();
   bench.restart();
-  await bench.shipper.diskEqualsImage();
+  await bench.shipper.startFromImage();
   bench.start();
-  bench.shipper.masterStarting();
+  bench.shipper.recordMasterStart();
   return database;
 }
 
@@ -35,8 +35,8 @@ async function restart(bucket = new GatedBucket()): Promise<ModelDatabase> {
   await database.put(5);
   await database.flush();
   await database.put(5);
-  await bench.shipper.beforeRestart(AbortSignal.timeout(20_000));
-  bench.shipper.masterStarting();
+  await bench.shipper.shipBeforeRestart(AbortSignal.timeout(20_000));
+  bench.shipper.recordMasterStart();
   return database;
 }
 
@@ -111,8 +111,8 @@ test("after two restarts, with a checkpoint under way at the second, the log has
   await bench.barrier();
   await database.flush();
   await database.put(5);
-  await bench.shipper.beforeRestart(AbortSignal.timeout(20_000));
-  bench.shipper.masterStarting();
+  await bench.shipper.shipBeforeRestart(AbortSignal.timeout(20_000));
+  bench.shipper.recordMasterStart();
   await database.reopen();
   const { length } = bench.writer.entries;
   await database.put(5);
@@ -139,7 +139,7 @@ test("rows that are in no WAL are shipped before a restart, even if an earlier r
   const earlier = bench.barrier();
   await bench.until(() => bucket.waiting > waiting);
   await database.flush();
-  const restarting = bench.shipper.beforeRestart(AbortSignal.timeout(20_000));
+  const restarting = bench.shipper.shipBeforeRestart(AbortSignal.timeout(20_000));
   bucket.open();
   await Promise.all([earlier, restarting]);
   expect((await bench.rows()).size).toBe(17);
@@ -151,8 +151,8 @@ test("after a start with other sequence numbers, only the first flush delays a b
   await database.put(10);
   // Its number is in no WAL.
   await database.ingest(1);
-  await bench.shipper.beforeRestart(AbortSignal.timeout(20_000));
-  bench.shipper.masterStarting();
+  await bench.shipper.shipBeforeRestart(AbortSignal.timeout(20_000));
+  bench.shipper.recordMasterStart();
   await database.reopen();
   await database.put(3);
   await bench.checkpoint();
@@ -198,7 +198,7 @@ const changes: readonly (readonly [string, (database: ModelDatabase) => Promise<
       await database.reopen();
       await database.put(2);
       await bench.barrier();
-      bench.shipper.masterStarting();
+      bench.shipper.recordMasterStart();
       await database.reopen();
     },
   ],
@@ -225,8 +225,8 @@ test("rows that were ingested between two starts are not taken for recovered one
   const database = await afterBarrier(10);
   await bench.die();
   bench.restart();
-  await bench.shipper.diskEqualsImage();
-  bench.shipper.masterStarting();
+  await bench.shipper.startFromImage();
+  bench.shipper.recordMasterStart();
   await database.reopen();
   await database.ingest(2);
   await database.reopen();
@@ -237,12 +237,28 @@ test("rows that were ingested between two starts are not taken for recovered one
   expect(await bench.prefixes()).toBe(12n);
 });
 
+test("a first WAL that is flushed before it was seen is replaced by a checkpoint", async () => {
+  const database = await afterBarrier(10);
+  await bench.die();
+  bench.restart();
+  await bench.shipper.startFromImage();
+  bench.shipper.recordMasterStart();
+  await database.reopen();
+  await database.put(5);
+  await database.flush();
+  const { length } = bench.writer.entries;
+  bench.start();
+  await bench.barrier();
+  expect(kindsSince(length)).toEqual(["checkpoint"]);
+  expect(await bench.prefixes()).toBe(15n);
+});
+
 test("a shipped WAL that the starting master deletes just after a listing is no gap", async () => {
   const database = await afterBarrier(10);
   await bench.die();
   bench.restart();
-  await bench.shipper.diskEqualsImage();
-  bench.shipper.masterStarting();
+  await bench.shipper.startFromImage();
+  bench.shipper.recordMasterStart();
   const { fs } = bench;
   const list = fs.list.bind(fs);
   const formerWal = walFileName(database.walNumber);

@@ -73,7 +73,7 @@ describe("the master is started again", () => {
     expect(await bench.prefixes()).toBe(20n);
   });
 
-  test("masterStarting during a checkpoint requires another one", async () => {
+  test("a start of the master during a checkpoint requires another one", async () => {
     const bucket = new GatedBucket();
     const database = await openDatabase({ bucket });
     await database.put(1);
@@ -81,7 +81,7 @@ describe("the master is started again", () => {
     bucket.shut();
     bench.start();
     await bench.until(() => bucket.waiting > 0);
-    bench.shipper.masterStarting();
+    bench.shipper.recordMasterStart();
     await database.put(1);
     bucket.open();
     await bench.barrier();
@@ -90,12 +90,12 @@ describe("the master is started again", () => {
     expect(await bench.prefixes()).toBe(2n);
   });
 
-  test("masterStarting requires a checkpoint before more WAL", async () => {
+  test("a start of the master requires a checkpoint before more WAL", async () => {
     const database = await afterBarrier(1);
     const { length } = bench.writer.entries;
     // A checkpoint without changes has no entry.
     await database.flush();
-    bench.shipper.masterStarting();
+    bench.shipper.recordMasterStart();
     await database.put(2);
     await bench.barrier();
     // The rows may be in the checkpoint, or in WAL after it.
@@ -165,8 +165,9 @@ async function linksOf(): Promise<string[]> {
 }
 
 function noLinks(call: string, path: string): void {
-  if (call === "link" && path.endsWith(".log"))
+  if (call === "link" && path.endsWith(".log")) {
     throw new MetaMasterError("DiskFull", "no room for a name");
+  }
 }
 
 describe("WALs that the master deletes", () => {

@@ -34,9 +34,9 @@ async function promote(): Promise<void> {
   await bench.barrier();
   await bench.die();
   bench.restart();
-  await bench.shipper.diskEqualsImage();
+  await bench.shipper.startFromImage();
   bench.start();
-  bench.shipper.masterStarting();
+  bench.shipper.recordMasterStart();
 }
 
 test("writes are durable while a flush of committed transactions is not uploaded", async () => {

@@ -1,3 +1,13 @@
+/**
+ * Copies the master's files into the log while the master writes them.
+ *
+ * The shipper works in rounds. Each round takes a cut, which is the sizes of all files at one
+ * instant, and hands everything up to those sizes to the log writer. A barrier is answered once a
+ * cut that was taken after its call is durable. The next round need not wait for that.
+ *
+ * The image is the state of all files that the entries of the log add up to. A group is a series of
+ * entries that take effect together. See docs/reference/shipping.md.
+ */
 import { DamageFound } from "./source/damage-found.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { Scope, untilAborted } from "../../base/concurrency/scope.ts";
@@ -32,7 +42,10 @@ import { type ChangingFile, type Cut } from "./source/cut.ts";
 import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 import type { IsShipped } from "../disk/primary-state.ts";
 
-/** Less than this is encoded and cut in a fraction of the time that a put takes. */
+/**
+ * A round waits for more callers only if less WAL than this is unread. So little is cut and encoded
+ * in a fraction of the PUT latency.
+ */
 const GATHER_BYTES_MAX = 256 * 1024;
 
 /** A master that starts for the first time creates its databases within this time. */
@@ -41,17 +54,17 @@ const CREATION_MS_MAX = 10_000;
 type Shipped = Omit<ShippedCut, "waitedMs">;
 
 /**
- * Ships the primary's files for one epoch: one round after the other, each from one cut. See
- * docs/reference/shipping.md.
+ * Ships the primary's files for one epoch, one round after the other. `Shipper` has the full
+ * contracts of its methods.
  */
 export class PrimaryShipper implements Shipper {
   readonly writer: LogWriter;
   readonly #config: ShipConfig;
   readonly #deps: ShipDeps;
-  /** Ends everything of this epoch. */
+  /** Aborts all work of this shipper. */
   readonly #life = new AbortController();
   readonly #files: ShipParts["files"];
-  /** As the stored entries make it. */
+  /** The state of all files according to the entries that the bucket has stored. */
   readonly #image: Image;
   readonly #required: ShipParts["required"];
   readonly #cuts: ShipParts["cuts"];
@@ -72,17 +85,23 @@ export class PrimaryShipper implements Shipper {
   readonly #startedMs: number;
   #shippedBytes = 0;
   #isFinishing = false;
-  /** Set when the master has ended. It has everything that the master wrote. */
+  /** The answer to all barriers after `finish` has shipped everything that the master wrote. */
   #lastCut: Shipped | undefined;
   readonly #durableCut = new LastDurableCut();
-  /** Set while the master has ended and will start again: another object each time. */
+  /**
+   * Set while the master is about to be started again. Each restart gets a new object, so a round
+   * can tell whether it began during this one.
+   */
   #restart: object | undefined;
-  /** The master starts with exactly the image. */
+  /**
+   * Whether the master's next start finds exactly the data of the image, and so requires no
+   * checkpoint.
+   */
   #startsWithImage = false;
-  /** The disk was ahead of the image only by WAL. */
+  /** Whether the disk was ahead of the image only by WAL and compactions when this epoch began. */
   #isResumed = false;
   #hasMasterStarted = false;
-  /** The master has ended because this member asked it to. */
+  /** Whether the master has exited because this member asked it to. */
   #wasStopped = false;
   #running: Promise<void> | undefined;
   #saving: Promise<unknown> | undefined;
@@ -93,10 +112,12 @@ export class PrimaryShipper implements Shipper {
     const { fs, clock, writer } = deps;
     const { signal } = this.#life;
     this.#startedMs = clock.monotonicMs();
-    const problems = deps.problems.until(signal);
+
+    const problems = deps.problems.childUntil(signal);
     problems.watch("Shipping", () => this.#absentError);
     problems.watch("Verification", () => this.#files.use.doubt?.error);
     problems.watch("Disk", () => this.#files.linkError);
+
     this.writer = writer;
     this.#image = new Image(deps.image);
     const isShipped: IsShipped = (path, file, stat) =>
@@ -108,6 +129,7 @@ export class PrimaryShipper implements Shipper {
     this.#suspicion = new Suspicion(fs, clock, () => this.#files.databaseDirectories());
     this.#barriers = new SharedFlush(clock);
     this.#groupCommit = new GroupCommit(clock, this.#barriers);
+
     ({
       required: this.#required,
       files: this.#files,
@@ -122,13 +144,16 @@ export class PrimaryShipper implements Shipper {
       signal,
       image: this.#image,
       lag: this.#lag,
-      master: () => (this.#isMasterRunning ? "Running" : this.#wasStopped ? "Stopped" : "Unknown"),
+      master: () => this.#masterState,
       isFinishing: () => this.#isFinishing,
-      onStored: (draft, appended) => this.#stored(draft, appended),
-      onSynced: (ms) => this.#groupCommit.putTook(ms),
-      onShipped: (bytes) => (this.#shippedBytes += bytes),
+      onStored: (draft, appended) => this.#recordStored(draft, appended),
+      onSynced: (ms) => this.#groupCommit.recordPutLatency(ms),
+      onShipped: (bytes) => {
+        this.#shippedBytes += bytes;
+      },
       onUploaded: () => this.#pacer.wake(),
     }));
+
     this.#pacer = new Pacer(fs, clock, {
       wal: config.wal,
       directories: () => this.#files.directories(),
@@ -136,40 +161,53 @@ export class PrimaryShipper implements Shipper {
       dueInMs: () => this.#saver.roundDueInMs(),
       isUrgent: () => this.#isUrgent,
     });
+
     this.#required.require({ reason: "Start", message: `epoch ${writer.epoch} begins` });
   }
 
   /**
-   * Call it before the master starts, if the disk holds exactly the image: then new WAL and extra
-   * files that only grow are shipped at once.
+   * Prepares to continue from a disk that holds exactly the files of the log, and waives the
+   * epoch's first required checkpoint. New WAL and extra files that only grow are then shipped at
+   * once. Call it before the master starts.
    */
-  async diskEqualsImage(): Promise<void> {
-    await this.#files.diskEqualsImage(this.#deps.image, this.#life.signal);
+  async startFromImage(): Promise<void> {
+    await this.#files.startFromImage(this.#deps.image, this.#life.signal);
     this.#required.satisfy(this.#required.version);
     this.#startsWithImage = true;
   }
 
   /**
-   * Call it before the master starts, if the disk is ahead of the image. If only by WAL and
-   * compactions, writes wait for no table.
+   * Prepares to continue from a disk that has writes which the log lacks. If the disk is ahead only
+   * by WAL and compactions, it waives the epoch's first required checkpoint, so writes wait for no
+   * table. Call it before the master starts.
    */
-  async diskIsAhead(last: LastEpoch): Promise<void> {
+  async startAheadOfImage(last: LastEpoch): Promise<void> {
     const { version } = this.#required;
-    // The first round meets the same error, and reports it.
+    // An error can be ignored here, because the first round meets it again and reports it.
     this.#isResumed = await this.#files
       .resume(this.#deps.image, last, this.#life.signal)
       .catch(() => false);
     if (this.#isResumed) this.#required.satisfy(version);
   }
 
+  /**
+   * Makes all writes on a disk that is ahead of the log durable, before the master first starts. It
+   * ships the WAL if that is enough, and otherwise makes a checkpoint.
+   */
   async catchUp(signal: AbortSignal): Promise<void> {
-    await (this.#isResumed ? this.#shipBeforeStart(signal) : this.checkpoint("Start", signal));
+    if (this.#isResumed) await this.#shipBeforeStart(signal);
+    else await this.checkpoint("Start", signal);
   }
 
+  /**
+   * Runs the rounds of shipping and their background tasks until `finish` is called. Rejects and
+   * shuts the shipper down if `signal` aborts, the writer is fenced or the disk is damaged.
+   */
   async run(signal: AbortSignal): Promise<void> {
     const onAbort = (): void => this.#life.abort(signal.reason);
     if (signal.aborted) onAbort();
     signal.addEventListener("abort", onAbort, { once: true });
+
     try {
       if (this.#lastCut !== undefined) return;
       await this.#files.prepare();
@@ -180,52 +218,81 @@ export class PrimaryShipper implements Shipper {
       await this.#running;
     } catch (error) {
       this.#failedRounds.recordFailure(error, this.#deps.clock.monotonicMs());
-      // If it could not begin (a database on another file system) it may be run again.
-      if (this.#running !== undefined || this.#life.signal.aborted) await this.#end(error);
+      // If shipping could not begin, for example with a database on another file system, `run` may
+      // be called again.
+      if (this.#running !== undefined || this.#life.signal.aborted) await this.#shutDown(error);
       throw error;
     } finally {
       signal.removeEventListener("abort", onAbort);
     }
   }
 
+  /**
+   * Waits until everything that was on the disk at the call is durable. It requests a round, unless
+   * the disk still equals the last durable cut. Rejects if that round fails or the writer is
+   * fenced.
+   */
   async barrier(signal: AbortSignal): Promise<ShippedCut> {
     const durable = this.#durableCut.value;
     const isUnchanged = durable?.isNew === false && (await this.#isUnchanged(durable.cut));
-    if (this.#lastCut !== undefined && this.writer.fenced === undefined)
+    if (this.#lastCut !== undefined && this.writer.fenced === undefined) {
       return { ...this.#lastCut, waitedMs: 0 };
+    }
     this.#refuseIfOver();
-    if (isUnchanged && this.#durableCut.value === durable)
+    if (isUnchanged && this.#durableCut.value === durable) {
       return { position: this.writer.position, absent: durable.absent, waitedMs: 0 };
+    }
+
     const served = this.#barriers.wait(signal);
     this.#pacer.wake();
     const { value, waitedMs } = await served;
     return { ...value, waitedMs };
   }
 
-  /** A barrier needs no round while the disk holds exactly a cut that is durable. */
+  /**
+   * Returns whether a barrier can do without a round, because the disk still holds exactly this
+   * durable cut. Returns false if in doubt.
+   */
   async #isUnchanged(cut: Cut): Promise<boolean> {
-    // Others wait because something is new, and a restart needs the round itself.
-    if (this.#barriers.any || this.#isFinishing || this.#restart !== undefined) return false;
+    // If other barriers wait, something is new. A finish or a restart needs the round itself.
+    if (this.#barriers.hasWaiters || this.#isFinishing || this.#restart !== undefined) return false;
     // If the files can't be measured, the round reports why.
     return !this.#required.cause && (await this.#files.isUnchanged(cut).catch(() => false));
   }
 
-  fileSynced(inode: bigint | "All", isMapping: boolean): void {
-    this.#files.extraFiles.synced(inode, isMapping);
+  /**
+   * Records that the master syncs a file, or all files, so that the next round compares those extra
+   * files with the log. `isMapping` says that it syncs a memory mapping.
+   */
+  recordFileSync(inode: bigint | "All", isMapping: boolean): void {
+    this.#files.extraFiles.recordSync(inode, isMapping);
   }
 
+  /** What the databases' files show of the master's writes and of RocksDB's background errors. */
   get activity(): Shipper["activity"] {
     return this.#files.activity;
   }
 
+  /**
+   * Which databases the master has opened, and whether it uses an empty one in place of a
+   * replicated one.
+   */
   get databaseUse(): Shipper["databaseUse"] {
     return this.#files.use;
   }
 
+  /**
+   * Returns files and directories of which at least one changes with any write after the last
+   * durable cut. The list is empty if that isn't certain.
+   */
   changingFiles(): readonly ChangingFile[] {
     return this.#files.changingFiles(this.#durableCut.value?.cut);
   }
 
+  /**
+   * Requests a checkpoint, and resolves with the log's position once the checkpoint is in the
+   * bucket.
+   */
   async checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position> {
     this.#refuseIfOver();
     const served = this.#checkpoints.request(reason, signal);
@@ -233,73 +300,101 @@ export class PrimaryShipper implements Shipper {
     return (await served).value;
   }
 
-  async beforeRestart(signal: AbortSignal): Promise<void> {
+  /**
+   * Makes the last writes of a master durable that has exited and will start again. Rejects like
+   * `barrier`, and also if a database is missing.
+   */
+  async shipBeforeRestart(signal: AbortSignal): Promise<void> {
     const { absent } = await this.#shipBeforeStart(signal);
     if (absent !== undefined) throw barrierFailed(absent);
   }
 
+  /**
+   * Records that the master is about to start, ships all writes on the disk, and waits until the
+   * bucket has them.
+   */
   async #shipBeforeStart(signal: AbortSignal): Promise<ShippedCut> {
     this.#restart = {};
     this.#files.extraFiles.compareAll();
     const shipped = await this.barrier(signal);
-    // The disk is compared with the image next.
+    // A barrier may rely on the tails. The disk is compared with the image next, which has only the
+    // entries in the bucket.
     await untilAborted(this.#appendQueue.stored(), signal);
     return shipped;
   }
 
-  masterStarting(): void {
+  /**
+   * Records that the master is starting. Unless it starts with exactly the data that the log has, a
+   * checkpoint becomes required before more WAL is shipped.
+   */
+  recordMasterStart(): void {
     this.#hasMasterStarted = true;
-    this.#files.extraFiles.lists.masterEnded(false);
-    for (const database of this.#files.databases) database.masterStarting();
+    this.#files.extraFiles.lists.setMasterExited(false);
+    for (const database of this.#files.databases) database.recordMasterStart();
     this.#restart = undefined;
-    if (!this.#startsWithImage)
+    if (!this.#startsWithImage) {
       this.#required.require({ reason: "Reopen", message: "the master starts" });
+    }
     this.#startsWithImage = false;
     this.#pacer.wake();
   }
 
+  /**
+   * Ships the last writes after the master has exited, shuts the shipper down, and saves the state
+   * of the disk. Resolves with the last durable position. If the master has used a substitute
+   * database that must be discarded, it removes that instead (see `Shipper.finish`).
+   */
   async finish(signal: AbortSignal, wasStopped = false): Promise<Position> {
     this.#refuseIfOver();
     this.#wasStopped = wasStopped;
     const onAbort = (): void => this.#life.abort(signal.reason);
     if (signal.aborted) onAbort();
     signal.addEventListener("abort", onAbort, { once: true });
+
     try {
       this.#isFinishing = true;
       this.#pacer.wake();
+
       // The master may have opened its older databases at the last moment.
       if (this.#files.use.mustDiscard) await this.#files.use.review();
       const { substitute, mustDiscard } = this.#files.use;
       if (substitute !== undefined && mustDiscard) {
         await this.#discardSubstitute();
-        await this.#end(substitute.error);
+        await this.#shutDown(substitute.error);
         return this.writer.position;
       }
+
       await this.#running;
       this.#uploader.progress.startOver();
       await this.#shipTheRest();
       this.#lastCut = { position: this.writer.position, absent: this.#files.absent };
-      this.#coveredSaver.covered(this.#files.coveredManifests);
+      this.#coveredSaver.recordCovered(this.#files.coveredManifests);
       resolveAll(this.#barriers.take(), this.#lastCut);
+
       const error = new MetaMasterError(
         "ShippingEnded",
-        "The master has ended, and everything it wrote is shipped.",
+        "The master has exited, and everything it wrote is shipped.",
       );
-      await this.#end(error);
-      this.#saver.shippedThrough(Infinity, []);
+      await this.#shutDown(error);
+
+      this.#saver.recordShippedThrough(Infinity, []);
       await this.#coveredSaver.save();
       await this.#saver.save().catch((cause: unknown) => {
         this.#deps.problems.set("Disk", cause, "Can't save the state of this disk");
       });
       return this.writer.position;
     } catch (error) {
-      await this.#end(error);
+      await this.#shutDown(error);
       throw error;
     } finally {
       signal.removeEventListener("abort", onAbort);
     }
   }
 
+  /**
+   * The current progress of shipping: the durable position, the lag, uploads and the last
+   * checkpoint.
+   */
   get status(): ShipStatus {
     const tables = this.#newTables.status;
     return {
@@ -316,138 +411,201 @@ export class PrimaryShipper implements Shipper {
     };
   }
 
+  /**
+   * The failure while rounds keep failing for a reason on this machine, and otherwise undefined.
+   */
   get localFailure(): LocalFailure | undefined {
-    return this.#failedRounds.lasting(this.#deps.clock.monotonicMs());
+    return this.#failedRounds.lastingFailure(this.#deps.clock.monotonicMs());
   }
 
+  /**
+   * The error to report if a database is missing. It is undefined during the first
+   * `CREATION_MS_MAX`, in which the master may still create it.
+   */
   get #absentError(): Error | undefined {
     const { absent } = this.#files;
     const isStarting = this.#deps.clock.monotonicMs() - this.#startedMs < CREATION_MS_MAX;
     return isStarting ? undefined : absent;
   }
 
-  /** Trims and uploads change the image's lists of objects. */
-  othersStored(draft: Draft, appended: Appended): void {
+  /**
+   * Applies an entry to the image that another part of the primary has stored, because trims and
+   * uploads change the image's lists of objects. It skips WAL and checkpoints, which the shipper
+   * applies itself. The keys that a trim lists for deletion leave `abandonedKeys`.
+   */
+  recordOtherEntry(draft: Draft, appended: Appended): void {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
     this.#uploader.forgetTrimmed(draft.operations);
   }
 
-  /** It stays valid after the epoch has ended. */
+  /**
+   * The databases that the master has removed and that the log may still have. The value stays
+   * valid after the epoch has ended.
+   */
   get removedDatabases(): RemovedDatabases {
     return this.#files.removedDatabases;
   }
 
+  /**
+   * Whether the shipper has stopped for good, so that nothing more can be shipped in this epoch.
+   */
   get hasEnded(): boolean {
     return this.#life.signal.aborted;
   }
 
-  /** Does a database need this file of the image, by the last cut? False if that isn't certain. */
+  /**
+   * Returns whether a database still needed this file of the image at the last cut. Returns false
+   * if that isn't certain.
+   */
   needs(file: ImagePath): boolean {
     return this.#files.databases.some((database) => database.owns(file) && database.needs(file));
   }
 
+  /** The state of all files at the last entry that the bucket has stored. */
   get image(): ImageState {
     return this.#image.state();
   }
 
-  /** Objects that are stored and that no entry refers to yet: a collector must leave them alone. */
+  /**
+   * Returns the keys of uploaded objects that garbage collection must keep, although no entry
+   * refers to them yet.
+   */
   pinnedKeys(): readonly string[] {
     return [...this.#uploader.pinnedKeys(), ...this.#snapshotter.pinnedKeys()];
   }
 
-  /** Objects of this epoch that no entry will ever refer to. */
+  /**
+   * Returns the keys of uploaded objects that no entry will ever refer to, so that they can be
+   * deleted.
+   */
   readonly abandonedKeys = (): readonly string[] => [...this.#uploader.abandoned];
 
-  /** The size of an entry of this epoch; undefined if it is not known. */
+  /** Returns the size in bytes of this epoch's entry in `slot`, or undefined if it is not known. */
   entrySize(slot: number): number | undefined {
     return this.#snapshotter.entrySize(slot);
   }
 
-  /** The newest snapshot of this epoch. */
+  /** The newest snapshot that this epoch has stored, or undefined before the first one. */
   get newestSnapshot(): NewestSnapshot | undefined {
     return this.#snapshotter.newest;
   }
 
+  /** A notifier that fires whenever `newestSnapshot` has changed. */
   get snapshotStored(): Notify {
     return this.#snapshotter.stored;
   }
 
-  /** The next snapshot needs nothing that is in the bucket up to this slot, except tables. */
+  /**
+   * Records that the bucket has lost data, so that the next checkpoint repairs it. Its snapshot
+   * will need no slot up to `lostThrough` and no earlier stored copy of a WAL or MANIFEST. Chunks
+   * of extra files among `lostKeys` will be uploaded again.
+   */
   startOver(lostThrough: number, lostKeys: ReadonlySet<string> = new Set()): void {
     this.#uploader.lost = new Set(lostKeys);
     this.#files.extraFiles.wantPlan();
     this.#snapshotter.startOver(lostThrough);
   }
 
+  /**
+   * Whether the master counts as running: its start was recorded, and neither a restart nor
+   * `finish` has begun since. It doesn't check the process, which may have crashed.
+   */
   get #isMasterRunning(): boolean {
     return this.#hasMasterStarted && this.#restart === undefined && !this.#isFinishing;
   }
 
+  /** The state of the master. It is `Stopped` only if `finish` was told that it did not crash. */
+  get #masterState(): "Running" | "Stopped" | "Unknown" {
+    if (this.#isMasterRunning) return "Running";
+    return this.#wasStopped ? "Stopped" : "Unknown";
+  }
+
+  /**
+   * Whether the next round should begin at once, because a barrier, a checkpoint or `finish` waits
+   * for it.
+   */
   get #isUrgent(): boolean {
     return (
       this.#isFinishing ||
-      this.#barriers.any ||
+      this.#barriers.hasWaiters ||
       this.#checkpoints.isUrgent ||
       this.#required.cause !== undefined
     );
   }
 
+  /**
+   * Runs one round after the other until `finish` is called. Beside them it runs the tasks that
+   * retain WALs and upload new tables.
+   */
   async #loop(): Promise<void> {
     const { signal } = this.#life;
     const walRetention = this.#walRetention.run(signal);
     walRetention.catch(() => undefined);
     const ended = new Scope(signal);
     const newTables = this.#newTables.run(ended.signal);
+
     try {
       while (!this.#isFinishing) {
         const startedMs = this.#deps.clock.monotonicMs();
-        const outcome = await this.#round();
+        const outcome = await this.#runRound();
         if (this.#isFinishing) break;
-        if (outcome !== "failed") this.#newTables.roundEnded();
+        if (outcome !== "failed") this.#newTables.recordRoundEnd();
         await this.#pacer.pause(outcome, startedMs, signal);
       }
     } finally {
-      ended.abort(new Error("the master has ended"));
+      ended.abort(new Error("the master has exited"));
       await newTables;
     }
+
     this.#walRetention.stop();
     await walRetention;
   }
 
-  /** Ships one cut and serves every barrier that was asked for before it. */
-  async #round(): Promise<Outcome> {
+  /**
+   * Runs one round: takes a cut and hands it to the log writer. The barriers that were called
+   * before the cut are answered in the background once it is durable, or rejected if the round
+   * fails. Throws only if the shipper can't continue.
+   */
+  async #runRound(): Promise<Outcome> {
     await this.#appendQueue.ready();
-    // The later the cut, the more callers it serves. An entry that is worth encoding while another
-    // is in flight does not wait.
+
+    // Wait for more callers, because a later cut serves more of them. With much unread WAL, it is
+    // better to encode it while the previous entry is in flight.
     const expectsMore = this.#appendQueue.isBusy || this.#groupCommit.expectsMore;
-    if (this.#barriers.any && expectsMore && (await this.#files.peek()) < GATHER_BYTES_MAX) {
+    if (this.#barriers.hasWaiters && expectsMore && (await this.#files.peek()) < GATHER_BYTES_MAX) {
       await this.#appendQueue.idle();
       await this.#groupCommit.gather(this.#life.signal);
     }
+
     this.#checkAlive();
     const callers = this.#barriers.take();
     const restart = this.#restart;
     const bytesBefore = this.#shippedBytes;
-    this.#walRetention.roundBegins();
-    const round = { wallMs: this.#deps.clock.wallMs(), remember: this.#durableCut.roundBegins() };
+    this.#walRetention.recordRoundStart();
+    const round = { wallMs: this.#deps.clock.wallMs(), remember: this.#durableCut.beginRound() };
+
     try {
       const cut = await this.#cuts.ship();
       if (cut === undefined) {
+        // A checkpoint became required, so the next round must serve these callers.
         this.#barriers.putBack(callers);
         return "shipped";
       }
-      // The cut of an earlier round lacks what the master wrote before it ended.
-      if (restart !== undefined && restart === this.#restart)
+
+      // Only a round that began after the master exited has all of its writes.
+      if (restart !== undefined && restart === this.#restart) {
         this.#startsWithImage = this.#required.cause === undefined && this.#files.expectRestart();
+      }
       const isNew = this.#shippedBytes > bytesBefore;
-      this.#saver.cutTaken(round.wallMs, cut.extraFiles);
-      void this.#answer(callers, { cut, isNew, absent: this.#files.absent }, round);
+      this.#saver.recordCut(round.wallMs, cut.extraFiles);
+      void this.#answerWhenDurable(callers, { cut, isNew, absent: this.#files.absent }, round);
+
       this.#deps.problems.clear("Shipping");
       this.#failedRounds.recordSuccess();
       this.#suspicion.clear();
       return isNew ? "shipped" : "nothing";
     } catch (error) {
-      await this.#failed(error, "Can't ship the master's files, retrying").finally(() =>
+      await this.#handleFailure(error, "Can't ship the master's files, retrying").finally(() =>
         rejectAll(callers, barrierFailed(error)),
       );
       return "failed";
@@ -456,14 +614,19 @@ export class PrimaryShipper implements Shipper {
     }
   }
 
-  /** Throws if nothing more can be shipped in this epoch. */
-  async #failed(error: unknown, what: string): Promise<void> {
+  /**
+   * Handles the error of a round: counts it and reports it as a problem, described by `what`.
+   * Throws instead if nothing more can be shipped in this epoch. If the error proves that the disk
+   * is damaged, it first aborts the shipper and reports the damage.
+   */
+  async #handleFailure(error: unknown, what: string): Promise<void> {
     const damage = await provenDamage(error, this.#isMasterRunning, this.#suspicion);
     if (damage !== undefined) {
-      // First, so that the member finds that this shipper has ended.
+      // Abort before the report, so that the member finds that this shipper has ended.
       this.#life.abort(new DamageFound(damage, true));
       throw this.#deps.damage.report(damage);
     }
+
     this.#checkAlive();
     if (hasCode(error, "GroupUnfinished")) throw error;
     this.#failedRounds.recordFailure(error, this.#deps.clock.monotonicMs());
@@ -471,11 +634,15 @@ export class PrimaryShipper implements Shipper {
   }
 
   /**
-   * All of the cut is with the log writer, so it is durable once everything appended so far is.
-   * That holds for a round with nothing new, too: a foreign claim after those entries does not take
-   * them back, and one before them makes the wait reject.
+   * Waits until a round's cut is durable, and then answers its barriers, or rejects them on
+   * failure. Once the bucket has the cut, it records that for the saved state and releases the
+   * shipped WALs. Never rejects.
+   *
+   * The log writer has all of the cut, so the cut is durable once everything appended so far is.
+   * That also holds for a round with nothing new. Another member's claim after those entries does
+   * not take them back, and a claim before them makes the wait reject.
    */
-  async #answer(
+  async #answerWhenDurable(
     callers: Batch<Shipped>,
     shipped: DurableCut,
     round: { readonly wallMs: number; readonly remember: (cut: DurableCut) => void },
@@ -483,26 +650,30 @@ export class PrimaryShipper implements Shipper {
     const extraBytes = this.#files.extraFiles.takeLag();
     const manifests = this.#required.cause ? undefined : this.#files.coveredManifests;
     try {
-      // Both now, so that neither waits for the entries of later rounds.
+      // Begin both waits now, so that neither includes the entries of later rounds.
       const stored = this.#appendQueue.stored("Eventually").then(
         () => true,
         () => false,
       );
       await this.#appendQueue.acknowledged();
-      this.#lag.settled(extraBytes);
+      this.#lag.recordSettled(extraBytes);
       round.remember(shipped);
-      if (callers.length > 0) this.#groupCommit.answering(callers.length);
+      if (callers.length > 0) this.#groupCommit.recordAnswered(callers.length);
       resolveAll(callers, { position: this.writer.position, absent: shipped.absent });
+
       if (!(await stored)) return;
-      this.#saver.shippedThrough(round.wallMs, shipped.cut.extraFiles);
-      if (manifests !== undefined) this.#coveredSaver.covered(manifests);
+      this.#saver.recordShippedThrough(round.wallMs, shipped.cut.extraFiles);
+      if (manifests !== undefined) this.#coveredSaver.recordCovered(manifests);
       await this.#files.releaseShipped();
     } catch (error) {
       rejectAll(callers, barrierFailed(error));
     }
   }
 
-  /** Moves the substitute to quarantine, and removes what the log has of it as extra files. */
+  /**
+   * Moves the database to quarantine that the master has used instead of the replicated one. Then
+   * it removes from the log what was shipped of that database as extra files.
+   */
   async #discardSubstitute(): Promise<void> {
     const { use, extraFiles } = this.#files;
     use.reject();
@@ -524,38 +695,50 @@ export class PrimaryShipper implements Shipper {
     await this.#appendQueue.stored();
   }
 
-  /** The master has ended: its last whole records, then a checkpoint if anything changed. */
+  /**
+   * Ships the last whole records of a master that has exited, and then a checkpoint if anything has
+   * changed. It retries failed rounds, and waits until the bucket has all entries and snapshots.
+   */
   async #shipTheRest(): Promise<void> {
     await this.#files.prepare();
     this.#files.extraFiles.compareAll();
     for (;;) {
-      this.#files.masterEnded();
-      const outcome = await this.#round();
+      this.#files.recordMasterExit();
+      const outcome = await this.#runRound();
       if (outcome !== "failed" && this.#required.cause === undefined) break;
       await this.#pacer.pause(outcome, this.#deps.clock.monotonicMs(), this.#life.signal);
     }
     await this.#appendQueue.stored();
-    if (this.#checkpoints.hasChanged) await this.#lastCheckpoint();
+
+    if (this.#checkpoints.hasChanged) await this.#makeLastCheckpoint();
     await this.#appendQueue.stored();
-    await this.#uploader.entries.written();
-    await this.#checkpoints.snapshotsStored();
+    await this.#uploader.entries.waitUntilWritten();
+    await this.#checkpoints.waitForSnapshots();
     await this.#files.releaseShipped();
   }
 
-  async #lastCheckpoint(): Promise<void> {
+  /**
+   * Makes the checkpoint after the master's exit. Retries until it succeeds or the shipper can't
+   * continue.
+   */
+  async #makeLastCheckpoint(): Promise<void> {
     const { signal } = this.#life;
     for (;;) {
       try {
-        await this.#checkpoints.blocking(await this.#cuts.takeCut(), "Stop", signal);
+        await this.#checkpoints.makeBlocking(await this.#cuts.takeCut(), "Stop", signal);
         return;
       } catch (error) {
-        await this.#failed(error, "The last checkpoint failed, retrying");
+        await this.#handleFailure(error, "The last checkpoint failed, retrying");
         await this.#pacer.pause("failed", this.#deps.clock.monotonicMs(), signal);
       }
     }
   }
 
-  async #end(error: unknown): Promise<void> {
+  /**
+   * Shuts the shipper down: aborts its tasks, rejects the waiting barriers and checkpoint requests
+   * because of `error`, and closes the files.
+   */
+  async #shutDown(error: unknown): Promise<void> {
     this.#life.abort(error);
     this.#walRetention.stop();
     rejectAll(this.#barriers.take(), barrierFailed(error));
@@ -564,28 +747,40 @@ export class PrimaryShipper implements Shipper {
     await this.#files.close();
   }
 
-  #stored(draft: Draft, appended: Appended): void {
+  /**
+   * Updates the image, the average PUT latency and the lag after the bucket has stored an entry of
+   * this shipper.
+   */
+  #recordStored(draft: Draft, appended: Appended): void {
     this.#apply(draft, appended);
-    if (draft.isAcknowledged !== true)
-      this.#groupCommit.putTook(this.#deps.clock.monotonicMs() - appended.sentMs);
-    this.#lag.settled(this.#files.durable(draft));
+    if (draft.isAcknowledged !== true) {
+      this.#groupCommit.recordPutLatency(this.#deps.clock.monotonicMs() - appended.sentMs);
+    }
+    this.#lag.recordSettled(this.#files.recordStored(draft));
   }
 
+  /** Applies a stored entry to the image, and reports it to the snapshotter and the state saver. */
   #apply(draft: Draft, appended: Appended): void {
     this.#image.push({ ...appended, operations: draft.operations });
-    this.#snapshotter.appended(appended);
-    this.#saver.appended(draft);
+    this.#snapshotter.recordEntry(appended);
+    this.#saver.recordEntry(draft);
   }
 
+  /**
+   * Throws if this shipper can take no more requests. Unlike `#checkAlive`, it passes the reason of
+   * a shutdown through `barrierFailed`.
+   */
   #refuseIfOver(): void {
     if (this.#life.signal.aborted) throw barrierFailed(this.#life.signal.reason);
     this.#checkAlive();
   }
 
-  /** Throws what ended this epoch, if it has ended. */
+  /**
+   * Throws the cause if the writer is fenced, the shipper was shut down, or an append has failed.
+   */
   #checkAlive(): void {
     if (this.writer.fenced !== undefined) throw this.writer.fenced;
     this.#life.signal.throwIfAborted();
-    this.#appendQueue.check();
+    this.#appendQueue.throwIfFailed();
   }
 }

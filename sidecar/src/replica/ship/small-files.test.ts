@@ -157,8 +157,9 @@ describe("small extra files on the primary", () => {
 class UnprivilegedFileSystem extends NodeFileSystem {
   override async open(...call: Parameters<NodeFileSystem["open"]>): Promise<FileHandle> {
     const [path, mode] = call;
-    if (mode === "readWrite" && (await this.stat(path))?.permissions === 0o444)
+    if (mode === "readWrite" && (await this.stat(path))?.permissions === 0o444) {
       throw new MetaMasterError("FileDenied", `${path} is read-only.`);
+    }
     return await super.open(...call);
   }
 }

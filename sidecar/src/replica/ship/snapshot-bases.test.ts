@@ -66,8 +66,9 @@ test("a file gets a base if a restore would read much more log than the file's s
   const { files } = bench.snapshots.at(-1) ?? { files: new Map() };
   const manifest = [...files].find(([path]) => path.includes("MANIFEST"))?.[1];
   const wal = [...files].find(([path]) => path.endsWith(".log"))?.[1];
-  if (manifest?.kind !== "append" || wal?.kind !== "append")
+  if (manifest?.kind !== "append" || wal?.kind !== "append") {
     throw new Error("there is no MANIFEST or no WAL");
+  }
   expect(manifest.base?.size).toBe(manifest.size);
   expect(await bench.bucket.head(manifest.base?.parts[0]?.key ?? "", {})).toBe(manifest.size);
   expect(wal.base).toBeUndefined();
@@ -111,8 +112,9 @@ test("a WAL that is recycled during the upload of its base does not end up under
   expect(bucket.lost).toBeGreaterThan(0);
   const stored = new Map(bucket.entries());
   const files = bench.snapshots.flatMap((snapshot) => [...snapshot.files.values()]);
-  for (const { key, sha256 } of files.flatMap(partsOf))
+  for (const { key, sha256 } of files.flatMap(partsOf)) {
     expect(createHash("sha256").update(stored.get(key)!).digest("hex")).toBe(sha256);
+  }
 });
 
 test("a base is not used for a file of the same name in a database that was created again", async () => {
@@ -182,9 +184,9 @@ test("no snapshot needs trimmed slots of a database whose deletion is held back"
   bench.restart({ ...bench.image(), trimmedThrough });
   bench.snapshots.length = 0;
   bench.mayHaveClient = false;
-  await bench.shipper.diskEqualsImage();
+  await bench.shipper.startFromImage();
   await bench.shipper.databaseUse.recordInherited();
-  bench.shipper.masterStarting();
+  bench.shipper.recordMasterStart();
   await rm(`${bench.directory}/db`, { recursive: true });
   await writeFile(`${bench.directory}/marker`, "gives the checkpoint something to append");
   bench.start();

@@ -25,10 +25,10 @@ test.each([
     state,
   });
   const files = [{ stat: { modifiedNs: BigInt(clock.wallMs()) * 1_000_000n + offsetNs } }];
-  saver.cutTaken(clock.wallMs(), files);
+  saver.recordCut(clock.wallMs(), files);
   expect(saver.roundDueInMs()).toBe(dueMs);
   clock.advance(dueMs);
-  saver.cutTaken(clock.wallMs(), files);
+  saver.recordCut(clock.wallMs(), files);
   expect(saver.roundDueInMs()).toBe(Infinity);
 });
 
@@ -60,9 +60,9 @@ describe.each([
         await setImmediate();
         clock.advance(Math.min(leftMs, 100));
       }
-      saver.shippedThrough(clock.wallMs(), [{ stat: { modifiedNs } }]);
+      saver.recordShippedThrough(clock.wallMs(), [{ stat: { modifiedNs } }]);
     };
-    if (isAppended) saver.appended({ kind: "wal" });
+    if (isAppended) saver.recordEntry({ kind: "wal" });
     for (const pauseMs of [ms, ms, ms, ms, ...IDLE_MS]) await roundAfter(pauseMs);
     expect(saved.at(-1)).toBeGreaterThan(settledAtMs(modifiedNs));
     const saves = saved.length;

@@ -8,7 +8,7 @@ import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-ta
 const INTERVAL_MS_MIN = 1000;
 /** Encoding the state takes CPU time, so a large one is saved less often. */
 const MS_PER_FILE = 2;
-/** Entries without data are saved together. */
+/** Entries without file data cause a save only once there are this many of them. */
 const SLOTS_MAX = 64;
 
 interface ModifiedFile {
@@ -21,14 +21,22 @@ export interface StateSaverDeps extends TaskDeps {
   readonly isShipped: IsShipped;
 }
 
-/** Saves the durable image soon after it has changed (see `PrimaryState`). */
+/**
+ * Saves the image (the state of all files in the log) on the primary's disk soon after it has
+ * changed. The next start then reads only the later entries (see `PrimaryState`).
+ *
+ * It also saves after an extra file has settled, which means that any further change is sure to
+ * show in its modification time. After a crash, an extra file is checked only if the saved state is
+ * from a round that began after the file settled.
+ */
 export class StateSaver {
   readonly #deps: StateSaverDeps;
   readonly #changed = new Notify();
   #unsavedSlots = 0;
   #isDue = false;
-  /** Both are in milliseconds since 1970. */
+  /** When the last completely stored round began, in milliseconds since 1970. */
   #shippedThroughMs = 0;
+  /** The value of `#shippedThroughMs` in the saved state. */
   #savedThroughMs = 0;
   #lastCut = { wallMs: 0, extraFiles: [] as readonly ModifiedFile[] };
 
@@ -36,16 +44,21 @@ export class StateSaver {
     this.#deps = deps;
   }
 
-  appended({ kind }: Pick<Draft, "kind">): void {
+  /**
+   * Records a stored entry. It schedules a save if the entry has file data, or if `SLOTS_MAX`
+   * others are unsaved.
+   */
+  recordEntry({ kind }: Pick<Draft, "kind">): void {
     const hasData = kind === "wal" || kind === "checkpoint";
     if (hasData || ++this.#unsavedSlots >= SLOTS_MAX) this.#saveSoon();
   }
 
   /**
-   * The whole cut of the round that began at `wallMs` is durable. After a crash, an extra file is
-   * checked only if the state has a round from some time after its last change.
+   * Records that the bucket has everything that the master wrote before `wallMs`. Schedules a save
+   * if, since the saved state, one of these extra files has become so old that any further change
+   * will show in its modification time.
    */
-  shippedThrough(wallMs: number, extraFiles: readonly ModifiedFile[]): void {
+  recordShippedThrough(wallMs: number, extraFiles: readonly ModifiedFile[]): void {
     this.#shippedThroughMs = wallMs;
     const isNewlySettled = ({ stat }: ModifiedFile): boolean => {
       const atMs = settledAtMs(stat.modifiedNs);
@@ -54,12 +67,18 @@ export class StateSaver {
     if (!this.#isDue && extraFiles.some(isNewlySettled)) this.#saveSoon();
   }
 
-  /** Call it with each cut, before it is durable. `wallMs`: when its round began. */
-  cutTaken(wallMs: number, extraFiles: readonly ModifiedFile[]): void {
+  /**
+   * Remembers the extra files of a cut for `roundDueInMs`. Call it with each cut, before the cut is
+   * durable. `wallMs` is when its round began.
+   */
+  recordCut(wallMs: number, extraFiles: readonly ModifiedFile[]): void {
     this.#lastCut = { wallMs, extraFiles };
   }
 
-  /** Milliseconds until a round would be the first after an extra file has settled, or Infinity. */
+  /**
+   * Returns the milliseconds until a round is due because an extra file has settled, so that its
+   * modification time can be trusted. Returns Infinity if all had settled before the last cut.
+   */
   roundDueInMs(): number {
     const { wallMs, extraFiles } = this.#lastCut;
     let dueMs = Infinity;
@@ -70,7 +89,10 @@ export class StateSaver {
     return Math.max(1, dueMs - this.#deps.clock.wallMs());
   }
 
-  /** Until `signal` aborts. Never rejects. */
+  /**
+   * Saves the state whenever a save is due, at most once per second, until `signal` aborts. It
+   * reports failures as problems, and never rejects.
+   */
   run(signal: AbortSignal): Promise<void> {
     const { clock, image } = this.#deps;
     const task: Task = {
@@ -86,7 +108,10 @@ export class StateSaver {
     return runTask(task, this.#deps, signal);
   }
 
-  /** Not while `run` runs. If it fails, the next start only takes longer. */
+  /**
+   * Writes the current image to the disk's state file. Don't call it while `run` is active. On
+   * failure it throws and the save stays due. A missed save only makes the next start take longer.
+   */
   async save(): Promise<void> {
     const { image, state, isShipped } = this.#deps;
     this.#isDue = false;
@@ -101,6 +126,7 @@ export class StateSaver {
     }
   }
 
+  /** Marks the state as due for saving, and wakes the background task. */
   #saveSoon(): void {
     this.#isDue = true;
     this.#changed.notify();

@@ -77,7 +77,7 @@ describe("databases that can't be replicated", () => {
     bench.start();
     await bench.checkpoint();
     expect(await bench.prefixes()).toBe(6n);
-    bench.shipper.masterStarting();
+    bench.shipper.recordMasterStart();
     await database.ingest();
     await expect(bench.barrier()).rejects.toMatchObject({ cause: { code: "WalElsewhere" } });
   });

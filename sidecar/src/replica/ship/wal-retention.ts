@@ -4,7 +4,9 @@ import type { Problems } from "../../base/problems.ts";
 import type { Links, RetainedBytes } from "./source/links.ts";
 import type { ShippedDatabase } from "./source/shipped-database.ts";
 
+/** The shortest pause between two searches for new WALs. */
 const PEEK_MS_MIN = 250;
+/** How often the retained disk space is measured. */
 const MEASURE_MS = 5_000;
 
 export interface WalRetentionConfig {
@@ -15,7 +17,9 @@ export interface WalRetentionConfig {
 export interface WalRetentionDeps {
   readonly databases: () => readonly ShippedDatabase[];
   readonly links: Links;
-  /** While a group is being appended its files must stay. */
+  /**
+   * Returns whether a group of entries is being appended. Its files must stay until it is complete.
+   */
   readonly isGroupOpen: () => boolean;
   readonly restartCheckpoint: () => Promise<void>;
   readonly findRemovals: () => Promise<void>;
@@ -23,9 +27,9 @@ export interface WalRetentionDeps {
 }
 
 /**
- * Retains WALs while a round takes long (the bucket is away, tables are being uploaded): links new
- * ones, copies recycled ones. What the links retain is bounded: past it the background checkpoint
- * starts again, or WALs are given up.
+ * Keeps unshipped WALs from being lost while a round takes long, because the bucket is unavailable
+ * or tables are being uploaded. It makes hard links to new WALs, and copies recycled ones. If the
+ * retained files exceed `wal.maxRetained`, it restarts the background checkpoint or gives up WALs.
  */
 export class WalRetention {
   readonly #clock: Clock;
@@ -36,6 +40,7 @@ export class WalRetention {
   #lastRoundMs = Infinity;
   #lastMeasuredMs = Number.NEGATIVE_INFINITY;
   #isStopped = false;
+  /** The disk space that only the links and copies used at the last measurement. */
   retainedBytes = 0;
 
   constructor(clock: Clock, config: WalRetentionConfig, deps: WalRetentionDeps) {
@@ -45,18 +50,25 @@ export class WalRetention {
     this.#lastPeekMs = clock.monotonicMs();
   }
 
-  /** A round finds and links WALs itself. */
-  roundBegins(): void {
+  /**
+   * Records that a round begins. That postpones the next search for new WALs, because a round finds
+   * and links them itself.
+   */
+  recordRoundStart(): void {
     this.#lastRoundMs = this.#clock.monotonicMs();
     this.#lastPeekMs = this.#lastRoundMs;
   }
 
+  /** Tells `run` to return after one last pass. It doesn't wait for that. */
   stop(): void {
     this.#isStopped = true;
     this.#stopping.notify();
   }
 
-  /** Until stopped or the signal aborts (rejects). */
+  /**
+   * Periodically retains new WALs and enforces the limit, until `stop` is called. It reports errors
+   * as problems, and rejects only if `signal` aborts.
+   */
   async run(signal: AbortSignal): Promise<void> {
     while (!this.#isStopped) {
       const everyMs = Math.max(PEEK_MS_MIN, this.#config.maxDelayMs);
@@ -70,25 +82,33 @@ export class WalRetention {
     }
   }
 
+  /**
+   * Does those of the periodic steps that are due: looks for removed databases, links or copies new
+   * WALs (once in `everyMs`), and enforces the limit on retained files.
+   */
   async #retain(everyMs: number): Promise<void> {
     const nowMs = this.#clock.monotonicMs();
-    // Whatever `maxDelay` is: only this shows that a database was still open after its removal.
+    // This doesn't wait for `maxDelay`, because nothing else shows that a database was still open
+    // after its removal.
     if (nowMs - this.#lastRoundMs >= PEEK_MS_MIN) await this.#deps.findRemovals();
+
     if (nowMs - this.#lastPeekMs >= everyMs) {
       this.#lastPeekMs = nowMs;
       for (const { wals } of this.#deps.databases()) await wals.peek();
     }
+
     if (nowMs - this.#lastMeasuredMs < MEASURE_MS) return;
     this.#lastMeasuredMs = nowMs;
-    await this.#bound();
+    await this.#enforceLimit();
   }
 
   /**
-   * The background checkpoint comes first: starting it again costs only time. A WAL that is given
-   * up costs a checkpoint that everything waits for, so WALs go only if they alone exceed the
-   * limit.
+   * Frees disk space if the retained files exceed `wal.maxRetained`. If tables are among them, it
+   * first restarts the background checkpoint, which costs only time. It gives up unshipped WALs
+   * only if they alone exceed the limit, because all writes must then wait for a checkpoint, and
+   * never while a group of entries is being appended.
    */
-  async #bound(): Promise<void> {
+  async #enforceLimit(): Promise<void> {
     const { isGroupOpen, restartCheckpoint, databases } = this.#deps;
     const { maxRetainedBytes } = this.#config;
     let { wals, tables } = await this.#measure();
@@ -96,11 +116,13 @@ export class WalRetention {
       await restartCheckpoint();
       ({ wals, tables } = await this.#measure());
     }
+
     if (wals <= maxRetainedBytes || isGroupOpen()) return;
     for (const database of databases()) await database.wals.dropUnshipped(isGroupOpen);
     await this.#measure();
   }
 
+  /** Returns the disk space that only the links and copies use, and updates `retainedBytes`. */
   async #measure(): Promise<RetainedBytes> {
     const bytes = await this.#deps.links.retainedBytes();
     this.retainedBytes = bytes.wals + bytes.tables;

@@ -288,8 +288,9 @@ export class Member {
   /** Reconciles, follows to the end of the log, and saves. */
   async follow(): Promise<Follower> {
     const reconciled = await this.reconcile();
-    if (reconciled.state !== "Following" && reconciled.state !== "Empty")
+    if (reconciled.state !== "Following" && reconciled.state !== "Empty") {
       throw new Error(`unexpected state ${reconciled.state}`);
+    }
     this.follower = this.localReplica.makeFollower(
       reconciled.state === "Following" ? reconciled.image : EMPTY_IMAGE,
     );
@@ -322,7 +323,9 @@ export class Member {
       await this.catchUp();
       end = this.follower.seen;
       epoch = this.follower.image.epoch;
-    } else ({ position: end, epoch } = reconciled.image);
+    } else {
+      ({ position: end, epoch } = reconciled.image);
+    }
     this.writer = await this.claim(openEnd ?? end, epoch + 1);
     const { position } = this.writer;
     const image =
@@ -339,8 +342,8 @@ export class Member {
     const shipper = this.#makeShipper(image);
     const isAhead = this.follower === undefined;
     this.localReplica.shipper = shipper;
-    if (isAhead) await shipper.diskIsAhead(this.localReplica.lastEpoch);
-    else if (this.#options.continuesImage === true) await shipper.diskEqualsImage();
+    if (isAhead) await shipper.startAheadOfImage(this.localReplica.lastEpoch);
+    else if (this.#options.continuesImage === true) await shipper.startFromImage();
     this.#running = shipper.run(this.#abort.signal).catch((error: unknown) => error);
     if (isAhead) await shipper.catchUp(deadline());
   }
@@ -428,8 +431,9 @@ export async function diskFiles(fs: FileSystem, { layout }: ImageLayout): Promis
     for (const { name, kind } of await fs.list(directory)) {
       if (name === ".metamaster") continue;
       const isOwn = root !== undefined && parseFileName(name) !== undefined;
-      if (kind === "directory") await walk(`${path}${name}/`);
-      else if (kind === "file" && (!isOwn || databaseFileKind(name) !== undefined)) {
+      if (kind === "directory") {
+        await walk(`${path}${name}/`);
+      } else if (kind === "file" && (!isOwn || databaseFileKind(name) !== undefined)) {
         const bytes = await fs.readFile(`${directory}${name}`, 1e9);
         files.set(isOwn ? `${root}${name}` : `@extra/${path}${name}`, bytes);
       }
@@ -456,15 +460,20 @@ function unified(files: Files): Files {
 /** Describes the files that differ. Ignores empty directories. */
 export function differences(some: Files, others: Files): string[] {
   // The files of a database are extra files until all of them are created.
-  const [left, right] = [unified(some), unified(others)];
+  const left = unified(some);
+  const right = unified(others);
   const found: string[] = [];
   for (const path of new Set([...left.keys(), ...right.keys()])) {
-    const [one, two] = [left.get(path), right.get(path)];
+    const one = left.get(path);
+    const two = right.get(path);
     if (/^@extra\/|\/$/.test(path) && (one ?? two)?.length === 0) continue;
-    if (one === undefined) found.push(`${path}: only right`);
-    else if (two === undefined) found.push(`${path}: only left`);
-    else if (Buffer.compare(one, two) !== 0)
+    if (one === undefined) {
+      found.push(`${path}: only right`);
+    } else if (two === undefined) {
+      found.push(`${path}: only left`);
+    } else if (Buffer.compare(one, two) !== 0) {
       found.push(`${path}: ${one.length} and ${two.length} bytes`);
+    }
   }
   return found;
 }

@@ -85,7 +85,8 @@ test.each<[string, string, () => unknown]>([
   ],
 ])("an undo with %s is refused and changes nothing", async (_what, code, arrange) => {
   await arrange();
-  const [objects, state] = [world.bucket.entries(), await member.deps.store.read()];
+  const objects = world.bucket.entries();
+  const state = await member.deps.store.read();
   await expect(prepare(slot)).rejects.toMatchObject({ code });
   expect(world.bucket.entries()).toEqual(objects);
   expect(await member.deps.store.read()).toEqual(state);

@@ -1,3 +1,8 @@
+/**
+ * An undo has two phases. `prepareUndo` downloads and verifies the target while the master still
+ * runs. `commit` then appends one group of entries, which replaces all files of the image (the
+ * state of all files in the log) with those of the target.
+ */
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { hasCode, isKind, MetaMasterError, messageOf } from "../../base/errors.ts";
 import type { EntrySizer } from "../../log/entry-sizer.ts";
@@ -23,13 +28,17 @@ export interface UndoDeps extends RestoreDeps {
   readonly sizer?: EntrySizer;
 }
 
+/** The progress of the download of the target's tables and chunks. */
 export interface UndoDownload {
   readonly doneBytes: number;
   readonly totalBytes: number;
 }
 
 export interface UndoInput {
-  /** A backup must be staged. */
+  /**
+   * The slot, time or backup to restore. A backup must be staged, which means copied to the
+   * cluster's bucket.
+   */
   readonly target: UndoTarget;
   /** The newest image that this member has. */
   readonly current: ImageState;
@@ -39,11 +48,12 @@ export interface UndoInput {
 /** An undo whose target was read completely and verified. Nothing has changed yet. */
 export interface PreparedUndo {
   readonly to: UndoneTo;
-  /** Throws like `checkTarget`. */
+  /** Checks that the undo is still possible. Throws `UndoRepeated` or `TargetTooOld` if not. */
   check(current: ImageState): void;
   /**
-   * Gives up this disk's files and appends the group. All of them must be in `current`, and no trim
-   * may follow it.
+   * Carries out the undo: marks this disk to be restored from the log, and appends the entries that
+   * replace all files. `current` must have everything that the master wrote, and the log must not
+   * be trimmed after `current`.
    */
   commit(
     current: ImageState,
@@ -55,10 +65,12 @@ export interface PreparedUndo {
 }
 
 /**
- * Prepares an undo: it downloads all of the target that the cluster no longer uses, while the
- * master still runs. A damaged object must show now: after the undo no member could start, and none
- * could take it back. Throws like `planUndo` and `restore`. An interruption leaves the tables for
- * the next call, or for `discardUndo`.
+ * Prepares an undo while the master still runs, by downloading and verifying all data of the target
+ * that the cluster no longer uses. A damaged object must show now, because after the undo no member
+ * could start, and so none could revert it.
+ *
+ * Throws like `planUndo` and `restore`. After an interruption the downloaded tables stay for the
+ * next call, or for `discardUndo`.
  */
 export async function prepareUndo(
   deps: UndoDeps,
@@ -68,6 +80,7 @@ export async function prepareUndo(
   const { replica } = deps;
   const planned = await planUndo(deps, input.target, input.current, signal);
   checkTarget(planned, input.current);
+
   const dataDirectory = replica.folders.undo;
   const copy = {
     ...replica,
@@ -76,6 +89,7 @@ export async function prepareUndo(
   };
   const fetcher = new TableFetcher(copy, copy.fetch);
   const discard = (): Promise<void> => discardUndo(replica);
+
   try {
     const tables = unusedObjects(planned.image, input.current, "table");
     await removeUndoFiles(replica.fs, replica.folders, new Set(tables.map(({ sha256 }) => sha256)));
@@ -86,6 +100,7 @@ export async function prepareUndo(
     if (!isInterrupted || hasCode(error, "DiskFull")) await discard();
     throw error;
   }
+
   return {
     to: planned.to,
     check: (image) => checkTarget(planned, image),
@@ -109,6 +124,11 @@ export async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise
   });
 }
 
+/**
+ * Downloads and verifies the target's WALs and MANIFESTs, and those of its tables and chunks that
+ * the cluster no longer uses. Chunks are only read, and not kept. Reports its progress, and throws
+ * `DiskFull` first if the files won't fit.
+ */
 async function download(
   deps: RestoreDeps,
   fetcher: TableFetcher,
@@ -119,23 +139,34 @@ async function download(
   const tables = unusedObjects(image, current, "table");
   const appends = appendFileSizes(image);
   const tableBytes = sum(tables.map(({ size }) => size));
-  await checkRoom(replica, tableBytes + sum([...appends.values()]) - (await keptBytes(replica)));
+  await checkFreeSpace(
+    replica,
+    tableBytes + sum([...appends.values()]) - (await keptBytes(replica)),
+  );
+
   const chunks = unusedObjects(image, current, "chunked");
   const totalBytes = tableBytes + sum(chunks.map(({ size }) => size));
   let doneBytes = 0;
   const count = (bytes: number): void => {
-    replica.progress.report("tables", (doneBytes += bytes), totalBytes);
+    doneBytes += bytes;
+    replica.progress.report("tables", doneBytes, totalBytes);
     onProgress?.({ doneBytes, totalBytes });
   };
+
   await restoreAppends(deps, target, signal);
   const intact = await findIntactAppends(replica, image, signal);
   for (const path of appends.keys()) if (!intact.has(path)) throw copyDiffers(path, to);
+
   await fetcher.fetchAll(tables, signal, count);
   await eachParallel(chunks, replica.fetch.parallelFiles, signal, async (each, inner) => {
     count((await fetcher.read(each, inner)).length);
   });
 }
 
+/**
+ * Returns the objects that the target's files of this kind need, and that no file of `current`
+ * uses.
+ */
 function unusedObjects(
   target: ImageState,
   current: ImageState,
@@ -147,16 +178,24 @@ function unusedObjects(
     .filter(({ key }) => !used.has(key));
 }
 
+/**
+ * Returns the total size of the downloads that an earlier attempt has left in the `incoming`
+ * folder.
+ */
 async function keptBytes({ fs, folders: { incoming } }: ReplicaDeps): Promise<number> {
   if ((await fs.stat(incoming)) === undefined) return 0;
   let bytes = 0;
-  for (const { name } of await fs.list(incoming))
+  for (const { name } of await fs.list(incoming)) {
     if (DOWNLOAD_NAME.test(name)) bytes += (await fs.stat(`${incoming}/${name}`))?.size ?? 0;
+  }
   return bytes;
 }
 
-/** The master must not find its disk full because of an undo. */
-async function checkRoom({ fs, layout }: ReplicaDeps, needed: number): Promise<void> {
+/**
+ * Throws `DiskFull` if `needed` bytes would take more than `FREE_SHARE_MAX` of the free disk space.
+ * The master must not find its disk full because of an undo.
+ */
+async function checkFreeSpace({ fs, layout }: ReplicaDeps, needed: number): Promise<void> {
   const path = layout.layout.dataDirectory;
   const { freeBytes: free } = await fs.space(path);
   if (needed <= free * FREE_SHARE_MAX) return;
@@ -167,16 +206,22 @@ async function checkRoom({ fs, layout }: ReplicaDeps, needed: number): Promise<v
   );
 }
 
+/** The share of the free disk space that the downloads of an undo may take. */
 const FREE_SHARE_MAX = 0.9;
 
-/** The restore of this disk then finds the tables. Without them it only takes longer. */
+/**
+ * Moves the downloaded tables to the member's `incoming` folder, where the restore of this disk
+ * finds them. A failure is only logged, because the restore then just takes longer.
+ */
 async function keepTables({ fs, folders, logger }: ReplicaDeps, from: LocalFolders): Promise<void> {
   try {
     if ((await fs.stat(from.incoming)) === undefined) return;
     await fs.makeDirectory(folders.incoming);
-    for (const { name } of await fs.list(from.incoming))
-      if (DOWNLOAD_NAME.test(name))
+    for (const { name } of await fs.list(from.incoming)) {
+      if (DOWNLOAD_NAME.test(name)) {
         await fs.rename(`${from.incoming}/${name}`, `${folders.incoming}/${name}`);
+      }
+    }
   } catch (error) {
     logger.warn({ err: error }, `Can't keep the downloaded tables: ${messageOf(error)}`);
   }

@@ -1,7 +1,7 @@
 import type { Compression } from "../../base/compression.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
-import { pagesOf } from "../../bucket/list-pages.ts";
+import { listPages } from "../../bucket/list-pages.ts";
 import { decodeSnapshot, SNAPSHOT_BYTES_MAX, type Snapshot } from "../../log/format/snapshot.ts";
 import { isOurs } from "../../log/own-objects.ts";
 import { isStaged, STAGED_PREFIX } from "../../log/staged.ts";
@@ -10,8 +10,9 @@ import { undoRefused } from "./undo-refusal.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 
 /**
- * Reads the snapshot of a backup whose objects were copied to the cluster's bucket for an undo.
- * `key` is what `stageBackup` has returned.
+ * Reads the snapshot of a staged backup, which is one that was copied to the cluster's bucket for
+ * an undo. `key` is what `stageBackup` has returned. Throws `UndoRefused` for another kind of key,
+ * and `TargetTooOld` if the copy is gone.
  */
 export async function readStaged(
   { bucket, compression }: { readonly bucket: Bucket; readonly compression: Compression },
@@ -27,9 +28,9 @@ export async function readStaged(
 }
 
 /**
- * Checks before an undo that the bucket still has the objects that were copied from a backup. The
- * image has never known a staged object, so it doesn't show that an executed trim has named it.
- * Only the bucket does. No trim may follow this check. Throws `TargetTooOld`.
+ * Checks before an undo that the bucket still has the objects that were copied from a backup, and
+ * throws `TargetTooOld` if not. It lists the bucket, because the image doesn't track these objects
+ * and so can't show that a trim has deleted one. No trim may come between this check and the undo.
  */
 export async function checkStagedExist(
   bucket: Bucket,
@@ -39,8 +40,9 @@ export async function checkStagedExist(
 ): Promise<void> {
   const missing = new Set(unknownKeys(target.image, current));
   if (missing.size === 0) return;
-  for await (const page of pagesOf(bucket, STAGED_PREFIX, signal))
+  for await (const page of listPages(bucket, STAGED_PREFIX, signal)) {
     for (const { key } of page) missing.delete(key);
+  }
   const [key] = missing;
   if (key !== undefined) throw objectGone(target.to, key);
 }

@@ -10,7 +10,7 @@ import {
 } from "../../log/format/entry.ts";
 import { accessOf, differentFiles } from "../../log/format/image.ts";
 import {
-  databaseWith,
+  databaseOfCurrentFile,
   type AppendFile,
   type ChunkedFile,
   type ImageFile,
@@ -25,26 +25,27 @@ import type { TableFetcher } from "../disk/table-fetch.ts";
 import { EntryBatcher } from "../ship/append/entry-batcher.ts";
 import type { UndoImage } from "./undo-plan.ts";
 
-/** The format counts the patches of a change in one byte. */
+/** The most patches in one change of a chunk, because the format counts them in one byte. */
 const PATCHES_MAX = 255;
 /** An operation with more than one chunk has about this many bytes at most. */
 const PATCH_OPERATION_BYTES = MIB;
+/** The estimated overhead of encoding one chunk or one patch. */
 const CHANGE_BYTES = 512;
 
 export interface UndoGroupDeps {
-  /** Its directory has the WALs and MANIFESTs of the target. */
+  /** The temporary replica into which the target's WALs and MANIFESTs were downloaded. */
   readonly copy: ReplicaDeps;
   readonly fetcher: TableFetcher;
   readonly bodyBytesMax: number;
   readonly sizer?: EntrySizer | undefined;
-  /** Resolves when the entry is durable. */
+  /** Appends an entry to the log, and resolves when it is durable. */
   readonly append: (draft: Draft) => Promise<unknown>;
 }
 
 /**
- * Appends one group that removes every file of `current` and adds those of `target`. An invalid
- * group would halt every member. So each entry is applied to a copy of the image first, and the
- * last one is appended only if the result equals the target.
+ * Appends one group of entries, which take effect together, that removes every file of `current`
+ * and adds those of `target`. An invalid group would halt every member. So each entry is applied to
+ * a copy of the image first, and the last one is appended only if the result equals the target.
  */
 export async function appendUndoGroup(
   deps: UndoGroupDeps,
@@ -57,11 +58,12 @@ export async function appendUndoGroup(
   let { slot } = current.position;
   const append = async (filled: Draft): Promise<void> => {
     const draft = filled.more ? filled : { ...filled, operations: [...filled.operations, undo] };
-    tryEntry(builder, draft, ++slot);
+    applyDraft(builder, draft, ++slot);
     const [wrong] = draft.more ? [] : differentFiles(builder.image, target);
     if (wrong !== undefined) throw copyDiffers(wrong, to);
     await deps.append(draft);
   };
+
   const config = { kind: "checkpoint", isGroup: true, bodyBytesMax: deps.bodyBytesMax } as const;
   const sink = {
     append,
@@ -70,21 +72,27 @@ export async function appendUndoGroup(
     },
   };
   const batcher = new EntryBatcher(sink, config);
+
   for (const file of current.files.keys()) await batcher.add({ type: "remove", file });
   // A directory comes before its files.
   for (const [path, file] of [...target.files].toSorted(([a], [b]) => (a < b ? -1 : 1))) {
-    const database = databaseWith(path) ?? "";
+    const database = databaseOfCurrentFile(path) ?? "";
     const last = target.sequences.get(database);
-    // The range is empty: the group has no new writes.
+    // The range of sequence numbers is empty, because the group has no new writes.
     const sequences =
       last === undefined ? undefined : { database, first: `${BigInt(last) + 1n}`, last };
-    for await (const operation of operationsOf(deps, [path, file], signal))
+    for await (const operation of operationsOf(deps, [path, file], signal)) {
       await batcher.add(operation, { sequences });
+    }
   }
   await batcher.close();
 }
 
-function tryEntry(builder: ImageBuilder, draft: Draft, slot: number): void {
+/**
+ * Applies a draft to the builder's image in memory, as if it were the entry in `slot`. Throws if
+ * the entry is invalid.
+ */
+function applyDraft(builder: ImageBuilder, draft: Draft, slot: number): void {
   const { kind, more, sequences, operations } = draft;
   const { epoch } = builder.image;
   const unused = { cluster: "", previous: "", writer: { member: "", nonce: "" }, wallTimeMs: 0 };
@@ -96,14 +104,17 @@ function tryEntry(builder: ImageBuilder, draft: Draft, slot: number): void {
   });
 }
 
+/** Yields the log operations that create one file or directory of the undo's target. */
 async function* operationsOf(
   deps: UndoGroupDeps,
   [path, file]: readonly [ImagePath, ImageFile],
   signal: AbortSignal,
 ): AsyncGenerator<Operation> {
-  if (file.kind === "append") yield* appendsOf(deps, path, file);
-  else if (file.kind === "chunked") yield* patchesOf(deps, [path, file], signal);
-  else {
+  if (file.kind === "append") {
+    yield* appendsOf(deps, path, file);
+  } else if (file.kind === "chunked") {
+    yield* patchesOf(deps, [path, file], signal);
+  } else {
     const common = { file: path, ...accessOf(file), permissions: file.permissions };
     if (file.kind === "directory") yield { type: "directory", ...common };
     else if (file.kind === "small") yield { type: "write", ...common, bytes: file.bytes };
@@ -111,6 +122,10 @@ async function* operationsOf(
   }
 }
 
+/**
+ * Reads a WAL or MANIFEST from the downloaded copy, and yields append operations with all of its
+ * bytes. An empty file gets one operation.
+ */
 async function* appendsOf(
   { copy, bodyBytesMax }: UndoGroupDeps,
   path: ImagePath,
@@ -129,6 +144,10 @@ async function* appendsOf(
   }
 }
 
+/**
+ * Yields the patch operations that create a chunked extra file from its existing objects and
+ * patches. A chunk with too many patches is downloaded and merged into one.
+ */
 async function* patchesOf(
   { fetcher }: UndoGroupDeps,
   [path, file]: readonly [ImagePath, ChunkedFile],
@@ -148,11 +167,17 @@ async function* patchesOf(
     bytes += (1 + chunk.patches.length) * CHANGE_BYTES + patchBytes(chunk);
     if (bytes < PATCH_OPERATION_BYTES) continue;
     yield { ...common, creates, size, chunkBytes, changes };
-    [changes, bytes, creates] = [[], 0, false];
+    changes = [];
+    bytes = 0;
+    creates = false;
   }
   if (creates || changes.length > 0) yield { ...common, creates, size, chunkBytes, changes };
 }
 
+/**
+ * Downloads a chunk's object, applies its patches, and returns an equal chunk that consists of a
+ * single patch.
+ */
 async function asOnePatch(
   fetcher: TableFetcher,
   { digest, object, patches }: Chunk,
@@ -165,6 +190,10 @@ async function asOnePatch(
   return { digest, patches: [{ offset: 0, bytes }] };
 }
 
+/**
+ * Builds the error `UndoFailed` for a file whose copy on this member differs from the undo's
+ * target.
+ */
 export function copyDiffers(path: ImagePath, to: UndoneTo): MetaMasterError {
   return new MetaMasterError(
     "UndoFailed",

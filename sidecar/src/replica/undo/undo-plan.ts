@@ -11,12 +11,14 @@ import type { RestoreDeps } from "../restore/restore.ts";
 import type { RestoreTarget } from "../restore/restore-target.ts";
 import { undoRefused } from "./undo-refusal.ts";
 
+/** What an undo restores: a slot, a time or a backup. */
 export type UndoTarget = Extract<RestoreTarget, { kind: "slot" | "time" | "backup" }>;
 
 /** The files to which an undo returns the cluster. */
 export interface UndoImage {
   /**
-   * If the target is a backup, only the files and the sequence numbers mean anything in this log.
+   * The state of all files at the target. For a backup, only its files and sequence numbers mean
+   * anything in this cluster's log.
    */
   readonly image: ImageState;
   readonly to: UndoneTo;
@@ -25,9 +27,11 @@ export interface UndoImage {
 type PlanDeps = Pick<RestoreDeps, "replica" | "snapshots">;
 
 /**
- * Finds the image that an undo would go back to, and checks that the undo is allowed. The command
- * and the member both ask here. A backup need not be staged yet. Throws `UndoRefused`,
- * `UndoRepeated` (conflict), `TargetTooOld` and `TargetNotReached` (invalid).
+ * Returns the state of all files that an undo would restore, and checks that the cluster can return
+ * to it. It changes nothing, and leaves the check of the settings to `undoRefusal`. Both the
+ * command and the member call it. A backup's objects are not checked, so they need not be copied to
+ * the cluster's bucket yet. Throws `UndoRefused`, `UndoRepeated` (conflict), `TargetTooOld` and
+ * `TargetNotReached` (invalid).
  */
 export async function planUndo(
   deps: PlanDeps,
@@ -41,7 +45,9 @@ export async function planUndo(
       ? planBackup(deps, target.snapshot, current)
       : await planSlot(deps, target, current, signal);
   const { image, to } = planned;
-  // An undo can always be taken back, also if the master had removed a database.
+
+  // Reverting the last undo is allowed even if the master had removed a required database before
+  // it.
   const takesBack = isSameTarget(to, { slot: current.lastUndo?.replaced ?? -1 });
   checkDatabases(planned, takesBack ? [] : layout.layout.databases);
   layout.checkExclude(image.files);
@@ -49,6 +55,10 @@ export async function planUndo(
   return planned;
 }
 
+/**
+ * Reads the state of all files at a slot or time from the bucket. Throws `UndoRepeated` if the last
+ * undo had that target, and `UndoRefused` if the slot is inside a group of entries.
+ */
 async function planSlot(
   deps: PlanDeps,
   target: Exclude<UndoTarget, { kind: "backup" }>,
@@ -57,8 +67,10 @@ async function planSlot(
 ): Promise<UndoImage> {
   const known = target.kind === "time" ? await imageAt(deps, target, signal) : undefined;
   const slot = target.kind === "slot" ? target.slot : (known?.position.slot ?? -1);
-  // First, because the target of the last undo may have left the retention since.
+  // Check this before the slot is read, because the target of the last undo may be outside the
+  // retention window by now.
   checkNotRepeated({ slot }, current);
+
   const image = known ?? (await imageAt(deps, target, signal));
   if (image.position.slot === slot) return { image, to: { slot } };
   throw undoRefused(
@@ -67,6 +79,10 @@ async function planSlot(
   );
 }
 
+/**
+ * Returns a backup's snapshot as the target of an undo. Throws if that repeats the last undo, or if
+ * its files don't fit this member's layout.
+ */
 function planBackup({ replica }: PlanDeps, image: Snapshot, current: ImageState): UndoImage {
   const { position, wallTimeMs, name } = image;
   const backup = { chain: position.chain, wallTimeMs, ...(name !== undefined && { name }) };
@@ -76,21 +92,29 @@ function planBackup({ replica }: PlanDeps, image: Snapshot, current: ImageState)
   return { image, to };
 }
 
+/**
+ * Throws `UndoRefused` if the target has no database at all, or lacks one of the `required` paths.
+ */
 function checkDatabases({ image, to }: UndoImage, required: readonly string[]): void {
   const names = databaseNames(image);
   const missing = required.filter((path) => !names.includes(databaseName(path)));
   if (names.length > 0 && missing.length === 0) return;
-  const which = missing.length === 0 ? "" : ` ${missing.map((path) => path || ".").join(" or ")}`;
+
+  const paths = missing.map((path) => path || ".").join(" or ");
+  const which = missing.length === 0 ? "" : ` ${paths}`;
   throw to.backup === undefined
     ? undoRefused(`The cluster had no database${which} at slot ${to.slot}.`, "Choose a later slot.")
     : undoRefused(`There is no database${which} in ${targetText(to)}.`, "Choose another backup.");
 }
 
 /**
- * Checks that an undo is still possible, which may change until its group is appended. No entry may
- * refer to an object that a trim has named. The image forgets trims that are executed, so only an
- * object that it still knows is safe, or one that passes `checkStagedExist`. Throws `UndoRepeated`
- * and `TargetTooOld`.
+ * Checks that an undo is still possible, which may change until its entries are appended. Throws
+ * `UndoRepeated` if it repeats the last undo, and `TargetTooOld` if it needs an object that may be
+ * deleted.
+ *
+ * No entry may refer to an object that a trim has listed for deletion. The image forgets a trim
+ * once it is executed. So an object is safe only if the image still knows it, or if it passes
+ * `checkStagedExist`.
  */
 export function checkTarget({ image, to }: UndoImage, current: ImageState): void {
   checkNotRepeated(to, current);
@@ -101,13 +125,19 @@ export function checkTarget({ image, to }: UndoImage, current: ImageState): void
   if (key !== undefined) throw objectGone(to, key);
 }
 
-/** A backup outlives the log, so it may be restored again once the log has lost that undo. */
+/**
+ * Throws `UndoRepeated` if the last undo had the same target. A backup outlives the log, so it may
+ * be restored again once that undo was trimmed from the log.
+ */
 function checkNotRepeated(to: UndoneTo, { lastUndo, trimmedThrough }: ImageState): void {
   if (lastUndo === undefined || !isSameTarget(lastUndo, to)) return;
   if (to.backup === undefined || lastUndo.at > trimmedThrough) throw undoRepeated(lastUndo);
 }
 
-/** The objects of `target` that `current` has neither in use nor as garbage. */
+/**
+ * Returns the keys of the objects that `target` needs, and that `current` neither uses nor tracks
+ * as garbage.
+ */
 export function unknownKeys(target: ImageState, current: ImageState): string[] {
   const used = usedKeys(current);
   return [...usedKeys(target)].filter((key) => !used.has(key) && !current.garbage.has(key));
@@ -119,12 +149,13 @@ export function unknownKeys(target: ImageState, current: ImageState): string[] {
 export function objectGone({ slot, backup }: UndoneTo, key: string): MetaMasterError {
   const why = `${key} is deleted or marked for deletion.`;
   const details = { slot, key };
-  // The copy shares the tables that the cluster used, and only the retention keeps those.
+  // The copy of a backup shares the tables that the cluster has used, and those are kept only for
+  // the retention window.
   const first = isStaged(key)
     ? "Run"
-    : "Raise `retention.window` above the time that this has taken, and run";
+    : "Raise `retention.window` above the time that this attempt has taken, and run";
   return backup === undefined
-    ? new MetaMasterError("TargetTooOld", `Slot ${slot} has left the retention: ${why}`, {
+    ? new MetaMasterError("TargetTooOld", `Slot ${slot} is outside the retention window: ${why}`, {
         details,
       })
     : new MetaMasterError("TargetTooOld", `The copy of the backup is no longer complete: ${why}`, {
@@ -133,18 +164,22 @@ export function objectGone({ slot, backup }: UndoneTo, key: string): MetaMasterE
       });
 }
 
-/** The keys of the objects that hold an image's tables and chunks. */
+/** Returns the keys of the objects that hold an image's tables and chunks. */
 export function usedKeys({ files }: ImageState): Set<string> {
   return new Set([...files.values()].flatMap(trackedObjectsOf).map(({ key }) => key));
 }
 
+/**
+ * Builds the error for a request that would repeat `undo`, with a hint at the slots that the user
+ * may have meant.
+ */
 function undoRepeated(undo: Undo): MetaMasterError {
   const { slot, replaced, at, epoch, wallTimeMs } = undo;
   return new MetaMasterError(
     "UndoRepeated",
     `The cluster was already restored to ${targetText(undo)}, at ${new Date(wallTimeMs).toISOString()}. Nothing was changed now.`,
     {
-      hint: `To take that back, use --slot ${replaced}. To undo the writes since then too, use --slot ${at}.`,
+      hint: `To revert that restore, use --slot ${replaced}. To undo the writes since then too, use --slot ${at}.`,
       details: { slot, replaced, at, epoch },
     },
   );

@@ -1,6 +1,9 @@
 import { MetaMasterError } from "../../base/errors.ts";
 
-/** A member's configuration and the resource's spec both have these. */
+/**
+ * The settings that decide whether an undo is allowed. A member's configuration and the resource's
+ * spec both have them.
+ */
 export interface UndoSettings {
   readonly gate: string;
   /** Missing in a resource whose CustomResourceDefinition is that of 0.1.0. */
@@ -14,18 +17,20 @@ export function undoRefused(why: string, hint?: string): MetaMasterError {
 }
 
 /**
- * Says why a cluster with these settings can't be restored in place. Undefined: it can. The member
- * enforces this. The commands and the page ask too, so that no plan or copy is made in vain.
+ * Returns an error that says why a cluster with these settings can't be restored in place, or
+ * undefined if it can. The member enforces this. The commands and the web page check it too, so
+ * that they make no plan or copy in vain.
  */
 export function undoRefusal({ gate, restoreInPlace }: UndoSettings): MetaMasterError | undefined {
-  if (gate === "RoleAware")
+  if (gate === "RoleAware") {
     return undoRefused(
-      "With `gate: RoleAware` the masters of the standbys keep what they have read.",
+      "With `gate: RoleAware` a restore in place is not possible, because the masters of the standbys would keep the data that they have already read.",
       "Start a new cluster from that slot or backup with `bootstrap.from`.",
     );
+  }
   if (restoreInPlace !== "Forbid") return undefined;
   return undoRefused(
     "The restore in place is turned off for this cluster (`restoreInPlace: Forbid`).",
-    "Look at a copy first. docs/guides/data-nodes.md has the safe order, and shows how to allow it. Without Kubernetes, a member reads the setting at its start.",
+    "Inspect a restored copy first. docs/guides/data-nodes.md has the safe order of steps, and shows how to allow a restore in place. Without Kubernetes, a member reads the setting at its start.",
   );
 }

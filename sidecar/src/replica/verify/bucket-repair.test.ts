@@ -269,7 +269,8 @@ test.each([LOG_PREFIX, SNAPSHOT_PREFIX, TABLE_PREFIX])(
 
 test("archived tables are stored again, and writes don't wait for that", async () => {
   const archived = new Set(keys(TABLE_PREFIX));
-  const [get, put] = [world.bucket.get.bind(world.bucket), world.bucket.put.bind(world.bucket)];
+  const get = world.bucket.get.bind(world.bucket);
+  const put = world.bucket.put.bind(world.bucket);
   const repair = new BucketRepair({ intervalMs: 20 }, depsOf(primary));
   const task = repair.of(primary.shipper!, listed);
   const problems: unknown[] = [];

@@ -1,4 +1,4 @@
-import { faultOf } from "../disk/file-fault.ts";
+import { findFileFault } from "../disk/file-fault.ts";
 import { BucketVerifier, type NeededObject } from "./bucket-verifier.ts";
 import type { Random } from "../../base/random.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
@@ -27,13 +27,13 @@ import type { LogWriter, SnapshotReader, NewestSnapshot } from "../../log/log-ty
 import { isUnusableObject } from "../../log/strays.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
-/** The last time that the bucket lacked objects which a restore needs. */
+/** Describes an incident in which the bucket lacked objects that a restore needs. */
 export interface BucketLoss {
   /** Milliseconds since 1970. */
   readonly noticedWallMs: number;
   readonly objects: number;
   readonly isRepaired: boolean;
-  /** No point in time in these slots can be restored any more. */
+  /** The range of slots that can no longer be restored, if log entries were lost. */
   readonly slots: { readonly from: number; readonly through: number } | undefined;
 }
 
@@ -46,17 +46,18 @@ export interface Verification extends DiskVerification {
   readonly lastLoss: BucketLoss | undefined;
 }
 
-/** The primary's shipper. */
+/** What a repair needs from the primary's shipper, which uploads the master's changes. */
 export interface RepairingShipper {
   readonly writer: Pick<LogWriter, "position" | "append" | "writer">;
   /** The state at the last durable entry. */
   readonly image: ImageState;
   readonly newestSnapshot: NewestSnapshot | undefined;
   readonly snapshotStored: Notify;
+  /** Returns the size in bytes of the entry in this slot, if the shipper knows it. */
   entrySize(slot: number): number | undefined;
   /**
-   * The next snapshot needs nothing that is in the bucket up to this slot, except tables and
-   * chunks. Chunks in lost objects are stored again.
+   * Makes the next snapshot independent of what the bucket has up to the slot `lostThrough`, except
+   * for tables and chunks. Chunks in the objects `lostKeys` are stored again.
    */
   startOver(lostThrough: number, lostKeys: ReadonlySet<string>): void;
   checkpoint(reason: "Repair", signal: AbortSignal): Promise<unknown>;
@@ -71,11 +72,14 @@ export interface BucketRepairDeps {
   readonly replica: ReplicaDeps;
   readonly snapshots: SnapshotReader;
   readonly random: Random;
-  /** This disk's copy of a lost table differs from the image. */
+  /**
+   * Called if a lost table can't be uploaded again, because this disk's copy differs from the
+   * image.
+   */
   readonly onDiffers: (file: ImagePath) => void;
 }
 
-/** The time between two checks of the bucket's owner, if `intervalMs` is longer. */
+/** The time between two checks of `cluster.json`, unless `intervalMs` is shorter. */
 const IDENTITY_INTERVAL_MS = 30_000;
 const RETRY = { minMs: 1000, maxMs: 60_000 };
 const PARALLEL_HEADS = 8;
@@ -93,8 +97,9 @@ export class BucketRepair {
   readonly #onDiffers: BucketRepairDeps["onDiffers"];
   readonly #verifier: BucketVerifier;
   #isRunning = false;
+  /** The loss of objects that is being repaired. Barriers fail while it is set. */
   #problem: MetaMasterError | undefined;
-  /** The bucket doesn't hold this cluster, and this primary can't repair it. */
+  /** Set while the bucket doesn't hold this cluster and this primary can't repair that. */
   #identityProblem: MetaMasterError | undefined;
   #lastLoss: BucketLoss | undefined;
   #lostObjects = 0;
@@ -107,21 +112,28 @@ export class BucketRepair {
     this.#verifier = new BucketVerifier(config, deps);
   }
 
-  /** Keys of damaged or archived objects, while this primary replaces them. */
+  /**
+   * Returns the keys of the damaged or archived objects that this primary is replacing. Empty while
+   * the task doesn't run.
+   */
   get damagedObjects(): readonly string[] {
     return this.#isRunning ? [...this.#verifier.problems.keys()] : [];
   }
 
+  /** Returns the last loss of objects that this process has noticed, even if it is repaired. */
   get lastLoss(): BucketLoss | undefined {
     return this.#lastLoss;
   }
 
-  /** Since the process started. */
+  /** Returns how many objects were found lost, damaged or archived since the process started. */
   get lostObjects(): number {
     return this.#lostObjects;
   }
 
-  /** The task of one epoch. `problem`: why no write may be acknowledged at the moment. */
+  /**
+   * Returns the task that checks and repairs the bucket during one epoch, without starting it. Its
+   * `problem` says why no write may be acknowledged at the moment, or is undefined.
+   */
   of(
     shipper: RepairingShipper,
     problems: Problems,
@@ -139,8 +151,9 @@ export class BucketRepair {
   }
 
   /**
-   * Checks the bucket at once and then once per interval, until `signal` aborts. Rejects if the
-   * prefix belongs to another cluster.
+   * Checks and repairs the bucket until `signal` aborts: at once, after each new snapshot, and once
+   * per interval. Reports failed checks to `problems`. Rejects if the prefix belongs to another
+   * cluster.
    */
   async #run(shipper: RepairingShipper, problems: Problems, signal: AbortSignal): Promise<void> {
     const { clock } = this.#replica;
@@ -149,19 +162,22 @@ export class BucketRepair {
     let checkedMs = -Infinity;
     let listingError: unknown;
     const checkObjects = async (): Promise<void> => {
-      if (clock.monotonicMs() < checkedMs + this.#config.intervalMs && since === notify.count)
+      if (clock.monotonicMs() < checkedMs + this.#config.intervalMs && since === notify.count) {
         return;
+      }
       since = notify.count;
       checkedMs = clock.monotonicMs();
       try {
         const lost = await this.#findLost(shipper, signal);
-        if (lost.length > 0) await this.#handle(lost, shipper, signal);
+        if (lost.length > 0) await this.#reportAndRepair(lost, shipper, signal);
         listingError = undefined;
       } catch (error) {
-        // It counts until the next check, because listings cost too much to repeat them sooner.
+        // Keep reporting the error until the next check, because listings cost too much to repeat
+        // sooner.
         listingError = error;
       }
     };
+
     const task: Task = {
       source: "Verification",
       name: "check whether the bucket is complete",
@@ -179,6 +195,7 @@ export class BucketRepair {
       stalledMs: Infinity,
       isFatal: () => isClusterGone(this.#identityProblem),
     };
+
     this.#isRunning = true;
     try {
       await runTask(task, { ...this.#replica, problems }, signal);
@@ -189,7 +206,11 @@ export class BucketRepair {
     }
   }
 
-  /** Without `cluster.json` no member can start or become primary. */
+  /**
+   * Checks `cluster.json`, without which no member can start or become primary. If it is lost,
+   * stores it again and records the loss. If the bucket no longer holds this cluster, sets
+   * `#identityProblem` and throws.
+   */
   async #checkIdentity({ image, writer }: RepairingShipper, signal: AbortSignal): Promise<void> {
     const { bucket, clock, logger, reader } = this.#replica;
     const slot = image.claims.at(-1);
@@ -203,6 +224,7 @@ export class BucketRepair {
       if (hasCode(error, "ClusterMissing") || isClusterGone(error)) this.#identityProblem = error;
       throw error;
     }
+
     this.#lostObjects += 1;
     this.#lastLoss = {
       noticedWallMs: clock.wallMs(),
@@ -217,19 +239,28 @@ export class BucketRepair {
   }
 
   /**
-   * The keys of missing and unreadable objects, sorted. Another object counts as missing, too: a
-   * standby that did not know of a lost entry may have claimed its slot.
+   * Returns the sorted keys of the objects that a restore needs, but that are missing or
+   * unreadable. Lists the bucket, has the verifier read some objects, and warns about objects
+   * beyond the end of the log.
+   *
+   * An object of the wrong size counts as missing, because a standby that did not know of a lost
+   * entry may have claimed its slot.
    */
   async #findLost(shipper: RepairingShipper, signal: AbortSignal): Promise<readonly string[]> {
     const { bucket } = this.#replica;
     const fromSlot = firstSlotNeeded(shipper);
     const needed = neededObjects(shipper, fromSlot);
     const found = await listObjects(bucket, fromSlot, signal);
-    for (const ahead of findObjectsAhead([...found.keys()], shipper.writer.position.slot))
+    for (const ahead of findObjectsAhead([...found.keys()], shipper.writer.position.slot)) {
+      const reason = isLogKey(ahead)
+        ? "the log can't continue past it"
+        : "if it comes from a copy of this cluster, no standby can take over";
       this.#replica.logger.warn(
         { key: ahead },
-        `${ahead} is in a slot that this primary has not written yet. Remove it: ${isLogKey(ahead) ? "the log can't continue past it" : "if it comes from a copy of this cluster, no standby can take over"}.`,
+        `${ahead} is in a slot that this primary has not written yet. Remove it: ${reason}.`,
       );
+    }
+
     const isThere = (key: string, size: number | undefined): boolean =>
       size !== undefined && size === (needed.get(key)?.size ?? size);
     const missing = [...needed.keys()].filter((key) => !isThere(key, found.get(key)?.size));
@@ -242,9 +273,10 @@ export class BucketRepair {
     );
     const unreadable = [...this.#verifier.problems.keys()];
     if (missing.length + unreadable.length === 0) return [];
+
     // Where one object is bad there are usually more.
     this.#verifier.forgetDebt();
-    // Some may not be needed any more, and be deleted for that reason.
+    // Some objects may have been deleted in the meantime because they are no longer needed.
     const stillNeeded = neededObjects(shipper, firstSlotNeeded(shipper));
     const lost = unreadable.filter((key) => stillNeeded.has(key));
     await eachParallel(
@@ -258,14 +290,20 @@ export class BucketRepair {
     return lost.toSorted();
   }
 
-  async #handle(
+  /**
+   * Records and logs a loss of objects, uploads the lost tables again, and stores a snapshot that
+   * needs no lost entries. Barriers fail until that is done, unless the objects are only archived.
+   * A loss that an earlier primary has already dealt with is repaired without a report and without
+   * failing barriers.
+   */
+  async #reportAndRepair(
     lost: readonly string[],
     shipper: RepairingShipper,
     signal: AbortSignal,
   ): Promise<void> {
     const { clock, logger } = this.#replica;
     const isNew = !(await this.#isCovered(lost, shipper, signal).catch((error: unknown) => {
-      // A later snapshot proves nothing, and must not keep the loss from being repaired.
+      // A snapshot in a newer format proves nothing, and must not prevent the repair.
       if (!hasCode(error, "FormatTooNew")) throw error;
       return false;
     }));
@@ -283,9 +321,11 @@ export class BucketRepair {
       };
       logger.error({ lost: lost.slice(0, 100) }, messageWithHint(error));
     }
+
     await this.#recreate(lost, shipper, signal);
     this.#problem = undefined;
     if (!isNew || this.#lastLoss === undefined) return;
+
     const snapshot = shipper.newestSnapshot?.slot ?? shipper.writer.position.slot;
     const [from] = slots;
     this.#lastLoss = {
@@ -299,13 +339,14 @@ export class BucketRepair {
         : ` No point in time from slot ${from} to slot ${snapshot - 1} can be restored any more.`;
     logger.error(
       { snapshot, ...this.#lastLoss },
-      `The bucket can be restored from again, beginning with the snapshot at slot ${snapshot}.${history} Find out what deleted or changed the objects.`,
+      `Restores from the bucket work again, beginning with the snapshot at slot ${snapshot}.${history} Find out what deleted or changed the objects.`,
     );
   }
 
   /**
-   * True if an earlier primary has already stored a snapshot after the lost entries. The files of a
-   * standby that had read them before still refer to them.
+   * Returns whether only log entries are lost, and an earlier primary has already stored a snapshot
+   * that doesn't need them. This member's image can still refer to them if it read them as a
+   * standby.
    */
   async #isCovered(
     lost: readonly string[],
@@ -324,13 +365,20 @@ export class BucketRepair {
     return snapshot !== undefined && oldestSlotNeeded(snapshot) > last;
   }
 
+  /**
+   * Builds an `ObjectArchived` error if all these objects are archived, and otherwise
+   * `ObjectsLost`.
+   */
   #errorFor(lost: readonly string[]): MetaMasterError {
     const { problems } = this.#verifier;
     const isArchived = lost.every((key) => problems.get(key) === "Archived");
     return isArchived ? objectsArchived(lost) : objectsLost(lost);
   }
 
-  /** Retries until nothing is missing. */
+  /**
+   * Uploads lost tables again, and makes a checkpoint whose snapshot needs no lost entries. Retries
+   * until nothing is missing, and rejects only if this primary is fenced or `signal` aborts.
+   */
   async #recreate(
     lost: readonly string[],
     shipper: RepairingShipper,
@@ -345,24 +393,29 @@ export class BucketRepair {
         `Can't re-create what the bucket has lost, retrying: ${messageOf(error)}`,
       );
     };
+
     await retry({ clock, signal, pauseMs: exponentialBackoff(RETRY), onError }, async () => {
-      // It fails if the cluster was deleted, and standbys behind the lost entries notice the gap by
-      // it. It also gives the new snapshot another key than the last one.
+      // Append a heartbeat first. The append fails if the cluster was deleted, shows the gap to
+      // standbys that are waiting for a lost entry, and gives the new snapshot another key than the
+      // last one.
       const heartbeat = { kind: "heartbeat", operations: [], sequences: [], more: false } as const;
       await shipper.writer.append(heartbeat, signal);
+
       await this.#putTables(new Set(missing), shipper, signal);
       const last = missing.findLast(isLogKey);
       const through = last === undefined ? -1 : slotOfLogKey(last, this.#replica.bucket.url);
       shipper.startOver(through, new Set(missing));
       await shipper.checkpoint("Repair", signal);
+
       missing = await this.#findLost(shipper, signal);
       if (missing.length > 0) throw this.#errorFor(missing);
     });
   }
 
   /**
-   * Uploads lost tables again. Those that the master has deleted are not needed after the next
-   * checkpoint.
+   * Uploads lost tables again from this disk, under their old keys. Calls `onDiffers` instead for a
+   * table whose local copy is missing or differs. Tables that the master has deleted are not needed
+   * after the next checkpoint.
    */
   async #putTables(
     lost: ReadonlySet<string>,
@@ -374,8 +427,9 @@ export class BucketRepair {
     await eachParallel(image.files, fetch.parallelFiles, signal, async ([path, file], inner) => {
       if (file.kind !== "table" || !lost.has(file.key) || stored.has(file.key)) return;
       const local = layout.toLocal(path);
-      if ((await faultOf(this.#replica, [path, file], inner)) !== undefined)
+      if ((await findFileFault(this.#replica, [path, file], inner)) !== undefined) {
         return this.#onDiffers(path);
+      }
       stored.add(file.key);
       try {
         await putFile(this.#replica, { key: file.key, path: local, size: file.size }, inner);
@@ -390,46 +444,58 @@ function isLogKey(key: string): boolean {
   return key.startsWith(LOG_PREFIX);
 }
 
-/** Before this epoch's first snapshot, what that snapshot would need. */
+/**
+ * Returns the oldest slot that a restore from the newest snapshot reads. Before this epoch's first
+ * snapshot, returns the oldest slot that such a snapshot would need.
+ */
 function firstSlotNeeded({ image, newestSnapshot }: RepairingShipper): number {
   return (
     newestSnapshot?.oldestSlotNeeded ?? Math.max(image.trimmedThrough + 1, oldestSlotNeeded(image))
   );
 }
 
-/** The objects that a restore of the newest state reads, by key. */
+/**
+ * Returns the objects that a restore of the newest state reads, by key: the entries from `fromSlot`
+ * on, the files' objects, and the newest snapshot.
+ */
 function neededObjects(
   shipper: RepairingShipper,
   fromSlot: number,
 ): ReadonlyMap<string, NeededObject> {
   const { image, newestSnapshot, writer } = shipper;
   const needed = new Map<string, NeededObject>();
-  for (let { slot } = writer.position; slot >= fromSlot; slot--)
+  for (let { slot } = writer.position; slot >= fromSlot; slot--) {
     needed.set(logKey(slot), { size: shipper.entrySize(slot) });
+  }
   const tables = [...image.files.values()].flatMap(trackedObjectsOf);
-  for (const { key, size, sha256 } of [...tables, ...(newestSnapshot?.parts ?? [])])
+  for (const { key, size, sha256 } of [...tables, ...(newestSnapshot?.parts ?? [])]) {
     needed.set(key, { size, sha256 });
-  if (newestSnapshot !== undefined)
+  }
+  if (newestSnapshot !== undefined) {
     needed.set(snapshotKey(newestSnapshot.slot), { size: undefined });
+  }
   return needed;
 }
 
-function named([first = "", ...others]: readonly string[]): string {
+/** Formats keys for a message, as the first key and the number of the others. */
+function describeKeys([first = "", ...others]: readonly string[]): string {
   return others.length > 0 ? `${first} and ${others.length} other objects` : first;
 }
 
+/** Builds the error with which barriers fail until lost or damaged objects are repaired. */
 function objectsLost(lost: readonly string[]): MetaMasterError {
   return new MetaMasterError(
     "ObjectsLost",
-    `The bucket has lost or damaged ${named(lost)}. No write is acknowledged until this primary has re-created what a restore needs.`,
+    `The bucket has lost or damaged ${describeKeys(lost)}. No write is acknowledged until this primary has re-created what a restore needs.`,
     { details: { objects: lost.length, first: lost[0] } },
   );
 }
 
+/** Builds the error for needed objects that the bucket has archived. */
 function objectsArchived(keys: readonly string[]): MetaMasterError {
   return new MetaMasterError(
     "ObjectArchived",
-    `The bucket has archived ${named(keys)}, so a restore fails until this primary has stored the data again.`,
+    `The bucket has archived ${describeKeys(keys)}, so a restore fails until this primary has stored the data again.`,
     { details: { objects: keys.length, first: keys[0] } },
   );
 }

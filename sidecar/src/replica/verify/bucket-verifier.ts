@@ -10,23 +10,25 @@ import { type Digest, MIB, LOG_PREFIX } from "../../log/format/entry.ts";
 /** An object that a restore reads. */
 export interface NeededObject {
   readonly size: number | undefined;
-  /** Undefined for entries and snapshots, which have their own. */
+  /** The expected digest. Undefined for entries and snapshots, which contain their own checksum. */
   readonly sha256?: Digest;
 }
 
 /**
- * Reading is not free. So one check reads about this much of the log, and as much of the other
- * objects. More only if all objects would otherwise take longer than `PASS_MS_MAX`.
+ * About how much one check reads of the log, and again of the other objects, because reading costs
+ * money. It reads more of the others if a pass over all of them would take longer than
+ * `PASS_MS_MAX`.
  */
 const CHECK_BYTES = 8 * MIB;
 const PASS_MS_MAX = 30 * 24 * 3_600_000;
-/** What a request counts as at least: for an object that was not read yet, and for another one. */
+/** The least that a read counts against the budget: an object's first read, and each later one. */
 const FIRST_READ_BYTES = 8 * 1024;
 const NEXT_READ_BYTES = 512 * 1024;
 const PARALLEL_READS = 4;
 
-interface Known {
-  /** As listed when it was read. */
+/** The result of the last read of an object. */
+interface LastRead {
+  /** The modification time that the listing showed when the object was read. */
   readonly modifiedMs: number;
   /** The number of the check that has read it. */
   readonly check: number;
@@ -44,8 +46,10 @@ export class BucketVerifier {
   readonly #replica: ReplicaDeps;
   readonly #snapshots: SnapshotReader;
   readonly #random: Random;
-  readonly #known = new Map<string, Known>();
-  /** Bytes that earlier checks have read too many, because of large tables. */
+  readonly #known = new Map<string, LastRead>();
+  /**
+   * The bytes by which large tables took earlier checks over their budget. Later checks read less.
+   */
   #debt = 0;
   #checks = 0;
 
@@ -60,14 +64,18 @@ export class BucketVerifier {
     this.#random = deps.random;
   }
 
-  /** The keys of the needed objects that couldn't be read at the last check. */
+  /** Returns the needed objects that were damaged or archived at the last check, by key. */
   get problems(): ReadonlyMap<string, ObjectProblem> {
     return new Map(
       [...this.#known].flatMap(([key, { problem }]) => (problem ? [[key, problem] as const] : [])),
     );
   }
 
-  /** `objects`: all needed objects that exist. Throws the bucket's errors. */
+  /**
+   * Reads all suspect objects and as many others as the budget allows, and updates `problems`.
+   * `objects` must be all needed objects that exist, because any others are forgotten. Throws the
+   * bucket's errors.
+   */
   async check(
     objects: readonly (NeededObject & ListedObject)[],
     signal: AbortSignal,
@@ -75,6 +83,7 @@ export class BucketVerifier {
     const check = ++this.#checks;
     const keys = new Set(objects.map(({ key }) => key));
     for (const key of this.#known.keys()) if (!keys.has(key)) this.#known.delete(key);
+
     const others = objects.filter(({ key }) => !key.startsWith(LOG_PREFIX));
     const entries = objects.filter(({ key }) => key.startsWith(LOG_PREFIX));
     const bytes = others.reduce((sum, { size }) => sum + size, 0);
@@ -82,6 +91,7 @@ export class BucketVerifier {
       Math.max(CHECK_BYTES, (bytes * this.#config.intervalMs) / PASS_MS_MAX) - this.#debt;
     const chosen = this.#choose(others, budget);
     this.#debt = Math.max(0, chosen.bytes - budget);
+
     const all = new Set([
       ...objects.filter((object) => this.#isSuspect(object)),
       ...this.#choose(entries, CHECK_BYTES).objects,
@@ -93,18 +103,25 @@ export class BucketVerifier {
     });
   }
 
-  /** The next check reads as much as usual. */
+  /** Gives the next check its full budget, even if earlier checks have read too much. */
   forgetDebt(): void {
     this.#debt = 0;
   }
 
+  /**
+   * Returns whether an object is archived, had a problem at its last read, or was modified since.
+   */
   #isSuspect({ key, modifiedMs, isArchived }: ListedObject): boolean {
     const known = this.#known.get(key);
     if (isArchived === true || known?.problem !== undefined) return true;
     return known !== undefined && !Object.is(known.modifiedMs, modifiedMs);
   }
 
-  /** The order is random, so that primaries with short terms don't all read the same objects. */
+  /**
+   * Chooses objects to read until `budget` bytes are used up, and returns them with their cost.
+   * Unread objects come first, and then those read longest ago. Ties are broken at random, so that
+   * short-lived primaries don't all read the same objects.
+   */
   #choose<T extends ListedObject>(
     objects: readonly T[],
     budget: number,
@@ -115,6 +132,7 @@ export class BucketVerifier {
         return { object, isNew: check === 0, rank: check + this.#random.float() };
       })
       .toSorted((left, right) => left.rank - right.rank);
+
     const chosen: T[] = [];
     let bytes = 0;
     for (const { object, isNew } of order) {
@@ -125,7 +143,10 @@ export class BucketVerifier {
     return { objects: chosen, bytes };
   }
 
-  /** An object that is gone is no problem here: the next listing shows whether it was needed. */
+  /**
+   * Reads and verifies one object, and returns its problem, if any. A missing object is no problem
+   * here, because the next listing shows whether it was needed.
+   */
   async #read(
     { key, size, sha256 }: NeededObject & ListedObject,
     signal: AbortSignal,

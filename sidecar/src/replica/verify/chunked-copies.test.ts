@@ -50,7 +50,8 @@ test("a restore and a follower keep the holes", async () => {
 test("a follower gets a copy of a table back after a small file has had its name", async () => {
   const standby = world.member("b");
   await standby.follow();
-  const [path, table] = [`${primary.directory}/000007.sst`, randomBytes(MIB)];
+  const path = `${primary.directory}/000007.sst`;
+  const table = randomBytes(MIB);
   for (const content of [table, "small", table]) {
     await writeFile(`${world.root}/new`, content);
     await rename(`${world.root}/new`, path);

@@ -110,8 +110,9 @@ describe("on a standby", () => {
     await damage(table);
     const damaged = await readFile(table);
     await disk().confirm(firstTable()[0], deadline());
-    for (let attempt = 0; attempt < 2; attempt++)
+    for (let attempt = 0; attempt < 2; attempt++) {
       await expect(standby.reconcile()).rejects.toMatchObject({ code: "TableMissing" });
+    }
     expect(await readFile(table)).toEqual(damaged);
     world.bucket.poke(key, object);
     await standby.reconcile();
@@ -177,7 +178,7 @@ describe("on a primary", () => {
     const verifier = verify(primary, ownDisk(), 3_600_000);
     await eventually(() => verifier.status.completedWallMs !== undefined);
     await damage(database.tableFiles[0]!);
-    verifier.masterFailed("it exited with code 1");
+    verifier.verifyAfterMasterFailure("it exited with code 1");
     await eventually(() => verifier.status.damaged.length > 0);
   });
 
@@ -189,7 +190,9 @@ describe("on a primary", () => {
       primary.replica,
     );
     verifier.use(ownDisk());
-    verifier.masterFailed(`Corruption: block checksum mismatch in ${table} offset 0 size 26`);
+    verifier.verifyAfterMasterFailure(
+      `Corruption: block checksum mismatch in ${table} offset 0 size 26`,
+    );
     running.push(verifier.run(testProblems(), stop.signal));
     await eventually(() => verifier.status.damaged.length > 0);
   });

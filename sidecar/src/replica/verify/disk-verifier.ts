@@ -1,5 +1,5 @@
 import { sizeOf } from "../disk/database/consistency.ts";
-import { faultOf } from "../disk/file-fault.ts";
+import { findFileFault } from "../disk/file-fault.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
@@ -10,38 +10,48 @@ import type { VerifiedDisk } from "../disk/verified-disk.ts";
 
 export interface DiskVerifierConfig {
   readonly bytesPerSecond: number;
-  /** From the start of one pass to the start of the next. A large disk is read faster to keep it. */
+  /**
+   * The time from the start of one pass over all files to the start of the next. A large disk is
+   * read faster than `bytesPerSecond` to finish in time.
+   */
   readonly passMs: number;
-  /** Between two comparisons of the files' sizes, which read no file. */
+  /** The time between two comparisons of the files' sizes, which read no content. */
   readonly sizesMs: number;
 }
 
-/** 1 GiB takes a little more than two minutes. */
+/** The default pace, at which verifying 1 GiB takes a little more than two minutes. */
 export const diskVerifierDefaults: DiskVerifierConfig = {
   bytesPerSecond: 8 * MIB,
   passMs: 24 * 3_600_000,
   sizesMs: 60_000,
 };
 
+/** What a member knows about damage on its disk. */
 export interface DiskVerification {
   /** When the last complete pass over all files ended, in milliseconds since 1970. */
   readonly completedWallMs: number | undefined;
   /** Files that are damaged and not repaired yet. */
   readonly damaged: readonly ImagePath[];
-  /** Since the process started. */
+  /** How many files were repaired since the process started. */
   readonly repaired: number;
 }
 
+/** The progress of one pass over all files, as it is saved on the disk. */
 interface Pass {
   readonly startedWallMs: number;
-  /** The last file that was read, in the order of the paths. Undefined: the pass is complete. */
+  /**
+   * The last file that was read, in the order of the paths. Undefined if no pass is in progress.
+   */
   readonly through: ImagePath | undefined;
   readonly completedWallMs: number | undefined;
 }
 
 /** How often a pass is saved, so that a restart continues it. */
 const SAVE_MS = 300_000;
-/** A suspect file is read in one go, and may be downloaded. */
+/**
+ * How long the task may show no progress before it counts as stalled. That is long, because a
+ * suspect file is read in one go, and may be downloaded.
+ */
 const CONFIRM_MS_MAX = 600_000;
 
 /**
@@ -64,18 +74,24 @@ export class DiskVerifier {
     this.#deps = deps;
   }
 
+  /**
+   * Returns when the last pass was completed, which files are damaged, and how many were repaired.
+   */
   get status(): DiskVerification {
     const { paths, repaired } = this.#deps.damage;
     return { completedWallMs: this.#pass.completedWallMs, damaged: paths, repaired };
   }
 
-  /** Call it whenever the role changes. Undefined: the files can't be compared at the moment. */
+  /**
+   * Sets the disk to verify, and wakes the verifier. Call it whenever the role changes. Pass
+   * undefined to pause while the files can't be compared.
+   */
   use(disk: VerifiedDisk | undefined): void {
     this.#disk = disk;
     this.#changed.notify();
   }
 
-  /** Checks this file before all others. */
+  /** Queues a file to be checked before all others, and wakes the verifier. */
   suspect(path: ImagePath): void {
     if (this.#suspects.has(path)) return;
     this.#suspects.add(path);
@@ -83,27 +99,35 @@ export class DiskVerifier {
   }
 
   /**
-   * Damage may be the cause, and a restart reads few tables. So the files that `reason` names are
-   * checked first, and the next pass is due.
+   * Queues the tables and blob files that the master's failure message mentions to be checked
+   * first, and makes the next pass due at once. Damage may have caused the failure, and the check
+   * before a restart reads only a few tables.
    */
-  masterFailed(reason: string): void {
+  verifyAfterMasterFailure(reason: string): void {
     const names = new Set(reason.match(/\d+\.(sst|blob)/g));
-    for (const path of this.#disk?.image.files.keys() ?? [])
+    for (const path of this.#disk?.image.files.keys() ?? []) {
       if (names.has(path.slice(path.lastIndexOf("/") + 1))) this.#suspects.add(path);
+    }
     this.#pass = { ...this.#pass, startedWallMs: this.#deps.clock.wallMs() - this.#config.passMs };
     this.#changed.notify();
   }
 
-  /** Verifies until `signal` aborts. */
+  /**
+   * Verifies the files until `signal` aborts, continuing a saved pass. Pauses while `use` has set
+   * no disk, or damage is known. Reports damaged files to `KnownDamage`, and its own failures to
+   * `problems`.
+   */
   async run(problems: Problems, signal: AbortSignal): Promise<void> {
     const { clock, damage } = this.#deps;
     const { sizesMs } = this.#config;
-    let [since, waitMs] = [0, 0];
+    let since = 0;
+    let waitMs = 0;
     const task: Task = {
       source: "Verification",
       name: "verify the files",
       work: async (round) => {
-        [since, waitMs] = [this.#changed.count, sizesMs];
+        since = this.#changed.count;
+        waitMs = sizesMs;
         const disk = damage.error === undefined ? this.#disk : undefined;
         if (disk === undefined) return;
         try {
@@ -119,30 +143,40 @@ export class DiskVerifier {
         }
       },
       pause: async () => {
-        if (waitMs > 0)
+        if (waitMs > 0) {
           await sleepOrNotified(clock, waitMs, { notify: this.#changed, since }, signal);
+        }
       },
       stalledMs: CONFIRM_MS_MAX,
     };
+
     this.#sizesComparedMs = clock.monotonicMs();
-    await this.#read();
+    await this.#loadPass();
     await runTask(task, { ...this.#deps, problems }, signal);
   }
 
-  /** The wall clock may have been wrong when the last pass started. */
+  /**
+   * Returns the milliseconds until the next pass, or at most 0 if one is due or in progress. A pass
+   * is also due if the last one started in the future, because the wall clock may have been wrong.
+   */
   #nextPassInMs(): number {
     const { startedWallMs, through } = this.#pass;
     const sinceMs = this.#deps.clock.wallMs() - startedWallMs;
     return through !== undefined || sinceMs < 0 ? 0 : this.#config.passMs - sinceMs;
   }
 
-  /** Continues or starts a pass. Returns early if the member changes its role, or has to. */
+  /**
+   * Continues or starts a pass: reads the files at a limited rate, reports damage, and saves the
+   * progress from time to time. Returns early if the member changes its role or damage is known.
+   */
   async #verify(disk: VerifiedDisk, round: Round, signal: AbortSignal): Promise<void> {
     const { clock, logger, damage } = this.#deps;
     const { bytesPerSecond, passMs } = this.#config;
     const { completedWallMs } = this.#pass;
-    if (this.#pass.through === undefined)
+    if (this.#pass.through === undefined) {
       this.#pass = { startedWallMs: clock.wallMs(), through: "", completedWallMs };
+    }
+
     const files = [...disk.image.files].toSorted(([left], [right]) => (left < right ? -1 : 1));
     const bytes = files.reduce((sum, [, file]) => sum + (sizeOf(file) ?? 0), 0);
     const bytesPerMs = Math.max(bytesPerSecond / 1000, bytes / passMs);
@@ -150,21 +184,24 @@ export class DiskVerifier {
       round.progressed();
       return clock.sleep(read / bytesPerMs, signal);
     };
+
     for (const [path, file] of files) {
       if (path <= (this.#pass.through ?? "")) continue;
-      const fault = await faultOf(this.#deps, [path, file], signal, pace);
+      const fault = await findFileFault(this.#deps, [path, file], signal, pace);
       if (fault !== undefined) this.#suspects.add(path);
       await this.#confirmSuspects(disk, signal);
       if (this.#disk !== disk || damage.error !== undefined) return;
       this.#pass = { ...this.#pass, through: path };
-      if (clock.monotonicMs() - this.#savedMs >= SAVE_MS) await this.#save();
+      if (clock.monotonicMs() - this.#savedMs >= SAVE_MS) await this.#savePass();
       round.succeeded();
     }
+
     this.#pass = { ...this.#pass, through: undefined, completedWallMs: clock.wallMs() };
-    await this.#save();
+    await this.#savePass();
     logger.debug({ files: files.length, bytes }, `Verified all ${files.length} files`);
   }
 
+  /** Marks the files that are missing or too short as suspects, at most once per `sizesMs`. */
   async #compareSizesIfDue(disk: VerifiedDisk): Promise<void> {
     const { fs, clock, layout } = this.#deps;
     if (clock.monotonicMs() - this.#sizesComparedMs < this.#config.sizesMs) return;
@@ -175,6 +212,10 @@ export class DiskVerifier {
     }
   }
 
+  /**
+   * Compares the files' sizes if that is due, and then has `disk` check each suspect file and
+   * report real damage. Stops if the member's role changes.
+   */
   async #confirmSuspects(disk: VerifiedDisk, signal: AbortSignal): Promise<void> {
     await this.#compareSizesIfDue(disk);
     for (const path of this.#suspects) {
@@ -184,7 +225,11 @@ export class DiskVerifier {
     }
   }
 
-  async #read(): Promise<void> {
+  /**
+   * Loads the saved progress into `#pass`. If it is missing or unreadable, verification starts
+   * over.
+   */
+  async #loadPass(): Promise<void> {
     const { fs, folders, logger } = this.#deps;
     try {
       const text = Buffer.from(await fs.readFile(folders.verified, 65_536)).toString();
@@ -206,7 +251,8 @@ export class DiskVerifier {
     }
   }
 
-  async #save(): Promise<void> {
+  /** Writes the progress of the pass to the disk, so that a restart can continue it. */
+  async #savePass(): Promise<void> {
     const { fs, folders, clock } = this.#deps;
     await fs.writeFileAtomic(folders.verified, Buffer.from(`${JSON.stringify(this.#pass)}\n`));
     this.#savedMs = clock.monotonicMs();

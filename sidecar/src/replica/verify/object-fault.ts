@@ -18,25 +18,32 @@ export type ObjectFault = {
 export interface ContentOptions {
   /** The size of one request. */
   readonly rangeBytes?: number;
-  /** Counts each byte of the object at most once. */
+  /**
+   * Called with the size of each range that was read. A second read of the object is not reported.
+   */
   readonly onBytes?: (bytes: number) => void;
 }
 
-/** Checks an object by its listing, without a request. */
+/**
+ * Returns a fault if the listing shows that an object is missing, has the wrong size or is
+ * archived. Makes no request.
+ */
 export function listedFault(
   { size }: StoredPart,
   found: ListedObject | undefined,
 ): ObjectFault | undefined {
   if (found === undefined) return { code: "ObjectMissing", text: "is missing" };
-  if (found.size !== size)
+  if (found.size !== size) {
     return { code: "ObjectSize", text: `has ${found.size} bytes instead of ${size}` };
+  }
   if (found.isArchived !== true) return undefined;
   return { code: "ObjectArchived", text: "was archived by a lifecycle rule" };
 }
 
 /**
- * Reads an object and compares its sha256. Reads it again if that differs, because a bit may also
- * flip in transit. Throws the errors that concern the whole bucket.
+ * Downloads an object, and returns a fault if it is missing, unreadable or has the wrong SHA-256.
+ * After a wrong digest it reads once more, because a bit may also flip in transit. Throws the
+ * errors that concern the whole bucket.
  */
 export async function contentFault(
   bucket: Bucket,
@@ -57,7 +64,10 @@ export async function contentFault(
   }
 }
 
-/** Reads one range after another. Undefined if the object is missing or shorter. */
+/**
+ * Downloads the first `size` bytes of an object, one range after another, and returns their
+ * SHA-256. Returns undefined if the object is missing or shorter.
+ */
 async function digestOfObject(
   bucket: Bucket,
   { key, size }: StoredPart,

@@ -2,7 +2,7 @@ import { SystemClock } from "../../base/system/system-clock.ts";
 import { decodeState } from "../disk/local-state.ts";
 import { appendFile, readFile, unlink, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { logKey, SNAPSHOT_PREFIX, TABLE_PREFIX } from "../../log/format/entry.ts";
+import { logKey, snapshotKey, SNAPSHOT_PREFIX, TABLE_PREFIX } from "../../log/format/entry.ts";
 import { oldestSlotNeeded } from "../../log/format/image.ts";
 import { encodeSnapshot } from "../../log/format/snapshot.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
@@ -163,10 +163,52 @@ describe("verifyBucket", () => {
     expect((await verify(true)).findings).toEqual([]);
     for (const key of trimmed) await world.bucket.delete(key, {});
     for (const { header } of await world.entries()) {
-      if (header.kind !== "claim" && header.slot <= throughSlot)
+      if (header.kind !== "claim" && header.slot <= throughSlot) {
         await world.bucket.delete(logKey(header.slot), {});
+      }
     }
     expect((await verify(true)).findings).toEqual([]);
+  });
+});
+
+describe.each([
+  ["needs earlier entries", 1000, false],
+  ["needs no entries", 0, true],
+])("verifyBucket with a single snapshot that %s", (_what, baseAfterSlots, isComplete) => {
+  let slot: number;
+  const keepOneSnapshot = async (): Promise<void> => {
+    for (const key of keys(SNAPSHOT_PREFIX)) {
+      if (key !== snapshotKey(slot)) await world.bucket.delete(key, {});
+    }
+  };
+  beforeEach(async () => {
+    await world.close();
+    world = await World.open();
+    primary = world.member("a", { baseAfterSlots });
+    await primary.lead();
+    database = await primary.create();
+    await database.put(10);
+    await primary.checkpoint();
+    slot = (await world.snapshots.list(deadline())).at(-1)!;
+    const snapshot = (await world.snapshots.read(slot, deadline()))!;
+    expect(oldestSlotNeeded(snapshot) > slot).toBe(isComplete);
+  });
+
+  test("reports where the log ends", async () => {
+    await primary.die();
+    await keepOneSnapshot();
+    expect((await verify()).end).toEqual((await world.entries()).at(-1)!.position);
+  });
+
+  test("reports a missing table that a later entry has added", async () => {
+    await database.flush();
+    await primary.checkpoint();
+    await primary.die();
+    await keepOneSnapshot();
+    const table = keys(TABLE_PREFIX).find((key) => key.includes(".sst"))!;
+    await world.bucket.delete(table, {});
+    const errors = (await verify()).findings.filter(({ severity }) => severity === "error");
+    expect(errors).toMatchObject([{ code: "ObjectMissing", subject: table }]);
   });
 });
 

@@ -4,7 +4,7 @@ import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { ListedObject } from "../../bucket/bucket.ts";
 import { isStaged } from "../../log/staged.ts";
-import { pagesOf } from "../../bucket/list-pages.ts";
+import { listPages } from "../../bucket/list-pages.ts";
 import {
   LOG_PREFIX,
   TABLE_PREFIX,
@@ -30,7 +30,10 @@ import type { SnapshotReader } from "../../log/log-types.ts";
 import { slotIn } from "../../log/own-objects.ts";
 import { isMisplaced, isUnusableObject } from "../../log/strays.ts";
 
-/** `error`: something can't be restored. `warning`: unusual, but harmless. `code` is stable. */
+/**
+ * One problem that a verification has found. An `error` means that something can't be restored, and
+ * a `warning` is unusual but harmless. `code` is stable.
+ */
 export interface Finding {
   readonly severity: "error" | "warning";
   readonly code: string;
@@ -41,6 +44,7 @@ export interface Finding {
   readonly message: string;
 }
 
+/** The findings of a verification, and how much it has checked. */
 export interface VerifyReport {
   readonly findings: readonly Finding[];
   readonly entries: number;
@@ -59,7 +63,7 @@ export interface VerifyConfig {
   readonly digests: boolean;
 }
 
-interface Needed extends StoredPart {
+interface NeededPart extends StoredPart {
   /** What refers to the object. Shown in messages. */
   readonly by: string;
 }
@@ -80,18 +84,22 @@ export async function verifyBucket(
   signal: AbortSignal,
 ): Promise<VerifyReport> {
   const check = new BucketCheck(replica, snapshots);
-  await check.snapshots(signal);
-  await check.log(signal);
-  await check.objects(config, signal);
+  await check.checkSnapshots(signal);
+  await check.checkLog(signal);
+  await check.checkObjects(config, signal);
   return check.report();
 }
 
+/**
+ * Collects the findings of one `verifyBucket`. Each step needs the results of those before it:
+ * first the snapshots, then the log, then the objects.
+ */
 class BucketCheck {
   readonly #replica: ReplicaDeps;
   readonly #snapshotReader: SnapshotReader;
   readonly #findings: Finding[] = [];
   readonly #snapshots = new Map<number, Snapshot>();
-  readonly #needed = new Map<string, Needed>();
+  readonly #needed = new Map<string, NeededPart>();
   readonly #trimmed = new Set<string>();
   /** Garbage that the next trims will delete. */
   readonly #garbage = new Set<string>();
@@ -99,7 +107,7 @@ class BucketCheck {
   #objects = 0;
   #bytes = 0;
   #end: Position = { slot: -1, chain: "" };
-  /** For the progress. */
+  /** The expected last slot of the log, which is only used to report progress. */
   #lastSlot = -1;
   /** Why the log can't be replayed from the newest snapshot. */
   #replayError: MetaMasterError | undefined;
@@ -109,6 +117,7 @@ class BucketCheck {
     this.#snapshotReader = snapshots;
   }
 
+  /** Returns the findings and counts that were collected so far. */
   report(): VerifyReport {
     return {
       findings: this.#findings,
@@ -120,7 +129,11 @@ class BucketCheck {
     };
   }
 
-  async snapshots(signal: AbortSignal): Promise<void> {
+  /**
+   * Reads all snapshots, and adds a finding for each unreadable one. Remembers those that are not
+   * trimmed, and the objects that they need.
+   */
+  async checkSnapshots(signal: AbortSignal): Promise<void> {
     const slots = await this.#snapshotReader.list(signal);
     for (const slot of slots) {
       try {
@@ -128,20 +141,28 @@ class BucketCheck {
         if (snapshot !== undefined) this.#snapshots.set(slot, snapshot);
       } catch (error) {
         if (!isUnusableObject(error)) throw error;
-        // If it has replaced a snapshot that a restore needs, the log has a gap.
+        // A misplaced object is only a warning. If it has replaced a snapshot that a restore needs,
+        // the check of the log reports a gap.
         if (isMisplaced(error)) this.#findings.push(strayFinding(snapshotKey(slot), error.message));
-        else this.#error(error.code, `snapshots/${slot}`, error.message);
+        else this.#addError(error.code, `snapshots/${slot}`, error.message);
       }
     }
+
     await this.#dropTrimmed(signal);
-    for (const [slot, snapshot] of this.#snapshots)
+    for (const [slot, snapshot] of this.#snapshots) {
       this.#addNeeded(snapshot, `the snapshot at slot ${slot}`);
+    }
   }
 
-  /** Ignores trimmed snapshots. They may still exist although what they need is deleted. */
+  /**
+   * Replays the log from the newest snapshot to record which objects are trimmed or garbage, and
+   * leaves trimmed snapshots out of the check. Those may still exist although what they need is
+   * deleted.
+   */
   async #dropTrimmed(signal: AbortSignal): Promise<void> {
     const newest = [...this.#snapshots.values()].at(-1);
     if (newest === undefined) return;
+
     const base = { image: newest, errorIfTrimmed: undefined };
     let end: ImageState = newest;
     try {
@@ -151,56 +172,79 @@ class BucketCheck {
       if (!(error instanceof MetaMasterError) || error.kind === "transient") throw error;
       this.#replayError = error;
     }
+
     for (const { keys } of end.trims) for (const key of keys) this.#trimmed.add(key);
     for (const key of end.garbage.keys()) this.#garbage.add(key);
     for (const [slot, snapshot] of this.#snapshots) {
-      if (snapshot !== newest && oldestSlotNeeded(snapshot) <= end.trimmedThrough)
+      if (snapshot !== newest && oldestSlotNeeded(snapshot) <= end.trimmedThrough) {
         this.#snapshots.delete(slot);
+      }
     }
   }
 
-  /** Checks the log from the oldest slot that a snapshot needs, or from the first, to the end. */
-  async log(signal: AbortSignal): Promise<void> {
+  /**
+   * Reads the log from the oldest slot that a snapshot needs, or from slot 0, to its end. Adds
+   * findings for gaps, damaged entries, snapshots that differ from the log, and missing databases.
+   * Records the objects that the entries need.
+   */
+  async checkLog(signal: AbortSignal): Promise<void> {
     const [oldest] = this.#snapshots.values();
-    const first =
-      oldest === undefined ? 0 : Math.min(oldestSlotNeeded(oldest), oldest.position.slot + 1);
+    const first = oldest === undefined ? 0 : oldestSlotNeeded(oldest);
     let image = oldest === undefined ? new Image(EMPTY_IMAGE) : undefined;
-    let previous: ReadEntry | undefined;
+    let previous: Position | undefined;
+    if (oldest !== undefined && first > oldest.position.slot) {
+      // The snapshot's own slot may be trimmed and is not read, so `#applyEntry` can't start there.
+      image = new Image(oldest);
+      previous = oldest.position;
+      this.#end = oldest.position;
+    }
+
     const known = this.#findings.length;
     let slot = first;
     for (; ; slot++) {
       const before = this.#findings.length;
-      const entry = await this.#try(`log/${slot}`, () => this.#replica.reader.read(slot, signal));
+      const entry = await this.#readOrReport(`log/${slot}`, () =>
+        this.#replica.reader.read(slot, signal),
+      );
       if (entry === undefined) {
-        const last = this.#findings.length > before ? slot : await this.#skipGap(slot, signal);
+        const isDamaged = this.#findings.length > before;
+        const last = isDamaged ? slot : await this.#skipGap(slot, signal);
         if (last === undefined) break;
         slot = last;
-        [image, previous] = [undefined, undefined];
+        image = undefined;
+        previous = undefined;
         continue;
       }
+
       this.#entries++;
       this.#end = entry.position;
-      if (previous !== undefined && entry.header.previous !== previous.position.chain) {
-        this.#error(
+      if (previous !== undefined && entry.header.previous !== previous.chain) {
+        this.#addError(
           "ChainBroken",
           `log/${slot}`,
           `the entry in slot ${slot} does not follow the entry in slot ${slot - 1}`,
         );
         image = undefined;
       }
-      previous = entry;
+      previous = entry.position;
       image = this.#applyEntry(image, entry);
       const last = Math.max(slot, this.#lastSlot);
       this.#replica.progress.report("log", slot - first + 1, last - first + 1);
     }
+
     if (image !== undefined) this.#addNeeded(image.state(), "the log's end");
     this.#checkEnd(slot);
     // Usually the findings above name the cause more exactly.
-    if (this.#replayError !== undefined && this.#findings.length === known)
-      this.#error(this.#replayError.code, LOG_PREFIX, this.#replayError.message);
+    if (this.#replayError !== undefined && this.#findings.length === known) {
+      this.#addError(this.#replayError.code, LOG_PREFIX, this.#replayError.message);
+    }
     if (image !== undefined) this.#checkDatabases(image);
   }
 
+  /**
+   * Adds a finding for each configured database that the log lacks, or one if it has no database at
+   * all. Does nothing if errors were already found.
+   */
   #checkDatabases(end: Image): void {
     // After a gap or a damaged entry, the end of the log is not known.
     if (this.#findings.some(({ severity }) => severity === "error")) return;
@@ -209,15 +253,19 @@ class BucketCheck {
     const missing = databases.filter((path) => !names.includes(databaseName(path)));
     for (const path of names.length === 0 && missing.length === 0 ? [""] : missing) {
       const message = "the log has no database from there. Check that the master uses this path";
-      this.#error("DatabaseMissing", below(dataDirectory, path), message);
+      this.#addError("DatabaseMissing", below(dataDirectory, path), message);
     }
   }
 
-  /** The snapshots were listed before the log was read, so a running primary can't cause this. */
+  /**
+   * Adds a `LogGap` finding for each snapshot at or after `empty`, the first slot after the log's
+   * end. A running primary can't cause this, because the snapshots were listed before the log was
+   * read.
+   */
   #checkEnd(empty: number): void {
     for (const slot of this.#snapshots.keys()) {
       if (slot < empty) continue;
-      this.#error(
+      this.#addError(
         "LogGap",
         `log/${empty}`,
         `the log ends before this slot, but ${snapshotKey(slot)} was made later. Restore the lost entries from the bucket's versions. If the snapshot comes from a copy of this cluster, remove it`,
@@ -225,12 +273,19 @@ class BucketCheck {
     }
   }
 
-  async objects({ digests }: VerifyConfig, signal: AbortSignal): Promise<void> {
-    const { bucket, fetch, progress } = this.#replica;
+  /**
+   * Adds a finding for each needed object that is missing, archived or of the wrong size, and a
+   * warning about unreferenced objects. With `digests` it also downloads the needed objects and
+   * compares their SHA-256.
+   */
+  async checkObjects({ digests }: VerifyConfig, signal: AbortSignal): Promise<void> {
+    const { bucket } = this.#replica;
     const listed = new Map<string, ListedObject>();
-    for await (const page of pagesOf(bucket, TABLE_PREFIX, signal))
+    for await (const page of listPages(bucket, TABLE_PREFIX, signal)) {
       for (const object of page) listed.set(object.key, object);
-    const whole: Needed[] = [];
+    }
+
+    const whole: NeededPart[] = [];
     for (const [key, needed] of this.#needed) {
       if (this.#trimmed.has(key)) continue;
       this.#objects++;
@@ -239,6 +294,13 @@ class BucketCheck {
       if (fault === undefined) whole.push(needed);
       else this.#reportFault(needed, fault);
     }
+
+    this.#warnAboutUnreferenced(listed);
+    if (digests) await this.#checkDigests(whole, signal);
+  }
+
+  /** Adds one warning if any listed objects are neither needed nor waiting for their deletion. */
+  #warnAboutUnreferenced(listed: ReadonlyMap<string, ListedObject>): void {
     const known = [this.#needed, this.#trimmed, this.#garbage];
     // The copy of a backup stays for a week after a restore in place.
     const orphans = [...listed.keys()].filter(
@@ -253,50 +315,72 @@ class BucketCheck {
         message,
       });
     }
-    if (!digests) return;
-    const total = whole.reduce((sum, { size }) => sum + size, 0);
+  }
+
+  /** Downloads the objects, and adds a finding for each one that doesn't match its SHA-256. */
+  async #checkDigests(objects: readonly NeededPart[], signal: AbortSignal): Promise<void> {
+    const { bucket, fetch, progress } = this.#replica;
+    const total = objects.reduce((sum, { size }) => sum + size, 0);
     let done = 0;
-    const onBytes = (bytes: number): void => progress.report("objects", (done += bytes), total);
+    const onBytes = (bytes: number): void => {
+      done += bytes;
+      progress.report("objects", done, total);
+    };
     const options = { rangeBytes: fetch.rangeBytes, onBytes };
-    await eachParallel(whole, fetch.parallelFiles, signal, async (needed, inner) => {
+    await eachParallel(objects, fetch.parallelFiles, signal, async (needed, inner) => {
       const fault = await contentFault(bucket, needed, inner, options);
       if (fault !== undefined) this.#reportFault(needed, fault);
     });
   }
 
-  #reportFault({ key, by }: Needed, fault: ObjectFault): void {
-    if (fault.code === "ObjectUnreadable") this.#report(key, fault.error);
-    else this.#error(fault.code, key, `it ${fault.text}, but ${by} needs it`);
+  /**
+   * Adds an error finding for a faulty object. Throws if the object is unreadable for another
+   * reason than corruption.
+   */
+  #reportFault({ key, by }: NeededPart, fault: ObjectFault): void {
+    if (fault.code === "ObjectUnreadable") this.#reportCorruption(key, fault.error);
+    else this.#addError(fault.code, key, `it ${fault.text}, but ${by} needs it`);
   }
 
   /**
-   * Entries before the first snapshot are checked only by themselves, because there is no image to
-   * apply them to.
+   * Applies an entry to `image`, records the objects that it needs or trims, and compares the
+   * result with the snapshot of that slot, if any. Returns the image for the next entry.
+   *
+   * The image is undefined before the first snapshot and after an error, until the next snapshot
+   * provides one. Entries in between are checked only by themselves.
    */
   #applyEntry(image: Image | undefined, entry: ReadEntry): Image | undefined {
     const { slot } = entry.position;
     for (const operation of entry.operations) {
       if (operation.type === "trim") for (const key of operation.keys) this.#trimmed.add(key);
     }
+
     const snapshot = this.#snapshots.get(slot);
-    if (image === undefined)
+    if (image === undefined) {
       return snapshot === undefined ? undefined : this.#startAt(snapshot, entry);
+    }
+
     try {
       for (const { operations } of image.push(entry)) {
-        for (const { key, size, sha256 } of operations.flatMap(objectsIn))
+        for (const { key, size, sha256 } of operations.flatMap(objectsIn)) {
           this.#needed.set(key, { key, size, sha256, by: `the entry in slot ${slot}` });
+        }
       }
     } catch (error) {
-      this.#report(`log/${slot}`, error);
+      this.#reportCorruption(`log/${slot}`, error);
       return undefined;
     }
     if (snapshot !== undefined) this.#compare(image.state(), snapshot);
     return image;
   }
 
+  /**
+   * Returns a new image that starts at the snapshot. Adds a finding if the snapshot refers to
+   * another entry than `entry`, which the log has in its slot.
+   */
   #startAt(snapshot: Snapshot, entry: ReadEntry): Image {
     if (snapshot.position.chain !== entry.position.chain) {
-      this.#error(
+      this.#addError(
         "SnapshotMismatch",
         `snapshots/${snapshot.position.slot}`,
         "it refers to another entry than the log has in this slot",
@@ -305,28 +389,37 @@ class BucketCheck {
     return new Image(snapshot);
   }
 
+  /**
+   * Adds a finding for each file in which the snapshot differs from the image computed from the
+   * log.
+   */
   #compare(image: ImageState, snapshot: Snapshot): void {
     const subject = `snapshots/${snapshot.position.slot}`;
-    for (const path of differentFiles(image, snapshot))
-      this.#error("SnapshotMismatch", subject, `${path} differs from the log`);
+    for (const path of differentFiles(image, snapshot)) {
+      this.#addError("SnapshotMismatch", subject, `${path} differs from the log`);
+    }
   }
 
-  /** Reports the gap at an empty slot, and returns its last slot. Undefined at the end. */
+  /**
+   * Adds a finding for the gap that begins at this empty slot, and returns the gap's last slot.
+   * Returns undefined if the log simply ends here.
+   */
   async #skipGap(slot: number, signal: AbortSignal): Promise<number | undefined> {
     if (!(await this.#hasLaterEntries(slot, signal))) return undefined;
     const call = { startAfter: logKey(slot), limit: 1, signal };
     const key = (await this.#replica.bucket.list(LOG_PREFIX, call)).objects[0]?.key ?? "";
     const next = slotIn(key);
     if (next === undefined) return undefined;
+
     const missing =
       next === slot + 1
         ? `the entry in slot ${slot} is missing`
         : `the entries in slots ${slot} to ${next - 1} are missing`;
-    this.#error("LogGap", `log/${slot}`, `${missing}, but ${key} follows`);
+    this.#addError("LogGap", `log/${slot}`, `${missing}, but ${key} follows`);
     return next - 1;
   }
 
-  /** True if entries exist after this slot. */
+  /** Returns whether the log continues after this empty slot. */
   async #hasLaterEntries(slot: number, signal: AbortSignal): Promise<boolean> {
     try {
       return (await this.#replica.reader.findGap(slot, signal)) !== undefined;
@@ -336,29 +429,37 @@ class BucketCheck {
     }
   }
 
+  /** Records the objects of the image's files as needed. `by` describes the image in messages. */
   #addNeeded(image: ImageState, by: string): void {
     for (const file of image.files.values()) {
-      for (const { key, size, sha256 } of objectsOf(file))
+      for (const { key, size, sha256 } of objectsOf(file)) {
         this.#needed.set(key, { key, size, sha256, by });
+      }
     }
   }
 
-  async #try<T>(subject: string, read: () => Promise<T>): Promise<T | undefined> {
+  /**
+   * Returns the result of `read`. If that fails on corrupt data, adds a finding and returns
+   * undefined. Other errors are thrown.
+   */
+  async #readOrReport<T>(subject: string, read: () => Promise<T>): Promise<T | undefined> {
     try {
       return await read();
     } catch (error) {
-      this.#report(subject, error);
+      this.#reportCorruption(subject, error);
       return undefined;
     }
   }
 
-  /** Wrong content is a finding. An error that prevents the check is thrown. */
-  #report(subject: string, error: unknown): void {
+  /**
+   * Adds a finding for an error of the kind `corrupt`. Throws any other, which prevents the check.
+   */
+  #reportCorruption(subject: string, error: unknown): void {
     if (!(error instanceof MetaMasterError) || error.kind !== "corrupt") throw error;
-    this.#error(error.code, subject, messageOf(error));
+    this.#addError(error.code, subject, messageOf(error));
   }
 
-  #error(code: string, subject: string, message: string): void {
+  #addError(code: string, subject: string, message: string): void {
     this.#findings.push({ severity: "error", code, subject, message });
   }
 }

@@ -14,20 +14,22 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { Finding, VerifyReport } from "./verify-bucket.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 
-/** A running standby has applied an entry, and a primary has shipped a change, within this time. */
+/** The time allowed for a running standby to apply an entry, or for a primary to ship a change. */
 const CATCH_UP_MS = 5000;
 
 export interface VerifyDirectoryDeps {
   readonly replica: ReplicaDeps;
   readonly snapshots: SnapshotReader;
   readonly store: StateStore;
-  /** A member uses the directory, so its files change. */
+  /** Whether a member is using the directory, so that its files change during the check. */
   readonly isRunning: boolean;
 }
 
 /**
- * Compares every byte of a data directory with the log. Changes nothing. A primary's disk may be
- * ahead of the log.
+ * Reads the files of a data directory, compares them with the log, and returns the findings.
+ * Changes nothing. A primary's disk may be ahead of the log, so its obsolete files and the extra
+ * files that it may have changed since its saved state are skipped. Without a local state, or
+ * during a restore, it reports only that.
  */
 export async function verifyDirectory(
   deps: VerifyDirectoryDeps,
@@ -36,13 +38,17 @@ export async function verifyDirectory(
   const { replica, store } = deps;
   const { folders } = replica;
   const found = await store.read();
-  if (found.found === "none")
+  if (found.found === "none") {
     return report([error("StateMissing", folders.state, "the directory has no state")]);
-  if (found.found === "unreadable")
+  }
+  if (found.found === "unreadable") {
     return report([error("StateUnreadable", folders.state, found.error.message)]);
+  }
   const { state } = found;
-  if (state.role === "restoring")
-    return report([error("RestoreUnfinished", folders.root, "a restore into it has not ended")]);
+  if (state.role === "restoring") {
+    return report([error("RestoreUnfinished", folders.root, "a restore into it has not finished")]);
+  }
+
   try {
     await findPosition(replica.reader, state.claim ?? state.image.position, signal);
     return await compare(deps, state, signal);
@@ -52,6 +58,11 @@ export async function verifyDirectory(
   }
 }
 
+/**
+ * Compares the files with the image that they should match, and returns the report. If the member
+ * is running, it waits and checks again, and reports only files that differ both times and that the
+ * log has not replaced meanwhile.
+ */
 async function compare(
   deps: VerifyDirectoryDeps,
   state: LocalState,
@@ -61,18 +72,19 @@ async function compare(
   const isAhead = state.role === "primary";
   const shippedThroughMs = isAhead ? (state.shippedThroughMs ?? 0) : Infinity;
   const expectation = { isAhead, shippedThroughMs, tablesMs: Infinity };
-  const image = await imageOf(deps, state, signal);
+  const image = await expectedImage(deps, state, signal);
   let found = await findDamage(replica, image, expectation, signal);
   if (isRunning && found.length > 0) {
     await replica.clock.sleep(CATCH_UP_MS, signal);
     const again = await findDamage(replica, image, expectation, signal);
-    const later = await imageOf(deps, state, signal);
+    const later = await expectedImage(deps, state, signal);
     found = again.filter(
       ({ path }) =>
         found.some((each) => each.path === path) &&
         isSameFile(image.files.get(path), later.files.get(path)),
     );
   }
+
   const findings = found.map(({ path, fault }): Finding => ({
     severity: fault === MAY_BE_FLUSHED ? "warning" : "error",
     code: fault === MISSING || fault === MAY_BE_FLUSHED ? "FileMissing" : "FileDiffers",
@@ -81,18 +93,25 @@ async function compare(
     message: `it ${fault}`,
   }));
   if (!isAhead && !isRunning) findings.push(...(await findUnknownFiles(replica, image)));
+
   const files = [...image.files.values()];
   const bytes = files.reduce((sum, file) => sum + (sizeOf(file) ?? 0), 0);
   return { ...report(findings), objects: files.length, bytes, end: image.position };
 }
 
-/** What the directory must hold at least. */
-async function imageOf(
+/**
+ * Returns the image that the directory must hold at least. For a stopped standby that is its saved
+ * image. Otherwise it replays the log to its end, or for a primary until another member took over.
+ * If those entries are trimmed, it returns the saved image for a stopped member, and starts from a
+ * snapshot for a running one.
+ */
+async function expectedImage(
   { replica, snapshots, isRunning }: VerifyDirectoryDeps,
   { image, claim, runs }: LocalState,
   signal: AbortSignal,
 ): Promise<ImageState> {
   if (claim === undefined && !isRunning) return image;
+
   const target: RestoreTarget =
     claim === undefined ? { kind: "end" } : { kind: "takeover", slot: claim.slot, runs };
   try {
@@ -110,13 +129,18 @@ async function imageOf(
   }
 }
 
-/** The log has not removed or replaced it. It may have grown. */
+/**
+ * Returns whether a file is unchanged between two images, except that a WAL or MANIFEST may grow.
+ */
 function isSameFile(before: ImageFile | undefined, after: ImageFile | undefined): boolean {
   if (before?.kind === "append" && after?.kind === "append") return before.size <= after.size;
   return isDeepStrictEqual(before, after);
 }
 
-/** A follower may have applied entries that it had not saved yet. */
+/**
+ * Returns a warning for each local file that is not in the image. These are not errors, because a
+ * follower may have applied entries after it last saved its state.
+ */
 async function findUnknownFiles(replica: ReplicaDeps, image: ImageState): Promise<Finding[]> {
   return (await listLocalFiles(replica, image))
     .filter(({ path }) => !image.files.has(path))
@@ -128,10 +152,12 @@ async function findUnknownFiles(replica: ReplicaDeps, image: ImageState): Promis
     }));
 }
 
+/** Builds a finding with the severity `error`. */
 function error(code: string, subject: string, message: string): Finding {
   return { severity: "error", code, subject, message };
 }
 
+/** Builds a report with these findings, in which all counts are zero. */
 function report(findings: readonly Finding[]): VerifyReport {
   const end = { slot: -1, chain: "" };
   return { findings, entries: 0, snapshots: 0, objects: 0, bytes: 0, end };

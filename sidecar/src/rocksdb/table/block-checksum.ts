@@ -5,6 +5,7 @@ export const ChecksumType = { none: 0, crc32c: 1, xxHash: 2, xxHash64: 3, xxh3: 
 
 /** Computes one checksum after the other (`ComputeBuiltinChecksum` in table/format.cc). */
 export interface BlockChecksum {
+  /** Adds bytes to the current checksum. */
   add(bytes: Uint8Array): void;
   /** Adds the last bytes, at least one. Returns the checksum, unsigned, and starts the next one. */
   finish(bytes: Uint8Array): number;
@@ -18,7 +19,10 @@ interface XxHash {
 
 const XXH3_LAST_BYTE_FACTOR = 0x6b9083d9;
 
-/** `type` is one of `ChecksumType`. Without a checksum, RocksDB stores 0 in its place. */
+/**
+ * Creates a calculator for block checksums of one `ChecksumType`, and loads the xxHash library if
+ * needed. For `none` every checksum is 0, which is what RocksDB stores.
+ */
 export async function blockChecksum(type: number): Promise<BlockChecksum> {
   if (type === ChecksumType.none) return { add: () => undefined, finish: () => 0 };
   if (type === ChecksumType.crc32c) return maskedCrc32c();
@@ -33,6 +37,7 @@ export async function blockChecksum(type: number): Promise<BlockChecksum> {
   };
 }
 
+/** Creates a calculator for CRC32C checksums in the masked form that RocksDB stores. */
 function maskedCrc32c(): BlockChecksum {
   let crc = 0;
   return {
@@ -47,9 +52,12 @@ function maskedCrc32c(): BlockChecksum {
   };
 }
 
+/** Creates a calculator whose checksums are the low 32 bits of `hash`. */
 function low32Bits(hash: XxHash): BlockChecksum {
   return {
-    add: (bytes) => void hash.update(bytes),
+    add: (bytes) => {
+      hash.update(bytes);
+    },
     finish: (bytes) => {
       hash.update(bytes);
       const digest = hash.digest();
@@ -60,7 +68,8 @@ function low32Bits(hash: XxHash): BlockChecksum {
 }
 
 /**
- * Since format_version 6, a stored checksum also depends on the file and on the block's offset
+ * Returns the value that RocksDB stores for the checksum of the block at `offset`. Since
+ * format_version 6 it also depends on that offset and on `context`, a number from the file's footer
  * (`ChecksumModifierForContext` in table/format.h). `context` is 0 in older files.
  */
 export function inContext(checksum: number, context: number, offset: number): number {

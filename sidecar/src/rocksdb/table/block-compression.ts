@@ -17,7 +17,8 @@ const ZLIB_CHUNK_BYTES_MIN = 64;
 
 /**
  * Decompresses a block on another thread (util/compression.h, util/compression.cc). Throws if the
- * type is not supported, or the block is invalid or has more than `bytesMax` bytes.
+ * type is not supported, or the block is invalid or expands to more than `bytesMax` bytes. An
+ * uncompressed block is returned as it is, whatever its size.
  */
 export async function decompressBlock(
   stored: Uint8Array,
@@ -31,6 +32,7 @@ export async function decompressBlock(
     return Number(size);
   };
   const rest = (): Uint8Array => stored.subarray(input.position);
+
   switch (type) {
     case Compression.none:
       return stored;
@@ -63,7 +65,11 @@ export async function decompressBlock(
   }
 }
 
-/** Node would join several chunks on the main thread. It allocates another when one is full. */
+/**
+ * Returns zlib options that put at most `size` bytes of output into one chunk, because Node would
+ * join several on the main thread. The chunk is a little larger, because Node allocates another as
+ * soon as one is full.
+ */
 function inOneChunk(size: number): { chunkSize: number; maxOutputLength: number } {
   return { chunkSize: size + ZLIB_CHUNK_BYTES_MIN, maxOutputLength: size };
 }

@@ -13,37 +13,46 @@ export interface IndexEncoding {
   readonly hasFirstKey: boolean;
 }
 
-/** The compression type and the checksum, after each block. */
+/** The size of the trailer after each block: the compression type and the checksum. */
 export const TRAILER_BYTES = 5;
 
 /** The one flag beside the number of restart points that doesn't change the layout. */
 const UNIFORM_KEYS_FLAG = 1 << 29;
 const META_ENTRIES_MAX = 4096;
-/** All names that we look for are shorter. */
+/** The length at which names of entries are cut off. All names that we look for are shorter. */
 const NAME_BYTES_MAX = 64;
 
-/** The offset after the block's trailer. */
+/** Returns the file offset after the block's trailer. */
 export function endOf({ offset, size }: BlockHandle): number {
   return offset + size + TRAILER_BYTES;
 }
 
+/** Reads a block's offset and size, two varints. Undefined if they can't be read. */
 export function readHandle(input: ByteReader): BlockHandle | undefined {
-  const [offset, size] = [input.varint64(), input.varint64()];
+  const offset = input.varint64();
+  const size = input.varint64();
   if (offset === undefined || size === undefined) return undefined;
   return { offset: Number(offset), size: Number(size) };
 }
 
-/** Ends the check as `unchecked` if a field of a verified block is missing. */
+/**
+ * Returns `field`. If it is missing, throws the error that ends the file's check as `unchecked`,
+ * because `block` has passed its checksum but has a layout that we don't know.
+ */
 export function required<T>(field: T | undefined, block: string): T {
   if (field === undefined) throw unknownLayout(block);
   return field;
 }
 
+/** Builds the error that ends a file's check as `unchecked`, because we can't parse `block`. */
 export function unknownLayout(block: string): Error {
   return unchecked(`the ${block} has an unknown layout`);
 }
 
-/** The names and values in the metaindex or the properties (table/meta_blocks.cc). */
+/**
+ * Parses the metaindex or the properties block into names and values (table/meta_blocks.cc). Names
+ * are cut off after 64 bytes. Throws an `unchecked` result if it can't.
+ */
 export function metaEntries(bytes: Uint8Array, block: string): [string, ByteReader][] {
   const input = entriesOf(bytes, block);
   const entries: [string, ByteReader][] = [];
@@ -59,14 +68,18 @@ export function metaEntries(bytes: Uint8Array, block: string): [string, ByteRead
   return entries;
 }
 
-/** The blocks that an index block lists (table/block_based/block_builder.cc). */
+/**
+ * Yields the offset and size of each block that an index block lists
+ * (table/block_based/block_builder.cc). Throws an `unchecked` result for an unknown layout.
+ */
 export function* indexEntries(
   bytes: Uint8Array,
   { isDeltaEncoded, hasFirstKey }: IndexEncoding,
   block: string,
 ): Generator<BlockHandle, void, void> {
-  // The index of a partitioned filter without keys.
+  // A partitioned filter without keys has an empty index.
   if (bytes.length === 0) return;
+
   const input = entriesOf(bytes, block);
   let handle: BlockHandle | undefined;
   while (input.remaining > 0) {
@@ -74,21 +87,28 @@ export function* indexEntries(
     const unshared = required(input.varint32(), block);
     const valueBytes = isDeltaEncoded ? undefined : required(input.varint32(), block);
     required(input.take(unshared), block);
+
     const valueStart = input.position;
     if (isDeltaEncoded && shared > 0) {
       const previous: BlockHandle = required(handle, block);
       const zigzag = Number(required(input.varint64(), block));
       const growth = zigzag % 2 === 0 ? zigzag / 2 : -(zigzag + 1) / 2;
       handle = { offset: endOf(previous), size: previous.size + growth };
-    } else handle = required(readHandle(input), block);
+    } else {
+      handle = required(readHandle(input), block);
+    }
     if (hasFirstKey) required(input.lengthPrefixed(), block);
+
     const isWhole = valueBytes === undefined || valueBytes === input.position - valueStart;
     if (!isWhole || handle.size < 0) throw unknownLayout(block);
     yield handle;
   }
 }
 
-/** Leaves out the restart points (table/block_based/data_block_footer.h). */
+/**
+ * Returns a reader of a block's entries, without the restart points at its end
+ * (table/block_based/data_block_footer.h). Throws an `unchecked` result for an unknown layout.
+ */
 function entriesOf(bytes: Uint8Array, block: string): ByteReader {
   if (bytes.length < 4) throw unknownLayout(block);
   const restarts = (readUint32(bytes, bytes.length - 4) & ~UNIFORM_KEYS_FLAG) >>> 0;

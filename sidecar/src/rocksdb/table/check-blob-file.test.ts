@@ -42,8 +42,9 @@ test.each([-68, -67, -66, -36, -35, -34, 0, 2 * READ_BYTES_MAX])(
   async (more) => {
     const large = writeBlobFile([READ_BYTES_MAX + more, 10]);
     expect(await checkBytes(large, "blob")).toEqual(INTACT);
-    for (const at of [70, large.length - 78, large.length - 33])
+    for (const at of [70, large.length - 78, large.length - 33]) {
       expect((await checkBytes(flipped(large, at, 0), "blob")).kind).toBe("damaged");
+    }
   },
 );
 

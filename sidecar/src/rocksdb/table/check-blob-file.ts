@@ -39,33 +39,51 @@ export function hasBlobMagic(tail: Uint8Array): boolean {
   return readUint32(tail, tail.length - Footer.bytes) === MAGIC;
 }
 
+/**
+ * Checks a blob file's header, footer and records. Unless the file is intact, throws an error that
+ * carries the result `damaged`, `unchecked` or `foreign`.
+ */
 async function verifyBlobFile(source: TableSource): Promise<void> {
   const end = source.size - Footer.bytes;
   if (end < Header.bytes) throw damaged(`the file has only ${source.size} bytes`);
   const header = Uint8Array.from(await source.read(0, Header.bytes));
   const footer = Uint8Array.from(await source.read(end, Footer.bytes));
-  if (readUint32(header, 0) !== MAGIC)
+  if (readUint32(header, 0) !== MAGIC) {
     throw readUint32(footer, 0) === MAGIC ? damaged("the header has no magic number") : foreign();
+  }
+
   const version = readUint32(header, Header.version);
   const wrongBits = version ^ VERSION;
-  // The version has never changed. A next one, 2, would differ in two bits.
-  if ((wrongBits & (wrongBits - 1)) !== 0)
+  // One flipped bit is damage. The version has never changed, and a next one, 2, would differ in
+  // two bits.
+  const differsInSeveralBits = (wrongBits & (wrongBits - 1)) !== 0;
+  if (differsInSeveralBits) {
     throw unchecked(`the header has the unknown version ${version}`);
+  }
+
   if (
     readUint32(footer, 0) !== MAGIC ||
     maskCrc(crc32c(footer, 0, Footer.crc)) !== readUint32(footer, Footer.crc)
-  )
+  ) {
     throw damaged("the footer fails its checksum");
+  }
+
   const flags = header[Header.flags]!;
   const expires = (flags & TTL_FLAG) !== 0 || header.subarray(Header.expiration).some(Boolean);
-  if (wrongBits !== 0 || (expires && !footer.subarray(Footer.expiration, Footer.crc).some(Boolean)))
+  const lacksExpiration = expires && !footer.subarray(Footer.expiration, Footer.crc).some(Boolean);
+  if (wrongBits !== 0 || lacksExpiration) {
     throw damaged("the header is invalid");
+  }
+
   const count = await verifyRecords(source, end);
   if (count !== readSize(footer, Footer.count)) throw unchecked("the footer counts other records");
   if (flags > TTL_FLAG) throw unchecked("the header has unknown flags");
 }
 
-/** Returns the number of records between the header and `end`. */
+/**
+ * Checks the checksums of the blob records between the header and `end`, and returns how many there
+ * are. Throws a `damaged` result if one fails.
+ */
 async function verifyRecords(source: TableSource, end: number): Promise<number> {
   let bytes: Uint8Array = new Uint8Array(0);
   let start = 0;
@@ -73,6 +91,7 @@ async function verifyRecords(source: TableSource, end: number): Promise<number> 
     bytes = await source.read(offset, Math.min(READ_BYTES_MAX, source.size - offset));
     start = offset;
   };
+
   let count = 0;
   for (let record: number = Header.bytes; record < end; count++) {
     if (record + BlobRecord.bytes > start + bytes.length) await readFrom(record);
@@ -83,8 +102,10 @@ async function verifyRecords(source: TableSource, end: number): Promise<number> 
       readSize(bytes, head) +
       readSize(bytes, head + BlobRecord.valueSize);
     const headerCrc = maskCrc(crc32c(bytes, head, head + BlobRecord.headerCrc));
-    if (headerCrc !== readUint32(bytes, head + BlobRecord.headerCrc) || recordEnd > end)
+    if (headerCrc !== readUint32(bytes, head + BlobRecord.headerCrc) || recordEnd > end) {
       throw damaged(`the record at byte ${record} has an invalid header`);
+    }
+
     const stored = readUint32(bytes, head + BlobRecord.blobCrc);
     let crc = 0;
     for (let at = record + BlobRecord.bytes; at < recordEnd;) {

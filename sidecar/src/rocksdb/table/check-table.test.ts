@@ -49,8 +49,9 @@ describe.each<[string, TableLayout]>([
 test("a flipped format_version that no property records is found, unless RocksDB ignores it", async () => {
   const file = writeTable({ version: 5 });
   const kinds = [];
-  for (let bit = 0; bit < 8; bit++)
+  for (let bit = 0; bit < 8; bit++) {
     kinds.push((await checkBytes(flipped(file, file.length - 12, bit))).kind);
+  }
   expect(kinds).toEqual(["intact", ...Array.from({ length: 7 }, () => "damaged")]);
 });
 
@@ -181,8 +182,9 @@ test.each([-6, -5, -4, -1, 0, 1, READ_BYTES_MAX])(
     const size = READ_BYTES_MAX + more;
     const file = writeTable({ blocks: [10, size, 10] });
     expect(await checkBytes(file)).toEqual(INTACT);
-    for (const at of [15, 15 + size - 1, 15 + size + 4])
+    for (const at of [15, 15 + size - 1, 15 + size + 4]) {
       expect((await checkBytes(flipped(file, at, 3))).kind).toBe("damaged");
+    }
   },
 );
 

@@ -1,3 +1,11 @@
+/**
+ * Verifies an SST file without RocksDB. The footer points to the metaindex, which lists the meta
+ * blocks such as properties and filters, and the index lists the data blocks. Every block has a
+ * checksum. A table is intact if all checksums hold and these blocks fill the whole file.
+ *
+ * A step that finds anything else throws its result (see table-check.ts). A layout that we don't
+ * understand is `unchecked`, and not `damaged`.
+ */
 import {
   TRAILER_BYTES,
   indexEntries,
@@ -38,15 +46,22 @@ export function checkTable(source: TableSource, signal: AbortSignal): Promise<Ta
   return resultOf(verifyTable(abortable(source, signal)));
 }
 
+/**
+ * Reads a whole table, and checks the checksum of every block. Unless the table is intact, throws
+ * an error that carries the result `damaged`, `unchecked` or `foreign`.
+ */
 async function verifyTable(source: TableSource): Promise<void> {
   const length = Math.min(source.size, FOOTER_BYTES);
   const tail = Uint8Array.from(await source.read(source.size - length, length));
   if (isNewerFormat(tail)) throw await judgeNewerFormat(source, tail);
+
   const { blocks, meta } = await openTable(source, tail);
   const { footer } = blocks;
   const properties = await readProperties(blocks, meta.get(PROPERTIES));
-  // Not earlier: zeros over the checksum type look the same, until we meet a stored checksum.
+  // Decide this only now, because a checksum type that was overwritten with zeros looks the same
+  // until we meet a stored checksum.
   if (!footer.hasChecksums) throw unchecked("the table was written with kNoChecksum");
+
   const index = required(footer.index ?? meta.get(INDEX), "metaindex");
   const named = [
     footer.metaindex,
@@ -54,31 +69,43 @@ async function verifyTable(source: TableSource): Promise<void> {
     ...(footer.index === undefined ? [] : [index]),
   ];
   let covered = named.reduce((sum, { size }) => sum + size + TRAILER_BYTES, 0);
-  for (const [name, handle] of meta)
+  for (const [name, handle] of meta) {
     if (name !== PROPERTIES && name !== INDEX) await blocks.verify(handle, "meta block");
+  }
+
   const dataEnd = properties.dataSize ?? Math.min(...named.map(({ offset }) => offset));
   covered += await verifyIndexAndData(blocks, index, properties, dataEnd);
+
   const filter = [...meta].find(([name]) => name.startsWith(PARTITIONED_FILTER_PREFIX))?.[1];
   if (filter !== undefined) {
     const top = await blocks.load(filter, "filter index");
     covered += await verifyPartitions(blocks, top, filter.offset, properties, "filter");
   }
+
   if (covered !== footer.offset) throw unchecked("the blocks that we know don't fill the file");
 }
 
-/** Verifies the footer and the metaindex. Returns the meta blocks by name. */
+/**
+ * Verifies the footer and the metaindex, and throws the result of the check if one fails. Returns a
+ * reader of the table's blocks, and the place of each meta block by name, without reading it.
+ */
 async function openTable(
   source: TableSource,
   tail: Uint8Array,
 ): Promise<{ blocks: TableBlocks; meta: ReadonlyMap<string, BlockHandle> }> {
   const footer = await parseFooter(tail, source.size);
   const blocks = new TableBlocks(source, footer);
-  if (![footer.metaindex, footer.index ?? footer.metaindex].every((each) => blocks.contains(each)))
+  const handles = [footer.metaindex, footer.index ?? footer.metaindex];
+  if (!handles.every((each) => blocks.contains(each))) {
     throw damaged("the footer points outside of the file");
+  }
+
   const bytes = await blocks.load(footer.metaindex, "metaindex");
   // Zeros pass as kNoChecksum. But a block ends with its number of restart points, at least 1.
-  if (!footer.hasChecksums && bytes.subarray(-4).every((byte) => byte === 0))
+  if (!footer.hasChecksums && bytes.subarray(-4).every((byte) => byte === 0)) {
     throw damaged("the metaindex ends with zeros");
+  }
+
   const meta = new Map<string, BlockHandle>();
   let total = 0;
   for (const [name, value] of metaEntries(bytes, "metaindex")) {
@@ -90,15 +117,24 @@ async function openTable(
   return { blocks, meta };
 }
 
-/** An unknown version or checksum type is damage only if the checksums confirm a known one. */
+/**
+ * Returns the result to throw for a footer with an unknown version or checksum type. It is
+ * `damaged` if flipping one bit gives a known format whose checksums hold, and otherwise
+ * `unchecked`.
+ */
 async function judgeNewerFormat(source: TableSource, tail: Uint8Array): Promise<Error> {
-  for (const neighbor of knownNeighbors(tail))
-    if ((await resultOf(openTable(source, neighbor))).kind === "intact")
+  for (const neighbor of knownNeighbors(tail)) {
+    if ((await resultOf(openTable(source, neighbor))).kind === "intact") {
       return damaged("the footer has a wrong format_version or checksum type");
+    }
+  }
   return unchecked("the footer has an unknown format_version or checksum type");
 }
 
-/** Returns the bytes of the data blocks and the index partitions. */
+/**
+ * Checks the index and all data blocks that it lists, and throws the result if one fails. Returns
+ * the total size of the data blocks and the index partitions.
+ */
 async function verifyIndexAndData(
   blocks: TableBlocks,
   index: BlockHandle,
@@ -116,15 +152,20 @@ async function verifyIndexAndData(
     await data.add(indexEntries(top, properties, "index"));
     return data.finish();
   }
+
   const partitionBytes = await verifyPartitions(blocks, top, index.offset, properties, "index");
-  for (const partition of indexEntries(top, properties, "index"))
+  for (const partition of indexEntries(top, properties, "index")) {
     await data.add(
       indexEntries(await blocks.load(partition, "index partition"), properties, "index"),
     );
+  }
   return partitionBytes + data.finish();
 }
 
-/** Partitions end at `end`, where the block `top` that lists them starts. Returns their bytes. */
+/**
+ * Checks the partitions of an index or filter, and returns their total size. `top` is the content
+ * of the block that lists them, and `end` is its offset, where the partitions must end.
+ */
 async function verifyPartitions(
   blocks: TableBlocks,
   top: Uint8Array,

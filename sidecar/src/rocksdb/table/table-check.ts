@@ -8,7 +8,10 @@ export interface TableSource {
   read(offset: number, length: number): Promise<Uint8Array>;
 }
 
-/** A `reason` is a clause, such as "the data block at byte 4096 fails its checksum". */
+/**
+ * The result of checking a table or blob file. A `reason` is a clause, such as "the data block at
+ * byte 4096 fails its checksum".
+ */
 export type TableCheck =
   /** All checksums hold, and they cover the whole file except its padding. */
   | { readonly kind: "intact" }
@@ -19,6 +22,7 @@ export type TableCheck =
   /** The file has no known magic number: it is damaged, or another table factory wrote it. */
   | { readonly kind: "foreign" };
 
+/** The most bytes that a check reads in one call. */
 export const READ_BYTES_MAX = 1024 * 1024;
 
 /** Thrown to end a check with this result. It never leaves `resultOf`. */

@@ -1,3 +1,7 @@
+/**
+ * Parses the footer of an SST file. In this file, `tail` is the last `FOOTER_BYTES` of the table,
+ * or all of a smaller one.
+ */
 import { ByteReader, readUint32 } from "../byte-reader.ts";
 import { ChecksumType, blockChecksum, inContext, type BlockChecksum } from "./block-checksum.ts";
 import { TRAILER_BYTES, readHandle, type BlockHandle } from "./block-entries.ts";
@@ -9,13 +13,14 @@ export interface Footer {
   readonly formatVersion: number;
   readonly hasChecksums: boolean;
   readonly checksum: BlockChecksum;
-  /** See `inContext`. */
+  /** The number that this file mixes into its checksums, or 0. See `inContext`. */
   readonly context: number;
   readonly metaindex: BlockHandle;
-  /** Since format_version 6, the metaindex has this handle. */
+  /** Where the index is. Missing since format_version 6, where the metaindex lists it. */
   readonly index?: BlockHandle;
 }
 
+/** The size of the footer since format_version 1. */
 export const FOOTER_BYTES = 53;
 /** The footer of format_version 0 and of LevelDB has no checksum type and no version. */
 const LEGACY_FOOTER_BYTES = 48;
@@ -41,15 +46,15 @@ const otherFormats: ReadonlyMap<bigint | undefined, string> = new Map([
   [0x926789d0c5f17873n, "cuckoo"],
 ]);
 
-/**
- * Whether a file ends with the magic number of a table. `tail` is the last `FOOTER_BYTES` of the
- * file, or all of a smaller file, here and below.
- */
+/** Whether `tail`, the last bytes of a file, ends with the magic number of any table format. */
 export function hasTableMagic(tail: Uint8Array): boolean {
   const magic = magicOf(tail);
   return magic === MAGIC || magic === LEGACY_MAGIC || otherFormats.has(magic);
 }
 
+/**
+ * Whether a block-based table's footer has a format_version or checksum type that we don't know.
+ */
 export function isNewerFormat(tail: Uint8Array): boolean {
   if (magicOf(tail) !== MAGIC || tail.length < FOOTER_BYTES) return false;
   return (
@@ -57,20 +62,27 @@ export function isNewerFormat(tail: Uint8Array): boolean {
   );
 }
 
-/** The footers of known formats that differ from `tail` in one bit. */
+/**
+ * Returns the footers of known formats that differ from `tail` in one bit of the format_version or
+ * the checksum type.
+ */
 export function knownNeighbors(tail: Uint8Array): Uint8Array[] {
   return [At.checksumType, At.version, At.version + 1, At.version + 2, At.version + 3]
     .flatMap((at) => Array.from({ length: 8 }, (_, bit) => tail.with(at, tail[at]! ^ (1 << bit))))
     .filter((neighbor) => !isNewerFormat(neighbor));
 }
 
-/** Ends the check unless this is a possible footer. Not for a newer format. */
+/**
+ * Parses the footer in `tail`, the last bytes of a table. Throws the result of the check unless it
+ * is a valid footer of a block-based table. The caller must rule out `isNewerFormat` first.
+ */
 export async function parseFooter(tail: Uint8Array, fileSize: number): Promise<Footer> {
   const magic = magicOf(tail);
   const other = otherFormats.get(magic);
   if (other !== undefined) throw unchecked(`a ${other} table has no checksums`);
   if (magic !== MAGIC && magic !== LEGACY_MAGIC) throw foreign();
   if (tail.length < FOOTER_BYTES) throw damaged(`the file has only ${fileSize} bytes`);
+
   const isLegacy = magic === LEGACY_MAGIC;
   const type = isLegacy ? ChecksumType.crc32c : tail[At.checksumType]!;
   const formatVersion = isLegacy ? 0 : readUint32(tail, At.version);
@@ -81,15 +93,22 @@ export async function parseFooter(tail: Uint8Array, fileSize: number): Promise<F
     checksum: await blockChecksum(type),
   };
   if (formatVersion >= 6) return { ...footer, ...parseExtended(tail, footer) };
+
   const input = new ByteReader(tail, isLegacy ? FOOTER_BYTES - LEGACY_FOOTER_BYTES : 1);
-  const [metaindex, index] = [readHandle(input), readHandle(input)];
+  const metaindex = readHandle(input);
+  const index = readHandle(input);
   // The index is never empty, and no other varint ends with a zero.
   const isValid = tail[input.position - 1] !== 0 && (isLegacy || formatVersion > 0);
-  if (metaindex === undefined || index === undefined || !isValid)
+  if (metaindex === undefined || index === undefined || !isValid) {
     throw damaged("the footer is invalid");
+  }
   return { ...footer, context: 0, metaindex, index };
 }
 
+/**
+ * Parses the fields that a footer has since format_version 6. Throws a `damaged` result if the
+ * footer fails its checksum, and an `unchecked` one if it uses an unknown feature.
+ */
 function parseExtended(
   tail: Uint8Array,
   { offset, checksum }: Pick<Footer, "offset" | "checksum">,
@@ -99,14 +118,18 @@ function parseExtended(
   if (
     readUint32(tail, At.extendedMagic) !== EXTENDED_MAGIC ||
     readUint32(tail, At.checksum) !== inContext(computed, context, offset)
-  )
+  ) {
     throw damaged("the footer fails its checksum");
-  if (tail.subarray(At.reserved, At.version).some((byte) => byte !== 0))
+  }
+  if (tail.subarray(At.reserved, At.version).some((byte) => byte !== 0)) {
     throw unchecked("the footer names an unknown feature");
+  }
+
   const size = readUint32(tail, At.metaindexSize);
   return { context, metaindex: { offset: offset - TRAILER_BYTES - size, size } };
 }
 
+/** Returns the magic number in the last 8 bytes of a file. Undefined if the file is shorter. */
 function magicOf(tail: Uint8Array): bigint | undefined {
   return new ByteReader(tail, Math.max(0, tail.length - 8)).fixed64();
 }

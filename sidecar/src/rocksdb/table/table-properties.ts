@@ -11,8 +11,8 @@ import { damaged } from "./table-check.ts";
 export interface TableProperties extends IndexEncoding {
   readonly isPartitioned: boolean;
   /**
-   * In bytes, with trailers and padding. The number of data blocks is no help: RocksDB 11 counts
-   * too few if it compresses with a dictionary.
+   * The size of all data blocks in bytes, with trailers and padding. We don't use their number,
+   * because RocksDB 11 counts too few if it compresses with a dictionary.
    */
   readonly dataSize?: number | undefined;
 }
@@ -20,17 +20,23 @@ export interface TableProperties extends IndexEncoding {
 /** `IndexType` in include/rocksdb/table.h. */
 const IndexType = { binarySearch: 0, hashSearch: 1, partitioned: 2, firstKey: 3 } as const;
 
-/** The end of a name: a block stores only what differs from the name before. */
+/** The end of this property's name. A block stores only what differs from the name before. */
 const GLOBAL_SEQUENCE_NAME = "_sst_file.global_seqno";
 const SEQUENCE_BYTES = 7;
 
-/** LevelDB's tables have no properties, and so no `handle`. */
+/**
+ * Reads and checks a table's properties block, and returns what it says about the layout. Returns
+ * defaults without a `handle`, because LevelDB's tables have no properties. Throws the result of
+ * the check if the block is damaged, unknown, or contradicts the footer.
+ */
 export async function readProperties(
   blocks: TableBlocks,
   handle: BlockHandle | undefined,
 ): Promise<TableProperties> {
-  if (handle === undefined)
+  if (handle === undefined) {
     return { isDeltaEncoded: false, hasFirstKey: false, isPartitioned: false };
+  }
+
   const block = "properties block";
   const values = new Map(metaEntries(await blocks.load(handle, block, clearGlobalSequence), block));
   const numberOf = (name: string): number | undefined => {
@@ -38,14 +44,16 @@ export async function readProperties(
     return value === undefined ? undefined : Number(value);
   };
   const isDeltaEncoded = numberOf("index.value.is.delta.encoded") === 1;
+
   // Before format_version 6 no checksum covers the footer. The property is 0 before RocksDB 10.
   const { formatVersion } = blocks.footer;
   const recorded = numberOf("format.version") ?? 0;
-  if (
-    formatVersion > 0 &&
-    (recorded > 0 ? recorded !== formatVersion : isDeltaEncoded && formatVersion < 4)
-  )
+  const contradictsFooter =
+    recorded > 0 ? recorded !== formatVersion : isDeltaEncoded && formatVersion < 4;
+  if (formatVersion > 0 && contradictsFooter) {
     throw damaged(`the footer's format_version ${formatVersion} contradicts the properties`);
+  }
+
   const type =
     values.get("rocksdb.block.based.table.index.type")?.fixed32() ?? IndexType.binarySearch;
   if (type > IndexType.firstKey) throw unknownLayout("index");
@@ -58,8 +66,9 @@ export async function readProperties(
 }
 
 /**
- * An ingestion with `write_global_seqno` replaces a 0 in the block, and leaves the checksum as it
- * is (`ReadTablePropertiesHelper` in table/meta_blocks.cc).
+ * Sets the global sequence number in a properties block back to 0, in place. Returns false if the
+ * block has none. An ingestion with `write_global_seqno` overwrites that 0 without updating the
+ * checksum (`ReadTablePropertiesHelper` in table/meta_blocks.cc).
  */
 function clearGlobalSequence(stored: Buffer): boolean {
   const name = stored.indexOf(GLOBAL_SEQUENCE_NAME);

@@ -78,8 +78,9 @@ export function encodeEdit(edit: EditSpec): Uint8Array {
   numbered(203, edit.maxColumnFamily);
   numbered(10, edit.minLogNumberToKeep);
   numbered(4, edit.lastSequence);
-  for (const { level, number } of edit.deletedTables ?? [])
+  for (const { level, number } of edit.deletedTables ?? []) {
     out.varint(6).varint(level).varint(number);
+  }
   for (const table of edit.addedTables ?? []) encodeTable(out, table);
   for (const blob of edit.addedBlobs ?? []) {
     out

@@ -10,8 +10,9 @@ export function sourceOf(file: Uint8Array): TableSource & { readonly reads: numb
     size: file.length,
     reads,
     read: async (offset, length) => {
-      if (offset < 0 || length < 0 || length > READ_BYTES_MAX || offset + length > file.length)
+      if (offset < 0 || length < 0 || length > READ_BYTES_MAX || offset + length > file.length) {
         throw new Error(`read of ${length} bytes at ${offset} in a file of ${file.length}`);
+      }
       reads.push(length);
       last.fill(0xa5);
       last = new Uint8Array(file.subarray(offset, offset + length));
@@ -49,9 +50,11 @@ export async function missedFlips(
   type: "table" | "blob" = "table",
 ): Promise<number[]> {
   const missed = new Set<number>();
-  for (let at = 0; at < file.length; at++)
-    for (let bit = 0; bit < 8; bit++)
+  for (let at = 0; at < file.length; at++) {
+    for (let bit = 0; bit < 8; bit++) {
       if (!(await isNoticed(flipped(file, at, bit), type))) missed.add(at);
+    }
+  }
   return [...missed];
 }
 
@@ -62,12 +65,14 @@ export async function missedCutsAndZeros(
 ): Promise<string[]> {
   const missed: string[] = [];
   for (let end = 0; end <= file.length; end++) {
-    if (end < file.length && !(await isNoticed(file.subarray(0, end), type)))
+    if (end < file.length && !(await isNoticed(file.subarray(0, end), type))) {
       missed.push(`cut at ${end}`);
+    }
     for (const length of [1, 5, 7, 10, 30, 150, end]) {
       const zeroed = Buffer.from(file).fill(0, Math.max(0, end - length), end);
-      if (!zeroed.equals(file) && !(await isNoticed(zeroed, type)))
+      if (!zeroed.equals(file) && !(await isNoticed(zeroed, type))) {
         missed.push(`${length} zeros before ${end}`);
+      }
     }
   }
   return missed;

@@ -57,9 +57,11 @@ export function writeTable(layout: TableLayout = {}): Buffer {
   const data = layout.listed?.(written) ?? written;
   const dataSize = offset;
   const meta: Record<string, Uint8Array> = {};
-  if (isPartitioned)
+  if (isPartitioned) {
     meta["partitionedfilter.a"] = handleOf(append(indexOf([append(filler(9)), append(filler(7))])));
-  else meta["fullfilter.a"] = handleOf(append(filler(9)));
+  } else {
+    meta["fullfilter.a"] = handleOf(append(filler(9)));
+  }
   parts.push(filler(layout.strayBytes ?? 0));
   offset += layout.strayBytes ?? 0;
   const top = indexOf(
@@ -74,8 +76,9 @@ export function writeTable(layout: TableLayout = {}): Buffer {
     "rocksdb.index.value.is.delta.encoded": varint(version >= 4 ? 1 : 0),
     ...layout.properties,
   };
-  if (layout.properties !== null)
+  if (layout.properties !== null) {
     meta["rocksdb.properties"] = handleOf(append(metaBlock(properties)));
+  }
   const metaindex = append(metaBlock(meta));
 
   const fields =
@@ -83,8 +86,9 @@ export function writeTable(layout: TableLayout = {}): Buffer {
       ? [fixed32(0x7a003e), fixed32(0), fixed32(context), fixed32(metaindex.size)]
       : [handleOf(metaindex), index];
   const middle = Buffer.concat(fields, 40);
-  if (version === 0)
+  if (version === 0) {
     return Buffer.concat([...parts, middle, Buffer.from("57fb808b247547db", "hex")]);
+  }
   const magic = Buffer.from("f7cff485b741e288", "hex");
   const footer = Buffer.concat([Uint8Array.of(checksumType), middle, fixed32(version), magic]);
   if (version >= 6) footer.set(checksumOf(footer), 5);
@@ -95,23 +99,26 @@ function indexBlock(handles: readonly BlockHandle[], isDeltaEncoded: boolean): U
   const output = new ByteWriter();
   for (const [at, handle] of handles.entries()) {
     const growth = handle.size - (handles[at - 1]?.size ?? 0);
-    if (!isDeltaEncoded)
+    if (!isDeltaEncoded) {
       output.byte(0).byte(1).byte(handleOf(handle).length).byte(at).raw(handleOf(handle));
-    else if (at % 3 === 0) output.byte(0).byte(1).byte(at).raw(handleOf(handle));
-    else
+    } else if (at % 3 === 0) {
+      output.byte(0).byte(1).byte(at).raw(handleOf(handle));
+    } else {
       output
         .byte(1)
         .byte(1)
         .byte(at)
         .varint(growth < 0 ? -2 * growth - 1 : 2 * growth);
+    }
   }
   return output.fixed32(0).fixed32(1).done();
 }
 
 function metaBlock(values: Readonly<Record<string, Uint8Array>>): Uint8Array {
   const output = new ByteWriter();
-  for (const [name, value] of Object.entries(values))
+  for (const [name, value] of Object.entries(values)) {
     output.byte(0).varint(name.length).varint(value.length).raw(Buffer.from(name)).raw(value);
+  }
   return output.fixed32(0).fixed32(1).done();
 }
 

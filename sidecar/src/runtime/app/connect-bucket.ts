@@ -1,8 +1,8 @@
 import { Problems } from "../../base/problems.ts";
 import { probeBucket } from "../../bucket/probe.ts";
-import { openCluster, type Origin } from "../../log/cluster-identity.ts";
+import { openCluster, type ClusterOrigin } from "../../log/cluster-identity.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
-import { findData } from "../../replica/disk/local-files.ts";
+import { listDataFiles } from "../../replica/disk/local-files.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
 import {
@@ -16,8 +16,8 @@ import type { CloneDeps } from "../../replica/restore/clone.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { sourceBucketOf, startsFromOwnBackups } from "../config/source-bucket.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
-import { beginningOf, checkMayFound, checkNoBackups, clusterExists } from "./founding.ts";
-import { isFounder, originOf, readCloneSource } from "./founding.ts";
+import { beginningOf, checkMayFound, checkNoBackups, clusterExistsError } from "./founding.ts";
+import { isFounder, readOrigin, readCloneSource } from "./founding.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { lockDirectory } from "./lock-directory.ts";
 import { historyOf, replicaDeps, type History } from "./open-history.ts";
@@ -25,8 +25,9 @@ import { isRetryable, openStore, type Store, type StoreDeps } from "./store.ts";
 import { wrapped, type ConnectedBucket, type BucketWiring } from "./wiring.ts";
 
 /**
- * One attempt to open this member's cluster in the bucket. Founds the cluster if the prefix is
- * empty and `bootstrap` allows it, and copies the cluster of `bootstrap.from`.
+ * Makes one attempt to open this member's cluster in the bucket. If the prefix is empty and
+ * `bootstrap` allows it, this initializes the cluster. If this member is the one to restore
+ * `bootstrap.from`, it also copies that data to the disk. Closes the store if the attempt fails.
  */
 export async function connectBucket(
   wiring: BucketWiring,
@@ -36,20 +37,23 @@ export async function connectBucket(
   const store = await wiring.openStore();
   const failed = new AbortController();
   try {
-    const conformance = conformanceOf(wiring, store, failed.signal);
+    const conformance = makeConformanceCheck(wiring, store, failed.signal);
     const check = (inner: AbortSignal): Promise<void> => conformance.attempt(inner);
     // Nothing is written to a bucket that has not passed the check.
     if (config.bootstrapFrom?.member !== undefined) await check(signal);
+
     const folders = new LocalFolders(config.ship.layout.dataDirectory);
     const local = await new StateStore(system.fs, folders).read();
-    const beforeCreation = async (inner: AbortSignal): Promise<Origin> => {
-      const hasData = async (): Promise<boolean> => (await findData(diskOf(wiring))).length > 0;
+    const beforeCreation = async (inner: AbortSignal): Promise<ClusterOrigin> => {
+      const hasData = async (): Promise<boolean> =>
+        (await listDataFiles(diskOf(wiring))).length > 0;
       const source = config.bootstrapFrom;
-      // On each pod, so that the operator doesn't take a disk with data for an empty one.
+      // Every pod checks this, so that the operator doesn't mistake a disk with data for an empty
+      // one.
       if (source?.member !== undefined) await checkNoData(diskOf(wiring), source);
       await checkMayFound({ ...wiring, hasData }, store.retrying.url, inner);
       await check(inner);
-      return source === undefined ? {} : await originOf(wiring, source, inner);
+      return source === undefined ? {} : await readOrigin(wiring, source, inner);
     };
     const uid = local.found === "state" ? local.state.cluster : undefined;
     const cluster = await openCluster(
@@ -57,8 +61,10 @@ export async function connectBucket(
       { name: config.cluster, uid, location: config.location },
       signal,
     );
+
     const history = historyOf(store, cluster, system, logger, config.segmentSlots);
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
+
     const lastBootId = local.found === "state" ? local.state.bootId : undefined;
     const beginning = beginningOf({
       type: config.bootstrapType,
@@ -75,9 +81,14 @@ export async function connectBucket(
 }
 
 /**
- * Does once, without a member, what the first pod of a resource with `bootstrap.from` does at its
- * start. Throws `ClusterExists` (invalid) if the cluster doesn't begin with this directory's copy.
- * `isChosen`: see `CloneSource`.
+ * Initializes a cluster from `bootstrap.from` and restores that data into the data directory,
+ * without running a member. It locks the directory meanwhile. On Kubernetes, the first pod does the
+ * same when it starts. Returns the source's slot that was restored, and for a backup also its
+ * time.
+ *
+ * `isChosen` means that a person has selected the backup for this recovery (see `CloneSource`).
+ * Throws `ClusterExists` (invalid) if the prefix holds a cluster that already has content, or that
+ * is not meant to start from this directory's copy.
  */
 export async function bootstrapCluster(
   { config, isChosen }: { readonly config: LoadedConfig["config"]; readonly isChosen: boolean },
@@ -86,18 +97,21 @@ export async function bootstrapCluster(
 ): ReturnType<typeof copiedState> {
   const folders = new LocalFolders(config.dataDirectory);
   const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
+
   const deps = { system, logger, progress, problems: new Problems({ ...system, logger }) };
   const layers = layerConfigOf({ config }, "bootstrap");
   const bootstrapFrom = layers.bootstrapFrom && { ...layers.bootstrapFrom, isChosen };
   const own = { ...layers, bootstrapFrom };
   const wiring = { ...deps, ...storesOf(config, deps), config: own, lease: undefined };
+
   let connected: ConnectedBucket | undefined;
   try {
     connected = await connectBucket(wiring, signal);
     const { reader, snapshots, cluster } = connected.history;
     const isCopy = await hasCopyFor(system.fs, folders, cluster);
-    if (!isCopy || (await hasContent(reader, snapshots, signal)))
-      throw clusterExists(config.bucket.url, cluster);
+    if (!isCopy || (await hasContent(reader, snapshots, signal))) {
+      throw clusterExistsError(config.bucket.url, cluster);
+    }
     return await copiedState(system.fs, folders);
   } finally {
     await connected?.history.store.once.close();
@@ -107,7 +121,8 @@ export async function bootstrapCluster(
 
 /**
  * Builds the functions with which `connectBucket` opens and checks the configured stores. `watcher`
- * sees the requests to the cluster's own.
+ * sees the requests to the cluster's own bucket, but not those to `bootstrap.from` or to the
+ * backups.
  */
 export function storesOf(
   config: LoadedConfig["config"],
@@ -129,11 +144,18 @@ export function storesOf(
   };
 }
 
-function diskOf({ system, config }: BucketWiring): Parameters<typeof findData>[0] {
+/**
+ * Returns the file system and the layout that are needed to look for data in the data directory.
+ */
+function diskOf({ system, config }: BucketWiring): Parameters<typeof listDataFiles>[0] {
   return { ...system, layout: new ImageLayout(config.ship.layout) };
 }
 
-function conformanceOf(
+/**
+ * Creates the conformance check for a store, without starting it. The check's problems are listed
+ * until `signal` aborts.
+ */
+function makeConformanceCheck(
   wiring: BucketWiring,
   { once, onRetry }: Store,
   signal: AbortSignal,
@@ -145,12 +167,16 @@ function conformanceOf(
   });
   return new ConformanceCheck({
     ...system,
-    problems: wiring.problems.until(signal),
+    problems: wiring.problems.childUntil(signal),
     isRetryable: wiring.isRetryable,
     probe,
   });
 }
 
+/**
+ * Assembles what `clone` needs to copy `bootstrap.from` to this disk. `own` is this member's
+ * cluster.
+ */
 function cloneDepsOf(wiring: BucketWiring, own: History): CloneDeps {
   const { config, logger } = wiring;
   const { fetch } = config;

@@ -8,8 +8,9 @@ test("a member whose bucket has lost the log says how much only its disk has", a
   try {
     const { member } = await world.primary();
     await member.restart();
-    for (const [key] of world.bucket.entries())
+    for (const [key] of world.bucket.entries()) {
       if (key !== "cluster.json") await world.bucket.delete(key, {});
+    }
     const error = await member.reconcile().catch((thrown: unknown) => thrown);
     const describe = (): Promise<string> => describeData(member.replica);
     const { message, hint } = await withDataAtRisk(haltFor(error, "CorruptHistory", 0), describe);

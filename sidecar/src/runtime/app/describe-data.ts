@@ -11,7 +11,11 @@ import { listDataDirectory } from "../../replica/disk/local-files.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { readWal } from "../../replica/disk/database/read-wal.ts";
 
-/** A sentence with the size and the last sequence number of each database. Never rejects. */
+/**
+ * Returns a sentence that lists each database on this disk, with its size and its last sequence
+ * number. Never rejects: if the data directory can't be listed, the sentence says that no database
+ * was found.
+ */
 export async function describeData(
   replica: Pick<ReplicaDeps, "fs" | "clock" | "layout">,
 ): Promise<string> {
@@ -19,15 +23,20 @@ export async function describeData(
   const listing = await listDataDirectory(replica, EMPTY_IMAGE).catch(() => undefined);
   const databases = listing?.databases ?? [];
   if (databases.length === 0) return "No database was found on this disk.";
+
   const parts: string[] = [];
   for (const location of databases) {
-    const figures = await measure(fs, location).catch(() => "of unknown size");
+    const figures = await describeDatabase(fs, location).catch(() => "of unknown size");
     parts.push(`${databasePath(location.name) || location.path} (${figures})`);
   }
   return `This disk has ${parts.join(", ")}.`;
 }
 
-async function measure(fs: FileSystem, location: DatabaseLocation): Promise<string> {
+/**
+ * Reads a database's MANIFEST and WALs, and returns a phrase with the total size of its files and
+ * its last sequence number.
+ */
+async function describeDatabase(fs: FileSystem, location: DatabaseLocation): Promise<string> {
   let bytes = 0;
   const deps = { fs, manifests: new ParsedManifests(fs) };
   let last = (await readLocalDatabase(deps, location))?.state.lastSequence ?? 0n;
@@ -35,7 +44,8 @@ async function measure(fs: FileSystem, location: DatabaseLocation): Promise<stri
     if ((await fs.stat(directory)) === undefined) continue;
     for (const { name, kind } of await fs.list(directory)) {
       if (kind !== "file") continue;
-      const [file, parsed] = [`${directory}/${name}`, parseFileName(name)];
+      const file = `${directory}/${name}`;
+      const parsed = parseFileName(name);
       bytes += (await fs.stat(file))?.size ?? 0;
       if (parsed?.type !== "wal") continue;
       for await (const records of readWal(fs, new WalCursor({ fileNumber: parsed.number, file }))) {
@@ -44,5 +54,6 @@ async function measure(fs: FileSystem, location: DatabaseLocation): Promise<stri
       }
     }
   }
+
   return `${approximateSize(bytes)}, writes up to sequence number ${last}`;
 }

@@ -9,7 +9,7 @@ import {
   createCluster,
   readCluster,
   readIdentity,
-  type Origin,
+  type ClusterOrigin,
 } from "../../log/cluster-identity.ts";
 import { checkLocation } from "../../log/cluster-location.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
@@ -27,11 +27,13 @@ import { openStore, type Store } from "./store.ts";
 import type { System } from "./system.ts";
 import type { BucketWiring, Wiring } from "./wiring.ts";
 
-// Where does a history begin? `checkMayFound` says whether a cluster may be founded,
-// `readCloneSource` from which state, and `beginningOf` with which disk (docs/history.md).
+// This file has the rules for initializing ("founding") a cluster in an empty prefix.
+// `checkMayFound` decides whether a member may do so, `readCloneSource` selects the state that the
+// cluster starts from, and `beginningOf` decides whether this disk may supply the first data
+// (docs/history.md).
 //
 // An empty prefix may also be a mistyped one, or a share that is not mounted. So a cluster is
-// founded only on request (docs/decisions/0033).
+// initialized only on request (docs/decisions/0033).
 
 type Config = LoadedConfig["config"];
 
@@ -43,9 +45,13 @@ interface FoundingDeps extends Pick<Wiring, "config" | "lease" | "checkNoBackups
 }
 
 /**
- * Founds a cluster whose history will begin with the contents of this data directory, and of no
- * other. It can be repeated for the same directory. Throws `ClusterExists` (invalid) if the prefix
- * holds another cluster, and `ClusterMissing` (invalid) if the directory belongs to one.
+ * Initializes a cluster in the bucket whose first data must come from this data directory, and
+ * marks the directory as the cluster's founder. It uploads no data yet. A second call for the same
+ * directory returns the same cluster.
+ *
+ * Throws `ClusterExists` (invalid) if the prefix holds another cluster, and `ClusterMissing`
+ * (invalid) if the directory already belongs to a cluster. Also throws if `backup.bucket` has
+ * backups (`HistoryLost`), or if the bucket fails its conformance check.
  */
 export async function foundCluster(
   config: Config,
@@ -57,11 +63,13 @@ export async function foundCluster(
   const folders = new LocalFolders(config.dataDirectory);
   await fs.makeDirectory(folders.root);
   const local = await new StateStore(fs, folders).read();
+
   const { once, retrying: bucket, onRetry } = await openStore(config, system, logger);
   try {
     const found = await readCluster(bucket, signal);
     if (found?.name === config.cluster && (await isFounder(fs, folders, found))) return found;
-    if (found !== undefined) throw clusterExists(bucket.url, found);
+    if (found !== undefined) throw clusterExistsError(bucket.url, found);
+
     const beforeCreation = async (): Promise<void> => {
       await checkNoBackups(config, { system, logger }, signal);
       await probeBucket(once, { ...system, onRetry }, signal);
@@ -74,7 +82,7 @@ export async function foundCluster(
       { name: config.cluster, uid, location: locationOf(config) },
       signal,
     );
-    if (!isNew) throw clusterExists(bucket.url, cluster);
+    if (!isNew) throw clusterExistsError(bucket.url, cluster);
     return cluster;
   } finally {
     await once.close();
@@ -82,8 +90,9 @@ export async function foundCluster(
 }
 
 /**
- * Checks in advance that a cluster could be founded. It throws what `foundCluster` would throw
- * because of the bucket, and founds nothing.
+ * Checks that a cluster could be initialized, without doing so: the prefix holds no cluster, there
+ * are no backups, and the bucket passes the conformance check. Throws what `foundCluster` would
+ * throw because of the bucket.
  */
 export async function checkFoundable(
   config: Config,
@@ -94,7 +103,7 @@ export async function checkFoundable(
   const { once, retrying: bucket, onRetry } = await openStore(config, system, logger);
   try {
     const found = await readCluster(bucket, signal);
-    if (found !== undefined) throw clusterExists(bucket.url, found);
+    if (found !== undefined) throw clusterExistsError(bucket.url, found);
     await checkNoBackups(config, { system, logger }, signal);
     await probeBucket(once, { ...system, onRetry }, signal);
   } finally {
@@ -102,7 +111,10 @@ export async function checkFoundable(
   }
 }
 
-/** Whether `foundCluster` has founded this cluster for this data directory. */
+/**
+ * Returns whether `foundCluster` initialized this cluster for this data directory, which then has
+ * the cluster's UID in its founder file.
+ */
 export async function isFounder(
   fs: FileSystem,
   { founder }: LocalFolders,
@@ -113,31 +125,37 @@ export async function isFounder(
 }
 
 /**
- * Throws `ClusterNotFounded` or `HistoryLost` (transient) unless a member may found a cluster in
- * the empty prefix `url`. A resource keeps its `bootstrap` forever. If it has a Lease, it has had a
- * cluster or may have backups, so only the operator's permit on that Lease allows it.
+ * Throws `ClusterNotFounded` or `HistoryLost` (transient) unless this member may initialize a
+ * cluster in the empty prefix `url`.
+ *
+ * On Kubernetes the setting `bootstrap` is not enough, because a resource keeps it forever. The
+ * Lease must also carry the operator's permit. Only a member without `needsPermit` takes a missing
+ * Lease as permission.
  */
 export async function checkMayFound(
   { config, lease, ...wiring }: FoundingDeps,
   url: string,
   signal: AbortSignal,
 ): Promise<void> {
-  const [{ member }, bootstrap] = [config.member, config.bootstrapType];
+  const { member } = config.member;
+  const bootstrap = config.bootstrapType;
   const restorer = config.bootstrapFrom?.member;
   if (restorer !== undefined && restorer !== member) {
     throw new MetaMasterError("ClusterNotFounded", `${url} holds no cluster yet.`, {
-      hint: `${restorer} founds it from \`bootstrap.from\`: see its status.`,
+      hint: `${restorer} initializes the cluster from \`bootstrap.from\`. See that member's status.`,
     });
   }
+
   await wiring.checkNoBackups?.(signal).catch((error: unknown) => {
     signal.throwIfAborted();
     if (hasCode(error, "HistoryLost")) throw error;
     throw new MetaMasterError(
       "ClusterNotFounded",
-      `${url} holds no cluster, and its backups may show that there has been one: ${messageWithHint(error)}`,
+      `${url} holds no cluster, and this member can't check whether an earlier cluster has left backups: ${messageWithHint(error)}`,
       { cause: error, hint: "Check `bucket.url` and `backup.bucket`." },
     );
   });
+
   if (bootstrap === "Adopt" && !(await wiring.hasData())) {
     const message = `${url} holds no cluster, and this member has no data to adopt.`;
     const hint = "Start the member that has the databases, or check `dataDirectory`.";
@@ -146,35 +164,37 @@ export async function checkMayFound(
   if (bootstrap === undefined && restorer === undefined) {
     const hint =
       config.bootstrapFrom &&
-      "Check `bucket.url`, that a shared folder is mounted, and that no member's disk has newer data. To found it from `bootstrap.from`, stop one member and run `metamaster bootstrap` there. For the newest backup, add `--backup latest`.";
-    const message = `${url} holds no cluster, and this member only joins one.`;
+      "Check `bucket.url`, that a shared folder is mounted, and that no member's disk has newer data. To initialize the cluster from `bootstrap.from`, stop one member and run `metamaster bootstrap` there. For the newest backup, add `--backup latest`.";
+    const message = `${url} holds no cluster, and this member can only join an existing one.`;
     throw new MetaMasterError("ClusterNotFounded", message, { hint });
   }
-  // A pod can start before its permissions are in force.
+
+  // This read can fail at first, because a pod can start before its permissions take effect.
   const found = await lease?.store.read(signal).catch((error: unknown) => {
     signal.throwIfAborted();
     throw new MetaMasterError(
       "ClusterNotFounded",
-      `${url} holds no cluster, and this member must read the Lease before it founds one: ${messageWithHint(error)}`,
+      `${url} holds no cluster, and this member must read the Lease before it initializes one: ${messageWithHint(error)}`,
       { cause: error, hint: "The member tries again." },
     );
   });
   if (found?.record.mayFound === foundingPermit(config.bootstrapFrom)) return;
-  // A Lease may also be missing because it was deleted, or was not restored with the pods.
+  // With `needsPermit`, a missing Lease is no permission: it may have been deleted, or not restored
+  // together with the pods.
   if (found === undefined && config.needsPermit !== true) return;
   throw new MetaMasterError(
     "ClusterNotFounded",
-    `${url} holds no cluster, and the Lease ${config.cluster} doesn't allow founding one: this resource has had a cluster, or may have backups.`,
+    `${url} holds no cluster, and the Lease ${config.cluster} doesn't allow initializing one, because this resource has had a cluster or may have backups.`,
     {
-      hint: `The operator decides that. See: kubectl metamaster status ${config.cluster}`,
+      hint: `Only the operator can allow it. See: kubectl metamaster status ${config.cluster}`,
     },
   );
 }
 
 /**
- * Checks that a `bucket` that holds no cluster has no backups either. Throws `HistoryLost`
- * (transient) if `backup.bucket` has a backup: then there has been a cluster, and only its backups
- * may take its place.
+ * Throws `HistoryLost` (transient) if `backup.bucket` has a backup. Call it when `bucket` holds no
+ * cluster: a backup shows that there was one, which must be recovered and not replaced by a new
+ * cluster. Does nothing without the setting `backup`.
  */
 export async function checkNoBackups(
   config: Config,
@@ -186,6 +206,7 @@ export async function checkNoBackups(
   try {
     const newest = await (await openBackups(prefix, signal))?.newest(signal);
     if (newest === undefined) return;
+
     const { time } = newest;
     const backup = newest.names[0] ?? newest.id;
     const ageSeconds = (deps.system.clock.wallMs() - Date.parse(time ?? "")) / 1000;
@@ -203,14 +224,23 @@ export async function checkNoBackups(
   }
 }
 
-/** Finds the source before anything is founded, so that a mistake in it can be corrected. */
-export async function originOf(
+/**
+ * Opens the source in `bootstrap.from`, and returns what the new cluster's identity records about
+ * its origin: which member restores the data, and which backups the cluster continues. Warns if the
+ * source is encrypted and the new cluster is not.
+ *
+ * This runs before the cluster is initialized, so that a wrong source can still be corrected. Its
+ * errors are transient.
+ */
+export async function readOrigin(
   wiring: BucketWiring,
   source: CloneSource,
   signal: AbortSignal,
-): Promise<Origin> {
-  if (source.location !== undefined && wiring.config.location === undefined)
+): Promise<ClusterOrigin> {
+  if (source.location !== undefined && wiring.config.location === undefined) {
     wiring.logger.warn({}, `${source.url} is encrypted, but the new cluster's bucket is not.`);
+  }
+
   return await usingSource(source, signal, async () => {
     const store = await wiring.openStore(source.url);
     const { backups } = await readCloneSource(store, source, wiring, signal);
@@ -224,8 +254,10 @@ export async function originOf(
 }
 
 /**
- * Opens what a new cluster starts from: the cluster or the backups of `bootstrap.from`. Closes the
- * store if it fails.
+ * Opens the cluster or the backups in `bootstrap.from`, and selects the state to restore: a backup,
+ * a time, a slot or the end of the log. Throws `HistoryMissing` if the store is empty or doesn't
+ * fit the selection. Unless `isChosen` is set, throws `BackupTimelineRefused` for a backup of this
+ * cluster from before its last recovery. Closes `store` on any error.
  */
 export async function readCloneSource(
   store: Store,
@@ -236,26 +268,36 @@ export async function readCloneSource(
   const bucket = store.retrying;
   try {
     const cluster = await readIdentity(bucket, signal);
-    if (cluster === undefined) throw unusable(`${bucket.url} holds no cluster and no backups.`);
+    if (cluster === undefined) {
+      throw unusableSourceError(`${bucket.url} holds no cluster and no backups.`);
+    }
     checkLocation(cluster, location);
-    if (time !== undefined && time > system.clock.wallMs())
-      throw unusable(`${new Date(time).toISOString()} is in the future.`);
+    if (time !== undefined && time > system.clock.wallMs()) {
+      throw unusableSourceError(`${new Date(time).toISOString()} is in the future.`);
+    }
+
     const history = historyOf(store, cluster, system, logger);
     if (cluster.hasBackups === true) {
-      if (slot !== undefined)
-        throw unusable(
+      if (slot !== undefined) {
+        throw unusableSourceError(
           `${bucket.url} holds backups. Set \`backup\` to an ID or a name, not \`slot\`.`,
         );
+      }
       const backups = new BackupStore({ bucket, compression: system.compression, cluster });
       const snapshot = await (time === undefined
         ? backups.load(backup ?? "latest", signal)
         : backups.loadAt(time, signal));
-      // A copy with another name doesn't take the place of the cluster that has these backups.
-      if (!isChosen && cluster.name === config.cluster)
+      // A cluster with another name is only a copy. It doesn't replace the cluster that made these
+      // backups, so it may start from any timeline.
+      if (!isChosen && cluster.name === config.cluster) {
         await checkNewestTimeline(backups, backups.positionOf(snapshot), logger, signal);
+      }
       return { history, target: { kind: "backup", snapshot }, backups };
     }
-    if (backup !== undefined) throw unusable(`${bucket.url} holds a cluster, not its backups.`);
+
+    if (backup !== undefined) {
+      throw unusableSourceError(`${bucket.url} holds a cluster, not its backups.`);
+    }
     if (time !== undefined) return { history, target: { kind: "time", wallMs: time } };
     return { history, target: slot === undefined ? { kind: "end" } : { kind: "slot", slot } };
   } catch (error) {
@@ -265,9 +307,9 @@ export async function readCloneSource(
 }
 
 /**
- * Throws `BackupTimelineRefused` if a later timeline has a backup. The cluster has then been
- * recovered since `wanted`, and the setting that names it is probably left from that recovery. A
- * newer backup in the same timeline causes only a warning.
+ * Throws `BackupTimelineRefused` if there is a backup in a later timeline than `wanted`. The
+ * cluster has then been recovered since, and the setting that selects `wanted` is probably left
+ * over from that recovery. A newer backup in the same timeline causes only a warning.
  */
 async function checkNewestTimeline(
   backups: BackupStore,
@@ -280,41 +322,49 @@ async function checkNewestTimeline(
   const recorded = (await backups.lastRun(signal))?.newest;
   const newest = compareBackups(recorded, listed) > 0 ? recorded : listed;
   if (newest === undefined || compareBackups(newest, wanted) <= 0) return;
+
   const id = backupId(wanted);
-  if (newest.timeline === wanted.timeline)
+  if (newest.timeline === wanted.timeline) {
     return logger.warn(
       {},
       `\`bootstrap.from\` selects the backup ${id}, and the newest one is ${backupId(newest)}. The cluster will lack the writes between them.`,
     );
+  }
   throw new MetaMasterError(
     "BackupTimelineRefused",
     `\`bootstrap.from\` selects the backup ${id}, which is from before the last recovery. The newest backup is ${backupId(newest)}.`,
     {
-      hint: `To restore that one, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, run \`metamaster bootstrap --backup ${id}\`, or on Kubernetes see docs/operations/recovery.md.`,
+      hint: `To restore the newest backup, set \`bootstrap.from\` to \`{ backup: latest }\`. If you do want ${id}, run \`metamaster bootstrap --backup ${id}\`, or on Kubernetes see docs/operations/recovery.md.`,
     },
   );
 }
 
-function unusable(message: string): MetaMasterError {
+/** Builds the `HistoryMissing` error for a `bootstrap.from` that can't be restored. */
+function unusableSourceError(message: string): MetaMasterError {
   return new MetaMasterError("HistoryMissing", message, {
-    hint: "Check `bootstrap.from.url`, or without it `backup.bucket.url`.",
+    hint: "Check `bootstrap.from.url`, or `backup.bucket.url` if that is not set.",
   });
 }
 
-/** What decides how a member's disk may begin the history. */
+/** The facts that decide whether a member's disk may supply a new cluster's first data. */
 export interface BeginningFacts {
   readonly type: LayerConfig["bootstrapType"];
-  /** The cluster was founded for one data directory. */
+  /** The cluster's first data must come from one particular data directory, its founder. */
   readonly hasFounder: boolean;
-  /** `foundCluster` has founded it for this one. */
+  /** `foundCluster` initialized the cluster for this data directory. */
   readonly isFounder: boolean;
   /** This directory has the copy of `bootstrap.from` with which the cluster begins. */
   readonly isCopy: boolean;
 }
 
-/** Decides how this member's disk may begin the history. No other code reads these facts. */
+/**
+ * Decides what this member may do while the log has no files yet: start without data, or adopt the
+ * data on its disk. The result also says whether that data may be older than the cluster. No other
+ * code reads these facts.
+ */
 export function beginningOf(facts: BeginningFacts): Beginning {
-  // No setting lets another directory begin a cluster that has a founder.
+  // If the cluster has a founder, `bootstrap.type` doesn't let another directory supply its first
+  // data.
   const type = facts.hasFounder || facts.isCopy ? undefined : facts.type;
   const isOwn = facts.isFounder || facts.isCopy;
   return {
@@ -324,10 +374,13 @@ export function beginningOf(facts: BeginningFacts): Beginning {
   };
 }
 
-/** Builds the error for an attempt to found a cluster in a prefix that already holds one. */
-export function clusterExists(url: string, { name, createdAt }: ClusterIdentity): MetaMasterError {
+/** Builds the error for an attempt to initialize a cluster in a prefix that already holds one. */
+export function clusterExistsError(
+  url: string,
+  { name, createdAt }: ClusterIdentity,
+): MetaMasterError {
   return new MetaMasterError(
     "ClusterExists",
-    `${url} already holds the cluster ${name}, founded at ${createdAt}.`,
+    `${url} already holds the cluster ${name}, initialized at ${createdAt}.`,
   );
 }

@@ -19,7 +19,10 @@ interface ProbesDeps {
   readonly master: Pick<Master, "usage">;
 }
 
-/** The probes of the master's container. */
+/**
+ * Creates the object that answers the kubelet's startup, liveness and readiness probes of the
+ * master's container.
+ */
 export function makeProbes(
   config: LoadedConfig["config"],
   { member, gate, clock, master }: ProbesDeps,
@@ -48,6 +51,9 @@ interface ServingDeps extends Pick<
   readonly served: Pick<RunningMember, "member" | "probes">;
 }
 
+/**
+ * Creates the check of whether the master in a pod actually serves its clients. The caller runs it.
+ */
 export function makeServingCheck(
   { proxy, health }: LoadedConfig["config"],
   { served, ...deps }: ServingDeps,
@@ -58,11 +64,15 @@ export function makeServingCheck(
     member: served.member,
     startupTimeoutMs: health.startupTimeout,
     sockets: () => readSockets(proxied),
-    probeFailure: async (host, signal) => await served.probes?.failure(host, signal),
+    probeFailure: async (host, signal) => await served.probes?.findFailure(host, signal),
   });
 }
 
-/** Answers the master's process and exec probes, which ask before they start (native/). */
+/**
+ * Creates the server for the socket `hold.sock` in `directory`, which doesn't listen yet. The
+ * master's process and the commands of exec probes ask there before they start (see native/). The
+ * master's process gets its answer only when `hold` lets it run.
+ */
 export function makeHoldServer(
   hold: ProcessHold | undefined,
   probes: MasterProbes,
@@ -70,7 +80,7 @@ export function makeHoldServer(
 ): LibraryServer {
   return new LibraryServer(`${directory}/hold.sock`, {
     logger,
-    // Each answer reads the table of processes.
+    // The limit is low because each answer reads the process table.
     connectionsMax: 64,
     answer: async (question, signal) => {
       const [subject, event] = question.split(" ");
@@ -82,9 +92,16 @@ export function makeHoldServer(
   });
 }
 
-/** Answers `hold` before a probe's command starts, while it is `late`, and once it has `passed`. */
+/**
+ * Tells the program `hold`, which wraps an exec probe's command, whether to continue or to report
+ * success at once. Records the command's start or success, unless the probe may not fail at
+ * present.
+ *
+ * `event` is undefined before the command starts, `late` while it is slow, and `passed` once it has
+ * succeeded.
+ */
 function answerExecProbe(probes: MasterProbes, type: ProbeType, event: string | undefined): Answer {
-  if (!probes.mayFail(type)) return "ExitWithSuccess";
+  if (!probes.decideIfMayFail(type)) return "ExitWithSuccess";
   const command = probes.command(type);
   if (event === "late") return command.isExcused ? "ExitWithSuccess" : "Continue";
   if (event === "passed") command.recordSuccess();

@@ -12,6 +12,7 @@ import { lockHolders } from "../proc/lock-holders.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { productVersion, type System } from "./system.ts";
 
+/** The time limit of one call to the API server. */
 const CALL_MS = 5000;
 
 /** The parts of the Kubernetes API that a member in a pod uses. */
@@ -22,11 +23,15 @@ export interface Kubernetes {
   readonly leases: KubeLeaseStore;
   readonly holderCheck: HolderCheck;
   readonly podUid: string;
-  /** Why the token or the CA is an earlier one. */
+  /** Returns why an earlier token or CA is still in use, or undefined if they are up to date. */
   readonly warning: () => string | undefined;
 }
 
-/** Throws `KubeNotInCluster`. Sends no request yet. */
+/**
+ * Reads the pod's service account, and creates the clients for this member's pod, the cluster's
+ * pods and the Lease. Sends no request yet. Throws `KubeNotInCluster` outside a pod or without
+ * `election.podUid`.
+ */
 export async function openKubernetes(
   config: LoadedConfig["config"],
   { clock }: System,
@@ -43,6 +48,7 @@ export async function openKubernetes(
       },
     );
   }
+
   const client = new KubeClient(
     access,
     { userAgent: `metamaster/${productVersion()}`, callMs: CALL_MS },
@@ -59,7 +65,8 @@ export async function openKubernetes(
     warning: () => access.warning?.(),
     leases: new KubeLeaseStore(client, cluster, { [CLUSTER_LABEL]: cluster }),
     holderCheck: {
-      // A master that was a child is dead by then; one in a container of its own may still run.
+      // A master that was a child process has died with the earlier sidecar. A master in its own
+      // container may still run, and then it holds RocksDB's locks.
       ownMasterEnded: async () => lockHolders(directories()).length === 0,
       hasEnded: ({ uid }, signal) => evidence.hasEnded(uid, signal),
     },

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { parseConfig } from "../config/load-config.ts";
-import { bucketConfigOf, healthCheck } from "./layer-config.ts";
+import { bucketConfigOf, healthCheckOf } from "./layer-config.ts";
 
 test.each([
   ["an emulator", "endpoint: http://localhost:4443", false],
@@ -25,5 +25,5 @@ test.each([
   const proxy = `durability: OnReply\nproxy: [{ listen: "*:80", master: "127.0.0.2:9000" }]`;
   const text = `cluster: demo\ndataDirectory: data\nbucket:\n  url: s3://bucket\n${proxy}\nhealth:\n  ${check}`;
   const { config } = parseConfig(text, { file: "f", assignments: [], environment: {} });
-  expect(healthCheck(config)).toMatchObject(expected);
+  expect(healthCheckOf(config)).toMatchObject(expected);
 });

@@ -23,6 +23,7 @@ import { shipDefaults, type ShipConfig } from "../../replica/ship/ship-config.ts
 import { writeListDirectoryOf } from "../../replica/ship/source/write-list.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 
+/** The shortest time between two garbage collections in the bucket. */
 const MIN_ROUND_MS = 5000;
 
 type Config = LoadedConfig["config"];
@@ -32,9 +33,12 @@ export interface LayerConfig {
   /** The cluster's name. */
   readonly cluster: string;
   readonly member: MemberConfig;
-  /** Only for an encrypted cluster. */
+  /** The URLs that reveal a cluster copied from another prefix. Undefined without encryption. */
   readonly location: ClusterLocation | undefined;
-  /** The setting `bootstrap.type`. Undefined: this member only joins, or has a source. */
+  /**
+   * The setting `bootstrap.type`. Undefined if this member only joins, or if `bootstrap.from` is
+   * set.
+   */
   readonly bootstrapType: Config["bootstrap"]["type"];
   readonly bootstrapFrom: CloneSource | undefined;
   /** The setting `bootstrap.needsPermit`. */
@@ -42,13 +46,15 @@ export interface LayerConfig {
   readonly ship: ShipConfig;
   readonly put: PutConfig;
   readonly fetch: FetchConfig;
+  /** How many consecutive entries are copied into one object, a segment, to save requests. */
   readonly segmentSlots: number;
+  /** How many entries a restore must skip to be cheaper than following the log. */
   readonly farSlots: number;
   readonly collector: CollectorConfig;
   readonly verifier: DiskVerifierConfig;
 }
 
-/** `config` changes with the settings file. */
+/** Holds the current settings. `config` is replaced when the settings file changes. */
 type Live = { readonly config: Config };
 
 /**
@@ -62,7 +68,7 @@ export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacemen
     cluster: config.cluster,
     member: memberConfigOf(live, nonce, pod),
     location: locationOf(config),
-    // A cluster with a source begins only with its copy.
+    // With `bootstrap.from`, the first data must be the copy of that source.
     bootstrapType: config.bootstrap.from === undefined ? config.bootstrap.type : undefined,
     bootstrapFrom: cloneSourceOf(config),
     needsPermit: config.bootstrap.needsPermit,
@@ -76,6 +82,10 @@ export function layerConfigOf(live: Live, nonce: string, pod?: () => PodPlacemen
   };
 }
 
+/**
+ * Translates `bootstrap.from` into the source that a new cluster copies. Returns undefined if there
+ * is none.
+ */
 function cloneSourceOf(config: Config): CloneSource | undefined {
   const { member, slot, time, backup } = config.bootstrap.from ?? {};
   const bucket = sourceBucketOf(config);
@@ -90,8 +100,9 @@ export function bucketConfigOf({ bucket }: Config): BucketConfig {
 }
 
 /**
- * GCS: credentials are not sent to a custom endpoint, usually an emulator, unless the user
- * configured them for it or it is one of Google's own (Private Service Connect).
+ * Returns whether GCS credentials may be sent to a custom endpoint. Such an endpoint is usually an
+ * emulator, so it gets them only if the user has configured credentials or it is one of Google's
+ * own (Private Service Connect).
  */
 function takesCredentials({ endpoint, credentialsDirectory }: Config["bucket"]): boolean {
   return (
@@ -101,7 +112,8 @@ function takesCredentials({ endpoint, credentialsDirectory }: Config["bucket"]):
 }
 
 /**
- * The URLs with which `checkLocation` recognizes a copied cluster. Undefined without encryption.
+ * Returns the bucket's current and original URL, with which `checkLocation` recognizes a copied
+ * cluster. Returns undefined without encryption.
  */
 export function locationOf({ bucket }: Config): ClusterLocation | undefined {
   const { url, originalUrl, encryptionKeysDirectory } = bucket;
@@ -119,6 +131,10 @@ export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout 
   return { dataDirectory, databases, exclude };
 }
 
+/**
+ * Translates the settings into the configuration of `Member`. Values that can change at run time,
+ * including the pod's placement, are getters.
+ */
 function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): MemberConfig {
   const { config } = live;
   const { member, election, failover, health, stop } = config;
@@ -155,7 +171,7 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
       intervalMs: health.interval,
       timeoutMs: health.timeout,
       failureThreshold: health.failureThreshold,
-      hasNoCheck: healthCheck(config).type === "None",
+      hasNoCheck: healthCheckOf(config).type === "None",
     },
     failover: {
       get restartGraceMs() {
@@ -168,7 +184,10 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
   };
 }
 
-/** The socket at which the sidecar answers the master's syncs. */
+/**
+ * Returns the path of the Unix socket at which the sidecar answers the master's syncs, for
+ * `durability: OnSync`.
+ */
 export function syncSocketOf({
   dataDirectory,
   syncDirectory,
@@ -178,6 +197,10 @@ export function syncSocketOf({
     : `${syncDirectory}/sync.sock`;
 }
 
+/**
+ * Translates the settings into the configuration of the primary's uploads. The values for the WAL
+ * and for checkpoints follow the settings file.
+ */
 function shipConfigOf(live: Live): ShipConfig {
   return {
     ...shipDefaults,
@@ -205,6 +228,10 @@ function shipConfigOf(live: Live): ShipConfig {
   };
 }
 
+/**
+ * Translates `retention` into the configuration of the bucket's garbage collector. The values
+ * follow the settings file.
+ */
 function collectorConfigOf(live: Live): CollectorConfig {
   return {
     ...collectorDefaults,
@@ -221,24 +248,28 @@ function collectorConfigOf(live: Live): CollectorConfig {
 }
 
 /**
- * The TCP check's share of `health.timeout`. The TCP check must report a silent port before the
- * time-out ends it.
+ * The share of `health.timeout` for which the TCP check waits for a reaction. It is below 1, so
+ * that the check can report a silent port before it times out.
  */
 const REACTION_SHARE = 0.9;
 
 /**
- * Translates the settings under `health` into the check of the master. A check of the proxy's port
- * goes to the master, because the proxy's reaction proves nothing.
+ * Translates the settings under `health` into a description of the master's health check, without
+ * running it. A check of the proxy's port is redirected to the master, because an answer of the
+ * proxy proves nothing.
  */
-export function healthCheck({ health, proxy }: Config): HealthCheck {
+export function healthCheckOf({ health, proxy }: Config): HealthCheck {
   const behind = (port: number): Address | undefined =>
     proxy.find(({ listen }) => listen.port === port)?.master;
+
   const [command, ...args] = health.exec ?? [];
   if (command !== undefined) return { type: "Exec", command: [command, ...args] };
+
   if (health.tcp !== undefined) {
     const address = behind(health.tcp.port) ?? health.tcp;
     return { type: "Tcp", ...address, reactionMs: REACTION_SHARE * health.timeout };
   }
+
   if (health.http === undefined) return { type: "None" };
   const url = new URL(health.http);
   const master = behind(Number(url.port || (url.protocol === "https:" ? 443 : 80)));

@@ -40,7 +40,7 @@ test("the sidecar of a pod waits until the other process has ended", async () =>
   const first = await lock();
   const warned = Promise.withResolvers<string>();
   const second = lock(true, { ...silent, warn: (_, text) => warned.resolve(text) });
-  expect(await Promise.race([warned.promise, second])).toContain("waiting for it to end");
+  expect(await Promise.race([warned.promise, second])).toContain("waiting for it to exit");
   await first.release();
   await (await second).release();
 });

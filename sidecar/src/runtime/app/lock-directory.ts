@@ -14,19 +14,24 @@ export interface LockDirectoryDeps {
   readonly logger: Logger;
   readonly folders: LocalFolders;
   /**
-   * Wait for another process to end instead of failing: a pod that was deleted by force may still
-   * run while its successor starts with the same volume.
+   * Whether to wait for the lock's holder to exit instead of failing. A pod that was deleted by
+   * force may still run while its replacement starts with the same volume.
    */
   readonly waitsForOthers: boolean;
 }
 
-/** Makes this the only process on the data directory. Rejects with the signal's reason. */
+/**
+ * Locks the data directory against other MetaMaster processes, and returns the lock for the caller
+ * to release. Creates the lock's folder if needed. If another process holds the lock, it waits
+ * (`waitsForOthers`) or throws `DirectoryInUse`. Rejects with the signal's reason.
+ */
 export async function lockDirectory(
   { system, logger, folders, waitsForOthers }: LockDirectoryDeps,
   signal: AbortSignal,
 ): Promise<InstanceLock> {
   await system.fs.makeDirectory(folders.root);
   await system.fs.makeDirectory(folders.alive);
+
   for (let tries = 1; ; tries++) {
     const unique = Buffer.from(system.random.bytes(16)).toString("hex");
     const lock = await InstanceLock.acquire(folders.alive, `${process.pid}-${unique}`);
@@ -34,7 +39,7 @@ export async function lockDirectory(
     if (tries > TRIES) {
       const inUse = await inUseError(system, folders);
       if (!waitsForOthers) throw inUse;
-      logger.warn({}, `${inUse.message} It may belong to a deleted pod; waiting for it to end.`);
+      logger.warn({}, `${inUse.message} It may belong to a deleted pod; waiting for it to exit.`);
       await untilUnlocked(folders.alive, signal);
     }
     // Two processes that start at the same moment refuse each other, so each waits a random time.
@@ -43,8 +48,9 @@ export async function lockDirectory(
 }
 
 /**
- * Reports if the folder of the lock is removed. The token and the retained WALs are usually gone
- * too. Never rejects.
+ * Checks every second that the lock's folder still exists, until `signal` aborts. If the folder is
+ * gone, it logs an error, calls `onRemoved` and returns. The API token and the retained WALs are
+ * then usually gone too. Never rejects.
  */
 export function watchLock(
   deps: TaskDeps & { readonly fs: System["fs"]; readonly folders: LocalFolders },
@@ -69,7 +75,11 @@ export function watchLock(
   return runTask(task, deps, signal);
 }
 
-/** The name of a socket starts with the pid that its process has in its own container. */
+/**
+ * Builds the `DirectoryInUse` error, with the PIDs of the processes that may hold the lock. The
+ * name of each socket in the lock's folder starts with the PID that its process has in its own
+ * container.
+ */
 async function inUseError({ fs }: System, folders: LocalFolders): Promise<MetaMasterError> {
   const pids = (await fs.list(folders.alive)).flatMap(
     ({ name }) => /^(\d+)-[0-9a-f]+$/.exec(name)?.[1] ?? [],

@@ -18,7 +18,8 @@ let problems: Problems;
 const count = (): void => void lines++;
 
 beforeEach(() => {
-  [clock, lines] = [new ManualClock(), 0];
+  clock = new ManualClock();
+  lines = 0;
   logger = logOnce({ ...silent, warn: count, error: count }, clock);
   problems = new Problems({ clock, logger });
 });
@@ -28,7 +29,7 @@ test.each<[string, number, (n: number) => void]>([
   ["two status codes in turns", 2, (n) => logger.warn({ err }, n % 2 ? "403" : "503")],
   ["a problem at another slot", 19, (n) => problems.set("Log", denied, `Slot ${n}`)],
   ["a problem with two causes in turns", 2, (n) => problems.set("Log", n % 2 ? err : denied)],
-  ["a problem of a new task", 1, () => problems.until().set("Log", err)],
+  ["a problem of a new task", 1, () => problems.childUntil().set("Log", err)],
   ["one of two members", 2, (n) => logger.warn({ err, to: `m${n % 2}` }, "Can't switch over")],
   ["an event", SECONDS, () => logger.warn({}, "Restarting the master")],
   ["an error", SECONDS, () => logger.error({ err }, "Stepping down")],
@@ -49,7 +50,7 @@ test.each<[string, number, () => unknown]>([
 ])("a problem before and after %s makes %d lines", (_name, expected, between) => {
   problems.set("Log", err, "Slot 1");
   between();
-  problems.until().set("Log", err, "Slot 1");
+  problems.childUntil().set("Log", err, "Slot 1");
   expect(lines).toBe(expected);
 });
 

@@ -19,7 +19,7 @@ import { DatabaseLockout } from "../pod/database-lockout.ts";
 import { Gate } from "../pod/gate.ts";
 import { ProcessHold } from "../pod/process-hold.ts";
 import { WatchdogClient } from "../pod/watchdog-client.ts";
-import { healthCheck, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
+import { healthCheckOf, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
 import type { System } from "./system.ts";
 
 export interface MakeMasterDeps {
@@ -28,10 +28,19 @@ export interface MakeMasterDeps {
   readonly logger: Logger;
 }
 
+/**
+ * One of the two ways to run the master: as a child process, or in another container of the pod.
+ */
 export interface MasterMaker {
-  /** `url`: where this member's HTTP API answers, by the time that the master starts. */
+  /**
+   * Returns the object that controls the master, without starting the master. By the time of that
+   * start, `url` must return the address of this member's HTTP API.
+   */
   make(url: () => string): Master;
-  /** Only for a master in a container of its own, which can run before the sidecar does. */
+  /**
+   * The controls for a master in a container of its own, which can run before the sidecar does.
+   * Undefined for a child process.
+   */
   readonly container?: {
     /** Open while the master may run. */
     readonly gate: Gate;
@@ -40,23 +49,32 @@ export interface MasterMaker {
      * same object as `gate`. Otherwise it opens when the databases are locked.
      */
     readonly containerGate: Gate;
-    /** Only with `gate: HoldProcess`. */
+    /** Keeps the master's process waiting until the gate opens. Only with `gate: HoldProcess`. */
     readonly hold: ProcessHold | undefined;
-    /** Resolves once the sidecar and the watchdog know each other, or if there is no watchdog. */
+    /**
+     * Resolves once the sidecar and the watchdog know each other's PID. Also resolves if the
+     * connection fails, or after three seconds.
+     */
     readonly watchdogReady: () => Promise<void>;
     /** Whether a process has one of the databases open. */
     readonly isDatabaseOpen: () => boolean;
     /**
-     * The databases that a process has open, relative to the data directory. Throws if the disk
-     * fails.
+     * Returns the databases that a process has open, relative to the data directory. Throws if the
+     * disk fails.
      */
     readonly openDatabases: () => readonly string[];
-    /** See `ContainerMaster.guard`. */
+    /**
+     * Keeps processes out of the databases that reach a standby later. See `ContainerMaster.guard`.
+     */
     readonly guard: ContainerMaster["guard"];
   };
 }
 
-/** Sets up a master that runs as a child process, for `metamaster run -- COMMAND`. */
+/**
+ * Sets up a master that runs as a child process, for `metamaster run -- COMMAND`, without starting
+ * it. With `durability: OnSync` the master's environment preloads the library. Throws
+ * `NativeCodeMissing` if that library can't be used.
+ */
 export function childMaster(
   { config, system, logger }: MakeMasterDeps,
   [command, ...args]: readonly [string, ...string[]],
@@ -67,9 +85,10 @@ export function childMaster(
   const env = isOnSync
     ? withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket: syncSocketOf(config) })
     : process.env;
+
   const { member, cluster, dataDirectory } = config;
   const lockDirectories = lockDirectoriesOf(config);
-  const probe = healthProbe(healthCheck(config), environment);
+  const probe = healthProbe(healthCheckOf(config), environment);
   return {
     make: (url) =>
       new ChildMaster(
@@ -90,8 +109,9 @@ export function childMaster(
 }
 
 /**
- * The master's container has another image, so it gets our files through a shared directory.
- * `setting`: the one that needs the files, for errors.
+ * Copies MetaMaster's native `files` into the directory that is shared with the master's container,
+ * whose image doesn't have them. Throws `UsageInvalid` if `directory` is undefined. `setting` is
+ * the setting that needs the files, for error messages.
  */
 function shareWithMaster(
   directory: string | undefined,
@@ -103,6 +123,7 @@ function shareWithMaster(
     const hint = "Share a volume with the master's container, and set syncDirectory to its path.";
     throw new MetaMasterError("UsageInvalid", message, { hint });
   }
+
   for (const file of files) {
     checkSyncLibrary(file, setting);
     // A running master may have the old file mapped, so it is replaced and not overwritten.
@@ -113,8 +134,9 @@ function shareWithMaster(
 }
 
 /**
- * Sets up the control of a master in another container of the pod, for `metamaster sidecar`. Throws
- * `UsageInvalid` outside a pod, or without `watchdogSocket`.
+ * Sets up the control of a master in another container of the pod, for `metamaster sidecar`. Copies
+ * the native files into `syncDirectory` if the settings need them. Throws `UsageInvalid` outside a
+ * pod, or without `watchdogSocket`.
  */
 export function containerMaster({ config, system, logger }: MakeMasterDeps): MasterMaker {
   const notInPod = notInPodReason(process.env);
@@ -129,10 +151,14 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       "Run `metamaster watchdog` in a container of its own, and set watchdogSocket to its --socket. The operator does both.";
     throw new MetaMasterError("UsageInvalid", message, { hint });
   }
-  if (config.durability === "OnSync")
+
+  if (config.durability === "OnSync") {
     shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "durability: OnSync");
-  if (config.gate === "HoldProcess")
+  }
+  if (config.gate === "HoldProcess") {
     shareWithMaster(syncDirectory, [SYNC_LIBRARY, HOLD_PROGRAM], "gate: HoldProcess");
+  }
+
   const { clock } = system;
   const gate = new Gate();
   const lockout = new DatabaseLockout(config.dataDirectory, config.exclude);
@@ -141,8 +167,10 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
     config.gate === "HoldProcess"
       ? new ProcessHold(gate, table, `${syncDirectory}/released`)
       : undefined;
-  const watchdog = new WatchdogClient(watchdogSocket, clock, logger, (pid) => (table.peer = pid));
-  const probe = healthProbe(healthCheck(config), { env: process.env, cwd: process.cwd() });
+  const watchdog = new WatchdogClient(watchdogSocket, clock, logger, (pid) => {
+    table.peer = pid;
+  });
+  const probe = healthProbe(healthCheckOf(config), { env: process.env, cwd: process.cwd() });
   const master = new ContainerMaster({
     clock,
     logger,
@@ -153,6 +181,7 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
     table,
     watchdog,
   });
+
   return {
     make: () => {
       watchdog.connect();
@@ -164,13 +193,16 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       hold,
       watchdogReady: () => watchdog.handshake(),
       isDatabaseOpen: () => isAnyOpen(lockout),
-      openDatabases: () => lockout.open(),
+      openDatabases: () => lockout.listOpenDatabases(),
       guard: (problems, signal) => master.guard(problems, signal),
     },
   };
 }
 
-/** If the disk can't be read, a process may have them open. */
+/**
+ * Returns whether a process has one of the databases open. Also returns true if the disk can't be
+ * read, because that can't be ruled out then.
+ */
 function isAnyOpen(lockout: DatabaseLockout): boolean {
   try {
     return lockout.holders().length > 0;

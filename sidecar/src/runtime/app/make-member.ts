@@ -15,15 +15,25 @@ import { describeData } from "./describe-data.ts";
 import { WiredReplica } from "./wired-replica.ts";
 import { wrapped, type Wiring } from "./wiring.ts";
 
+/** A member whose parts are connected, and that is ready to run. */
 export interface MadeMember {
   readonly member: Member;
-  /** Undefined until the member has connected to the bucket. */
+  /**
+   * Returns the parts that replicate this disk, or undefined until the member has connected to the
+   * bucket.
+   */
   replica(): WiredReplica | undefined;
-  /** `Member.run` with the checks of disk and bucket. Also rejects if the bucket is unsafe. */
+  /**
+   * Runs `Member.run`, with the checks of the disk and the bucket in the background. Also rejects
+   * if the bucket fails its conformance check.
+   */
   run(signal: AbortSignal): Promise<MemberEnd>;
 }
 
-/** The only wiring of a member: the sidecar and the simulator both run it. It does no I/O. */
+/**
+ * Builds a member from its parts, without starting it and without any I/O. The sidecar and the
+ * simulator both use this function, so they run the same member.
+ */
 export function makeMember(wiring: Wiring): MadeMember {
   const { config, system, logger, problems } = wiring;
   const { layout } = config.ship;
@@ -32,6 +42,7 @@ export function makeMember(wiring: Wiring): MadeMember {
   const connect = wrapped(wiring, "connect", (signal) => connectBucket(wiring, signal));
   const { bodyBytesMax } = config.member.successor.pieces;
   const tail = new FileTail(folders, bodyBytesMax, { ...system, logger });
+
   const ended = new AbortController();
   const unsafe = new AbortController();
   let replica: WiredReplica | undefined;
@@ -62,6 +73,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     describeData: () => describeData({ ...system, layout: new ImageLayout(layout) }),
     hooks: wiring.hooks,
   });
+
   const run = async (signal: AbortSignal): Promise<MemberEnd> => {
     const scope = new Scope(signal, unsafe.signal);
     try {
@@ -78,6 +90,10 @@ export function makeMember(wiring: Wiring): MadeMember {
   return { member, replica: () => replica, run };
 }
 
+/**
+ * Creates the election: through the Kubernetes Lease if `lease` is given, and otherwise through the
+ * log.
+ */
 function makeElection({ config, system, logger, problems, lease }: Wiring): Election {
   const { member, nonce, leaseMs } = config.member;
   const deps = { ...system, logger };

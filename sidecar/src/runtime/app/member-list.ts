@@ -8,17 +8,32 @@ import { messageOf } from "../../base/errors.ts";
 import { MemberRecords, type MemberRecord } from "../../log/member-records.ts";
 import type { MadeMember } from "./make-member.ts";
 
-/** Each record costs a put. */
+/**
+ * After how many lease durations an unchanged record is stored again. Each record costs a PUT
+ * request.
+ */
 const LEASES_BETWEEN_RECORDS = 2;
-/** A record may be so late, and a store's times are whole seconds. */
+/**
+ * How long a record stays valid after the next one is due. A record can be late, and a store's
+ * timestamps are whole seconds.
+ */
 const LATE_MS_MAX = 15_000;
 const CHECK_MS = 1000;
-/** A new standby can take over a moment later, which no event announces. */
+/**
+ * The polling interval of a new standby. It soon becomes able to take over, and no event announces
+ * that.
+ */
 const WAITING_CHECK_MS = 100;
 const REQUESTS_MS_MAX = 5000;
-/** The process exits after its last record. */
+/**
+ * The time limit for storing the last record. It is short because it delays the exit of the
+ * process.
+ */
 const LAST_MS_MAX = 500;
-/** Any local user can ask for the list. */
+/**
+ * The shortest time between two listings of the bucket, because any local user can ask for the
+ * list.
+ */
 const LIST_EVERY_MS = 1000;
 
 interface ListedMembersDeps extends TaskDeps {
@@ -27,10 +42,14 @@ interface ListedMembersDeps extends TaskDeps {
   readonly requests: () => Requests | undefined;
 }
 
-/** Without Kubernetes, the members learn of each other through their records in the bucket. */
+/**
+ * Lets members without Kubernetes learn of each other. Each member stores a small record of its
+ * status in the bucket, and reads the records of the others on request.
+ */
 export class ListedMembers {
   readonly #deps: ListedMembersDeps;
   #records: MemberRecords | undefined;
+  /** Returns all members of the cluster. Callers share one listing per second. */
   readonly list: (signal: AbortSignal) => Promise<MemberList>;
 
   constructor(deps: ListedMembersDeps) {
@@ -38,26 +57,38 @@ export class ListedMembers {
     this.list = sharedCall(deps.clock, LIST_EVERY_MS, (signal) => this.#list(signal));
   }
 
-  /** Stores this member's record when it changes, and from time to time, until `signal` aborts. */
+  /**
+   * Stores this member's record when its state changes, and periodically, until `signal` aborts. It
+   * skips this while requests to the bucket are failing, and a halted member stores only changes.
+   * After the abort it tries to store a last record with the role `Stopped`, unless the member is
+   * halted.
+   */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, made, logger } = this.#deps;
     const notify = new Notify();
     const stopWatching = made.member.roles.onRole(() => notify.notify());
-    let [stored, dueMs, since] = ["", 0, 0];
+
+    let stored = "";
+    let dueMs = 0;
+    let since = 0;
     const task: Task = {
       source: "Verification",
       name: "store this member's status in the bucket",
       work: async () => {
         since = notify.count;
         const record = this.#record;
-        // Only a standby can take over, and only a primary fails.
+        // One flag is enough, because only a standby can take over and only a primary can be
+        // failing.
         const state = `${record.role} ${record.canTakeOver || record.isFailing === true}`;
-        // A halted member may have the name of one that runs.
+        // A halted member doesn't refresh its record, because a running member may have the same
+        // name.
         const isDue = clock.monotonicMs() >= dueMs && record.role !== "Halted";
-        if (this.#open() === undefined || (state === stored && !isDue)) return;
+        if (this.#openRecords() === undefined || (state === stored && !isDue)) return;
         if (bucketFailure(made.member.problems) !== undefined) return;
+
         await this.#store(record, REQUESTS_MS_MAX, signal);
-        [stored, dueMs] = [state, clock.monotonicMs() + this.#everyMs];
+        stored = state;
+        dueMs = clock.monotonicMs() + this.#refreshIntervalMs;
       },
       pause: () => {
         const { role, sinceWallMs } = made.member.roles.state;
@@ -68,6 +99,7 @@ export class ListedMembers {
     };
     await runTask(task, this.#deps, signal);
     stopWatching();
+
     if (this.#record.role === "Halted") return;
     const last = { ...this.#record, role: "Stopped", canTakeOver: false };
     await this.#store(last, LAST_MS_MAX).catch((error: unknown) =>
@@ -75,22 +107,30 @@ export class ListedMembers {
     );
   }
 
-  get #everyMs(): number {
+  /** Returns the time after which an unchanged record is stored again. */
+  get #refreshIntervalMs(): number {
     return LEASES_BETWEEN_RECORDS * this.#deps.leaseMs;
   }
 
+  /**
+   * Builds this member's record from its current status. A primary counts as failing while it has
+   * an error or its master is starting.
+   */
   get #record(): MemberRecord {
     const { member } = this.#deps.made;
     const { role, canTakeOver, position, masterStart } = member.status;
     const cause = firstError(member.problems) ?? masterStart?.elapsedMs;
     const isFailing = (role.role === "Primary" && cause !== undefined) || undefined;
-    const validForMs = this.#everyMs + LATE_MS_MAX;
+    const validForMs = this.#refreshIntervalMs + LATE_MS_MAX;
     const requests = this.#deps.requests();
     return { role: role.role, canTakeOver, isFailing, slot: position?.slot, requests, validForMs };
   }
 
-  /** Undefined until the member has reached the bucket. */
-  #open(): MemberRecords | undefined {
+  /**
+   * Returns the access to the members' records in the bucket, and creates it on first use. Returns
+   * undefined until the member has reached the bucket.
+   */
+  #openRecords(): MemberRecords | undefined {
     const { made, clock } = this.#deps;
     const history = made.replica()?.bucket.history;
     if (history === undefined) return undefined;
@@ -105,21 +145,38 @@ export class ListedMembers {
     return this.#records;
   }
 
+  /**
+   * Writes this member's record to the bucket, with a time limit of `ms`. Does nothing until
+   * `#openRecords` has succeeded.
+   */
   async #store(record: MemberRecord, ms: number, signal?: AbortSignal): Promise<void> {
     const deadline = { clock: this.#deps.clock, ms, signal, what: "the put of the status" };
     await withDeadline(deadline, async (inner) => await this.#records?.store(record, inner));
   }
 
+  /**
+   * Reads the other members' records, and returns all members, including this one, sorted by name.
+   * Returns `{ error }` instead of rejecting.
+   */
   async #list(signal: AbortSignal): Promise<MemberList> {
     const { clock, made } = this.#deps;
-    const records = this.#open();
+    const records = this.#openRecords();
     if (records === undefined) return { error: "this member has not reached the bucket yet" };
     try {
       const deadline = { clock, ms: REQUESTS_MS_MAX, signal, what: "the list of the members" };
-      const others = await withDeadline(deadline, (inner) => records.others(inner));
-      const { role, canTakeOver, slot, requests } = this.#record;
+      const others = await withDeadline(deadline, (inner) => records.readOthers(inner));
+      const { role, canTakeOver, isFailing, slot, requests } = this.#record;
       const name = made.member.status.member;
-      const self = { name, role, canTakeOver, slot, requests, ageSeconds: 0, isSilent: false };
+      const self = {
+        name,
+        role,
+        canTakeOver,
+        isFailing,
+        slot,
+        requests,
+        ageSeconds: 0,
+        isSilent: false,
+      };
       return { members: [self, ...others].toSorted((a, b) => a.name.localeCompare(b.name)) };
     } catch (error) {
       return { error: messageOf(error) };

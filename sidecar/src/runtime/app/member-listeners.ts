@@ -13,7 +13,7 @@ import type { ServedMember } from "../http/served-member.ts";
 import { CertificateFiles } from "../http/certificate-files.ts";
 import { RemoteListener } from "../http/remote-listener.ts";
 import { MemberHttp } from "../http/server.ts";
-import { namelessFile } from "../proc/nameless-file.ts";
+import { createNamelessFile } from "../proc/nameless-file.ts";
 
 const TOKEN_BYTES = 32;
 
@@ -35,9 +35,9 @@ export class MemberListeners {
   readonly #token: string;
   readonly #local: MemberHttp;
   readonly #remote: RemoteListener | undefined;
-  /** With `http.tlsDirectory`. */
+  /** The certificate for HTTPS. Undefined without `http.tlsDirectory`. */
   readonly #certificate: CertificateFiles | undefined;
-  /** The descriptor of the endpoint's copy in memory. */
+  /** The descriptor of the in-memory file with the URL and the token. */
   #inMemory: number | undefined;
 
   constructor(config: Config, deps: ListenersDeps) {
@@ -54,13 +54,17 @@ export class MemberListeners {
       new RemoteListener(remoteAddress, { ...deps, certificate: this.#certificate });
   }
 
-  /** Resolves with the URL for this machine, which is also in a file for the command line. */
+  /**
+   * Starts the listeners, and returns the URL of the local one. Stores that URL and the API token
+   * for the command line, both on the disk and in memory.
+   */
   async listen(): Promise<string> {
     const { cluster, member } = this.#config;
     const url = `http://${formatAddress(await this.#local.listen())}`;
     const remote = await this.#remote?.listen();
-    await this.#writeFile(url);
-    this.#keepInMemory(url);
+    await this.#writeEndpointFile(url);
+    this.#keepEndpointInMemory(url);
+
     const scheme = this.#certificate === undefined ? "http" : "https";
     const also =
       remote === undefined ? "" : ` and, read-only, on ${scheme}://${formatAddress(remote)}`;
@@ -71,7 +75,11 @@ export class MemberListeners {
     return url;
   }
 
-  async #writeFile(url: string): Promise<void> {
+  /**
+   * Writes the URL and the API token to `.metamaster/http.json`, which only this user and root can
+   * read.
+   */
+  async #writeEndpointFile(url: string): Promise<void> {
     const { dataDirectory, member } = this.#config;
     const path = httpFile(dataDirectory);
     try {
@@ -85,16 +93,21 @@ export class MemberListeners {
     }
   }
 
-  #keepInMemory(url: string): void {
+  /**
+   * Stores the URL and the API token in an in-memory file, so that commands still work if the data
+   * disk fails. Only logs a warning if it can't.
+   */
+  #keepEndpointInMemory(url: string): void {
     const label = endpointLabel(this.#config.cluster, this.#config.dataDirectory);
     try {
-      this.#inMemory = namelessFile(label, JSON.stringify({ url, token: this.#token }));
+      this.#inMemory = createNamelessFile(label, JSON.stringify({ url, token: this.#token }));
     } catch (error) {
       const what = "Can't keep the token in memory, so commands won't work if the data disk fails";
       this.#deps.logger.warn({ err: error }, `${what}: ${messageOf(error)}`);
     }
   }
 
+  /** Closes the listeners, and removes the stored URL and token from memory and from the disk. */
   async close(): Promise<void> {
     if (this.#inMemory !== undefined) closeSync(this.#inMemory);
     this.#inMemory = undefined;

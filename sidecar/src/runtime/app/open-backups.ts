@@ -34,12 +34,15 @@ export function backupSettings({ backup }: Config): NonNullable<Config["backup"]
   });
 }
 
-/** A run frees space itself, so it doesn't wait for it. */
+/**
+ * Returns true for `BucketFull`, which is not retried: a backup run frees space itself, so it must
+ * not wait for space.
+ */
 const isFinal = (error: unknown): boolean => hasCode(error, "BucketFull");
 
 /**
- * Opens `backup.bucket`, and never `bucket`, which may be lost. The caller closes the store.
- * `totalMs`: for how long a request is retried.
+ * Opens the store of the backups, `backup.bucket`. It never touches `bucket`, which may be lost. A
+ * request through `prefix` is retried for up to `totalMs`. The caller closes the store.
  */
 export async function openBackupPrefix(
   config: Config,
@@ -55,8 +58,8 @@ export async function openBackupPrefix(
 }
 
 /**
- * Opens what a restore reads from: the backup that `selector` names. Without one, the target in the
- * cluster's log.
+ * Opens what a restore reads from: the backup that `selector` specifies, or without a selector
+ * `target` in the cluster's log. The caller closes the store.
  */
 export async function openRestoreSource(
   config: Config,
@@ -65,8 +68,10 @@ export async function openRestoreSource(
   signal: AbortSignal,
 ): Promise<RestoreSource> {
   const { system, logger } = deps;
-  if (selector === undefined)
+  if (selector === undefined) {
     return { history: await openHistory(config, system, logger, signal), target };
+  }
+
   const { store, prefix } = await openBackupPrefix(config, deps);
   try {
     const backups = await openBackups(prefix, signal);

@@ -22,16 +22,20 @@ import { locationOf } from "./layer-config.ts";
 import { openStore, type Store } from "./store.ts";
 import type { System } from "./system.ts";
 
-/** A cluster in a bucket, for reading. */
+/** The access to one cluster's log and snapshots in an open store. */
 export interface History {
   readonly store: Store;
   readonly cluster: ClusterIdentity;
   readonly reader: LogReader;
   readonly snapshots: Snapshots;
+  /** Tracks the objects under the prefix that don't belong to the cluster. */
   readonly strays: Strays;
 }
 
-/** Opens the configured cluster without joining it; throws `HistoryMissing` if there is none. */
+/**
+ * Opens the configured cluster's log and snapshots without joining the cluster. Throws
+ * `HistoryMissing` if the prefix holds none. The caller closes the store.
+ */
 export async function openHistory(
   config: LoadedConfig["config"],
   system: System,
@@ -51,11 +55,15 @@ export async function openHistory(
   }
 }
 
+/**
+ * Reads the cluster's identity from the bucket. Throws `HistoryMissing` if the prefix holds no
+ * cluster.
+ */
 async function expectCluster({ retrying }: Store, signal: AbortSignal): Promise<ClusterIdentity> {
   const cluster = await readCluster(retrying, signal);
   if (cluster === undefined) {
     throw new MetaMasterError("HistoryMissing", `${retrying.url} holds no cluster.`, {
-      hint: "Check `bucket.url`. If the bucket is lost, see docs/operations/recovery.md. `metamaster init` founds a new cluster.",
+      hint: "Check `bucket.url`. If the bucket is lost, see docs/operations/recovery.md. `metamaster init` initializes a new cluster.",
     });
   }
   return cluster;
@@ -81,6 +89,7 @@ export function historyOf(
   );
   const bucket = new OwnObjects(opened.retrying, strays);
   const store = { ...opened, retrying: bucket };
+
   const onCorrupt = (error: MetaMasterError): void =>
     logger.warn({ err: error }, `${error.message} Fetching it again.`);
   const reader = new BucketLogReader({ cluster, bucket, clock, compression, onCorrupt, strays });

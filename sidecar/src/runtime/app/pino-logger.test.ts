@@ -1,14 +1,17 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { adapt, pinoLogger, prettyStream } from "./pino-logger.ts";
+import { adaptPinoLogger, pinoLogger, prettyStream } from "./pino-logger.ts";
 
-function capture(): { logger: ReturnType<typeof adapt>; lines: Record<string, unknown>[] } {
+function capture(): {
+  logger: ReturnType<typeof adaptPinoLogger>;
+  lines: Record<string, unknown>[];
+} {
   const lines: Record<string, unknown>[] = [];
   const logger = pinoLogger(
     { level: "Info", format: "Json", member: "alpha" },
     { write: (text: string) => void lines.push(JSON.parse(text) as Record<string, unknown>) },
   );
-  return { logger: adapt(logger), lines };
+  return { logger: adaptPinoLogger(logger), lines };
 }
 
 test("a line has level, time, member, fields and a message; lower levels are left out", () => {

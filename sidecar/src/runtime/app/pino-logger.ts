@@ -12,11 +12,15 @@ export interface LoggerConfig {
   readonly member: string;
 }
 
+/** A logger whose level can be changed while it is in use. */
 export interface LevelLogger extends Logger {
   setLevel(level: LoggerConfig["level"]): void;
 }
 
-/** Logs to standard error without blocking: readable text on a terminal, JSON elsewhere. */
+/**
+ * Creates the logger of the process, which writes to standard error without blocking and logs a
+ * lasting failure only once. The format `Auto` is readable text on a terminal, and JSON elsewhere.
+ */
 export async function createLogger(
   config: LoggerConfig,
   isTerminal: boolean,
@@ -24,7 +28,9 @@ export async function createLogger(
 ): Promise<LevelLogger> {
   const output = { write: (line: string): void => standardError.write(line) };
   const readable = config.format === "Pretty" || (config.format === "Auto" && isTerminal);
-  const all = adapt(pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output));
+  const all = adaptPinoLogger(
+    pinoLogger(config, readable ? await prettyStream(output, isTerminal) : output),
+  );
   return { ...all, ...logOnce(all, clock) };
 }
 
@@ -63,20 +69,26 @@ export async function prettyStream(
   return { write: (line) => destination.write(format(JSON.parse(line, rounded))) };
 }
 
+/** Rounds a fractional number to three decimals, as a reviver for `JSON.parse`. */
 function rounded(_key: string, value: unknown): unknown {
   return typeof value === "number" && !Number.isInteger(value) ? Number(value.toFixed(3)) : value;
 }
 
-/** Longer than other lines, because an error ends with what to do. */
+/**
+ * The most characters in a message at the level `Error`. Other levels get fewer, but an error ends
+ * with what to do.
+ */
 const ERROR_MAX = 2000;
 
 /**
  * Wraps a pino logger in our own interface. It removes secrets from messages, and shortens long
  * ones.
  */
-export function adapt(logger: PinoLogger): LevelLogger {
+export function adaptPinoLogger(logger: PinoLogger): LevelLogger {
   return {
-    setLevel: (level) => void (logger.level = level.toLowerCase()),
+    setLevel: (level) => {
+      logger.level = level.toLowerCase();
+    },
     debug: (fields, message) => logger.debug(fields, redact(message)),
     info: (fields, message) => logger.info(fields, redact(message)),
     warn: (fields, message) => logger.warn(fields, redact(message)),
@@ -84,27 +96,41 @@ export function adapt(logger: PinoLogger): LevelLogger {
   };
 }
 
+/**
+ * Returns a copy of a log line's fields that is ready for JSON, with the secrets removed from
+ * strings and errors.
+ */
 function plainFields(fields: Record<string, unknown>): Record<string, unknown> {
   const plain: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(fields)) plain[name] = plainValue(value);
   return plain;
 }
 
+/**
+ * Prepares a field's value for logging: removes secrets from a string, and turns a bigint into text
+ * and an error into a plain object.
+ */
 function plainValue(value: unknown): unknown {
   if (typeof value === "string") return redact(value);
   if (typeof value === "bigint") return value.toString();
   return value instanceof Error ? plainError(value) : value;
 }
 
-/** Only known fields: the errors of HTTP clients contain requests with signatures and tokens. */
+/**
+ * Converts an error into a plain object for logging. It removes secrets from the message, the stack
+ * and the cause, but not from the hint or the details. It copies only known fields, because the
+ * errors of HTTP clients contain requests with signatures and tokens.
+ */
 function plainError(error: Error): object {
   const stack =
     error.stack === undefined
       ? {}
       : { stack: redact(error.stack.split("\n").slice(1, 8).join("\n")) };
   const cause = error.cause instanceof Error ? { cause: redact(error.cause.message) } : {};
-  if (!(error instanceof MetaMasterError))
+  if (!(error instanceof MetaMasterError)) {
     return { message: redact(error.message), ...stack, ...cause };
+  }
+
   const { code, kind, hint } = error;
   return {
     code,
@@ -116,15 +142,16 @@ function plainError(error: Error): object {
   };
 }
 
-/** A failure that has not recurred for so long is new again. */
+/** The time without a repeat after which a failure counts as new again. */
 const FORGET_MS = 300_000;
 
 /**
- * Logs a lasting failure once, and its repeats at the level `Debug`. A repeat has the same fields
- * and message. After its problem has ended or the member's role has changed, a failure is logged
- * again.
+ * Wraps a logger so that a lasting failure is logged once, and its repeats only at the level
+ * `Debug`. A repeat has the same fields and message. The failure is logged again after its problem
+ * has ended, after the member's role has changed, or after five minutes without a repeat.
  *
- * Events are always logged: lines without `err`, damage, and errors that are not from `Problems`.
+ * Single events always keep their level. These are lines without `err`, reports of corruption, and
+ * lines at the level `Error` that don't come from `Problems`.
  */
 export function logOnce(logger: Logger, clock: Pick<Clock, "monotonicMs">): Logger {
   const seen = new Map<string, { readonly source: unknown; readonly atMs: number }>();
@@ -137,16 +164,23 @@ export function logOnce(logger: Logger, clock: Pick<Clock, "monotonicMs">): Logg
     seen.set(key, { source: rest.source, atMs });
     return isSeen;
   };
+
   return {
     debug: (fields, message) => logger.debug(fields, message),
     info: (fields, message) => {
-      for (const [key, { source }] of seen)
+      // A line with `role` reports a new role, and a line with `source` the end of that problem.
+      for (const [key, { source }] of seen) {
         if ("role" in fields || ("source" in fields && fields.source === source)) seen.delete(key);
+      }
       logger.info(fields, message);
     },
-    warn: (fields, message) =>
-      logger[isRepeat(fields, message) ? "debug" : "warn"](fields, message),
-    error: (fields, message) =>
-      logger["source" in fields && isRepeat(fields, message) ? "debug" : "error"](fields, message),
+    warn: (fields, message) => {
+      if (isRepeat(fields, message)) logger.debug(fields, message);
+      else logger.warn(fields, message);
+    },
+    error: (fields, message) => {
+      if ("source" in fields && isRepeat(fields, message)) logger.debug(fields, message);
+      else logger.error(fields, message);
+    },
   };
 }

@@ -4,20 +4,20 @@ import { makePreStop } from "./pre-stop.ts";
 
 const never = new AbortController().signal;
 
-function preStop(options: { isListening?: boolean; terminating: () => Promise<void> }) {
+function preStop(options: { isListening?: boolean; untilTerminating: () => Promise<void> }) {
   const calls = { quiesce: 0 };
   const proxy = {
     isListening: options.isListening ?? true,
     quiesce: async () => void calls.quiesce++,
   };
-  const { terminating } = options;
-  const deps = { proxies: [proxy, proxy], watch: { terminating }, logger: silent };
+  const { untilTerminating } = options;
+  const deps = { proxies: [proxy, proxy], watch: { untilTerminating }, logger: silent };
   return { call: makePreStop(deps), calls };
 }
 
 test("once the pod is deleted, no proxy passes requests on", async () => {
   const { promise: terminating, resolve } = Promise.withResolvers<void>();
-  const { call, calls } = preStop({ terminating: () => terminating });
+  const { call, calls } = preStop({ untilTerminating: () => terminating });
   const both = [call(never), call(never)];
   await Promise.resolve();
   expect(calls.quiesce).toBe(0);
@@ -28,7 +28,9 @@ test("once the pod is deleted, no proxy passes requests on", async () => {
 });
 
 test("no caller can silence the proxies of a running pod", async () => {
-  const { call, calls } = preStop({ terminating: () => Promise.reject(new Error("too late")) });
+  const { call, calls } = preStop({
+    untilTerminating: () => Promise.reject(new Error("too late")),
+  });
   await expect(call(never)).rejects.toThrow("too late");
   expect(calls.quiesce).toBe(0);
 });
@@ -36,7 +38,7 @@ test("no caller can silence the proxies of a running pod", async () => {
 test("a standby's master can be stopped at once", async () => {
   const { call, calls } = preStop({
     isListening: false,
-    terminating: () => Promise.reject(new Error("asked")),
+    untilTerminating: () => Promise.reject(new Error("asked")),
   });
   await call(never);
   expect(calls.quiesce).toBe(0);

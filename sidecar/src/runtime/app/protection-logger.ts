@@ -1,7 +1,7 @@
 import type { Logger } from "../../base/logger.ts";
 import type { AcknowledgedWrites } from "../http/status-document.ts";
 
-/** Logs once why acknowledged writes can be lost, when that ends, and each new caution. */
+/** Logs each change in whether acknowledged writes are protected, without repeating itself. */
 export class ProtectionLogger {
   readonly #logger: Logger;
   /** The reason in the last warning, until the writes are protected. */
@@ -12,11 +12,15 @@ export class ProtectionLogger {
     this.#logger = logger;
   }
 
-  /** Undefined: this member is not primary. */
+  /**
+   * Logs what has changed since the last call: a new reason why acknowledged writes can be lost,
+   * that they are protected again, and each new caution. The reason `Adopting` gets no warning.
+   * Does nothing for undefined, which means that this member is not primary.
+   */
   log(writes: AcknowledgedWrites | undefined): void {
     if (writes === undefined) return;
     const { state, reason, message, cautions } = writes;
-    // An adoption passes by itself, and has log lines of its own.
+    // An adoption needs no warning, because it finishes by itself and has log lines of its own.
     if (state === "Unprotected" && reason !== this.#warnedOf && reason !== "Adopting") {
       this.#logger.warn({ reason }, `Acknowledged writes can be lost. ${message}`);
       this.#warnedOf = reason;
@@ -24,8 +28,10 @@ export class ProtectionLogger {
       this.#logger.info({}, "Acknowledged writes are protected now");
       this.#warnedOf = undefined;
     }
-    for (const caution of cautions)
+
+    for (const caution of cautions) {
       if (!this.#cautions.includes(caution)) this.#logger.warn({}, caution);
+    }
     if (cautions.length > 0) this.#cautions = cautions;
   }
 }

@@ -1,3 +1,9 @@
+/**
+ * Runs a member in a real process, in three nested stages. `runMember` locks the data directory.
+ * `runWithHttpApi` builds the member and serves its HTTP API. `runWithMasterServices` starts what
+ * surrounds the master, such as the proxies and the tasks of a pod, and then runs the member
+ * itself.
+ */
 import { Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -44,14 +50,14 @@ import { ProtectionLogger } from "./protection-logger.ts";
 import { checkLocalFormats } from "../../member/local-formats.ts";
 import { RunningMember } from "./running-member.ts";
 import { holdersOf, lockHolders } from "../proc/lock-holders.ts";
-import { healthCheck, layerConfigOf, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
-import { makeRoomToStart, removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
+import { healthCheckOf, layerConfigOf, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
+import { freeSpaceToStart, removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
 import { watchQuarantines } from "./watch-quarantines.ts";
 import type { Wiring } from "./wiring.ts";
 import { productVersion, type System } from "./system.ts";
 
 export interface RunMemberDeps {
-  /** As it was at the start. */
+  /** The settings at the start of the process. `live` has the current ones. */
   readonly config: LoadedConfig["config"];
   readonly live: LiveConfig;
   readonly master: MasterMaker;
@@ -62,12 +68,20 @@ export interface RunMemberDeps {
   readonly onMade: (member: Member, master: Master) => void;
 }
 
-/** A problem that follows from other state is logged within this time. */
+/** How often the problems that are derived from other state are updated and logged. */
 const PROBLEMS_CHECK_MS = 1000;
 
+/** The result if the process is told to stop before the member runs. */
 const stoppedEarly: MemberEnd = { reason: "Stopped", masterExit: undefined, unshipped: false };
 
-/** Runs one member until `signal` aborts, which stops it gracefully, or until it can't continue. */
+/**
+ * Locks the data directory and runs one member with its HTTP API, until `signal` aborts or the
+ * member can't continue. An abort stops it gracefully. Returns how the member stopped. Throws
+ * `DirectoryRemoved` if the lock's folder disappears meanwhile.
+ *
+ * Before the member starts, it deletes the files that an interrupted undo has left behind, and also
+ * downloads if the disk is full.
+ */
 export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promise<MemberEnd> {
   const { config, system, logger, master } = deps;
   const kubernetes =
@@ -78,6 +92,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
     lockDirectory({ system, logger, folders, waitsForOthers }, signal),
   );
   if (lock === undefined) return stoppedEarly;
+
   const problems = new Problems({ ...system, logger });
   const scope = new Scope(signal);
   const watch = new Scope(scope.signal);
@@ -87,15 +102,18 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
     removed = error;
     scope.abort(new MetaMasterError("MemberStopped", `${folders.alive} was removed`));
   });
+
   let peers: TlsNetwork | undefined;
   try {
     await checkLocalFormats(folders, { ...system, logger });
-    // An undo that was killed has left its downloads.
+    // An undo that was killed may have left its downloads behind.
     await removeUndoFiles(system.fs, folders);
-    await makeRoomToStart(system.fs, folders);
-    if (config.peer.address !== undefined && config.failover.detection > 0)
+    await freeSpaceToStart(system.fs, folders);
+    if (config.peer.address !== undefined && config.failover.detection > 0) {
       peers = await TlsNetwork.listen(config.peer.address, { ...system, logger });
-    const end = await runServed({ ...deps, problems, kubernetes, peers, scope });
+    }
+
+    const end = await runWithHttpApi({ ...deps, problems, kubernetes, peers, scope });
     if (removed !== undefined && end.reason !== "MasterWillNotDie") throw removed;
     return end;
   } finally {
@@ -106,6 +124,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
   }
 }
 
+/** What exists once the data directory is locked. */
 interface RunDeps extends RunMemberDeps {
   readonly problems: Problems;
   readonly kubernetes: Kubernetes | undefined;
@@ -114,19 +133,26 @@ interface RunDeps extends RunMemberDeps {
   readonly scope: Scope;
 }
 
+/** What exists once the member is built and its HTTP API listens. */
 interface ServedRun extends RunDeps {
   readonly made: MadeMember;
-  readonly pod: ReturnType<typeof watchPod> | undefined;
+  readonly pod: ReturnType<typeof makePodWatch> | undefined;
   readonly metrics: MemberMetrics;
   readonly served: RunningMember;
   /** The URL of the HTTP API on this machine. */
   readonly url: string;
-  /** Runs until the member has ended. */
+  /**
+   * Starts a task. When the member has stopped, the task's signal aborts and the task is awaited.
+   */
   readonly inBackground: (task: (signal: AbortSignal) => Promise<void>) => void;
 }
 
-/** The HTTP API comes first and goes last, so that status and metrics are always there. */
-async function runServed(deps: RunDeps): Promise<MemberEnd> {
+/**
+ * Builds the member, serves its HTTP API, and runs the member until it stops. Meanwhile it reloads
+ * the settings file, logs changes of the status and watches the quarantine folder. The API starts
+ * first and closes last, so that the status and the metrics are always available.
+ */
+async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
   const { config, system, logger, problems, kubernetes } = deps;
   const metrics = new MemberMetrics(productVersion());
   const facts = {
@@ -136,22 +162,23 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
     pid: process.pid,
     startedWallMs: system.clock.wallMs() - process.uptime() * 1000,
   };
+
   let url = "";
   const master = deps.master.make(() => url);
-  const pod = kubernetes && watchPod(deps, kubernetes.pod);
+  const pod = kubernetes && makePodWatch(deps, kubernetes.pod);
   const made = makeMember({
     ...environmentOf(deps, metrics, pod?.watch),
     master,
     hooks: {
-      failover: (record) => metrics.becamePrimary(record),
+      failover: (record) => metrics.recordTakeover(record),
       acknowledged: (waitedMs) => {
-        metrics.barrierServed(waitedMs);
-        served.barrierServed();
+        metrics.recordBarrier(waitedMs);
+        served.recordBarrier();
       },
-      grantAged: (ageMs) => metrics.grantAged(ageMs, system.clock.wallMs()),
-      successorDropped: () => metrics.successorDropped(),
-      quarantined: () => metrics.quarantined(),
-      masterStarting: (isShipped) => served.masterStarting(isShipped),
+      grantAged: (ageMs) => metrics.recordGrantAge(ageMs, system.clock.wallMs()),
+      successorDropped: () => metrics.recordSuccessorDrop(),
+      quarantined: () => metrics.recordQuarantine(),
+      masterStarting: (isShipped) => served.resetWriteEvidence(isShipped),
       isMasterHung: () => {
         const { hungPorts = [], usedPorts = [] } = served.servingCheck?.serving ?? {};
         return hungPorts.some((port) => usedPorts.includes(port));
@@ -161,6 +188,7 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
       },
     },
   });
+
   const served: RunningMember = new RunningMember(made, facts, metrics, {
     clock: system.clock,
     problems,
@@ -168,9 +196,12 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
     live: deps.live,
   });
   const listeners = new MemberListeners(config, { ...system, logger, problems, member: served });
+
   const ended = new AbortController();
   const tasks: Promise<void>[] = [];
-  const inBackground: ServedRun["inBackground"] = (task) => void tasks.push(task(ended.signal));
+  const inBackground: ServedRun["inBackground"] = (task) => {
+    tasks.push(task(ended.signal));
+  };
   try {
     url = await listeners.listen();
     inBackground((signal) => deps.live.run(problems, signal));
@@ -178,7 +209,10 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
     // Not awaited, because a listing can hang with the disk.
     const { quarantine } = new LocalFolders(config.dataDirectory);
     void watchQuarantines(quarantine, { ...system, logger, problems, served }, ended.signal);
-    return await runMaster({ ...deps, made, pod, metrics, served, url, inBackground }, master);
+    return await runWithMasterServices(
+      { ...deps, made, pod, metrics, served, url, inBackground },
+      master,
+    );
   } finally {
     ended.abort(new Error("the member has ended"));
     await Promise.all(tasks);
@@ -187,6 +221,10 @@ async function runServed(deps: RunDeps): Promise<MemberEnd> {
   }
 }
 
+/**
+ * Assembles the real dependencies for `makeMember`, except the master and the hooks. Generates the
+ * nonce that identifies this run of the process, and reads the machine's boot ID.
+ */
 function environmentOf(
   { config, live, system, logger, problems, progress, kubernetes, peers }: RunDeps,
   metrics: MemberMetrics,
@@ -209,20 +247,27 @@ function environmentOf(
   };
 }
 
-async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
+/**
+ * Starts what surrounds the master (proxies, sync server, probes and the tasks of a pod), and then
+ * runs the member until it stops. The member decides when the master itself starts.
+ */
+async function runWithMasterServices(run: ServedRun, master: Master): Promise<MemberEnd> {
   const { problems, scope, inBackground, made, served } = run;
   const proxies = makeProxies(run);
   for (const proxy of proxies) await proxy.checkAddress();
   served.proxies = proxies;
+
   const syncServer = makeSyncServer(run);
   await syncServer?.listen(run.url);
   served.syncServer = syncServer;
   if (syncServer !== undefined) inBackground((signal) => syncServer.run(served.checks, signal));
-  inspectMaster(run);
-  listMembers(run);
-  await holdProcesses(run, master);
+
+  startMasterInspector(run);
+  startMemberList(run);
+  await startHoldServer(run, master);
   const isReady = await unlessAborted(scope.signal, () => preparePod(run, master));
   if (isReady === undefined) return stoppedEarly;
+
   run.onMade(made.member, master);
   for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
   const { container } = run.master;
@@ -230,7 +275,11 @@ async function runMaster(run: ServedRun, master: Master): Promise<MemberEnd> {
   return await made.run(scope.signal);
 }
 
-/** Logs what no event announces. */
+/**
+ * Polls every second for changes that no event announces, and logs them: derived problems, and the
+ * protection of acknowledged writes. Also reports a problem while credentials or settings can't be
+ * reloaded. Returns when `signal` aborts.
+ */
 function logChanges(
   { system, logger, problems, kubernetes, live }: RunDeps,
   made: MadeMember,
@@ -242,11 +291,13 @@ function logChanges(
     () => kubernetes?.warning(),
     () => live.settings?.problem,
   ];
-  for (const warning of warnings)
-    problems.until().watch("Files", () => {
+  for (const warning of warnings) {
+    problems.childUntil().watch("Files", () => {
       const message = warning();
       return message && new MetaMasterError("ReloadFailed", message, { hint: "" });
     });
+  }
+
   const protection = new ProtectionLogger(logger);
   const work = async (): Promise<void> => {
     problems.update();
@@ -261,8 +312,11 @@ function logChanges(
   return runTask(task, { ...system, logger, problems }, signal);
 }
 
-/** On Kubernetes, the resource lists the members. */
-function listMembers(run: ServedRun): void {
+/**
+ * Starts publishing this member's status in the bucket, and lets the HTTP API list all members.
+ * Does nothing on Kubernetes, where the resource lists the members.
+ */
+function startMemberList(run: ServedRun): void {
   const { config, system, logger, problems, made, served, inBackground } = run;
   if (run.kubernetes !== undefined || run.master.container !== undefined) return;
   const leaseMs = config.failover.leaseDuration;
@@ -272,6 +326,10 @@ function listMembers(run: ServedRun): void {
   inBackground((signal) => listed.run(signal));
 }
 
+/**
+ * Starts a background watch for clients that bypass the proxy and connect directly to the master.
+ * Makes its findings available to the status, and returns the watch.
+ */
 function watchDirectConnections(run: ServedRun): DirectConnections {
   const { config, system, logger, served, inBackground } = run;
   // With `HoldProcess` this process runs the probes that have a port.
@@ -291,20 +349,27 @@ function watchDirectConnections(run: ServedRun): DirectConnections {
   return direct;
 }
 
+/**
+ * Creates one proxy for each item of the setting `proxy`, for the caller to run. If there are any,
+ * it also starts the background checks of whether they protect the writes: one for clients that
+ * bypass them, and one of the master's replies.
+ */
 function makeProxies(run: ServedRun): readonly ReplyProxy[] {
   const { config, system, logger, problems, served } = run;
   if (config.proxy.length === 0) return [];
   checkReplyProgram(REPLY_PROGRAM);
   const direct = watchDirectConnections(run);
+
   const files = masterFilesOf(run);
-  // A restart in place changes no role.
+  // The role is not enough, because it stays `Primary` while the master restarts in place.
   const isServing = (): boolean =>
     files.isServing() && served.member.status.masterStart?.elapsedMs === undefined;
-  const hasHealthCheck = healthCheck(config).type !== "None";
+  const hasHealthCheck = healthCheckOf(config).type !== "None";
   const replies = new ReplyEvidence({ ...files, isServing, hasHealthCheck });
   served.replies = replies;
   served.board.onRole(() => replies.serving.notify());
   run.inBackground((signal) => replies.run({ ...system, logger, problems: served.checks }, signal));
+
   const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
     const { member } = served;
     await member.barrier(signal);
@@ -322,13 +387,17 @@ function makeProxies(run: ServedRun): readonly ReplyProxy[] {
         checkDatabases: (signal) => served.member.checkDatabases(signal),
         program: REPLY_PROGRAM,
         onConnection: (port, isOpen) => {
-          direct.ownConnection(port, each.master.port, isOpen);
-          if (isOpen) replies.clientConnected();
+          direct.recordOwnConnection(port, each.master.port, isOpen);
+          if (isOpen) replies.recordClient();
         },
       }),
   );
 }
 
+/**
+ * Creates the server that makes the master's syncs wait for the barrier. It doesn't listen yet.
+ * Returns undefined unless `durability` is `OnSync`.
+ */
 function makeSyncServer(run: ServedRun): SyncServer | undefined {
   const { config, system, served } = run;
   if (config.durability !== "OnSync") return undefined;
@@ -336,15 +405,19 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
     ...masterFilesOf(run),
     barrier: (signal) => served.member.barrier(signal, "Existing"),
     whileMasterWaits: (wait) => served.member.whileMasterWaits(wait),
-    onFileSynced: (inode, isMapping) => served.member.fileSynced(inode, isMapping),
-    manifestOf: (directory) => new CurrentFile(system.fs, directory).mark(),
+    onFileSynced: (inode, isMapping) => served.member.recordFileSync(inode, isMapping),
+    manifestOf: (directory) => new CurrentFile(system.fs, directory).statManifest(),
     checkDatabases: (signal) => served.member.checkDatabases(signal),
     adoption: () => served.member.adoption,
     isStandby: () => served.board.state.role === "Standby",
   });
 }
 
-function inspectMaster(run: ServedRun): void {
+/**
+ * Starts the background inspection of the master's process and files. The status uses the findings
+ * to say whether acknowledged writes are protected.
+ */
+function startMasterInspector(run: ServedRun): void {
   const { served, inBackground } = run;
   const inspector = new MasterInspector(masterFilesOf(run));
   served.inspector = inspector;
@@ -352,6 +425,10 @@ function inspectMaster(run: ServedRun): void {
   inBackground((signal) => inspector.run(served.checks, signal));
 }
 
+/**
+ * Returns the dependencies that all checks of the master's files share: where the databases are,
+ * which paths are replicated, and whether this member is primary.
+ */
 function masterFilesOf({ config, system, logger, served }: ServedRun): MasterInspectorDeps {
   return {
     ...system,
@@ -363,13 +440,18 @@ function masterFilesOf({ config, system, logger, served }: ServedRun): MasterIns
   };
 }
 
-/** Answers the probes of the master's container, and holds its process with `gate: HoldProcess`. */
-async function holdProcesses(run: ServedRun, master: Master): Promise<void> {
+/**
+ * Starts the server that answers the probes of the master's container, and that keeps the master's
+ * process waiting with `gate: HoldProcess`. Does nothing if neither is needed, without
+ * `syncDirectory`, or if the master is a child process.
+ */
+async function startHoldServer(run: ServedRun, master: Master): Promise<void> {
   const { config, system, logger, served, inBackground } = run;
   const { hold, gate } = run.master.container ?? {};
   const { syncDirectory: directory } = config;
   if (gate === undefined || directory === undefined) return;
   if (hold === undefined && config.probes.length === 0) return;
+
   const probes = makeProbes(config, { ...system, member: served.member, gate, master });
   const server = makeHoldServer(hold, probes, { directory, logger });
   served.probes = probes;
@@ -377,13 +459,22 @@ async function holdProcesses(run: ServedRun, master: Master): Promise<void> {
   inBackground((signal) => server.run(signal));
 }
 
-/** Starts the tasks of a pod, and stops a master that an earlier run has left. */
+/**
+ * Starts the background tasks of a member in a pod: the pod's watch, the role labels, the serving
+ * check and the pod's maintenance. It also waits for the watchdog, locks the databases, stops a
+ * master that an earlier sidecar left running, and lets the master's container start unless `gate`
+ * is `HoldStart`.
+ *
+ * Does nothing outside a pod. Always returns true, so that `unlessAborted` can tell success from an
+ * abort.
+ */
 async function preparePod(run: ServedRun, master: Master): Promise<true> {
   const { system, logger, problems, kubernetes, pod, served, scope, inBackground } = run;
   const tasks = { ...system, logger, problems };
   const { container } = run.master;
   const { cluster } = run.config;
   const term = { cluster, roles: served.board, checkLeads: () => served.member.checkLeads() };
+
   if (pod !== undefined) {
     inBackground((signal) => pod.watch.run(signal));
     const { proxies } = served;
@@ -394,6 +485,7 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     const fence = { member: run.config.member, ...term, pods: kubernetes.pods };
     inBackground((signal) => fenceOtherPods({ ...tasks, ...fence }, signal));
   }
+
   // The master's container may have been running since before this process was restarted.
   await container?.watchdogReady();
   const masterWasRunning = container?.isDatabaseOpen() ?? false;
@@ -404,6 +496,7 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     await stopLeftMaster({ ...tasks, master, isRunning: masterWasRunning, graceMs }, scope.signal);
     if (run.config.gate !== "HoldStart") container.containerGate.open();
   }
+
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
     const { gate, isDatabaseOpen, openDatabases } = container;
@@ -418,7 +511,10 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
   return true;
 }
 
-/** Undefined: `signal` aborted before `work` was done. */
+/**
+ * Runs `work` and returns its result. If `work` rejects after `signal` has aborted, it returns
+ * undefined instead of throwing.
+ */
 async function unlessAborted<T>(
   signal: AbortSignal,
   work: () => Promise<T>,
@@ -432,10 +528,11 @@ async function unlessAborted<T>(
 }
 
 /**
- * A pod that is gone from Kubernetes is replaced by another one, and no Service leads to it any
- * more. Its member stops gracefully, so that the tail is shipped and the lease released.
+ * Creates the watch of this member's own pod, for the caller to run. If the pod disappears from
+ * Kubernetes, the watch stops the member gracefully, so that it uploads its last writes and
+ * releases the lease. Such a pod gets replaced, and no Service routes to it any more.
  */
-function watchPod(
+function makePodWatch(
   { config, system, logger, problems, scope }: RunDeps,
   pod: OwnPod,
 ): { readonly pod: OwnPod; readonly watch: PodWatch; readonly gateType: MemberConfig["gate"] } {

@@ -2,7 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { sharedCall } from "../../base/concurrency/shared-call.ts";
 import type { Problems } from "../../base/problems.ts";
-import { problemOf } from "../../../../api/src/problems.ts";
+import { findProblemFrom } from "../../../../api/src/problems.ts";
 import {
   type Quarantines,
   type Requests,
@@ -33,10 +33,12 @@ import type { MasterProbes } from "../pod/master-probes.ts";
 import { BucketStandbyAnswers } from "../../log/standby-answers.ts";
 import type { TrialPutsDeps } from "../pod/operator-requests.ts";
 import type { ServingCheck } from "../pod/serving-check.ts";
-import { healthCheck } from "./layer-config.ts";
+import { healthCheckOf } from "./layer-config.ts";
 import type { MadeMember } from "./make-member.ts";
 
-/** Collecting the metrics takes a few milliseconds. */
+/**
+ * The shortest time between two collections of the metrics, each of which takes a few milliseconds.
+ */
 const METRICS_EVERY_MS = 200;
 
 interface RunningMemberDeps {
@@ -46,13 +48,19 @@ interface RunningMemberDeps {
   readonly live: Pick<LiveConfig, "config" | "settings">;
 }
 
-/** The member as HTTP and the metrics show it, with what the process around it knows. */
+/**
+ * Presents the member to the HTTP API and the metrics. It adds what only the surrounding process
+ * knows, such as whether acknowledged writes are protected.
+ *
+ * The API starts before most other parts exist. So run-member.ts assigns them to the fields from
+ * `direct` to `servingCheck` later, but before the member starts.
+ */
 export class RunningMember implements ServedMember {
   readonly name: string;
   readonly member: Member;
   readonly board: RoleBoard;
   readonly gate: Gate | undefined;
-  /** For the tasks on whose results `acknowledgedWrites` depends. */
+  /** The problems of the background checks on which `acknowledgedWrites` depends. */
   readonly checks: Problems;
   readonly #metrics: MemberMetrics;
   readonly #metricsText: () => Promise<string>;
@@ -60,31 +68,48 @@ export class RunningMember implements ServedMember {
   readonly #live: RunningMemberDeps["live"];
   readonly #replica: MadeMember["replica"];
   readonly #clock: Clock;
-  /** When the master restarted with writes that may be unprotected and not durable. Monotonic. */
+  /**
+   * The monotonic time of the master's last restart, if it left writes that may be neither
+   * protected nor durable.
+   */
   #unprotectedRestartMs: number | undefined;
   readonly #barriers: BarrierEvidence;
   readonly #requests: RequestRate;
-  /** Set before the member starts, with `durability: OnReply`. */
-  direct: Pick<DirectConnections, "clients" | "masterStarting"> | undefined;
-  /** Set before the member starts, with `durability: OnReply`. */
-  replies: Pick<ReplyEvidence, "verdict" | "walShipped" | "masterStarting"> | undefined;
-  /** Set before the member starts, without Kubernetes. */
+  /** Finds clients that bypass the proxy. Only with `durability: OnReply`. */
+  direct: Pick<DirectConnections, "clients" | "recordMasterStart"> | undefined;
+  /**
+   * Judges whether holding back the master's replies protects its writes. Only with `durability:
+   * OnReply`.
+   */
+  replies: Pick<ReplyEvidence, "verdict" | "recordShippedWal" | "recordMasterStart"> | undefined;
+  /** Lists the cluster's members. Only without Kubernetes. */
   members: ServedMember["members"];
-  /** Set before the member starts. */
-  inspector: Pick<MasterInspector, "latest" | "masterStarting"> | undefined;
-  /** Set before the member starts. */
+  /** Inspects the master's process and files. */
+  inspector: Pick<MasterInspector, "latest" | "recordMasterStart"> | undefined;
+  /** The proxies in front of the master's ports. Empty without `durability: OnReply`. */
   proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "quiesce">[] = [];
-  /** Set before the member starts, with `durability: OnSync`. */
-  syncServer: Pick<SyncServer, "verdict" | "masterStarting"> | undefined;
-  /** Set before the member starts, with `durability: OnReply` in a pod. */
+  /** Answers the master's syncs. Only with `durability: OnSync`. */
+  syncServer: Pick<SyncServer, "verdict" | "recordMasterStart"> | undefined;
+  /**
+   * Handles the preStop hook of the master's container. Only with `durability: OnReply` in a pod.
+   */
   preStop: ServedMember["preStop"];
-  /** Set before the member starts, with `gate: HoldProcess`. */
+  /**
+   * Answers the probes of the master's container. Only with `gate: HoldProcess` or the setting
+   * `probes`.
+   */
   probes: MasterProbes | undefined;
-  /** Set before the member starts, in a pod. */
+  /** Checks that the master serves its clients. Only in a pod. */
   servingCheck: Pick<ServingCheck, "serving" | "startingMs"> | undefined;
+  /** What the quarantine folder holds. `watchQuarantines` keeps it up to date. */
   quarantines: Quarantines | undefined;
+  /** The result of the last `tryPut` that the operator asked for. */
   trialPut: TrialPutsDeps["served"]["trialPut"];
 
+  /**
+   * Wraps the member and connects it to `metrics`: registers the metrics that are read from the
+   * member at each scrape, and sets the callbacks `onBucketCall` and `onWalShipped`.
+   */
   constructor(
     made: MadeMember,
     facts: ProcessFacts,
@@ -97,24 +122,28 @@ export class RunningMember implements ServedMember {
     this.name = made.member.status.member;
     this.board = made.member.roles;
     this.gate = gate;
-    this.checks = deps.problems.until();
+    this.checks = deps.problems.childUntil();
     this.#clock = clock;
     this.#barriers = new BarrierEvidence(clock);
     this.#requests = new RequestRate(clock);
+
     metrics.onBucketCall = (call) => {
-      // A restore and the conformance check send hundreds of requests once, however long they take.
+      // A restore and the conformance check each send hundreds of requests, but only once. They
+      // would distort the monthly estimate, so counting starts after both.
       const isChecked = made.replica()?.bucket.conformance.hasPassed === true;
-      if (isChecked && this.board.state.role !== "Syncing") this.#requests.called(call);
+      if (isChecked && this.board.state.role !== "Syncing") this.#requests.recordCall(call);
       else this.#requests.restart();
     };
     metrics.onWalShipped = () => {
-      for (const each of [this.#barriers, this.#requests, this.replies]) each?.walShipped();
+      for (const each of [this.#barriers, this.#requests, this.replies]) each?.recordShippedWal();
     };
+
     this.#facts = facts;
     this.#live = deps.live;
     this.#replica = () => made.replica();
     this.#metrics = metrics;
     this.#metricsText = sharedCall(clock, METRICS_EVERY_MS, () => metrics.registry.metrics());
+
     metrics.watch({
       status: () => made.member.status,
       problems: () => made.member.problems,
@@ -123,7 +152,8 @@ export class RunningMember implements ServedMember {
       protectsWrites: () => {
         const { reason = "Async", durable } = this.acknowledgedWrites ?? {};
         if (this.syncServer === undefined && this.proxies.length === 0) return undefined;
-        // A master that is idle or only read gives no proof, which is no reason for an alert.
+        // A master that is idle or only serves reads gives no proof, which is no reason for an
+        // alert.
         const isQuiet = ["Async", "NoSyncYet", "NoReplyYet", "RepliesOnly"].includes(reason);
         return isQuiet ? undefined : durable;
       },
@@ -133,22 +163,35 @@ export class RunningMember implements ServedMember {
     });
   }
 
-  /** Evidence counts for one run of the master. */
-  masterStarting(isShipped: boolean): void {
+  /**
+   * Resets the evidence that writes are protected, because it holds for only one run of the master.
+   * `isShipped` says whether all writes of the previous run are in the log. If they aren't and may
+   * have been unprotected, the status reports `EarlierRun` until they are durable.
+   */
+  resetWriteEvidence(isShipped: boolean): void {
     const { state = "Idle" } = this.acknowledgedWrites ?? {};
     const isInDoubt = !isShipped && state !== "Protected" && state !== "Idle";
     this.#unprotectedRestartMs = isInDoubt ? this.#clock.monotonicMs() : undefined;
-    this.syncServer?.masterStarting(isShipped);
-    for (const each of [this.inspector, this.#barriers, this.direct, this.replies])
-      each?.masterStarting();
+    this.syncServer?.recordMasterStart(isShipped);
+    for (const each of [this.inspector, this.#barriers, this.direct, this.replies]) {
+      each?.recordMasterStart();
+    }
   }
 
-  barrierServed(): void {
-    this.#barriers.barrierServed();
-    this.#requests.barrierServed();
+  /**
+   * Counts a completed barrier, as evidence that writes are protected and for the estimate of
+   * requests.
+   */
+  recordBarrier(): void {
+    this.#barriers.recordBarrier();
+    this.#requests.recordBarrier();
   }
 
-  /** A folder has no price for requests, and the rate of a first upload doesn't last a month. */
+  /**
+   * Returns this member's estimated requests to the bucket per month. Returns undefined for a
+   * `file:` bucket, whose requests are free, during the first upload, whose rate doesn't last, and
+   * until enough has been measured.
+   */
   get requests(): Requests | undefined {
     const { bucket, barrier } = this.#live.config;
     const { role, successor, ship } = this.member.status;
@@ -157,27 +200,46 @@ export class RunningMember implements ServedMember {
     return this.#requests.perMonth(role.role === "Primary" ? path : undefined);
   }
 
+  /**
+   * Asks the background verification to compare these files with the log before all others. Does
+   * nothing until the member has reached the bucket.
+   */
   suspect(files: readonly string[]): void {
     for (const file of files) this.#replica()?.verifier.suspect(file);
   }
 
+  /**
+   * Records that the master is asking for its role, and whether it is still loading its state. Call
+   * the returned function when the request has ended.
+   */
   roleAsked(isLoading: boolean): () => void {
-    return this.member.roleAsked(isLoading);
+    return this.member.recordRoleRequest(isLoading);
   }
 
+  /**
+   * Returns the member, on which the HTTP API calls commands such as the barrier and a switchover.
+   */
   get control(): Member {
     return this.member;
   }
 
+  /** Returns the member and the epoch of the newest claim that this member has seen, if any. */
   get primary(): MemberStatus["primary"] {
     return this.member.status.primary;
   }
 
+  /**
+   * Returns a value that changes whenever a hot standby's master must reopen its databases, or
+   * undefined while it may not read them as a standby. See `Member.generation`.
+   */
   get generation(): string | undefined {
     return this.member.generation;
   }
 
-  /** Rejects unless the bucket takes a put of this member at the first attempt. */
+  /**
+   * Tests whether this member can write to the bucket, by writing a small object and deleting it
+   * again. Rejects if that fails or times out, without a retry.
+   */
   async tryPut(signal: AbortSignal): Promise<void> {
     const bucket = this.#replica()?.bucket.history.store.hedged;
     if (bucket === undefined) throw new Error("this member has not reached the bucket yet");
@@ -187,6 +249,10 @@ export class RunningMember implements ServedMember {
     );
   }
 
+  /**
+   * Builds the document for `GET /v1/status` from the member's state and the results of the
+   * background checks.
+   */
   status(): StatusDocument {
     const { isOk, sentMs } = this.trialPut ?? {};
     const secondsAgo = sentMs && Math.round(this.#clock.monotonicMs() - sentMs) / 1000;
@@ -194,6 +260,7 @@ export class RunningMember implements ServedMember {
     const { status } = this.member;
     const elapsedMs = status.masterStart?.elapsedMs ?? this.servingCheck?.startingMs;
     const masterStart = { ...status.masterStart, elapsedMs };
+
     return statusDocument({ ...status, masterStart }, this.#facts, {
       clusterUid: replica?.bucket.history.cluster.uid,
       problems: this.member.problems,
@@ -206,10 +273,14 @@ export class RunningMember implements ServedMember {
       trialPut: this.servingCheck && { isOk, secondsAgo },
       quarantines: this.quarantines,
       requests: this.requests,
-      hasHealthCheck: healthCheck(this.#live.config).type !== "None",
+      hasHealthCheck: healthCheckOf(this.#live.config).type !== "None",
     });
   }
 
+  /**
+   * Returns the reason why the proxies of `durability: OnReply` do or don't protect writes at
+   * present.
+   */
   get #replyVerdict(): Verdict {
     const { proxies } = this;
     if (!proxies.every(({ isListening }) => isListening)) return { reason: "MasterStarting" };
@@ -220,18 +291,29 @@ export class RunningMember implements ServedMember {
     return replies?.verdict ?? { reason: "NoReplyYet" };
   }
 
-  /** Undefined unless this member is primary. */
+  /**
+   * Returns the reason why acknowledged writes are or aren't protected, according to the mechanism
+   * in use: the sync server, the proxies or the master's own barriers.
+   */
+  get #mechanismVerdict(): Verdict {
+    if (this.syncServer !== undefined) return this.syncServer.verdict;
+    return this.proxies.length > 0 ? this.#replyVerdict : this.#barriers.verdict;
+  }
+
+  /**
+   * Returns whether the writes that the master acknowledges are protected, and why. Returns
+   * undefined unless this member is primary.
+   */
   get acknowledgedWrites(): AcknowledgedWrites | undefined {
     if (this.board.state.role !== "Primary") return undefined;
     const { unprotectedFiles: files, durableLagSeconds = 0 } = this.member.status.ship ?? {};
     const durableMs = this.#clock.monotonicMs() - 1000 * durableLagSeconds;
     const hasEarlierWrites = durableMs < (this.#unprotectedRestartMs ?? -Infinity);
-    const mechanism: Verdict = hasEarlierWrites
-      ? { reason: "EarlierRun" }
-      : (this.syncServer?.verdict ??
-        (this.proxies.length > 0 ? this.#replyVerdict : this.#barriers.verdict));
+
+    const mechanism: Verdict = hasEarlierWrites ? { reason: "EarlierRun" } : this.#mechanismVerdict;
+
     const { waitFor } = this.#live.config.barrier;
-    const failure = problemOf(this.checks.list(), "Verification")?.message;
+    const failure = findProblemFrom(this.checks.list(), "Verification")?.message;
     const protection = protectionOf(
       { ...mechanism, failure },
       this.inspector?.latest,
@@ -241,6 +323,10 @@ export class RunningMember implements ServedMember {
     return { durable: protection.state === "Protected", ...protection };
   }
 
+  /**
+   * Returns the metrics in Prometheus' text format. Callers share one collection per
+   * `METRICS_EVERY_MS`.
+   */
   async metrics(): Promise<{ readonly contentType: string; readonly text: string }> {
     return { contentType: this.#metrics.registry.contentType, text: await this.#metricsText() };
   }

@@ -13,6 +13,10 @@ import { repeatAfterMs } from "../../member/election/lease-times.ts";
 import { bucketConfigOf } from "./layer-config.ts";
 import type { System } from "./system.ts";
 
+/**
+ * One open bucket, in three variants that differ in how they repeat requests. Close it with
+ * `once.close()`.
+ */
 export interface Store {
   /** Makes one attempt per call, for callers that decide themselves what to retry. */
   readonly once: Bucket;
@@ -20,25 +24,32 @@ export interface Store {
   readonly hedged: Bucket;
   /** Like `hedged`, with retries. */
   readonly retrying: Bucket;
+  /**
+   * Counts and logs a retry, for callers that do their own retries. After more than
+   * `QUIET_ATTEMPTS` attempts it also reports a `Bucket` problem.
+   */
   readonly onRetry: (retry: Retry) => void;
   /** Sets the one function that is called when a request succeeds, or a download advances. */
   readonly onAnswer: (listener: () => void) => void;
-  /** Has a problem of the source `Bucket` while calls are retried again and again. */
+  /** The registry that lists a `Bucket` problem while requests keep failing. */
   readonly problems: Problems;
-  /** Why earlier credentials, keys or an earlier CA are in use. */
+  /**
+   * Returns why earlier credentials, keys or an earlier CA are still in use, or undefined if they
+   * are up to date.
+   */
   readonly warning?: () => string | undefined;
 }
 
 const successes: ReadonlySet<string> = new Set(["ok", "exists", "absent"]);
 
 interface StoreWatcher extends BucketObserver {
-  retried(operation: string, code: string): void;
-  repeated(operation: string): void;
+  recordRetry(operation: string, code: string): void;
+  recordRepeat(operation: string): void;
 }
 
 /**
- * Opens the configured bucket, with the metrics, repeated requests and retries of `storeOf`. The
- * caller closes the store.
+ * Opens the configured bucket, with the metrics, repeated requests and retries of `storeOf`. Slow
+ * requests to a `file:` bucket are not repeated. The caller closes the store.
  */
 export async function openStore(
   config: LoadedConfig["config"],
@@ -52,8 +63,12 @@ export async function openStore(
       `Ignoring the content of ${key} in ${config.bucket.url}, because it was not encrypted with this cluster's keys or was changed since. Restore the object from the bucket's versions.`,
     );
   const sources: { readonly warning: string | undefined }[] = [];
-  const onFiles: OpenDeps["onFiles"] = (files) => void sources.push(files);
-  // A folder has one connection. Each call that hangs there blocks a thread of this process.
+  const onFiles: OpenDeps["onFiles"] = (files) => {
+    sources.push(files);
+  };
+
+  // Slow requests to a folder are not repeated. A folder has only one connection, and each call
+  // that hangs there blocks a thread of this process.
   const isFolder = config.bucket.url.startsWith("file:");
   const store = await storeOf(
     { repeatMsMax: isFolder ? undefined : repeatAfterMs(config.failover.leaseDuration) },
@@ -74,11 +89,14 @@ export interface StoreDeps {
   readonly system: System;
   readonly logger: Logger;
   readonly watcher?: StoreWatcher | undefined;
-  /** A command has none. */
+  /** The member's registry. A command has none, and gets a new one. */
   readonly problems?: Problems;
 }
 
-/** Adds metrics, repeated requests and retries to the bucket that `open` returns. */
+/**
+ * Calls `open`, and adds metrics, the repetition of slow requests and retries to the bucket that it
+ * returns. The store reports a `Bucket` problem while requests keep failing.
+ */
 export async function storeOf(
   { repeatMsMax, policy }: StoreConfig,
   { system, logger, watcher, problems = new Problems({ ...system, logger }) }: StoreDeps,
@@ -86,14 +104,16 @@ export async function storeOf(
 ): Promise<Store> {
   const { clock, random } = system;
   const onRetry = ({ operation, key, attempt, pauseMs, error }: Retry): void => {
-    watcher?.retried(operation, error.code);
-    if (attempt > QUIET_ATTEMPTS)
+    watcher?.recordRetry(operation, error.code);
+    if (attempt > QUIET_ATTEMPTS) {
       problems.set("Bucket", error, "A request to the bucket fails, retrying");
+    }
     logger.debug(
       { operation, key, attempt, pauseMs: Math.round(pauseMs), code: error.code },
       `${error.message} Retrying.`,
     );
   };
+
   const opened = await open(onRetry);
   let answered: (() => void) | undefined;
   const observer: BucketObserver = {
@@ -106,8 +126,9 @@ export async function storeOf(
     onReceived: () => answered?.(),
   };
   const once = observed(opened, { clock, observer });
+
   const onRepeat = ({ operation, key }: CallInfo): void => {
-    watcher?.repeated(operation);
+    watcher?.recordRepeat(operation);
     logger.debug({ operation, key }, "The store has not answered yet, sending the request again.");
   };
   const prompt = repeatMsMax === undefined ? once : hedged(once, { clock, repeatMsMax, onRepeat });
@@ -116,18 +137,24 @@ export async function storeOf(
     hedged: prompt,
     retrying: retrying(prompt, { clock, random, onRetry, policy }),
     onRetry,
-    onAnswer: (listener) => void (answered = listener),
+    onAnswer: (listener) => {
+      answered = listener;
+    },
     problems,
   };
 }
 
-/** Settings that name files which are read again when they change. */
+/** The settings whose files are read again when they change. */
 export type RereadFiles = Pick<
   LoadedConfig["config"]["bucket"],
   "caFile" | "credentialsDirectory" | "encryptionKeysDirectory"
 >;
 
-/** Whether the store may work later without a restart of this process. */
+/**
+ * Returns whether a store that failed with `error` may work later without a restart of this
+ * process. That is so for transient errors, and for a wrong CA, key or credential that comes from
+ * files, because those are reloaded.
+ */
 export function isRetryable(
   error: unknown,
   { caFile, credentialsDirectory, encryptionKeysDirectory }: RereadFiles,

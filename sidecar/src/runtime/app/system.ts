@@ -8,7 +8,7 @@ import { SystemClock } from "../../base/system/system-clock.ts";
 import { SystemRandom } from "../../base/system/system-random.ts";
 import { ZstdCompression } from "../../base/system/zstd-compression.ts";
 
-/** What the simulator replaces. */
+/** The services of the machine. They are passed in, so that the simulator can replace them. */
 export interface System {
   readonly fs: FileSystem;
   readonly clock: Clock;
@@ -30,8 +30,8 @@ export function openSystem(): System {
 }
 
 /**
- * Reads MetaMaster's version from package.json, which has another relative path in the sources than
- * in the bundle.
+ * Reads MetaMaster's version from package.json, or returns "unknown". It tries two paths, because
+ * the file's relative path differs between the sources and the bundle.
  */
 export function productVersion(): string {
   for (const up of ["../../../package.json", "../../../sidecar/package.json"]) {
@@ -42,8 +42,9 @@ export function productVersion(): string {
         value !== null &&
         "version" in value &&
         typeof value.version === "string"
-      )
+      ) {
         return value.version;
+      }
     } catch {
       // Try the next path.
     }

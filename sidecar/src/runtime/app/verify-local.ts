@@ -1,4 +1,4 @@
-import { isLocked } from "../../base/system/instance-lock.ts";
+import { probeLock } from "../../base/system/instance-lock.ts";
 import type { Logger } from "../../base/logger.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
@@ -8,7 +8,10 @@ import { lockDirectory } from "./lock-directory.ts";
 import type { History } from "./open-history.ts";
 import type { System } from "./system.ts";
 
-/** Compares the data directory with the log. */
+/**
+ * Compares the data directory with the log, and returns a report. If the directory's member is
+ * stopped, it locks the directory for that time.
+ */
 export async function verifyLocal(
   history: History,
   replica: ReplicaDeps,
@@ -16,15 +19,17 @@ export async function verifyLocal(
   logger: Logger,
   signal: AbortSignal,
 ): Promise<VerifyReport> {
-  // A folder that root creates here would lock the member out.
+  // A directory where no member has run is not locked. Locking creates a folder, and if root
+  // created it, the member could not use it.
   const hasRun = (await replica.fs.stat(replica.folders.alive)) !== undefined;
   const deps = {
     replica,
     snapshots: history.snapshots,
     store: new StateStore(system.fs, replica.folders),
-    isRunning: hasRun && (await isLocked(replica.folders.alive)),
+    isRunning: hasRun && (await probeLock(replica.folders.alive)),
   };
   if (!hasRun || deps.isRunning) return await verifyDirectory(deps, signal);
+
   const { folders } = replica;
   const lock = await lockDirectory({ system, logger, folders, waitsForOthers: false }, signal);
   try {

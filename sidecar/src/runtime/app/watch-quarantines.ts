@@ -15,8 +15,9 @@ export interface QuarantineWatchDeps extends TaskDeps {
 }
 
 /**
- * Shows in the status what the quarantine directory holds. It lists the directory, because earlier
- * runs have added to it, and a person removes from it. Returns when `signal` aborts.
+ * Keeps `served.quarantines` up to date with what the quarantine directory holds, for the status.
+ * It polls the directory, because earlier runs have added to it and a person can delete from it.
+ * Returns when `signal` aborts.
  */
 export function watchQuarantines(
   directory: string,
@@ -26,7 +27,8 @@ export function watchQuarantines(
   const { fs, served } = deps;
   const folder = new QuarantineFolder(fs, directory);
   const work = async (): Promise<void> => {
-    // Before the listing, because a member adds to the quarantine before it becomes a standby.
+    // Read the role before the listing. A member adds to the quarantine before it becomes a
+    // standby, so a later listing is complete.
     const { role, isAhead = false } = served.member.status;
     const isComplete = role.role === "Standby" && !isAhead;
     try {

@@ -32,7 +32,11 @@ import { primaryDisk } from "../../replica/verify/primary-disk.ts";
 import { replicaDeps } from "./open-history.ts";
 import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
 
-/** Connects this member's disk with its cluster in the bucket. */
+/**
+ * Builds and connects the parts that replicate between this member's disk and its cluster in the
+ * bucket. `Member` uses them through `replication`, and the getters supply the status and the
+ * metrics.
+ */
 export class WiredReplica {
   readonly bucket: ConnectedBucket;
   readonly replication: Replication;
@@ -42,10 +46,15 @@ export class WiredReplica {
   readonly #bucketRepair: BucketRepair;
   readonly #segments: SegmentWriter;
   readonly #sizer: EntrySizer;
+  /** Has the verifier check a file next, because the file seems to differ from the log. */
   readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
   #follower: Follower | undefined;
   #collector: Collector | undefined;
 
+  /**
+   * Builds the parts without starting them, and makes `wiring.problems` list damaged or archived
+   * objects in the bucket from now on.
+   */
   constructor(wiring: Wiring, bucket: ConnectedBucket, damage: KnownDamage) {
     const { config, system } = wiring;
     const { history } = bucket;
@@ -54,6 +63,7 @@ export class WiredReplica {
       fetch: config.fetch,
       damage,
     };
+
     this.bucket = bucket;
     this.#wiring = wiring;
     this.#replica = replica;
@@ -66,6 +76,7 @@ export class WiredReplica {
       random: system.random,
       onDiffers: this.#onDiffers,
     });
+
     wiring.problems.watch("Objects", () => {
       const [key] = this.#bucketRepair.damagedObjects;
       const message = `The object ${key} in the bucket is damaged or archived.`;
@@ -74,7 +85,10 @@ export class WiredReplica {
     this.replication = wrapped(wiring, "replication", this.#makeReplication());
   }
 
-  /** Must run as long as the member. */
+  /**
+   * Runs the background verification of the disk and the upkeep of the parsed MANIFESTs, until
+   * `signal` aborts. It must run for as long as the member does.
+   */
   async run(problems: Problems, signal: AbortSignal): Promise<void> {
     await Promise.all([
       this.verifier.run(problems, signal),
@@ -82,31 +96,49 @@ export class WiredReplica {
     ]);
   }
 
+  /**
+   * Returns the damage that the background checks have found and repaired, on the disk and in the
+   * bucket.
+   */
   get verification(): Verification {
     const { damagedObjects, lostObjects, lastLoss } = this.#bucketRepair;
     return { ...this.verifier.status, damagedObjects, lostObjects, lastLoss };
   }
 
-  /** The primary: where the history that can be restored begins. */
+  /**
+   * Returns the time of the oldest retained snapshot, which is the earliest state that can be
+   * restored. Returns undefined on a standby, and before a primary's first garbage collection.
+   */
   get oldestSnapshotWallMs(): number | undefined {
     return this.#collector?.oldestKeptWallMs;
   }
 
-  /** The first files that this standby would remove from the log as primary. */
+  /**
+   * Returns up to 20 files that are in the log but that this standby excludes. It would remove them
+   * from the log if it became primary. Returns undefined unless this is a standby.
+   */
   get excludedFiles(): readonly string[] | undefined {
     const files = this.#follower?.image.files;
     return files && this.#replica.layout.excludedOf(files).slice(0, 20);
   }
 
-  /** Size of the WAL that a takeover would replay; undefined unless this is a standby. */
+  /**
+   * Returns the size of the WALs that RocksDB would replay after a takeover, or undefined unless
+   * this is a standby.
+   */
   get followedWalBytes(): number | undefined {
     if (this.#follower === undefined) return undefined;
     let bytes = 0;
-    for (const [path, file] of this.#follower.image.files)
+    for (const [path, file] of this.#follower.image.files) {
       if (file.kind === "append" && path.endsWith(".log")) bytes += file.size;
+    }
     return bytes;
   }
 
+  /**
+   * Builds the operations with which `Member` works on the disk and the log, such as reconciling,
+   * following, claiming, uploading and undoing.
+   */
   #makeReplication(): Replication {
     const { config, bootId } = this.#wiring;
     const { history, conformance, beginning } = this.bucket;
@@ -124,10 +156,14 @@ export class WiredReplica {
       {
         ...deps,
         untilConformant: (signal) => untilConformant(conformance, signal),
-        onPrimaryDisk: () => void conformance.within(0, new AbortController().signal),
+        onPrimaryDisk: () => {
+          // Starts the conformance check without waiting for it.
+          void conformance.within(0, new AbortController().signal);
+        },
       },
       { beginning, farSlots: config.farSlots },
     );
+
     return {
       reader: history.reader,
       ...this.#makeWriters(),
@@ -137,16 +173,16 @@ export class WiredReplica {
       onAnswer: history.store.onAnswer,
       standbyAnswers: new BucketStandbyAnswers(history.store.retrying),
       reconcile: async (signal) => {
-        this.#follow(undefined);
+        this.#setFollower(undefined);
         await checkDirectories(replica.fs, config.ship.layout);
         return await local.reconcile(signal);
       },
-      makeFollower: (image) => this.#follow(local.makeFollower(image)),
+      makeFollower: (image) => this.#setFollower(local.makeFollower(image)),
       findEnd: (...given) => local.findEnd(...given),
       checkNotDeleted: (signal) => checkNotDeleted(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
-      suspectDamage: (reason) => this.verifier.masterFailed(reason),
+      suspectDamage: (reason) => this.verifier.verifyAfterMasterFailure(reason),
       makeShipper: (input) => this.#makeShipper(input, local),
       discardUndo: () => discardUndo(replica),
       prepareUndo: async (request, input, signal) =>
@@ -158,19 +194,32 @@ export class WiredReplica {
     };
   }
 
+  /**
+   * Returns the state that an undo should restore: a slot, or a backup that was staged in the
+   * cluster's bucket, whose snapshot it reads from there.
+   */
   async #undoTarget({ slot, staged }: UndoRequest, signal: AbortSignal): Promise<UndoTarget> {
     if (staged === undefined) return { kind: "slot", slot };
     const deps = { bucket: this.#replica.bucket, compression: this.#wiring.system.compression };
     return { kind: "backup", snapshot: await readStaged(deps, staged, signal) };
   }
 
-  #follow<T extends ReturnType<LocalReplica["makeFollower"]> | undefined>(follower: T): T {
+  /**
+   * Makes `follower` the current follower of the log, and returns it. Points the disk's verifier at
+   * it, and forgets the garbage collector from a time as primary. Undefined leaves the verifier
+   * without a disk to check.
+   */
+  #setFollower<T extends ReturnType<LocalReplica["makeFollower"]> | undefined>(follower: T): T {
     this.#follower = follower;
     this.#collector = undefined;
     this.verifier.use(follower);
     return follower;
   }
 
+  /**
+   * Builds the two functions through which this member begins to write to the log: `claim` for a
+   * new epoch, and `recoveryWriter` for the entries that it adds to the previous primary's epoch.
+   */
   #makeWriters(): Pick<Replication, "claim" | "recoveryWriter"> {
     const { config, system, logger, peers } = this.#wiring;
     const { member, nonce, settings, successor } = config.member;
@@ -183,6 +232,7 @@ export class WiredReplica {
       onDurable: (appended, bytes) => this.#segments.add(appended, bytes),
       deletionCheck: new DeletionCheck({ bucket: store.hedged, clock: system.clock, cluster }),
     });
+
     const peer = successor.detectionMs === 0 ? undefined : peers?.endpoint;
     const self = {
       cluster: cluster.uid,
@@ -195,6 +245,11 @@ export class WiredReplica {
     };
   }
 
+  /**
+   * Creates and initializes the shipper, which uploads a primary's changes, and switches the disk's
+   * verifier from the follower to it. Returns the shipper with the primary's background tasks, such
+   * as garbage collection, for the caller to run.
+   */
   async #makeShipper(input: ShipperInput, local: LocalReplica): Promise<Shipping> {
     const { writer, image, ahead, signal, problems, untilDownloaded, untilWritesCount } = input;
     const { config, system, metrics, isLocked, hostNames } = this.#wiring;
@@ -227,19 +282,23 @@ export class WiredReplica {
       ownNames: () => [config.member.member, ...hostNames()],
       quarantine: (paths, why) => new OwnFiles(replica).quarantine(paths, why),
     });
+
     this.#follower = undefined;
     this.verifier.use(primaryDisk(replica, shipper));
     const collectorDeps = wrapped(this.#wiring, "collectorDeps", {
       ...shared,
       reader: replica.reader,
-      // A trim that was given up could still become durable, and the image would lack it.
+      // The append ignores the collector's own signal. An abandoned trim entry could still become
+      // durable, and the shipper's view of the log (`image`) would then lack it.
       writer: { append: (draft) => writer.append(draft, signal) },
       image: () => shipper.image,
       pinnedKeys: () => shipper.pinnedKeys(),
       abandonedKeys: () => shipper.abandonedKeys(),
     });
-    await (ahead ? shipper.diskIsAhead(local.lastEpoch) : shipper.diskEqualsImage());
+
+    await (ahead ? shipper.startAheadOfImage(local.lastEpoch) : shipper.startFromImage());
     local.shipper = shipper;
+
     const { collector, segmentSlots } = config;
     this.#collector = new Collector({ ...collector, segmentSlots }, collectorDeps);
     const endHint = {
@@ -258,7 +317,10 @@ export class WiredReplica {
   }
 }
 
-/** The term lists the problem if it lasts (`watchWriter`). */
+/**
+ * Logs a failed PUT request for a log entry at the level `Debug`, and ignores undefined.
+ * `watchWriter` reports a lasting failure as a problem.
+ */
 function logPutFailure(logger: Logger, failure: PutFailure | undefined): void {
   if (failure === undefined) return;
   const { slot, error, tries, pauseMs } = failure;

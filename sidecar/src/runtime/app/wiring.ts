@@ -19,7 +19,10 @@ import type { History } from "./open-history.ts";
 import type { Store } from "./store.ts";
 import type { System } from "./system.ts";
 
-/** Everything outside of a member. `runMember` passes real things, the simulator its own. */
+/**
+ * Everything that a member needs from outside. `runMember` passes the real implementations, and the
+ * simulator its own.
+ */
 export interface Wiring {
   readonly config: LayerConfig;
   readonly system: System;
@@ -29,34 +32,41 @@ export interface Wiring {
   readonly metrics: ShipMetrics;
   readonly hooks: MemberHooks;
   readonly master: Master;
-  /** Undefined without `peer.address`. */
+  /**
+   * The network to the other members. Undefined without `peer.address`, or if `failover.detection`
+   * is 0.
+   */
   readonly peers?: PeerNetwork | undefined;
-  /** Changes with each start of the machine. */
+  /** An ID that changes with each boot of the machine. */
   readonly bootId: string;
-  /** `url`: that of `bootstrap.from`, to open its store instead of this cluster's. */
+  /** Opens this cluster's store. Given the URL of `bootstrap.from`, it opens that store instead. */
   readonly openStore: (url?: string) => Promise<Store>;
-  /** `checkNoBackups`. Undefined if `bootstrap.from` names those backups. */
+  /**
+   * Throws `HistoryLost` if `backup.bucket` has backups. Undefined if `bootstrap.from` restores
+   * those backups.
+   */
   readonly checkNoBackups?: ((signal: AbortSignal) => Promise<void>) | undefined;
   /** Whether the store may work later without a restart of this process. */
   readonly isRetryable: (error: unknown) => boolean;
-  /** Does a process hold RocksDB's lock on this file? */
+  /** Returns whether a process holds RocksDB's lock on this file. */
   readonly isLocked: (path: string) => boolean;
   /** Returns the names and addresses of this machine. */
   readonly hostNames: () => readonly string[];
-  /** Only with `election.type: Lease`. */
+  /** The access to the Kubernetes Lease. Only with `election.type: Lease`. */
   readonly lease:
     | (Pick<LeaseElectionDeps, "store" | "holderCheck"> & { readonly podUid: string })
     | undefined;
-  /** The simulator watches parts through it, and plants bugs. */
+  /** Wrappers with which the simulator observes parts of the member, or plants bugs in them. */
   readonly wrap?: { readonly [Name in keyof Parts]?: (part: Parts[Name]) => Parts[Name] };
 }
 
-/** What it takes to found or join a cluster. */
+/** The part of `Wiring` that is needed to initialize or join a cluster. */
 export type BucketWiring = Omit<
   Wiring,
   "metrics" | "hooks" | "master" | "bootId" | "isLocked" | "hostNames"
 >;
 
+/** The result of `connectBucket`: the open cluster, and what this disk's past means for it. */
 export interface ConnectedBucket {
   readonly history: History;
   readonly conformance: ConformanceCheck;
@@ -65,6 +75,7 @@ export interface ConnectedBucket {
   readonly beginning: Beginning;
 }
 
+/** The parts of a member that the simulator can wrap. */
 interface Parts {
   readonly damage: KnownDamage;
   readonly election: Election;
@@ -77,6 +88,10 @@ interface Parts {
   readonly replication: Replication;
 }
 
+/**
+ * Returns `part` inside the simulator's wrapper for `name`. Without such a wrapper, as in
+ * production, it returns `part` itself.
+ */
 export function wrapped<Name extends keyof Parts>(
   { wrap }: Pick<Wiring, "wrap">,
   name: Name,

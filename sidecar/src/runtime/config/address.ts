@@ -1,4 +1,4 @@
-/** As a host to listen on: all addresses, IPv6 and IPv4. */
+/** The host that means "listen on all addresses", both IPv6 and IPv4. */
 export const EVERYWHERE = "*";
 
 export interface Address {
@@ -6,7 +6,10 @@ export interface Address {
   readonly port: number;
 }
 
-/** Parses an address of the form `host:port` or `[IPv6]:port`; undefined for anything else. */
+/**
+ * Parses an address of the form `host:port` or `[IPv6]:port`. Returns undefined for anything else,
+ * and for a port outside of `minPort` to 65535.
+ */
 export function parseAddress(text: string, minPort: 0 | 1): Address | undefined {
   const [, bracketed, plain, digits = ""] =
     /^(?:\[([0-9a-fA-F:.]+)\]|([A-Za-z0-9._-]+)):(\d{1,5})$/.exec(text) ?? [];

@@ -25,7 +25,7 @@ test.each([
   [from("backup: latest"), "is required without backup.bucket"],
   [
     `${from("region: b")}, ${backup("url: s3://backups/meta")}`,
-    "is required with settings of its store",
+    "is required if bootstrap.from has store settings, such as a region or an endpoint",
   ],
   [from("url: s3://other/meta, member: a"), "is only for pods"],
 ])("%s is refused", (more, message) => {

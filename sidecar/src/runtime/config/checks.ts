@@ -9,21 +9,28 @@ import { realPath } from "./real-path.ts";
 import { sourceBucketOf, storeSettingsOf } from "./source-bucket.ts";
 import { formatDuration } from "./units.ts";
 
-/** An answer to a ping may take a fifth of it, and a garbage collection can take 50 ms. */
+/**
+ * The lowest `failover.detection` other than 0. The answer to a ping may take a fifth of that time,
+ * and a garbage collection pause can take 50 ms.
+ */
 const DETECTION_MS_MIN = 300;
-/** What `accept-loss` can lose. `PieceQueue` shortens a value of `settingsFile` to it. */
+/**
+ * The highest `wal.maxDelay` with `barrier.waitFor: Standby`, which limits what `accept-loss` can
+ * lose. `PieceQueue` applies the same limit to a value from `settingsFile`.
+ */
 const TAILS_DELAY_MS_MAX = 10_000;
 
 /**
- * Finds mistakes that involve more than one setting. Relative paths start from the directory of the
- * configuration's `file`.
+ * Returns the mistakes that the schema can't find, most of which involve more than one setting.
+ * Relative paths start from the directory of the configuration's `file`. `real` resolves symbolic
+ * links.
  */
 export function crossCheck(config: Config, file: string, real: typeof realPath): PlainIssue[] {
   const base = dirname(file);
   return [
     ...fileIssues(config, file, real),
     ...healthIssues(config),
-    ...storeIssues(config, base),
+    ...storeIssues(config, base, real),
     ...bootstrapIssues(config),
     ...electionIssues(config),
     ...durabilityIssues(config),
@@ -33,7 +40,10 @@ export function crossCheck(config: Config, file: string, real: typeof realPath):
   ];
 }
 
-/** Valid settings with a consequence that the user may not expect. */
+/**
+ * Returns warnings about valid settings with a consequence that the user may not expect, such as
+ * having no health check.
+ */
 export function configWarnings({ health }: Config): string[] {
   const warnings: string[] = [];
   if (health.exec === undefined && health.http === undefined && health.tcp === undefined) {
@@ -44,6 +54,10 @@ export function configWarnings({ health }: Config): string[] {
   return warnings;
 }
 
+/**
+ * Returns the mistakes under `http`: an `address` that is not loopback, and TLS without a
+ * `remoteAddress`.
+ */
 function httpIssues({ http }: Config): PlainIssue[] {
   const issues: PlainIssue[] = [];
   if (!isLoopback(http.address.host)) {
@@ -51,14 +65,19 @@ function httpIssues({ http }: Config): PlainIssue[] {
       "must be a loopback address, because it accepts changes; set http.remoteAddress to let other machines read status and metrics";
     issues.push({ path: ["http", "address"], message });
   }
-  if (http.tlsDirectory !== undefined && http.remoteAddress === undefined)
+  if (http.tlsDirectory !== undefined && http.remoteAddress === undefined) {
     issues.push({
       path: ["http", "tlsDirectory"],
       message: "has no effect without http.remoteAddress; set the address, or leave it out",
     });
+  }
   return issues;
 }
 
+/**
+ * Returns the mistakes in the settings for a successor: a `failover.detection` that is too short,
+ * and a `peer.address` that is a wildcard or has the port of another setting.
+ */
 function peerIssues({
   peer: { address },
   failover: { detection },
@@ -70,12 +89,14 @@ function peerIssues({
     const message = `expected 0s or at least ${formatDuration(DETECTION_MS_MIN)}, found ${formatDuration(detection)}; with less, every short pause causes a failover`;
     issues.push({ path: ["failover", "detection"], message });
   }
+
   if (address === undefined) return issues;
   const path = ["peer", "address"];
   if (/^[0.:]+$/.test(address.host)) {
     const message = `other members can't connect to ${address.host}; use the address or name under which they reach this machine`;
     issues.push({ path, message });
   }
+
   const others = [
     ["http.address", http.address],
     ["http.remoteAddress", http.remoteAddress],
@@ -84,26 +105,36 @@ function peerIssues({
       [`proxy[${index}].master`, master] as const,
     ]),
   ] as const;
-  // Whatever the hosts are, because the member may listen on all addresses.
+  // Only the ports are compared, because the member may listen on all addresses.
   const [name] = others.find(([, other]) => address.port > 0 && other?.port === address.port) ?? [];
-  if (name !== undefined)
+  if (name !== undefined) {
     issues.push({ path, message: `has the same port as ${name}; use another one, such as 8399` });
+  }
   return issues;
 }
 
+/**
+ * Returns the unmet requirements of `barrier.waitFor: Standby`, which needs a successor and a short
+ * `wal.maxDelay`.
+ */
 function waitForIssues({ barrier, peer, failover, wal }: Config): PlainIssue[] {
   if (barrier.waitFor === "Bucket") return [];
   const needs = [
     peer.address === undefined && "needs a successor; set peer.address on every member",
     failover.detection === 0 && "needs a successor; set failover.detection above 0s",
     wal.maxDelay > TAILS_DELAY_MS_MAX &&
-      `keeps writes out of the bucket for at most ${formatDuration(TAILS_DELAY_MS_MAX)}; lower wal.maxDelay`,
+      `allows uploads to be delayed by at most ${formatDuration(TAILS_DELAY_MS_MAX)}; lower wal.maxDelay`,
   ];
   return needs
     .filter((each) => each !== false)
     .map((each) => ({ path: ["barrier", "waitFor"], message: `\`Standby\` ${each}` }));
 }
 
+/**
+ * Returns the mistakes in `exclude` and `databases`. Also reports the configuration file,
+ * credentials and keys if they would be replicated with the data directory. If `exclude` has
+ * invalid patterns, it returns only those.
+ */
 function fileIssues(config: Config, file: string, real: typeof realPath): PlainIssue[] {
   const { exclude, databases, bucket, bootstrap, backup, http } = config;
   const invalid = exclude.flatMap((pattern, index) => {
@@ -113,16 +144,12 @@ function fileIssues(config: Config, file: string, real: typeof realPath): PlainI
       : [{ path: ["exclude", index], message: `"${pattern}": ${fault}` }];
   });
   if (invalid.length > 0) return invalid;
+
   const isExcluded = excludedBy(exclude);
-  const issues: PlainIssue[] = databases.flatMap((path, index) => {
-    const message = path.split("/").some((name) => ["", ".", ".."].includes(name))
-      ? `expected a plain path below dataDirectory, like "store/db", found "${path}"`
-      : isExcluded(path)
-        ? `"${path}" is excluded`
-        : databases.indexOf(path) < index && `"${path}" is listed twice`;
-    return message === false ? [] : [{ path: ["databases", index], message }];
-  });
-  // Another member's copy would replace these, and keys don't belong in the bucket.
+  const issues = databaseIssues(databases, isExcluded);
+
+  // These paths must not be replicated: another member's copy would replace them, and keys don't
+  // belong in the bucket.
   const data = real(resolve(dirname(file), config.dataDirectory));
   const own = [
     file,
@@ -141,14 +168,36 @@ function fileIssues(config: Config, file: string, real: typeof realPath): PlainI
   return issues;
 }
 
+/** Returns a mistake for each item of `databases` that is no plain path, excluded or repeated. */
+function databaseIssues(
+  databases: readonly string[],
+  isExcluded: (path: string) => boolean,
+): PlainIssue[] {
+  return databases.flatMap((path, index) => {
+    const issue = (message: string): PlainIssue[] => [{ path: ["databases", index], message }];
+    if (path.split("/").some((name) => ["", ".", ".."].includes(name))) {
+      return issue(`expected a plain path below dataDirectory, like "store/db", found "${path}"`);
+    }
+    if (isExcluded(path)) return issue(`"${path}" is excluded`);
+    if (databases.indexOf(path) < index) return issue(`"${path}" is listed twice`);
+    return [];
+  });
+}
+
+/**
+ * Returns a mistake if only one of `durability: OnReply` and `proxy` is set, or if a proxy would
+ * forward to itself.
+ */
 function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
   if (durability === "OnReply" && proxy.length === 0) {
     const message =
       "`OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master";
     return [{ path: ["durability"], message }];
   }
-  if (durability !== "OnReply" && proxy.length > 0)
+  if (durability !== "OnReply" && proxy.length > 0) {
     return [{ path: ["proxy"], message: "has no effect without `durability: OnReply`" }];
+  }
+
   // The proxy would pass each client on to itself.
   const loop = proxy.find(({ listen, master }) => isReachedAt(listen, master));
   if (loop === undefined) return [];
@@ -156,11 +205,19 @@ function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
   return [{ path: ["proxy"], message }];
 }
 
+/**
+ * Returns whether a connection to the second address would arrive at a server that listens on
+ * `listen`.
+ */
 function isReachedAt(listen: Address, { host, port }: Address): boolean {
   const coversLoopback = [EVERYWHERE, "0.0.0.0", "::", "localhost"].includes(listen.host);
   return listen.port === port && (listen.host === host || (coversLoopback && isLoopback(host)));
 }
 
+/**
+ * Returns a mistake for each health check after the first, because `exec`, `http` and `tcp` exclude
+ * each other.
+ */
 function healthIssues({ health }: Config): PlainIssue[] {
   const given = (["exec", "http", "tcp"] as const).filter((kind) => health[kind] !== undefined);
   return given.slice(1).map((kind) => ({
@@ -169,6 +226,10 @@ function healthIssues({ health }: Config): PlainIssue[] {
   }));
 }
 
+/**
+ * Returns the mistakes for `election.type: Lease`: a lease duration or a cluster name that a
+ * Kubernetes Lease can't have.
+ */
 function electionIssues({
   cluster,
   election: { type },
@@ -188,23 +249,34 @@ function electionIssues({
   return issues;
 }
 
-/** A DNS subdomain. */
+/**
+ * Returns whether `value` has the form of a DNS subdomain, as Kubernetes requires of names. It
+ * doesn't check the length.
+ */
 function isKubernetesName(value: string): boolean {
   return /^[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/.test(value);
 }
 
-function storeIssues(config: Config, base: string): PlainIssue[] {
+/**
+ * Returns the mistakes in `bucket`, `bootstrap.from` and `backup.bucket`: invalid settings,
+ * overlapping locations, and encrypted data that would be copied to an unencrypted store. If
+ * `bucket` itself has a mistake, it returns only that one. Relative paths start from `base`.
+ */
+function storeIssues(config: Config, base: string, real: typeof realPath): PlainIssue[] {
   const { bucket, bootstrap, backup } = config;
-  // A restore empties the data directory.
+  // No store may overlap with the data directory, because a restore empties that directory.
   const data = resolve(base, config.dataDirectory);
-  const issues = bucketIssues(["bucket"], bucket, data);
+  const issues = bucketIssues(["bucket"], bucket, data, real);
   if (issues.length > 0) return issues;
+
   const check = (path: string[], other: Config["bucket"], advice: string): void => {
-    const own = bucketIssues(path, other, data);
+    const own = bucketIssues(path, other, data, real);
     issues.push(...own);
-    if (own.length === 0 && overlap(placeOf(bucket), placeOf(other)))
+    if (own.length === 0 && overlap(normalizedLocation(bucket), normalizedLocation(other))) {
       issues.push({ path: [...path, "url"], message: `overlaps with bucket.url; ${advice}` });
+    }
   };
+
   const source = bootstrap.from?.url === undefined ? undefined : sourceBucketOf(config);
   if (source !== undefined) {
     check(["bootstrap", "from"], source, "use the prefix of another cluster");
@@ -213,6 +285,7 @@ function storeIssues(config: Config, base: string): PlainIssue[] {
       issues.push({ path: ["bucket", "encryptionKeysDirectory"], message });
     }
   }
+
   if (backup === undefined) return issues;
   check(["backup", "bucket"], backup.bucket, "use another bucket");
   if (bucket.encryptionKeysDirectory && !backup.bucket.encryptionKeysDirectory) {
@@ -222,19 +295,32 @@ function storeIssues(config: Config, base: string): PlainIssue[] {
   return issues;
 }
 
-/** Two stores can have buckets of the same name. */
-function placeOf({ url, endpoint }: Config["bucket"]): string {
+/**
+ * Returns a store's location as a normalized path, for finding overlaps. It includes the endpoint,
+ * because two stores can have buckets of the same name.
+ */
+function normalizedLocation({ url, endpoint }: Config["bucket"]): string {
   if (isFolder(url)) return realPath(resolve(fileURLToPath(url)));
   const store = endpoint === undefined ? "" : new URL(endpoint).origin;
   return `${store} ${decodeURIComponent(url)}`.replaceAll(/\/+/g, "/").replace(/\/$/, "");
 }
 
-function bucketIssues(path: string[], bucket: Config["bucket"], data: string): PlainIssue[] {
-  const issues = urlIssues([...path, "url"], bucket.url, data);
+/**
+ * Returns the first mistake in the settings of one store, if any. `path` is their section, and
+ * `data` the absolute data directory.
+ */
+function bucketIssues(
+  path: string[],
+  bucket: Config["bucket"],
+  data: string,
+  real: typeof realPath,
+): PlainIssue[] {
+  const issues = urlIssues([...path, "url"], bucket.url, data, real);
   if (issues.length > 0) return issues;
   const fault = bucket.originalUrl === undefined ? undefined : bucketUrlFault(bucket.originalUrl);
-  if (fault !== undefined)
+  if (fault !== undefined) {
     return [{ path: [...path, "originalUrl"], message: `can't be used: ${fault}` }];
+  }
   if (isFolder(bucket.url) && bucket.credentialsDirectory !== undefined) {
     const message = "a file:// bucket takes no credentials; leave it out";
     return [{ path: [...path, "credentialsDirectory"], message }];
@@ -242,46 +328,65 @@ function bucketIssues(path: string[], bucket: Config["bucket"], data: string): P
   return [];
 }
 
+/** Returns whether the bucket URL is a `file://` URL. */
 function isFolder(url: string): boolean {
   return new URL(url).protocol === "file:";
 }
 
-function urlIssues(path: string[], url: string, data: string): PlainIssue[] {
+/**
+ * Returns a mistake for the setting at `path` if the bucket URL is invalid, or is a folder that
+ * overlaps with the data directory `data`, after `real` has resolved their symbolic links.
+ */
+function urlIssues(path: string[], url: string, data: string, real: typeof realPath): PlainIssue[] {
   const fault = bucketUrlFault(url);
-  if (fault !== undefined)
+  if (fault !== undefined) {
     return [{ path, message: `${JSON.stringify(redactedUrl(url))} can't be used: ${fault}` }];
+  }
   if (!isFolder(url)) return [];
   const folder = fileURLToPath(url);
-  if (!overlap(data, folder)) return [];
+  if (!overlap(real(data), real(resolve(folder)))) return [];
   const message = `${folder} overlaps with dataDirectory (${data}); use a directory outside of it`;
   return [{ path, message }];
 }
 
+/**
+ * Returns the mistakes under `bootstrap.from`: more than one of `slot`, `time` and `backup`, a
+ * missing `url`, and `member` outside Kubernetes.
+ */
 function bootstrapIssues({ bootstrap: { from }, backup, election }: Config): PlainIssue[] {
   if (from === undefined) return [];
   const issues: PlainIssue[] = [];
-  const refuse = (key: string, message: string): void =>
-    void issues.push({ path: ["bootstrap", "from", key], message });
+  const refuse = (key: string, message: string): void => {
+    issues.push({ path: ["bootstrap", "from", key], message });
+  };
+
   const [first, ...others] = (["slot", "time", "backup"] as const).filter(
     (key) => from[key] !== undefined,
   );
-  for (const key of others)
+  for (const key of others) {
     refuse(key, `can't be combined with bootstrap.from.${first}; leave one of them out`);
+  }
+
   const hasStore = Object.values(storeSettingsOf(from)).some((value) => value !== undefined);
-  if (from.url === undefined && (hasStore || backup === undefined))
-    refuse(
-      "url",
-      `is required ${hasStore ? "with settings of its store" : "without backup.bucket"}`,
-    );
-  // Only a Lease shows that there has been a cluster, so the setting could found a second one.
-  if (from.member !== undefined && election.type !== "Lease")
+  if (from.url === undefined && (hasStore || backup === undefined)) {
+    const when = hasStore
+      ? "if bootstrap.from has store settings, such as a region or an endpoint"
+      : "without backup.bucket";
+    refuse("url", `is required ${when}`);
+  }
+
+  // Without a Lease, nothing shows that there has already been a cluster, so this setting could
+  // initialize a second one.
+  if (from.member !== undefined && election.type !== "Lease") {
     refuse(
       "member",
       "is only for pods; leave it out, and run `metamaster bootstrap` on that machine",
     );
+  }
   return issues;
 }
 
+/** Returns whether two paths are the same, or one is inside the other. */
 function overlap(a: string, b: string): boolean {
   return isWithin(a, b) || isWithin(b, a);
 }

@@ -20,14 +20,19 @@ const MINUTE = 60 * SECOND;
 const DAY = 24 * 60 * MINUTE;
 const MIB = 1024 ** 2;
 
-/** The name of a cluster or a member. */
+/** Declares a setting that holds the name of a cluster or a member. */
 const name = (description: string) =>
   text(description, "letters, digits, '.', '_' or '-', up to 63 characters", (value) =>
     /^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$/.test(value),
   );
 
+/**
+ * Returns whether `value` can be the name of a node or a zone: 1 to 253 printable ASCII characters
+ * without spaces.
+ */
 const isLabel = (value: string): boolean => /^[\x21-\x7e]{1,253}$/.test(value);
 
+/** Declares a setting that holds a path. */
 const path = (description: string) =>
   text(
     description,
@@ -35,6 +40,7 @@ const path = (description: string) =>
     (value) => value.length > 0 && value.length <= 1024 && !value.includes("\0"),
   );
 
+/** Declares a setting that holds an HTTP or HTTPS URL. */
 const webUrl = (description: string) =>
   text(
     description,
@@ -42,7 +48,10 @@ const webUrl = (description: string) =>
     (value) => URL.canParse(value) && /^https?:$/.test(new URL(value).protocol),
   );
 
-/** Everything after the scheme is checked by `bucketUrlFault`, which names the mistake. */
+/**
+ * Declares a setting that holds a bucket's URL. It checks only the scheme, and leaves the rest to
+ * `bucketUrlFault`, which can explain the mistake.
+ */
 const bucketUrl = (description: string) =>
   text(
     description,
@@ -51,33 +60,40 @@ const bucketUrl = (description: string) =>
   );
 
 const bucket = z.strictObject({
-  url: bucketUrl("Bucket and prefix of the cluster; no other cluster may use the same prefix."),
-  region: text("S3 region; default: the AWS SDK's.", "a region's name", (value) =>
-    /^[a-z0-9-]{1,40}$/.test(value),
+  url: bucketUrl("Bucket and prefix of the cluster. No other cluster may use the same prefix."),
+  region: text(
+    "Region of an S3 bucket. Defaults to the region that the AWS SDK is configured with.",
+    "a region's name",
+    (value) => /^[a-z0-9-]{1,40}$/.test(value),
   ).optional(),
   endpoint: webUrl(
-    "Endpoint of a store that speaks the API of S3, GCS or Azure, such as MinIO, Ceph or Azurite.",
+    "Endpoint of a store that is compatible with S3, GCS or Azure, such as MinIO, Ceph or Azurite.",
   ).optional(),
   forcePathStyle: advanced(
     boolean(
-      "Puts the name of the S3 bucket or Azure account into the path instead of the host name; default: true with an `endpoint`.",
+      "Puts the name of the S3 bucket or Azure account into the URL's path instead of its host name. Defaults to true if `endpoint` is set.",
     ).optional(),
   ),
   credentialsDirectory: advanced(
-    path("Directory with credentials as files ([names](storage.md#credentials)).").optional(),
+    path(
+      "Directory with the bucket's credentials as files. See the [file names](storage.md#credentials).",
+    ).optional(),
   ),
   caFile: advanced(path("PEM file with the CA certificate of the store.").optional()),
   encryptionKeysDirectory: path(
-    "Directory with keys that encrypt all objects. [Only for new clusters](storage.md#encryption).",
+    "Directory with the keys that encrypt all objects in the bucket. [Encryption](storage.md#encryption) can only be turned on for a new cluster.",
   ).optional(),
   originalUrl: advanced(
     bucketUrl(
-      "URL at which an encrypted cluster was created, if you have [moved its objects](storage.md#moving-an-encrypted-bucket).",
+      "URL at which an encrypted cluster was created. Set it if you have [moved its objects](storage.md#moving-an-encrypted-bucket).",
     ).optional(),
   ),
 });
 
-/** The settings of `bucket`, except its URL, for another store. */
+/**
+ * Declares the settings of `bucket`, except its URL, for another store. `of` is what their
+ * descriptions call that store.
+ */
 function storeSettings(of: string) {
   const like = <T extends z.ZodType>(key: string, setting: z.ZodOptional<T>): z.ZodOptional<T> =>
     setting.meta({ description: `Like \`bucket.${key}\`, for ${of}.`, advanced: true });
@@ -97,25 +113,39 @@ const from = z
   .strictObject({
     url: advanced(
       bucketUrl(
-        "Cluster or backups that `metamaster bootstrap` copies; default: `backup.bucket`. Without store settings of its own it uses those of `bucket`.",
+        "Bucket and prefix of the cluster or backups that `metamaster bootstrap` copies. Defaults to `backup.bucket`. If this URL has the same scheme as `bucket.url`, the source inherits the region, credentials and other settings of `bucket`. But if you set even one of these under `bootstrap.from`, it inherits none.",
       ).optional(),
     ),
-    member: operatorOnly(name("Pod that founds the cluster and restores the copy.").optional()),
-    slot: advanced(integer("Slot of the log to copy; default: the newest.", { min: 0 }).optional()),
+    member: operatorOnly(
+      name("Pod that initializes the cluster and restores the copy.").optional(),
+    ),
+    slot: advanced(
+      integer("Copies the state at this slot of the source's log. Defaults to the newest slot.", {
+        min: 0,
+      }).optional(),
+    ),
     time: advanced(
       parsed(
-        "Copies the state at this time, or the last backup before it.",
+        "Copies the state at this time. If the source holds backups, the last backup before this time is copied.",
         "a time with its zone, like 2026-05-04T12:00:00Z",
         parseTime,
       ).optional(),
     ),
     backup: advanced(
-      text("Backup to copy.", "a backup's name, its ID or latest", isBackupSelector).optional(),
+      text(
+        "Backup to copy, if the source holds backups. Defaults to the newest. Set at most one of `slot`, `time` and `backup`.",
+        "a backup's name, its ID or latest",
+        isBackupSelector,
+      ).optional(),
     ),
     ...storeSettings("the source"),
   })
   .optional();
 
+/**
+ * Declares a setting for the number of days, weeks or months (`what`) that each keep a backup.
+ * `count` is the default.
+ */
 const periods = (what: string, count: number) =>
   advanced(
     integer(`Number of ${what} whose last backup is kept.`, { min: 0, max: 1000 }).prefault(count),
@@ -125,7 +155,7 @@ const backup = z
   .strictObject({
     bucket: z.strictObject({
       url: bucketUrl(
-        "Bucket and prefix for `metamaster backup`. It takes no setting from `bucket`.",
+        "Bucket and prefix in which `metamaster backup` stores backups. This store inherits no settings from `bucket`.",
       ),
       ...storeSettings("the backups"),
     }),
@@ -142,30 +172,33 @@ const backup = z
 const election = z.strictObject({
   type: advanced(
     choice(
-      "`Log` elects through the bucket, `Lease` through a Kubernetes Lease; the same on all members.",
+      "How the primary is elected: through the bucket (`Log`) or through a Kubernetes Lease (`Lease`). It must be the same on all members.",
       ["Log", "Lease"],
     ).prefault("Log"),
   ),
   podUid: operatorOnly(
-    text("`Lease`: UID of this pod, from the downward API (`metadata.uid`).", "a UID", (value) =>
-      /^[A-Za-z0-9-]{1,64}$/.test(value),
+    text(
+      "UID of this pod, from the downward API (`metadata.uid`). Required with `election.type: Lease`.",
+      "a UID",
+      (value) => /^[A-Za-z0-9-]{1,64}$/.test(value),
     ).optional(),
   ),
   serviceAccount: operatorOnly(
-    path("`Lease`: directory with the pod's `token`, `ca.crt` and `namespace`.").prefault(
-      "/var/run/secrets/kubernetes.io/serviceaccount",
-    ),
+    path(
+      "Directory with the pod's `token`, `ca.crt` and `namespace`, for `election.type: Lease`.",
+    ).prefault("/var/run/secrets/kubernetes.io/serviceaccount"),
   ),
 });
 
 const health = z.strictObject({
   exec: z.array(z.string().min(1)).min(1).optional().meta({
-    description: "Health check: a command that exits with 0.",
+    description:
+      "Command that exits with 0 if the master is healthy. Set at most one of `exec`, `http` and `tcp`.",
     expected: 'a list, like ["./check", "--fast"]',
   }),
-  http: webUrl("Health check: a URL that returns 2xx.").optional(),
+  http: webUrl("URL that returns a status from 200 to 399 if the master is healthy.").optional(),
   tcp: parsed<Address>(
-    "Health check: an address at which the master reacts to a connection.",
+    "Address of a TCP health check. The check connects and sends no data. A healthy master answers or closes the connection.",
     "host:port",
     (value) => parseAddress(value, 1),
   ).optional(),
@@ -173,20 +206,23 @@ const health = z.strictObject({
     duration("Time between health checks.", { min: 100, max: 10 * MINUTE }).prefault("2s"),
   ),
   timeout: advanced(
-    duration("Time limit of a health check, not counting the master's waits for barriers.", {
-      min: 100,
-      max: 10 * MINUTE,
-    }).prefault("2s"),
+    duration(
+      "Time limit of one health check. Time that the master spends waiting for barriers doesn't count.",
+      {
+        min: 100,
+        max: 10 * MINUTE,
+      },
+    ).prefault("2s"),
   ),
   failureThreshold: advanced(
-    integer("Failed checks in a row before the master counts as failed.", {
+    integer("Number of health checks that must fail in a row before the master counts as failed.", {
       min: 1,
       max: 100,
     }).prefault(3),
   ),
   startupTimeout: advanced(
     duration(
-      "A start fails after this long without a successful check or use of processor or disk. A restart that uses neither at all can fail after `failover.restartGrace`.",
+      "The master's start fails if, for this long, it passes no health check and uses neither CPU nor disk. If a restarted master uses no CPU or disk at all, its start can fail sooner, but not before `failover.restartGrace` is over.",
       {
         min: SECOND,
         max: DAY,
@@ -195,7 +231,7 @@ const health = z.strictObject({
   ),
 });
 
-/** The operator fills these in from the container's spec. */
+/** The probes of the master's container. The operator fills them in from the container's spec. */
 const probes = z
   .array(
     z.strictObject({
@@ -209,7 +245,7 @@ const probes = z
         max: 30 * DAY,
       }).prefault("0s"),
       port: integer("The port of an HTTP or TCP probe.", { min: 1, max: 65_535 }).optional(),
-      path: path("Path and query of an HTTP probe; unset: TCP.").optional(),
+      path: path("Path and query of an HTTP probe. Without a path, the probe uses TCP.").optional(),
       scheme: choice("Scheme of an HTTP probe.", ["HTTP", "HTTPS"]).prefault("HTTP"),
       headers: z.array(z.string()).prefault([]).meta({
         description: "Headers of an HTTP probe.",
@@ -226,14 +262,17 @@ const probes = z
   });
 
 /**
- * What a user may write in the configuration file (input) and what the program works with (output):
- * durations in milliseconds, sizes in bytes.
+ * The schema of the configuration. Its input is what a user may write in the file. Its output is
+ * what the program works with, where durations are milliseconds and sizes are bytes. `make docs`
+ * turns the descriptions into the reference page.
  */
 export const configSchema = z.strictObject({
-  cluster: name("Name of the cluster, and of its Kubernetes Lease; it can't be changed later."),
-  member: name("Name of this member, unique in the cluster; default: the host name.").optional(),
+  cluster: name("Name of the cluster, and of its Kubernetes Lease. It can't be changed later."),
+  member: name(
+    "Name of this member, which must be unique in the cluster. Defaults to the host name.",
+  ).optional(),
   dataDirectory: path(
-    "The master's directory. Everything in it is replicated, except `.metamaster/`, crash dumps and `exclude`.",
+    "Directory in which the master keeps its data. Everything in it is replicated, except `.metamaster/`, crash dumps and the paths in `exclude`.",
   ),
   bucket,
   exclude: z.array(z.string().min(1).max(1024)).max(256).prefault([]).meta({
@@ -243,49 +282,54 @@ export const configSchema = z.strictObject({
   databases: advanced(
     z.array(z.string().min(1).max(200)).max(64).prefault([]).meta({
       description:
-        "Databases that must exist, in the order in which the master writes to them. All others are [found](data-directory.md#what-is-replicated).",
+        "Databases that must exist. List them in the order in which the master writes to them, so that a failover doesn't keep a later write in one database and lose an earlier write in another. Other databases are [found automatically](data-directory.md#what-is-replicated).",
       expected: 'a list of paths relative to `dataDirectory`, like ["journal", "state"]',
     }),
   ),
   bootstrap: z
     .strictObject({
       type: choice(
-        "Founds a cluster if the prefix is empty: `New` without data, `Adopt` with the data on the disk. Set it for one start of one member.",
+        "Lets this member initialize a cluster if the prefix is empty. `New` starts without data, and `Adopt` starts with the data on this disk. Set it on one member, and only for the first start.",
         ["New", "Adopt"],
       ).optional(),
       from,
       needsPermit: operatorOnly(
-        boolean("Founds a cluster only if the Lease allows it, and not without one.").optional(),
+        boolean(
+          "Initializes a cluster only if the Lease exists and carries the operator's permit.",
+        ).optional(),
       ),
     })
     .prefault({}),
   backup,
   durability: choice(
-    "What waits until the master's writes are durable: its fsync (`OnSync`), its replies (`OnReply`) or nothing (`Async`).",
+    "How acknowledged writes are protected. `OnSync` makes each `fsync` of the master wait until its writes are durable. `OnReply` holds back the master's replies until its writes are durable. With `Async`, a failover can lose the last writes, unless the master calls the barrier itself.",
     ["Async", "OnSync", "OnReply"],
   ).prefault("Async"),
   proxy: z
     .array(
       z.strictObject({
         listen: parsed<Address>(
-          "`OnReply`: where clients connect; `*:8080` is all addresses.",
+          "Address at which the proxy accepts clients, for `durability: OnReply`. `*:8080` means port 8080 on all addresses.",
           "host:port",
           parseListenAddress,
         ),
-        master: parsed<Address>("`OnReply`: where the master listens.", "host:port", (value) =>
-          parseAddress(value, 1),
+        master: parsed<Address>(
+          "Address at which the master listens. The proxy forwards the clients' requests there.",
+          "host:port",
+          (value) => parseAddress(value, 1),
         ),
       }),
     )
     .max(16)
     .prefault([])
     .meta({
-      description: "`OnReply`: the master's ports. Clients connect to the member instead.",
+      description:
+        "One proxy for each port of the master, for `durability: OnReply`. Clients connect to the proxy instead of the master.",
       expected: "a list with `listen` and `master` in each item",
     }),
   gate: advanced(
     choice(
-      "Where the master runs. `HoldStart` and `HoldProcess`: on the primary only. With `HoldProcess` its container also runs on standbys, where its process waits. `RoleAware`: on every member.",
+      "Which members run the master. With `RoleAware`, all do (hot standby). With the other values, only the primary does. In a standby's pod, `HoldStart` keeps the master's container from starting, while `HoldProcess` starts the container and makes its process wait.",
       ["HoldStart", "HoldProcess", "RoleAware"],
     ).prefault("HoldProcess"),
   ),
@@ -298,19 +342,25 @@ export const configSchema = z.strictObject({
   ),
   syncDirectory: operatorOnly(
     path(
-      "`OnSync` and `HoldProcess`: directory that `metamaster sidecar` shares with the master's container.",
+      "Directory that `metamaster sidecar` shares with the master's container. `durability: OnSync` and `gate: HoldProcess` need it.",
     ).optional(),
   ),
   wal: z
     .strictObject({
-      maxDelay: duration("New WAL is uploaded at least this often.", {
-        min: 1,
-        max: MINUTE,
-      }).prefault("500ms"),
+      maxDelay: duration(
+        "Longest time that new WAL data waits before the primary starts to upload it.",
+        {
+          min: 1,
+          max: MINUTE,
+        },
+      ).prefault("500ms"),
       maxRetained: advanced(
-        size("Disk space for files that RocksDB has deleted but that are not uploaded yet.", {
-          min: 16 * MIB,
-        }).prefault("8GiB"),
+        size(
+          "Limit on the disk space for files that RocksDB has deleted but that are not uploaded yet. Above it, the primary stops keeping these files, and uploads their data in a checkpoint instead.",
+          {
+            min: 16 * MIB,
+          },
+        ).prefault("8GiB"),
       ),
     })
     .prefault({}),
@@ -320,22 +370,27 @@ export const configSchema = z.strictObject({
         duration("Time between checkpoints.", { min: SECOND, max: DAY }).prefault("5m"),
       ),
       walBytes: advanced(
-        size("Uploading this much WAL also triggers a checkpoint.", { min: MIB }).prefault(
-          "256MiB",
-        ),
+        size(
+          "Amount of uploaded WAL that triggers a checkpoint before `checkpoint.interval` has passed.",
+          { min: MIB },
+        ).prefault("256MiB"),
       ),
     })
     .prefault({}),
   retention: z
     .strictObject({
       snapshots: advanced(
-        integer("Number of snapshots to keep.", { min: 1, max: 1000 }).prefault(3),
+        integer("Minimum number of snapshots to keep in the bucket.", {
+          min: 1,
+          max: 1000,
+        }).prefault(3),
       ),
-      window: duration("How far back any point in time can be restored.", { min: 0 }).prefault(
-        "24h",
-      ),
+      window: duration(
+        "How long the log is kept. You can restore any point in time within this window.",
+        { min: 0 },
+      ).prefault("24h"),
       gracePeriod: advanced(
-        duration("Time between marking an object as unused and deleting it.", {
+        duration("Time between marking an object in the bucket as unused and deleting it.", {
           min: SECOND,
           max: 30 * DAY,
         }).prefault("1h"),
@@ -344,7 +399,7 @@ export const configSchema = z.strictObject({
     .prefault({}),
   restoreInPlace: advanced(
     choice(
-      "`Forbid` refuses `restore --in-place`. Set it on all members if the master has [data nodes](../guides/data-nodes.md).",
+      "Whether an undo (`restore --in-place`) is allowed. Set `Forbid` on all members if the master has [data nodes](../guides/data-nodes.md).",
       ["Allow", "Forbid"],
     ).prefault("Allow"),
   ),
@@ -352,7 +407,7 @@ export const configSchema = z.strictObject({
   barrier: z
     .strictObject({
       waitFor: choice(
-        "What makes a write durable: the bucket (`Bucket`), or also the disks of primary and successor (`Standby`).",
+        "When a write counts as durable. With `Bucket`, it must be in the bucket. With `Standby`, it is enough that both the primary and its successor have synced it to their disks.",
         ["Bucket", "Standby"],
       ).prefault("Bucket"),
     })
@@ -360,16 +415,20 @@ export const configSchema = z.strictObject({
   peer: z
     .strictObject({
       address: parsed<Address>(
-        "Address at which the other members reach this one, such as `10.0.0.5:8399`. Unset: no successor.",
+        "Address at which the other members reach this one, such as `10.0.0.5:8399`. Without it, this member can't have or be a successor.",
         "host:port",
         (value) => parseAddress(value, 0),
       ).optional(),
       node: advanced(
-        text("Name of this machine; default: the host name.", "a name", isLabel).optional(),
+        text(
+          "Name of this machine. The primary prefers a successor on another machine. Defaults to the host name.",
+          "a name",
+          isLabel,
+        ).optional(),
       ),
       zone: advanced(
         text(
-          "Zone of this machine. A successor in another zone is preferred.",
+          "Zone of this machine. The primary prefers a successor in another zone.",
           "a name",
           isLabel,
         ).optional(),
@@ -379,16 +438,16 @@ export const configSchema = z.strictObject({
   failover: z
     .strictObject({
       leaseDuration: duration(
-        "A standby takes over after this time without a sign of life, or after the primary's if that is longer.",
+        "A standby takes over if the primary has not renewed its lease for this long. If the two members have different values, the longer one applies.",
         { min: SECOND, max: leaseMsMax },
       ).prefault("15s"),
       detection: duration(
-        "The successor takes over after this time without a ping of the primary; `0s` names no successor.",
+        "The successor takes over if it gets no ping from the primary for this long. With `0s`, there is no successor.",
         { min: 0, max: MINUTE },
       ).prefault("5s"),
       restartGrace: advanced(
         duration(
-          "For this long after a failure the master is restarted in place, then another member takes over.",
+          "How long the primary keeps restarting a failed master in place. After that, another member takes over.",
           { min: 0, max: DAY },
         ).prefault("10s"),
       ),
@@ -398,14 +457,14 @@ export const configSchema = z.strictObject({
   stop: z
     .strictObject({
       grace: advanced(
-        duration("Time between SIGTERM and SIGKILL for the master.", {
+        duration("Time that the master has to exit after SIGTERM, before it gets SIGKILL.", {
           min: 0,
           max: DAY,
         }).prefault("30s"),
       ),
       shipTimeout: advanced(
         duration(
-          "How long the last uploads of a stopped master may make no progress. The same holds for the checkpoint before a switchover. A stop waits for it at most twice as long.",
+          "How long the primary waits for uploads that make no progress. This applies to the last writes of a stopped master, and to the checkpoint before a switchover. A member that is shutting down waits for that checkpoint at most twice this long in total.",
           {
             min: 0,
             max: DAY,
@@ -417,18 +476,18 @@ export const configSchema = z.strictObject({
   http: z
     .strictObject({
       address: parsed<Address>(
-        "Loopback address of the HTTP API for this machine; port 0 is a free port.",
+        "Loopback address of the HTTP API, which the master and the command line call. Port 0 picks a free port.",
         "host:port",
         parseListenAddress,
       ).prefault("127.0.0.1:8401"),
       remoteAddress: parsed<Address>(
-        "Address at which other machines can read status, metrics and probes, such as `*:8400` for all addresses. Unset: none.",
+        "Address at which other machines can read status, metrics and probes, such as `*:8400` for all addresses. Without it, only this machine can reach the HTTP API.",
         "host:port",
         parseListenAddress,
       ).optional(),
       tlsDirectory: advanced(
         path(
-          "Serves HTTPS at `http.remoteAddress` with the files `tls.crt`, `tls.key` and `ca.crt` in this directory ([more](http.md#https)).",
+          "Directory with the files `tls.crt`, `tls.key` and `ca.crt`. If it is set, `http.remoteAddress` serves [HTTPS](http.md#https).",
         ).optional(),
       ),
     })
@@ -439,11 +498,10 @@ export const configSchema = z.strictObject({
         "Info",
       ),
       format: advanced(
-        choice("`Auto` is readable text on a terminal and JSON elsewhere.", [
-          "Auto",
-          "Json",
-          "Pretty",
-        ]).prefault("Auto"),
+        choice(
+          "Format of the sidecar's log lines. `Auto` is readable text on a terminal and JSON elsewhere.",
+          ["Auto", "Json", "Pretty"],
+        ).prefault("Auto"),
       ),
     })
     .prefault({}),

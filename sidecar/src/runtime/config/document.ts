@@ -5,10 +5,13 @@ import type { Problem } from "./config-issues.ts";
 
 const DEPTH_MAX = 20;
 
-/** A YAML file that knows the line of every value. */
+/**
+ * A parsed YAML file that knows the line of every value. Syntax errors are listed in `problems` and
+ * not thrown.
+ */
 export class ConfigDocument {
   readonly problems: readonly Problem[];
-  /** Empty if the file has problems. */
+  /** The settings as they are written in the file. Empty if the file has problems. */
   readonly value: Record<string, unknown>;
   readonly #document: Document;
   readonly #lines = new LineCounter();
@@ -24,6 +27,7 @@ export class ConfigDocument {
       line: this.#lines.linePos(start).line,
       message: `not valid YAML: ${message.split("\n")[0] ?? message}`,
     }));
+
     let value: unknown = {};
     if (problems.length === 0) {
       try {
@@ -36,8 +40,10 @@ export class ConfigDocument {
         });
       }
     }
-    if (isObject(value)) this.value = value;
-    else {
+
+    if (isObject(value)) {
+      this.value = value;
+    } else {
       this.value = {};
       problems.push({
         path: "",
@@ -48,11 +54,15 @@ export class ConfigDocument {
     this.problems = problems;
   }
 
+  /** Returns whether the file itself sets the setting at `path`. */
   has(path: readonly PropertyKey[]): boolean {
     return this.#document.hasIn([...path]);
   }
 
-  /** Line of the setting at `path`, or of the nearest section around it. */
+  /**
+   * Returns the line of the setting at `path`, or of the nearest section around it. Returns
+   * undefined if the file has neither.
+   */
   lineOf(path: readonly PropertyKey[]): number | undefined {
     for (let depth = Math.min(path.length, DEPTH_MAX); depth > 0; depth -= 1) {
       const offset = this.#offsetOf(path.slice(0, depth));
@@ -61,6 +71,10 @@ export class ConfigDocument {
     return undefined;
   }
 
+  /**
+   * Returns the character offset of the key or list item at `path`, or undefined if the file
+   * doesn't have it.
+   */
   #offsetOf(path: readonly PropertyKey[]): number | undefined {
     const key = path.at(-1);
     const parent: unknown =
@@ -71,6 +85,7 @@ export class ConfigDocument {
       );
       if (isScalar(pair?.key)) return pair.key.range?.[0];
     }
+
     const node: unknown = this.#document.getIn([...path], true);
     const range: unknown =
       typeof node === "object" && node !== null && "range" in node ? node.range : undefined;

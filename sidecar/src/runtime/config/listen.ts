@@ -2,18 +2,26 @@ import type { Server } from "node:net";
 import { MetaMasterError, type ErrorCode } from "../../base/errors.ts";
 import { EVERYWHERE, formatAddress, type Address } from "./address.ts";
 
-/** When the kernel's queue of new connections is full, a client tries again only after a second. */
+/**
+ * The length of the kernel's queue of new connections. It is large because a client that finds the
+ * queue full tries again only after a second.
+ */
 const BACKLOG = 4096;
 
+/** The hints and the code for the errors of `listen`. */
 export interface ListenTexts {
   /** What to do if another process uses the address. */
   readonly inUse: string;
-  /** The code of every other error, and what to do then. */
+  /** The code of every other error. */
   readonly code: ErrorCode;
+  /** What to do after any other error. */
   readonly invalid: string;
 }
 
-/** Listens on a configured address. Throws `AddressInUse` or the given code (invalid). */
+/**
+ * Makes `server` listen on a configured address. Throws `AddressInUse`, or for any other failure
+ * the given code (invalid).
+ */
 export async function listen(
   server: Server,
   address: Address,

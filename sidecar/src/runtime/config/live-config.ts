@@ -23,16 +23,23 @@ export class LiveConfig {
     this.#deps = deps;
   }
 
+  /** Returns the current configuration, with the latest values from `settingsFile`. */
   get config(): LoadedConfig["config"] {
     return this.#loaded.config;
   }
 
-  /** Undefined without a `settingsFile`. */
+  /**
+   * Returns the values in use from `settingsFile`, and what is wrong with that file. Returns
+   * undefined if none is configured.
+   */
   get settings(): Settings | undefined {
     return this.#loaded.settings;
   }
 
-  /** Returns when `signal` aborts. */
+  /**
+   * Reads `settingsFile` every second and applies its changes, until `signal` aborts. Returns at
+   * once if none is configured.
+   */
   async run(problems: Problems, signal: AbortSignal): Promise<void> {
     if (this.settings === undefined) return;
     const work = (): Promise<void> => this.#reload();
@@ -46,6 +53,10 @@ export class LiveConfig {
     await runTask(task, { ...this.#deps, problems }, signal);
   }
 
+  /**
+   * Reads `settingsFile` and updates the configuration. If a value has changed, it calls `onChange`
+   * and logs the new values.
+   */
   async #reload(): Promise<void> {
     const before = this.settings?.values;
     this.#loaded = await reloadSettings(this.#loaded);

@@ -29,8 +29,9 @@ function problemsOf(text: string, more?: Parameters<typeof parse>[1]): string[] 
   try {
     parse(text, more);
   } catch (error) {
-    if (error instanceof ConfigInvalid)
+    if (error instanceof ConfigInvalid) {
       return error.problems.map((problem) => problemText(problem, "f"));
+    }
     throw error;
   }
   return [];
@@ -273,6 +274,13 @@ describe("environment variables and flags", () => {
       }),
     ).toEqual([]);
   });
+});
+
+test("explain hides a secret in the items of a list", () => {
+  const loaded = parse(good, { assignments: ["health.exec=[check, --password=hunter2]"] });
+  expect(explainConfig(loaded)).toContainEqual(
+    expect.objectContaining({ path: "health.exec", value: ["check", "--password=***"] }),
+  );
 });
 
 test("explain shows each value and where it came from", () => {

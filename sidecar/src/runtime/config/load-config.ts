@@ -14,18 +14,23 @@ import { overridesOf, readSettings, type Settings } from "./settings-file.ts";
 export const DEFAULT_CONFIG_FILE = "metamaster.yaml";
 const FILE_BYTES_MAX = 1024 * 1024;
 
+/** Where a configuration comes from: a file, and the flags and variables that override it. */
 export interface ConfigSource {
-  /** Absolute, or relative to the working directory. */
+  /** The path of the YAML file, absolute or relative to the working directory. */
   readonly file: string;
   /** `path=value`, as given to --set. */
   readonly assignments: readonly string[];
   readonly environment: Readonly<Record<string, string | undefined>>;
-  /** Doesn't resolve the symbolic links in `dataDirectory`, which would wait for its disk. */
+  /**
+   * If true, the symbolic links in `dataDirectory` are not resolved, because that would block if
+   * its disk hangs.
+   */
   readonly keepsLinks?: boolean;
 }
 
+/** A valid configuration, together with the sources of its values. */
 export interface LoadedConfig {
-  /** With the member's name and absolute paths. */
+  /** The settings in effect, with defaults, the member's name and absolute paths filled in. */
   readonly config: Config & { readonly member: string };
   readonly file: string;
   readonly document: ConfigDocument;
@@ -33,7 +38,7 @@ export interface LoadedConfig {
   /** The settings as they were written, with overrides applied. */
   readonly input: Readonly<Record<string, unknown>>;
   readonly warnings: readonly string[];
-  /** From `settingsFile`. */
+  /** What was read from `settingsFile`, if one is configured. */
   readonly settings?: Settings;
 }
 
@@ -59,12 +64,16 @@ export async function loadConfig(source: ConfigSource): Promise<LoadedConfig> {
   return await reloadSettings(parseConfig(await readConfigFile(source.file), source));
 }
 
-/** Reads `settingsFile`, which overrides everything else. Returns `loaded` if nothing has changed. */
+/**
+ * Reads `settingsFile`, and returns a copy of the configuration in which its values override all
+ * others. Returns `loaded` itself if nothing has changed, or if no such file is configured.
+ */
 export async function reloadSettings(loaded: LoadedConfig): Promise<LoadedConfig> {
   const { settingsFile } = loaded.config;
   if (settingsFile === undefined) return loaded;
   const settings = await readSettings(settingsFile, loaded.settings);
   if (JSON.stringify(settings) === JSON.stringify(loaded.settings)) return loaded;
+
   const overrides = [
     ...loaded.overrides.filter(({ source }) => source !== settingsFile),
     ...overridesOf(settings, settingsFile),
@@ -84,11 +93,16 @@ export async function reloadSettings(loaded: LoadedConfig): Promise<LoadedConfig
   return { ...loaded, config, overrides, input, settings };
 }
 
+/**
+ * Returns the text of the configuration file. Throws `ConfigMissing` if it can't be read or is
+ * larger than 1 MiB.
+ */
 async function readConfigFile(file: string): Promise<string> {
   try {
     const { size } = await stat(file);
-    if (size > FILE_BYTES_MAX)
+    if (size > FILE_BYTES_MAX) {
       throw new Error(`it has ${size} bytes, more than the limit of ${FILE_BYTES_MAX}`);
+    }
     return await readFile(file, "utf8");
   } catch (error) {
     throw new MetaMasterError(
@@ -111,27 +125,35 @@ export function parseConfig(text: string, source: ConfigSource): LoadedConfig {
   const problems: Problem[] = [...document.problems, ...sources.flatMap((each) => each.problems)];
   // Without a readable file every required setting would be reported as missing.
   if (document.problems.length > 0) throw new ConfigInvalid(file, problems);
+
   const input = applyOverrides(document.value, overrides);
   const locate = (issues: readonly PlainIssue[]): Problem[] =>
     issues.map((issue) => locateIssue(issue, document, overrides));
   const result = configSchema.safeParse(input);
   if (!result.success) {
     problems.push(...locate(result.error.issues.flatMap((issue) => explainIssue(issue, input))));
-    throw new ConfigInvalid(file, inOrder(problems));
+    throw new ConfigInvalid(file, sortedByLine(problems));
   }
+
   const base = dirname(resolve(file));
   const real = source.keepsLinks === true ? (path: string): string => path : realPath;
   problems.push(...locate(crossCheck(result.data, resolve(file), real)));
-  if (problems.length > 0) throw new ConfigInvalid(file, inOrder(problems));
+  if (problems.length > 0) throw new ConfigInvalid(file, sortedByLine(problems));
+
   const config = withAbsolutePaths(result.data, base, real);
   const warnings = configWarnings(config);
   return { config, file, document, overrides, input, warnings };
 }
 
-function inOrder(problems: readonly Problem[]): Problem[] {
+/** Returns the problems sorted by line, with those that have no line first. */
+function sortedByLine(problems: readonly Problem[]): Problem[] {
   return problems.toSorted((a, b) => (a.line ?? 0) - (b.line ?? 0));
 }
 
+/**
+ * Returns the issue with its line in the file, and with the variable or flag that set the value, if
+ * one did.
+ */
 function locateIssue(
   { path, message }: PlainIssue,
   document: ConfigDocument,
@@ -148,7 +170,9 @@ function locateIssue(
 }
 
 /**
- * Relative paths start from the file's directory. The path of the data has no symbolic links.
+ * Returns a copy of the configuration with its paths, except `syncDirectory`, resolved against
+ * `base`, the file's directory. It also resolves the symbolic links in `dataDirectory` with `real`,
+ * and defaults `member` to the host name.
  */
 function withAbsolutePaths(
   config: Config,
@@ -164,6 +188,7 @@ function withAbsolutePaths(
     credentialsDirectory: absolute(settings.credentialsDirectory),
     encryptionKeysDirectory: absolute(settings.encryptionKeysDirectory),
   });
+
   const dataDirectory = resolve(base, config.dataDirectory);
   return {
     ...config,

@@ -1,15 +1,18 @@
 import { parse as parseYaml } from "yaml";
 import { messageOf } from "../../base/errors.ts";
 import { isObject } from "../../base/text/json.ts";
-import { unknownKey, type Problem } from "./config-issues.ts";
+import { unknownKeyMessage, type Problem } from "./config-issues.ts";
 import { nodeAt, pathText, settingsBelow, type SchemaNode } from "./schema-walk.ts";
 import { nearest } from "./suggest.ts";
 
-/** A value from an environment variable or a flag. */
+/**
+ * A value that replaces the one in the configuration file. It comes from an environment variable, a
+ * flag or the settings file.
+ */
 export interface Override {
   readonly path: readonly (string | number)[];
   readonly value: unknown;
-  /** `METAMASTER_WAL_MAX_DELAY` or `--set wal.maxDelay`. */
+  /** Where the value came from, such as `METAMASTER_WAL_MAX_DELAY` or `--set wal.maxDelay`. */
   readonly source: string;
 }
 
@@ -31,11 +34,15 @@ const SERVICE_LINK_ENDINGS = [
   /_PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_ADDR)?$/,
 ];
 
+/** Returns whether a variable's name looks like one that Kubernetes sets for a Service. */
 function isServiceLink(name: string): boolean {
   return SERVICE_LINK_ENDINGS.some((ending) => ending.test(name));
 }
 
-/** `wal.maxDelay` -> `METAMASTER_WAL_MAX_DELAY`. */
+/**
+ * Returns the environment variable for a setting, such as `METAMASTER_WAL_MAX_DELAY` for
+ * `wal.maxDelay`.
+ */
 function environmentName(path: string): string {
   return PREFIX + path.replaceAll(/[A-Z]/g, "_$&").replaceAll(".", "_").toUpperCase();
 }
@@ -58,15 +65,14 @@ export function fromEnvironment(
       addValue({ overrides, problems }, node, { path: node.path.split("."), source: name }, text);
       continue;
     }
+
     const near = nearest(
       name.slice(PREFIX.length),
       [...known.keys()].map((each) => each.slice(PREFIX.length)),
     );
-    if (
-      near !== undefined &&
-      Math.abs(near.length - name.length + PREFIX.length) <= 1 &&
-      !isOwn(name)
-    ) {
+    const isMisspelled =
+      near !== undefined && Math.abs(PREFIX.length + near.length - name.length) <= 1;
+    if (isMisspelled && !isReservedVariable(name)) {
       problems.push({
         path: "",
         line: undefined,
@@ -78,14 +84,20 @@ export function fromEnvironment(
   return { overrides, problems };
 }
 
-/** Variables that `run` sets for the master and that the command line reads. */
-function isOwn(name: string): boolean {
+/**
+ * Returns whether MetaMaster uses this variable for something other than a setting: `run` sets it
+ * for the master, or the command line reads it.
+ */
+function isReservedVariable(name: string): boolean {
   return ["METAMASTER_URL", "METAMASTER_EPOCH", "METAMASTER_CONFIG", "METAMASTER_SYNC"].includes(
     name,
   );
 }
 
-/** Reads settings from the command line. Each assignment is `path=value`, as given to --set. */
+/**
+ * Reads settings from the command line, where each assignment is `path=value`, as given to --set.
+ * Returns a problem for each one that is malformed or unknown.
+ */
 export function fromFlags(assignments: readonly string[]): Overrides {
   const overrides: Override[] = [];
   const problems: Problem[] = [];
@@ -103,6 +115,7 @@ export function fromFlags(assignments: readonly string[]): Overrides {
       });
       continue;
     }
+
     const node = nodeAt(path);
     if (node === undefined) {
       // Only the unknown part is compared: as a whole, bucket.log is close to bucket.url.
@@ -111,16 +124,20 @@ export function fromFlags(assignments: readonly string[]): Overrides {
         path: "",
         line: undefined,
         source,
-        message: unknownKey(path.slice(0, at), String(path[at])),
+        message: unknownKeyMessage(path.slice(0, at), String(path[at])),
       });
       continue;
     }
+
     addValue({ overrides, problems }, node, { path, source }, assignment.slice(equals + 1));
   }
   return { overrides, problems };
 }
 
-/** `proxy[0].listen` -> ["proxy", 0, "listen"]. */
+/**
+ * Splits a setting's path, so that `proxy[0].listen` becomes `["proxy", 0, "listen"]`. Returns
+ * undefined if the path is malformed.
+ */
 function parsePath(text: string): (string | number)[] | undefined {
   if (!/^[A-Za-z]+(\[\d{1,3}\])?(\.[A-Za-z]+(\[\d{1,3}\])?)*$/.test(text)) return undefined;
   return text
@@ -129,7 +146,10 @@ function parsePath(text: string): (string | number)[] | undefined {
     .map((part) => (/^\d+$/.test(part) ? Number(part) : part));
 }
 
-/** Text is taken as it is, so that `member=007` stays text; everything else is YAML. */
+/**
+ * Parses `text` as a setting's value, and appends an override to `found`, or a problem if it is
+ * invalid YAML. The value of a string setting is taken as it is, so that `member=007` stays text.
+ */
 function addValue(
   found: { overrides: Override[]; problems: Problem[] },
   { type }: SchemaNode,
@@ -154,6 +174,9 @@ export function applyOverrides(
   return result;
 }
 
+/**
+ * Sets the value at `path` inside `root`, and creates the missing sections and lists on the way.
+ */
 function setAt(
   root: Record<string, unknown>,
   path: readonly (string | number)[],
@@ -166,12 +189,9 @@ function setAt(
       return;
     }
     const inner: unknown = Reflect.get(holder, part);
+    const empty = typeof path[index + 1] === "number" ? [] : {};
     const next: Record<string | number, unknown> | unknown[] =
-      isObject(inner) || Array.isArray(inner)
-        ? inner
-        : typeof path[index + 1] === "number"
-          ? []
-          : {};
+      isObject(inner) || Array.isArray(inner) ? inner : empty;
     if (next !== inner) Reflect.set(holder, part, next);
     holder = next;
   });

@@ -27,3 +27,21 @@ test("a data directory behind a symbolic link has its real path", () => {
 test("keys that a link hides in the data directory are refused, too", () => {
   expect(() => load("encryptionKeysDirectory: volume/other")).toThrow("must not be replicated");
 });
+
+/** Two names of the same folder. */
+const NAMES = ["data", "volume"];
+const STORES = [
+  "bucket: { url: URL }",
+  "bucket: { url: s3://bucket }\nbackup: { bucket: { url: URL } }",
+  "bucket: { url: s3://bucket }\nbootstrap: { from: { url: URL } }",
+];
+const cells = STORES.flatMap((store) =>
+  NAMES.flatMap((data) => NAMES.map((folder) => [store, folder, data] as const)),
+);
+
+test.each(cells)("%j is refused in %s if the data directory is %s", (store, folder, data) => {
+  const settings = store.replace("URL", `file://${root}/${folder}/bucket`);
+  const text = `cluster: a\ndataDirectory: ${data}\n${settings}`;
+  const source = { file: join(root, "metamaster.yaml"), assignments: [], environment: {} };
+  expect(() => parseConfig(text, source)).toThrow("overlaps with dataDirectory");
+});

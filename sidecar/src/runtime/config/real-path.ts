@@ -2,8 +2,9 @@ import { realpathSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 
 /**
- * The path without symbolic links, as far as it exists. Members compare paths and refuse links
- * where they write, so a directory must have one name.
+ * Resolves the symbolic links in the part of `path` that exists, and appends the rest unchanged. A
+ * directory must have a single name, because members compare paths and refuse links where they
+ * write.
  */
 export function realPath(path: string): string {
   try {

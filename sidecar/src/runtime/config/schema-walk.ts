@@ -5,10 +5,10 @@ import { configSchema } from "./config-schema.ts";
 export interface SchemaNode {
   readonly path: string;
   readonly key: string;
-  /** In the file. */
+  /** The type of the value as it is written in the file. A duration, for example, is a string. */
   readonly type: "string" | "integer" | "boolean" | "array" | "object";
   readonly description: string;
-  /** Completes "expected ..."; undefined for a section. */
+  /** The valid values, in words that complete "expected ...". Undefined for a section. */
   readonly expected: string | undefined;
   readonly defaultValue: unknown;
   readonly required: boolean;
@@ -16,7 +16,7 @@ export interface SchemaNode {
   readonly operatorOnly: boolean;
   /** Settings of a section. */
   readonly children: readonly SchemaNode[];
-  /** What a list consists of. */
+  /** The schema of a list's items. */
   readonly element: SchemaNode | undefined;
 }
 
@@ -33,6 +33,10 @@ interface JsonSchema {
   readonly items?: JsonSchema;
 }
 
+/**
+ * Converts a JSON Schema into a tree of nodes. A setting counts as required only if its section is
+ * required too.
+ */
 function toNode(path: string, key: string, schema: JsonSchema, required: boolean): SchemaNode {
   const children = Object.entries(schema.properties ?? {}).map(([name, child]) =>
     toNode(
@@ -57,6 +61,7 @@ function toNode(path: string, key: string, schema: JsonSchema, required: boolean
   };
 }
 
+/** Converts `configSchema` into a tree of nodes that describes what users write in the file. */
 function readSchema(): SchemaNode {
   const schema: JsonSchema = JSON.parse(
     JSON.stringify(z.toJSONSchema(configSchema, { io: "input" })),
@@ -77,7 +82,10 @@ export function nodeAt(path: readonly PropertyKey[]): SchemaNode | undefined {
   return node;
 }
 
-/** All settings below `node`. A list is one setting: its elements have no fixed path. */
+/**
+ * Returns all settings at or below `node`, without the sections. A list counts as one setting,
+ * because its elements have no fixed path.
+ */
 export function settingsBelow(node: SchemaNode = schemaRoot): SchemaNode[] {
   return node.children.length === 0
     ? [node]

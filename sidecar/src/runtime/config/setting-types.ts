@@ -2,17 +2,16 @@ import * as z from "zod";
 import { parseDuration } from "../../../../api/src/duration.ts";
 import { formatDuration, formatSize, parseSize } from "./units.ts";
 
-/**
- * Every setting has a `description` for the reference, one short sentence, and `expected`, which
- * completes "expected ..." in the message about a wrong value.
- */
+// These functions declare the settings in config-schema.ts. Every setting has a `description` for
+// the reference page, and a text `expected`, which completes "expected ..." in the message about a
+// wrong value.
 
 interface Range {
   readonly min: number;
   readonly max?: number;
 }
 
-/** The message is made in problems.ts, from `expected`. */
+/** A placeholder for zod. `explainIssue` builds the real message from `expected`. */
 const invalid = { message: "invalid" };
 
 /** Marks a setting that most users leave alone: the reference lists it separately. */
@@ -25,7 +24,10 @@ export function operatorOnly<T extends z.ZodType>(setting: T): T {
   return setting.meta({ ...setting.meta(), advanced: true, operatorOnly: true });
 }
 
-/** Text that `parse` converts; `parse` returns undefined for text that it can't convert. */
+/**
+ * Declares a setting that is written as text and converted by `parse`. The text is invalid if
+ * `parse` returns undefined.
+ */
 export function parsed<T>(
   description: string,
   expected: string,
@@ -40,10 +42,15 @@ export function parsed<T>(
   return schema.meta({ description, expected });
 }
 
+/** Describes a range for a message, such as "1s to 1m" or "at least 1s". */
 function rangeText({ min, max }: Range, format: (value: number) => string): string {
   return max === undefined ? `at least ${format(min)}` : `${format(min)} to ${format(max)}`;
 }
 
+/**
+ * Declares a setting that is written with a unit. `parse` converts it to a number, which must be in
+ * the range.
+ */
 function measured(
   description: string,
   expected: string,
@@ -56,29 +63,39 @@ function measured(
   });
 }
 
-/** Milliseconds from `500ms`, `15s` ... */
+/**
+ * Declares a setting that is written like `500ms` or `15s`. Its value and `range` are in
+ * milliseconds.
+ */
 export function duration(description: string, range: Range): z.ZodType<number, string> {
   const expected = `a duration, ${rangeText(range, formatDuration)}`;
   return measured(description, expected, range, parseDuration);
 }
 
-/** Bytes from `64KiB`, `8MiB` ... */
+/**
+ * Declares a setting that is written like `64KiB` or `8MiB`. Its value and `range` are in bytes.
+ */
 export function size(description: string, range: Range): z.ZodType<number, string> {
   const expected = `a size, ${rangeText(range, formatSize)}`;
   return measured(description, expected, range, parseSize);
 }
 
+/** Declares a setting that holds an integer in `range`, including both ends. */
 export function integer(description: string, range: Range): z.ZodNumber {
   const { min, max = Number.MAX_SAFE_INTEGER } = range;
   const expected = `an integer, ${rangeText(range, String)}`;
   return z.number().int().min(min).max(max).meta({ description, expected });
 }
 
+/** Declares a setting that is true or false. */
 export function boolean(description: string): z.ZodBoolean {
   return z.boolean().meta({ description, expected: "true or false" });
 }
 
-/** One of a few words, in lower or upper case. */
+/**
+ * Declares a setting that is one of `values`. It accepts any capitalization, and yields the
+ * spelling in `values`.
+ */
 export function choice<const T extends string>(
   description: string,
   values: readonly T[],
@@ -90,7 +107,7 @@ export function choice<const T extends string>(
   );
 }
 
-/** Text that passes `test`. */
+/** Declares a setting that holds text, which must pass `test`. */
 export function text(
   description: string,
   expected: string,

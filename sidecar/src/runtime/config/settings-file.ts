@@ -1,3 +1,8 @@
+/**
+ * Reads `settingsFile`, a JSON file through which the operator changes some settings without a
+ * restart. A wrong value must not stop a member, so the last valid value stays in use. If there has
+ * been none and the default could destroy data, a cautious value applies instead.
+ */
 import { readFile } from "node:fs/promises";
 import { messageOf } from "../../base/errors.ts";
 import { isObject } from "../../base/text/json.ts";
@@ -5,7 +10,10 @@ import { configSchema } from "./config-schema.ts";
 import { applyOverrides, type Override } from "./overrides.ts";
 import { explainIssue } from "./config-issues.ts";
 
-/** No valid value of these settings stops a member, so all members may get it at once. */
+/**
+ * The settings that can change while a member runs. No valid value of them stops a member, so all
+ * members may get a change at once.
+ */
 export const RELOADED_SETTINGS = [
   "wal.maxDelay",
   "wal.maxRetained",
@@ -19,9 +27,15 @@ export const RELOADED_SETTINGS = [
   "logging.level",
 ] as const;
 
-/** Garbage collection by the default values could delete what the user wants to keep. */
+/**
+ * The override while the retention settings are unknown. With the defaults, garbage collection
+ * could delete what the user wants to keep.
+ */
 const KEEP_EVERYTHING = { path: ["retention", "window"], value: "3650d" };
-/** The default would allow what the owner may have forbidden. A value of the file replaces this. */
+/**
+ * The override until the file has a valid `restoreInPlace`. The default would allow what the owner
+ * may have forbidden.
+ */
 const FORBID_UNDO = { path: ["restoreInPlace"], value: "Forbid" };
 
 export interface Settings {
@@ -31,7 +45,11 @@ export interface Settings {
   readonly problem: string | undefined;
 }
 
-/** Never rejects: a wrong value must not stop a member, or keep it from starting. */
+/**
+ * Reads and validates the settings file. A missing or invalid setting keeps its value from
+ * `before`, and `problem` says why. Never rejects, because a wrong value must not stop a member or
+ * keep it from starting.
+ */
 export async function readSettings(file: string, before?: Settings): Promise<Settings> {
   const values = { ...before?.values };
   const problems: string[] = [];
@@ -47,6 +65,7 @@ export async function readSettings(file: string, before?: Settings): Promise<Set
     problems.push(`${file}: ${messageOf(error)}`);
   }
   if (problems.length === 0) return { values, problem: undefined };
+
   const effect =
     (hasRetention(values) ? "" : ", and deletes nothing in the bucket") +
     ("restoreInPlace" in values ? "" : ", and refuses a restore in place");
@@ -54,6 +73,10 @@ export async function readSettings(file: string, before?: Settings): Promise<Set
   return { values, problem };
 }
 
+/**
+ * Converts the values of the settings file into overrides. Without a value for `restoreInPlace`
+ * they forbid an undo, and without all retention values they keep everything in the bucket.
+ */
 export function overridesOf({ values }: Settings, source: string): readonly Override[] {
   return [
     { ...FORBID_UNDO, source },
@@ -62,10 +85,14 @@ export function overridesOf({ values }: Settings, source: string): readonly Over
   ];
 }
 
+/** Returns whether every setting under `retention` has a value. */
 function hasRetention(values: Settings["values"]): boolean {
   return RELOADED_SETTINGS.every((name) => !name.startsWith("retention.") || name in values);
 }
 
+/**
+ * Returns why `value` is missing or invalid for the setting `name`, or undefined if it is valid.
+ */
 function faultOf(name: string, value: unknown): string | undefined {
   if (value === undefined) return "it is missing";
   const input = applyOverrides({}, [{ path: name.split("."), value, source: "" }]);

@@ -2,15 +2,21 @@ import type { Config } from "./config-schema.ts";
 
 type Source = NonNullable<Config["bootstrap"]["from"]>;
 
-/** The settings of a source that describe its store, apart from the URL. */
+/**
+ * Returns the settings of `bootstrap.from` that describe its store, such as the region and the
+ * credentials, without the URL.
+ */
 export function storeSettingsOf(source: Source): Omit<Config["bucket"], "url"> {
   const { url: _url, member: _member, slot: _slot, time: _time, backup: _backup, ...own } = source;
   return own;
 }
 
 /**
- * The store of `bootstrap.from`, which without a URL is that of the backups. It takes all settings
- * from `bucket` or none, so that no credentials go to another endpoint.
+ * Returns the settings for opening the store of `bootstrap.from`, or undefined if there is no
+ * source. Without a URL, the source is `backup.bucket`.
+ *
+ * A source inherits the settings of `bucket` only if it has the same scheme and no store settings
+ * of its own. It inherits all or none, so that no credentials go to another endpoint.
  */
 export function sourceBucketOf({
   bucket,
@@ -27,7 +33,7 @@ export function sourceBucketOf({
   return { ...(isSameStore ? bucket : own), url };
 }
 
-/** Whether `bootstrap.from` names the store of `backup`. */
+/** Returns whether `bootstrap.from` refers to this cluster's own `backup.bucket`. */
 export function startsFromOwnBackups(config: Config): boolean {
   const [source, own] = [sourceBucketOf(config), config.backup?.bucket].map(
     (store) => store && `${store.url.replace(/\/+$/, "")} ${store.endpoint}`,

@@ -37,10 +37,12 @@ test.each([
 });
 
 test("what is written reads back as the same", () => {
-  for (const ms of [0, 1, 1500, 60_000, 90_000, 86_400_000])
+  for (const ms of [0, 1, 1500, 60_000, 90_000, 86_400_000]) {
     expect(parseDuration(formatDuration(ms))).toBe(ms);
-  for (const bytes of [0, 1, 1025, 8 << 20, 3 * 1024 ** 3])
+  }
+  for (const bytes of [0, 1, 1025, 8 << 20, 3 * 1024 ** 3]) {
     expect(parseSize(formatSize(bytes))).toBe(bytes);
+  }
   expect(formatDuration(90_000)).toBe("90s");
 });
 

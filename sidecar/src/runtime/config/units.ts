@@ -12,13 +12,15 @@ export function parseSize(text: string): number | undefined {
 }
 
 /**
- * Parses a time such as `2026-05-04T12:00:00Z` into milliseconds since 1970; undefined if there is
- * no such time.
+ * Parses a time such as `2026-05-04T12:00:00Z` into milliseconds since 1970. Returns undefined if
+ * the text has another form, lacks the time zone, or names a date that doesn't exist.
  */
 export function parseTime(text: string): number | undefined {
-  if (!/^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2})$/.test(text))
+  if (!/^\d{4}-\d{2}-\d{2}T\d{2}:\d{2}(:\d{2}(\.\d+)?)?(Z|[+-]\d{2}:\d{2})$/.test(text)) {
     return undefined;
-  const [wallMs, day] = [Date.parse(text), text.slice(0, 10)];
+  }
+  const wallMs = Date.parse(text);
+  const day = text.slice(0, 10);
   // JavaScript reads 30 February as a day in March.
   return Number.isNaN(wallMs) || !new Date(day).toISOString().startsWith(day) ? undefined : wallMs;
 }
@@ -33,7 +35,9 @@ export function formatSize(bytes: number): string {
   return format(bytes, sizeUnits, "B");
 }
 
-/** In the largest unit that loses nothing. */
+/**
+ * Writes `value` in the largest of `units` that divides it exactly, or else in the unit `smallest`.
+ */
 function format(value: number, units: Readonly<Record<string, number>>, smallest: string): string {
   const fitting = Object.entries(units).findLast(
     ([, factor]) => value >= factor && value % factor === 0,
@@ -49,7 +53,8 @@ export function approximateSize(bytes: number): string {
     1,
   ];
   const value = bytes / factor;
-  return `${unit === "B" || value >= 100 ? Math.round(value) : value.toPrecision(3)} ${unit}`;
+  const rounded = unit === "B" || value >= 100 ? Math.round(value) : value.toPrecision(3);
+  return `${rounded} ${unit}`;
 }
 
 /** Rounds a duration for people to read: `0.4 s`, `12 s`, `3 min 20 s`, `2 h 5 min`. */
@@ -63,5 +68,6 @@ export function approximateDuration(seconds: number): string {
 
 /** Formats a count with its noun: `1 entry`, `1,200 entries`. */
 export function counted(count: number, one: string, many = `${one}s`): string {
-  return `${count.toLocaleString("en-US")} ${count === 1 ? one : many}`;
+  const noun = count === 1 ? one : many;
+  return `${count.toLocaleString("en-US")} ${noun}`;
 }

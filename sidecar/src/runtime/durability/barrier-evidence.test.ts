@@ -2,21 +2,22 @@ import { expect, test } from "@jest/globals";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { BarrierEvidence } from "./barrier-evidence.ts";
 
-type Step = "walShipped" | "barrierServed" | "masterStarting" | number;
+type Step = "recordShippedWal" | "recordBarrier" | "recordMasterStart" | number;
 
 test.each<[Step[], string]>([
   [[600], "NoWriteYet"],
-  [["walShipped"], "NoWriteYet"],
-  [["walShipped", 2], "Async"],
-  [["walShipped", "barrierServed", 600], "Barrier"],
-  [["barrierServed", "walShipped", 30, "walShipped", 600], "Barrier"],
-  [["barrierServed", "walShipped", 60, "walShipped"], "Async"],
-  [["barrierServed", "masterStarting"], "NoWriteYet"],
+  [["recordShippedWal"], "NoWriteYet"],
+  [["recordShippedWal", 2], "Async"],
+  [["recordShippedWal", "recordBarrier", 600], "Barrier"],
+  [["recordBarrier", "recordShippedWal", 30, "recordShippedWal", 600], "Barrier"],
+  [["recordBarrier", "recordShippedWal", 60, "recordShippedWal"], "Async"],
+  [["recordBarrier", "recordMasterStart"], "NoWriteYet"],
 ])("%j, with pauses in seconds, shows %s", (steps, reason) => {
   const clock = new ManualClock();
   const evidence = new BarrierEvidence(clock);
-  for (const step of steps)
+  for (const step of steps) {
     if (typeof step === "number") clock.advance(step * 1000);
     else evidence[step]();
+  }
   expect(evidence.verdict.reason).toBe(reason);
 });

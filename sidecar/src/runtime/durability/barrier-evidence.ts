@@ -1,12 +1,15 @@
 import type { Clock } from "../../base/clock.ts";
 import type { Verdict } from "./protection.ts";
 
-/** A write may reach the bucket before the master calls the barrier for it. */
+/** How long the first barrier may follow the first write, which can reach the bucket before it. */
 const CALL_MS_MAX = 1000;
-/** No client waits for some writes, such as those of a timer. */
+/**
+ * How long a master that has called the barrier may keep writing without another call. Some writes
+ * need no barrier because no client waits for them, such as those of a timer.
+ */
 const WITHOUT_BARRIER_MS_MAX = 60_000;
 
-/** With `durability: Async`: whether this run of the master calls the barrier after it writes. */
+/** Observes whether a master with `durability: Async` calls the barrier after it writes. */
 export class BarrierEvidence {
   readonly #clock: Clock;
   #hasCalled = false;
@@ -17,26 +20,35 @@ export class BarrierEvidence {
     this.#clock = clock;
   }
 
-  masterStarting(): void {
+  /** Forgets all recorded writes and barriers. Call it before each start of the master. */
+  recordMasterStart(): void {
     this.#hasCalled = false;
     this.#writes = undefined;
   }
 
-  walShipped(): void {
+  /** Records the time of a write. Call it when new WAL bytes were uploaded. */
+  recordShippedWal(): void {
     const nowMs = this.#clock.monotonicMs();
     this.#writes = { firstMs: this.#writes?.firstMs ?? nowMs, lastMs: nowMs };
   }
 
-  barrierServed(): void {
+  /** Records that the master has called the barrier, which covers all writes so far. */
+  recordBarrier(): void {
     this.#hasCalled = true;
     this.#writes = undefined;
   }
 
+  /**
+   * Returns `Barrier` if the master calls the barrier, `Async` if it writes without doing so, and
+   * `NoWriteYet` if it is too early to tell. After its first call, a master counts as calling the
+   * barrier unless its writes since the last call span a minute or more.
+   */
   get verdict(): Verdict {
     const nowMs = this.#clock.monotonicMs();
     const { firstMs = nowMs, lastMs = nowMs } = this.#writes ?? {};
-    if (this.#hasCalled)
+    if (this.#hasCalled) {
       return { reason: lastMs - firstMs < WITHOUT_BARRIER_MS_MAX ? "Barrier" : "Async" };
+    }
     return { reason: nowMs - firstMs < CALL_MS_MAX ? "NoWriteYet" : "Async" };
   }
 }

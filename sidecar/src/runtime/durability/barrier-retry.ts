@@ -11,8 +11,9 @@ export interface BarrierRetryDeps {
 
 /** Log messages. */
 interface Texts {
-  /** The reason follows. */
+  /** Logged with the reason when barriers begin to fail. */
   readonly waits: string;
+  /** Logged when a barrier succeeds again. */
   readonly continues: string;
 }
 
@@ -27,17 +28,21 @@ export class BarrierRetry {
     this.#texts = texts;
   }
 
-  /** Resolves once `barrier` has succeeded. Rejects only with `signal`. */
-  async until(barrier: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
+  /**
+   * Calls `barrier` until it succeeds, and logs the first failure and the recovery. Rejects only if
+   * `signal` aborts.
+   */
+  async retryUntilSuccess(barrier: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#deps;
-    const onError = (error: unknown): void => this.failed(error);
+    const onError = (error: unknown): void => this.logFailure(error);
     await retry({ clock, signal, pauseMs: BARRIER_RETRY, onError }, barrier);
     if (!this.#isFailing) return;
     this.#isFailing = false;
     logger.info({}, this.#texts.continues);
   }
 
-  failed(error: unknown): void {
+  /** Logs a warning about `error`, unless one was logged since the last successful barrier. */
+  logFailure(error: unknown): void {
     if (this.#isFailing) return;
     this.#isFailing = true;
     this.#deps.logger.warn({ err: error }, `${this.#texts.waits}: ${messageOf(error)}`);

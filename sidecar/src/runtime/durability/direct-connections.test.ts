@@ -1,8 +1,8 @@
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { createServer } from "node:net";
+import { connect, createServer } from "node:net";
 import { promisify } from "node:util";
-import { afterEach, expect, test } from "@jest/globals";
+import { afterEach, expect, jest, test } from "@jest/globals";
 import { freePort } from "../../../../e2e/tools/free-port.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { healthProbe } from "../master/health-probes.ts";
@@ -34,7 +34,7 @@ const clients = {
   "a connection of the master": lasting,
   "a connection from before the master's start": async (port, direct) => {
     await brief(port, direct);
-    direct.masterStarting();
+    direct.recordMasterStart();
   },
   "a TCP check": async (port) => {
     const probe = healthProbe({ type: "Tcp", host: "127.0.0.1", port }, { env: {}, cwd: "/" });
@@ -107,10 +107,31 @@ test("a connection to another address of the master's last run is not named", as
   await once(master.listen(port, "0.0.0.0"), "listening");
   await brief(port, direct);
   await once(master.close(), "close");
-  direct.masterStarting();
+  direct.recordMasterStart();
   await direct.check();
   await once(master.listen(port, "0.0.0.0"), "listening");
   expect(await named()).toEqual([]);
   await brief(port, direct);
   expect(await named()).toHaveLength(1);
+});
+
+test("a connection of this process is recorded with its port before it is established", async () => {
+  const port = await freePort();
+  const master = createServer((socket) => socket.resume());
+  await once(master.listen(port, "127.0.0.1"), "listening");
+  const direct = new DirectConnections({
+    clock: new ManualClock(),
+    masters: [{ host: "127.0.0.1", port }],
+    probes: { isLocal: false, isRemote: false },
+    masterPids: () => [],
+    isServing: () => true,
+    durableLagMs: () => 0,
+  });
+  const record = jest.spyOn(direct, "recordOwnConnection");
+  cleanUps.push(direct.watchOwnConnections(), () => master.close());
+
+  const socket = connect(port, "127.0.0.1");
+  cleanUps.push(() => socket.destroy());
+  await once(socket, "connect");
+  expect(record.mock.calls).toEqual([[socket.localPort, port, true]]);
 });

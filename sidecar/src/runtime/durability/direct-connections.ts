@@ -9,15 +9,20 @@ import { socketsOf } from "../proc/descriptors.ts";
 import { hostOf, isLoopback, tcpSocketsAt, type TcpSocket } from "../proc/sockets.ts";
 
 const CHECK_MS = 2000;
-/** With very many sockets, the checks take at most this part of the time. */
+/** The largest share of the time that checks may take. They are slow with very many sockets. */
 const BUSY_MAX = 1 / 10;
-/** A closed connection stays in `FIN_WAIT2` and in `TIME_WAIT`, for a minute each. */
+/**
+ * How long the kernel may list a closed connection: a minute each in `FIN_WAIT2` and `TIME_WAIT`.
+ */
 const CLOSED_MS_MAX = 130_000;
-/** Longer than a probe usually waits for its answer. */
+/** A connection that stays open this long counts as a client, because probes give up sooner. */
 const PROBE_MS_MAX = 10_000;
-/** A client stays named for so long after its last connection, and until its writes are durable. */
-const NAMED_MS = 60_000;
-const NAMED_MAX = 100;
+/**
+ * A client is reported for this long after its last connection, and until its writes are durable.
+ */
+const REPORTED_MS = 60_000;
+const REPORTED_MAX = 100;
+/** The diagnostics channel on which Node.js publishes each new outgoing socket. */
 const CLIENT_SOCKETS = "net.client.socket";
 
 export interface DirectConnectionsDeps {
@@ -44,40 +49,55 @@ interface Connection {
 }
 
 /**
- * `durability: OnReply`: finds clients that connect to the master's own port, whose replies are not
- * held (docs/decisions/0059). It reads the kernel's table of sockets.
+ * Finds clients that bypass the proxy of `durability: OnReply` and connect to the master's own
+ * port, where no reply is held (docs/decisions/0059).
+ *
+ * It polls the kernel's table of sockets, which also lists recently closed connections. A
+ * connection counts as direct unless it comes from the proxy, the sidecar or the master itself, or
+ * could be a health probe.
  */
 export class DirectConnections {
   readonly #deps: DirectConnectionsDeps;
-  /** When each connection of the proxy or of this process was closed. Infinity: it is open. */
+  /** When each connection of the proxy or of this process was closed, or Infinity while open. */
   readonly #own = new Map<string, number>();
   /** When each client was last seen. */
-  readonly #named = new Map<string, number>();
+  readonly #reportedClients = new Map<string, number>();
+  /** The connections that the last check found, and that the next check will judge. */
   #last: ReadonlyMap<string, Connection> = new Map();
-  /** The connections from before this run of the master, at any address. */
+  /** The connections that existed before the master's last start, at any address. */
   #earlier: Promise<ReadonlyMap<string, Connection>> | undefined;
 
   constructor(deps: DirectConnectionsDeps) {
     this.#deps = deps;
   }
 
-  /** Like `10.0.0.7 to 127.0.0.1:8080`. */
+  /** Returns the clients that recently bypassed the proxy, like `10.0.0.7 to 127.0.0.1:8080`. */
   get clients(): readonly string[] {
-    return [...this.#named.keys()];
+    return [...this.#reportedClients.keys()];
   }
 
-  /** The proxy or this process has opened or closed a connection from `port` to the master. */
-  ownConnection(port: number, masterPort: number, isOpen: boolean): void {
+  /**
+   * Records that the proxy or this process has opened or closed a connection from `port` to the
+   * master, so that it is not reported as a client.
+   */
+  recordOwnConnection(port: number, masterPort: number, isOpen: boolean): void {
     this.#own.set(`${port} ${masterPort}`, isOpen ? Infinity : this.#deps.clock.monotonicMs());
   }
 
-  masterStarting(): void {
+  /**
+   * Starts reading the connections that exist before the master starts, so that later checks can
+   * ignore their closed sockets. Drops the connections that were not judged yet.
+   */
+  recordMasterStart(): void {
     this.#last = new Map();
-    // The next check fails in the same way, and reports it.
-    this.#earlier = this.#read("AnyAddress").catch(() => new Map());
+    // An error can be ignored here, because the next check fails in the same way and reports it.
+    this.#earlier = this.#readConnections("AnyAddress").catch(() => new Map());
   }
 
-  /** Until `signal` aborts. */
+  /**
+   * Keeps `clients` up to date until `signal` aborts, by looking for connections that bypass the
+   * proxy at most every two seconds. Records this process's own connections meanwhile.
+   */
   async run(deps: TaskDeps, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps;
     let startMs = 0;
@@ -91,76 +111,115 @@ export class DirectConnections {
       pause: () =>
         pause(clock, Math.max(CHECK_MS, (clock.monotonicMs() - startMs) / BUSY_MAX), signal),
     };
+
     const stopWatching = this.watchOwnConnections();
     await runTask(task, deps, signal);
     stopWatching();
   }
 
-  /** Node.js announces each connection of this process, so no check has to report its own. */
+  /**
+   * Starts recording every connection that this process opens to the master, so that health checks
+   * need not report theirs. Returns a function that stops the recording.
+   */
   watchOwnConnections(): () => void {
     subscribe(CLIENT_SOCKETS, this.#onSocket);
-    return () => void unsubscribe(CLIENT_SOCKETS, this.#onSocket);
+    return () => {
+      unsubscribe(CLIENT_SOCKETS, this.#onSocket);
+    };
   }
 
+  /** Watches a new socket of this process, and records it as our own if it goes to the master. */
   readonly #onSocket = (message: unknown): void => {
     const socket: unknown = Reflect.get(Object(message), "socket");
     if (!(socket instanceof Socket)) return;
     socket.on("connectionAttempt", (_host: string, masterPort: number) => {
       if (!this.#deps.masters.some(({ port }) => port === masterPort)) return;
-      // The socket has its port right after this event. A check may end before `connect`.
+      // The socket has its local port right after this event. The `connect` event would be too
+      // late, because a check may end before it.
       process.nextTick(() => {
         const { localPort } = socket;
         if (localPort === undefined) return;
-        this.ownConnection(localPort, masterPort, true);
-        socket.once("close", () => this.ownConnection(localPort, masterPort, false));
+        this.recordOwnConnection(localPort, masterPort, true);
+        socket.once("close", () => this.recordOwnConnection(localPort, masterPort, false));
       });
     });
   };
 
-  /** Judges the connections of the last check. By now the proxy has reported its own. */
+  /**
+   * Reads the current connections, and updates `clients` from those that the previous check found.
+   * The delay of one check gives the proxy time to report its own connections.
+   */
   async check(): Promise<void> {
     const nowMs = this.#deps.clock.monotonicMs();
     const earlier = await this.#earlier;
     const judged = this.#last;
-    this.#last = this.#deps.isServing() ? await this.#read() : new Map();
+    this.#last = this.#deps.isServing() ? await this.#readConnections() : new Map();
+
     for (const [key, connection] of judged) {
       const isEarlier = !connection.isOpen && earlier?.has(key) === true;
       if (isEarlier || !this.#isDirect(connection, this.#last.get(key), nowMs)) continue;
       const name = `${connection.host} to ${formatAddress(connection.master)}`;
       const seenMs = connection.isOpen ? nowMs : connection.sinceMs;
-      if (this.#named.size < NAMED_MAX || this.#named.has(name))
-        this.#named.set(name, Math.max(seenMs, this.#named.get(name) ?? seenMs));
+      if (this.#reportedClients.size < REPORTED_MAX || this.#reportedClients.has(name)) {
+        this.#reportedClients.set(
+          name,
+          Math.max(seenMs, this.#reportedClients.get(name) ?? seenMs),
+        );
+      }
     }
-    const durableMs = nowMs - this.#deps.durableLagMs();
-    for (const [name, seenMs] of this.#named)
-      if (nowMs - seenMs > NAMED_MS && durableMs > seenMs + CHECK_MS) this.#named.delete(name);
-    for (const [key, closedMs] of this.#own)
-      if (nowMs - closedMs > 2 * CLOSED_MS_MAX) this.#own.delete(key);
+
+    this.#forgetOldConnections(nowMs);
   }
 
+  /** Forgets clients that have left and whose writes are durable, and our long-closed connections. */
+  #forgetOldConnections(nowMs: number): void {
+    const durableMs = nowMs - this.#deps.durableLagMs();
+    for (const [name, seenMs] of this.#reportedClients) {
+      if (nowMs - seenMs > REPORTED_MS && durableMs > seenMs + CHECK_MS) {
+        this.#reportedClients.delete(name);
+      }
+    }
+    for (const [key, closedMs] of this.#own) {
+      if (nowMs - closedMs > 2 * CLOSED_MS_MAX) this.#own.delete(key);
+    }
+  }
+
+  /**
+   * Returns whether a connection comes from a client, and not from the proxy, the sidecar or a
+   * probe. Where probes may come from, only a connection that has stayed open for ten seconds
+   * counts as a client. `later` is the same connection one check later, if it still exists.
+   */
   #isDirect(connection: Connection, later: Connection | undefined, nowMs: number): boolean {
     const { port, master, isLocal, isOpen, sinceMs } = connection;
     const closedMs = this.#own.get(`${port} ${master.port}`) ?? -Infinity;
-    if (isLocal && closedMs >= sinceMs - (isOpen ? CHECK_MS : CLOSED_MS_MAX)) return false;
+    const isOwn = isLocal && closedMs >= sinceMs - (isOpen ? CHECK_MS : CLOSED_MS_MAX);
+    if (isOwn) return false;
+
     const { probes } = this.#deps;
-    if (!(isLocal ? probes.isLocal : probes.isRemote)) return true;
+    const mayBeProbe = isLocal ? probes.isLocal : probes.isRemote;
+    if (!mayBeProbe) return true;
     return isOpen && later?.isOpen === true && nowMs - sinceMs >= PROBE_MS_MAX;
   }
 
-  /** By the client's address and both ports. Without those that the master has to itself. */
-  async #read(where?: "AnyAddress"): Promise<ReadonlyMap<string, Connection>> {
+  /**
+   * Reads the connections to the master from the kernel, except those that the master has to
+   * itself. The keys consist of the client's address and both ports.
+   */
+  async #readConnections(where?: "AnyAddress"): Promise<ReadonlyMap<string, Connection>> {
     const { clock, masters } = this.#deps;
     const sinceMs = clock.monotonicMs();
     const sockets = await tcpSocketsAt(masters.map(({ port }) => port));
+
     const found = new Map<string, Connection>();
     for (const master of masters) {
-      const ends = await endsAt(master, sockets, where);
-      const isOfMaster = this.#isOfMaster(sockets, master);
+      const ends = await connectionEndsAt(master, sockets, where);
+      const isOfMaster = this.#masterSocketTest(sockets, master);
       const others = ends.filter(({ isClient, host, socket }) => {
         const isOwn = this.#own.get(`${socket.port} ${master.port}`) === Infinity;
         return isClient && isLocalEnd(host, socket) && !isOwn && isOfMaster(socket);
       });
       const ofMaster = new Set(others.map(({ key }) => key));
+
       for (const { key, host, port, socket } of ends) {
         if (ofMaster.has(key) || found.get(key)?.isOpen === true) continue;
         const isOpen = socket.state === "Established";
@@ -173,8 +232,14 @@ export class DirectConnections {
     return found;
   }
 
-  /** The descriptors of a master with another user can't be read. Then its user decides. */
-  #isOfMaster(sockets: readonly TcpSocket[], master: Address): (socket: TcpSocket) => boolean {
+  /**
+   * Returns a test for whether a socket belongs to the master. If the master's descriptors can't be
+   * read because it runs as another user, every socket of the listener's user counts.
+   */
+  #masterSocketTest(
+    sockets: readonly TcpSocket[],
+    master: Address,
+  ): (socket: TcpSocket) => boolean {
     let inodes: ReadonlySet<string> | undefined;
     const listener = sockets.find(({ state, port }) => state === "Listen" && port === master.port);
     return ({ inode, uid }) => {
@@ -194,34 +259,49 @@ interface End {
   readonly socket: TcpSocket;
 }
 
+/**
+ * Returns whether a connection is local: `host` is loopback, or both ends have the same address.
+ */
 function isLocalEnd(host: string, { address, remoteAddress }: TcpSocket): boolean {
   return isLoopback(host) || address === remoteAddress;
 }
 
 /**
- * Only the end that closes first stays in `TIME_WAIT`, so those of local clients count, too. Before
- * the master listens, nothing shows which addresses will be its own.
+ * Returns the sockets that are an end of a connection to the master. That includes the ends of
+ * local clients, because only the end that closes first stays in `TIME_WAIT`.
+ *
+ * `AnyAddress` matches by port alone. Use it before the master listens, when its addresses are
+ * still unknown.
  */
-async function endsAt(
+async function connectionEndsAt(
   master: Address,
   sockets: readonly TcpSocket[],
   where?: "AnyAddress",
 ): Promise<End[]> {
   const hosts = new Map<string, string>();
-  const decoded = (hex: string): string =>
-    hosts.get(hex) ?? hosts.set(hex, hostOf(hex)).get(hex) ?? "";
+  const decoded = (hex: string): string => {
+    let host = hosts.get(hex);
+    if (host === undefined) {
+      host = hostOf(hex);
+      hosts.set(hex, host);
+    }
+    return host;
+  };
+
   // The proxy or another member may use the same port at another address.
   const configured = await addressesOf(master.host);
   const listensAtAll = sockets.some(
     ({ state, port, address }) =>
       state === "Listen" && port === master.port && /^0+$/.test(address),
   );
+
   return sockets.flatMap((socket) => {
     const isClient = socket.port !== master.port;
     if (socket.state === "Listen" || (isClient && socket.remotePort !== master.port)) return [];
-    const [host, to, port] = isClient
-      ? [decoded(socket.address), decoded(socket.remoteAddress), socket.port]
-      : [decoded(socket.remoteAddress), decoded(socket.address), socket.remotePort];
+
+    const host = decoded(isClient ? socket.address : socket.remoteAddress);
+    const to = decoded(isClient ? socket.remoteAddress : socket.address);
+    const port = isClient ? socket.port : socket.remotePort;
     if (isClient && !isLocalEnd(to, socket)) return [];
     if (where !== "AnyAddress" && !listensAtAll && !configured.includes(to)) return [];
     return [{ key: `${host} ${port} ${master.port}`, host, port, isClient, socket }];

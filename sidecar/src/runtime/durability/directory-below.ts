@@ -1,8 +1,8 @@
 import type { FileSystem } from "../../base/file-system.ts";
 
 /**
- * Whether `names` lead from `root` to a directory, without a link. Any local user can choose them,
- * and links could lead to a mount that hangs.
+ * Returns whether the path components `names` lead from `root` to a directory without passing a
+ * symbolic link. Any local user can choose the names, and a link could lead to a mount that hangs.
  */
 export async function isDirectoryBelow(
   fs: Pick<FileSystem, "stat">,

@@ -24,12 +24,17 @@ import {
 import { walkFiles } from "./walk-files.ts";
 
 const TICK_MS = 1000;
-/** A master can open files and change its options at any time. */
+/**
+ * How often the inspection repeats, since a master can open files and change options at any time.
+ */
 const TICKS_BETWEEN_CHECKS = 10;
 
-/** Paths are relative to the data directory, unless they are outside. */
+/**
+ * The facts about a running master that decide whether its writes can be protected. Paths inside
+ * the data directory are relative to it.
+ */
 export interface Inspection {
-  /** This run of the master was seen with a database open in the data directory. */
+  /** Since its last start, the master was seen with a database open in the data directory. */
   readonly hasDatabase: boolean;
   /** Databases whose WAL reaches the disk only when the master flushes it. */
   readonly manualWalFlush: readonly string[];
@@ -73,12 +78,13 @@ export interface MasterInspectorDeps extends SyncedFilesDeps {
 export class MasterInspector {
   readonly #deps: MasterInspectorDeps;
   readonly #files: SyncedFiles;
-  /** By path. RocksDB never changes an OPTIONS file. */
+  /** The parsed OPTIONS files by path. They can be cached because RocksDB never changes one. */
   #options = new Map<string, { readonly isManual: boolean; readonly families: string[] }>();
-  #run = 0;
+  /** Counts the master's starts, so that an inspection that overlaps a restart is discarded. */
+  #startCount = 0;
   /** Notify it when the master begins to serve, so that the status doesn't wait for a tick. */
   readonly serving = new Notify();
-  /** Undefined until this run of the master was inspected. */
+  /** The last result, or undefined if the master was not inspected since its last start. */
   latest: Inspection | undefined;
 
   constructor(deps: MasterInspectorDeps) {
@@ -86,30 +92,43 @@ export class MasterInspector {
     this.#files = new SyncedFiles(deps);
   }
 
-  masterStarting(): void {
-    this.#run++;
+  /**
+   * Discards all findings, including those of a running inspection, because the master restarts.
+   */
+  recordMasterStart(): void {
+    this.#startCount++;
     this.latest = undefined;
     this.#options = new Map();
   }
 
-  /** Until `signal` aborts. */
+  /**
+   * Keeps `latest` up to date while the master serves, until `signal` aborts. It inspects every
+   * second until it sees a database, and then every ten seconds. Failures go to `problems`.
+   */
   run(problems: Problems, signal: AbortSignal): Promise<void> {
-    let [ticksLeft, since] = [0, 0];
+    let ticksLeft = 0;
+    let since = 0;
     const pause = (): Promise<void> =>
       sleepOrNotified(this.#deps.clock, TICK_MS, { notify: this.serving, since }, signal);
     const work = async (): Promise<void> => {
       since = this.serving.count;
       const isDue = --ticksLeft <= 0 || this.latest?.hasDatabase !== true;
       if (!isDue || !this.#deps.isServing()) return;
-      const run = this.#run;
+
+      const run = this.#startCount;
       const found = await this.inspect();
-      if (run === this.#run) this.latest = found;
+      if (run === this.#startCount) this.latest = found;
       ticksLeft = TICKS_BETWEEN_CHECKS;
     };
+
     const task: Task = { source: "Verification", name: "inspect the master", work, pause };
     return runTask(task, { ...this.#deps, problems }, signal);
   }
 
+  /**
+   * Reads the databases' options, and the open and mapped files of each process that has locked a
+   * database. Returns the findings without storing them in `latest`.
+   */
   async inspect(): Promise<Inspection> {
     const directories = this.#deps.directories();
     const holders = lockHolders(directories);
@@ -118,12 +137,14 @@ export class MasterInspector {
     const mapped = new Set<string>();
     const hidden: HiddenProcess[] = [];
     let hasIoUring = false;
+
     for (const pid of new Set(holders.map((each) => each.pid))) {
       const open = await openFilesOf(pid);
       if (open === undefined) {
-        hidden.push(...(await this.#hidden(pid)));
+        hidden.push(...(await this.#describeHiddenProcess(pid)));
         continue;
       }
+
       hasIoUring ||= open.hasIoUring;
       for (const written of open.written) {
         const file = await this.#identify(written, "File");
@@ -135,6 +156,7 @@ export class MasterInspector {
         if (file.place === "Replicated") mapped.add(file.path);
       }
     }
+
     const logs = [...outside].filter((path) => isWalOrManifest(path));
     const options = await this.#readOptions(directories);
     const wasOpened = holders.length > 0 || this.latest?.hasDatabase === true;
@@ -150,11 +172,15 @@ export class MasterInspector {
     };
   }
 
-  /** Empty if the process has ended. Any user may read /proc/locks. */
-  async #hidden(pid: number): Promise<HiddenProcess[]> {
+  /**
+   * Describes a process whose open files can't be read, from the data directory and /proc/locks,
+   * which any user may read. Returns one element, or none if the process holds no lock any more.
+   */
+  async #describeHiddenProcess(pid: number): Promise<HiddenProcess[]> {
     const { fs, dataDirectory, directories, isReplicated } = this.#deps;
     const isOwn = (lock: { pid: number; isPidCertain: boolean }): boolean =>
       lock.pid === pid && lock.isPidCertain;
+
     const inodes = new Set(heldLocks().map(({ inode }) => inode));
     const inside: string[] = [];
     let hasExtraFile = false;
@@ -163,6 +189,7 @@ export class MasterInspector {
       const isExtra = stat.kind === "file" && parseFileName(posix.basename(path)) === undefined;
       hasExtraFile ||= isExtra && stat.size > 0 && isReplicated(path, false);
     }
+
     // The master may have opened a database during the walk.
     const paths = new Set([...inside, ...directories().map((each) => posix.join(each, "LOCK"))]);
     const locks = heldLocks().filter(isOwn).length;
@@ -171,10 +198,12 @@ export class MasterInspector {
     return locks === 0 ? [] : [{ name, locksOutside, hasExtraFile }];
   }
 
+  /** Finds out where an open or mapped file is, and whether it is replicated. */
   #identify(file: OpenFile, kind: "File" | "Mapping"): Promise<SyncedFile> {
     return this.#files.identify({ ...file, kind, isDeleted: false, born: 0n });
   }
 
+  /** Reads and caches the newest OPTIONS file of each database, and returns the risky options. */
   async #readOptions(directories: readonly string[]): Promise<OptionFindings> {
     const { fs, dataDirectory } = this.#deps;
     const known = this.#options;
@@ -182,11 +211,13 @@ export class MasterInspector {
     const manualWalFlush: string[] = [];
     const filteredMerges: string[] = [];
     let hasDatabase = false;
+
     for (const directory of directories) {
       if ((await fs.stat(`${directory}/CURRENT`)) === undefined) continue;
       hasDatabase = true;
       const name = newestOptions(await fs.list(directory));
       if (name === undefined) continue;
+
       const path = `${directory}/${name}`;
       let options = known.get(path);
       if (options === undefined) {
@@ -194,6 +225,7 @@ export class MasterInspector {
         options = { isManual: flushesWalManually(bytes), families: filteredMergeFamilies(bytes) };
       }
       this.#options.set(path, options);
+
       const database = posix.relative(dataDirectory, directory) || ".";
       if (options.isManual) manualWalFlush.push(database);
       filteredMerges.push(...options.families.map((family) => `${family} in ${database}`));
@@ -202,6 +234,7 @@ export class MasterInspector {
   }
 }
 
+/** Returns false for tables, blob files and the sidecar's own folder, and true for other paths. */
 function mayBeLockedOrMapped(path: string): boolean {
   return path !== ".metamaster" && !isTableOrBlob(path);
 }

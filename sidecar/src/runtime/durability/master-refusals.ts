@@ -28,11 +28,15 @@ export class MasterRefusals {
   /** `signal` ends the checks. */
   constructor(master: Address, deps: MasterRefusalsDeps, signal: AbortSignal) {
     this.#master = master;
-    this.#deps = { ...deps, problems: deps.problems.until(signal) };
+    this.#deps = { ...deps, problems: deps.problems.childUntil(signal) };
     this.#signal = signal;
   }
 
-  refused(reason: string): void {
+  /**
+   * Logs that the proxy could not connect to the master, and starts probing the master's port in
+   * the background. Does nothing while such probes are already running.
+   */
+  reportRefusal(reason: string): void {
     if (this.#isChecking) return;
     const message = `Clients can't reach the master at ${formatAddress(this.#master)} (${reason}).`;
     const error = new MetaMasterError("MasterUnreachable", message);
@@ -40,15 +44,18 @@ export class MasterRefusals {
     void this.#showUntilAccepted(error);
   }
 
+  /** Probes the master every second, and reports `error` as a problem until a probe succeeds. */
   async #showUntilAccepted(error: Error): Promise<void> {
     const { clock, problems } = this.#deps;
     this.#isChecking = true;
-    while ((await pause(clock, CHECK_MS, this.#signal)) && !(await this.#accepts()))
+    while ((await pause(clock, CHECK_MS, this.#signal)) && !(await this.#accepts())) {
       problems.set("Proxy", error);
+    }
     problems.clear("Proxy");
     this.#isChecking = false;
   }
 
+  /** Returns whether the master's port passes a TCP health check within a second. */
   async #accepts(): Promise<boolean> {
     const probe = healthProbe({ type: "Tcp", ...this.#master }, { env: {}, cwd: undefined });
     const scope = new Scope(this.#signal);

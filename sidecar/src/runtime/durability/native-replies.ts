@@ -10,15 +10,20 @@ import { addressesOf } from "../../base/system/last-addresses.ts";
 import type { Address } from "../config/address.ts";
 import type { CachedBarrier } from "../../member/cached-barrier.ts";
 
-/** `make build` compiles it from sidecar/native/. */
+/** The path of the proxy program, which `make build` compiles from sidecar/native/. */
 export const REPLY_PROGRAM = fileURLToPath(new URL("hold-replies", import.meta.url));
 
-/** Throws `NativeCodeMissing` if the program was not built, or if this machine can't execute it. */
+/**
+ * Runs the proxy program once as a test. Throws `NativeCodeMissing` if it was not built, or if this
+ * machine can't execute it.
+ */
 export function checkReplyProgram(program: string): void {
-  // Without arguments it only ends.
+  // Without arguments, the program exits at once.
   const { status, signal, error } = spawnSync(program, { stdio: "ignore", timeout: 30_000 });
   if (status === 0) return;
-  const problem = error?.message ?? `it ends with ${signal ?? `exit code ${status}`}`;
+
+  const how = signal ?? `exit code ${status}`;
+  const problem = error?.message ?? `it exited with ${how}`;
   throw new MetaMasterError(
     "NativeCodeMissing",
     `\`durability: OnReply\` needs ${program}, which can't be executed: ${problem}.`,
@@ -29,14 +34,17 @@ export function checkReplyProgram(program: string): void {
   );
 }
 
-/** More would take longer to compare than a barrier. */
+/**
+ * The most files that the program compares to skip a barrier. More would be slower than a barrier.
+ */
 const FILES_MAX = 32;
-/** How long the program may take until it passes no more requests on. */
+/** How long the program may take to confirm that it has stopped forwarding requests. */
 const FINISHING_MS_MAX = 500;
-/** A program that hangs would keep its clients waiting: it is killed after so many silent checks. */
+/** How often the sidecar checks that the program still responds. */
 const CHECK_MS = 500;
+/** After this many unanswered checks the program is killed, so that its clients stop waiting. */
 const SILENT_CHECKS_MAX = 4;
-/** A client that takes no byte of a durable reply for so long is reset. */
+/** A client that reads no byte of a deliverable reply for this long is reset. */
 const UNREAD_MS_MAX = 30_000;
 /** Starts a line that reports a failed connection to the master. */
 const REFUSED = "refused: ";
@@ -44,7 +52,7 @@ const REFUSED = "refused: ";
 interface Running {
   readonly program: ChildProcess;
   readonly connection: Socket;
-  /** Resolves when it passes no more requests on. */
+  /** Resolves when the program has stopped forwarding requests. */
   readonly finishing: PromiseWithResolvers<void>;
 }
 
@@ -59,7 +67,7 @@ export interface NativeRepliesDeps {
   readonly onRefused: (reason: string) => void;
   /** A connection from this local port to the master has begun or ended. */
   readonly onConnection?: ((port: number, isOpen: boolean) => void) | undefined;
-  /** Resolves when the replies that the master has sent may pass. Rejects only with `signal`. */
+  /** Resolves when the master's replies so far may pass. Rejects only if `signal` aborts. */
   readonly durable: (signal: AbortSignal) => Promise<CachedBarrier>;
 }
 
@@ -80,8 +88,9 @@ export class NativeReplies {
   }
 
   /**
-   * Serves the clients of the server that `listen` returns, until `signal` aborts. Then their
-   * connections are reset.
+   * Starts the program, and hands it the socket of the server that `listen` returns. When `signal`
+   * aborts, it kills the program, which resets all clients, and resolves. Rejects if the program
+   * can't start or exits earlier.
    */
   async serve(listen: () => Promise<Server>, signal: AbortSignal): Promise<void> {
     const addresses = await addressesOf(this.#deps.master.host);
@@ -89,20 +98,24 @@ export class NativeReplies {
     const end = (): void => kill(program);
     signal.addEventListener("abort", end, { once: true });
     if (signal.aborted) end();
+
     const finishing = Promise.withResolvers<void>();
     const ended = new AbortController();
     try {
       const exited = once(program, "exit");
       const connection: unknown = program.stdio?.[4];
-      // Otherwise it could not be started, and `exited` has the reason.
+      // Without a connection the program could not be started, and `exited` rejects with the
+      // reason.
       if (connection instanceof Socket) {
         this.#running = { program, connection, finishing };
         this.#listenTo(connection, finishing.resolve, signal);
         void this.#killIfSilent(program, connection, ended.signal);
       }
+
       const [code, killedBy] = await exited;
       if (signal.aborted) return;
-      throw new Error(`${this.#program} has ended with ${killedBy ?? `exit code ${code}`}`);
+      const how: unknown = killedBy ?? `exit code ${code}`;
+      throw new Error(`${this.#program} has ended with ${String(how)}`);
     } finally {
       signal.removeEventListener("abort", end);
       ended.abort();
@@ -112,29 +125,36 @@ export class NativeReplies {
   }
 
   /**
-   * Resolves when no more requests are passed on, until the next `serve`. Running ones get a
-   * moment, then their connections to the master end.
+   * Tells the program to stop forwarding requests, and waits for its confirmation. Kills the
+   * program if that comes late. Running requests get a moment before their connections to the
+   * master are shut down. The next `serve` forwards requests again.
    */
   async stopRequests(): Promise<void> {
     if (this.#running === undefined) return;
     const { program, connection, finishing } = this.#running;
     connection.write("finish\0\0");
+
     const answered = new AbortController();
     const { clock } = this.#deps;
     const killIfLate = async (): Promise<void> => {
-      // Twice, because after a stall of this process a timer comes before an answer that is there.
-      for (let half = 0; half < 2; half++)
+      // Wait in two halves, because after a stall of this process a timer fires before an answer
+      // that has already arrived is read.
+      for (let half = 0; half < 2; half++) {
         if (!(await pause(clock, FINISHING_MS_MAX / 2, answered.signal))) return;
+      }
       // A request that it passed on later could be answered and never written.
       kill(program);
       finishing.resolve();
     };
     void killIfLate();
+
     await finishing.promise;
     answered.abort();
   }
 
-  /** The program takes over the listening socket. */
+  /**
+   * Spawns the program with the listening socket of `server`, and closes `server` in this process.
+   */
   #start(server: Server, addresses: readonly string[]): ChildProcess {
     const { connectionsMax, master } = this.#deps;
     const numbers = [connectionsMax, this.#unreadMsMax, master.port].map(String);
@@ -147,10 +167,15 @@ export class NativeReplies {
     }
   }
 
+  /**
+   * Starts handling the lines that the program sends: requests for a barrier, reports about its
+   * connections, and messages to log. native/hold-replies.c describes them.
+   */
   #listenTo(connection: Socket, onFinishing: () => void, signal: AbortSignal): void {
     let text = "";
     connection.setEncoding("utf8");
     connection.on("error", () => undefined);
+
     const ports = new Set<number>();
     const report = (port: number, isOpen: boolean): void => {
       if (isOpen) ports.add(port);
@@ -160,9 +185,11 @@ export class NativeReplies {
     connection.on("close", () => {
       for (const port of ports) report(port, false);
     });
+
     connection.on("data", (more: string) => {
       const lines = `${text}${more}`.split("\n");
       text = lines.pop() ?? "";
+
       let question: string | undefined;
       for (const line of lines) {
         if (/^\d+$/.test(line)) question = line;
@@ -176,6 +203,7 @@ export class NativeReplies {
     });
   }
 
+  /** Pings the program until `signal` aborts, and kills it if it stops responding. */
   async #killIfSilent(
     program: ChildProcess,
     connection: Socket,
@@ -183,25 +211,36 @@ export class NativeReplies {
   ): Promise<void> {
     const { clock, logger } = this.#deps;
     let silentChecks = 0;
-    connection.on("data", () => (silentChecks = 0));
-    // After a stall of this process, a check takes no time, but the next ones do.
+    connection.on("data", () => {
+      silentChecks = 0;
+    });
+
+    // Count checks instead of time, so that a stall of this process uses up only one of them.
     while (silentChecks < SILENT_CHECKS_MAX) {
       silentChecks++;
       connection.write("check\0\0");
       if (!(await pause(clock, CHECK_MS, signal))) return;
     }
+
     logger.warn({}, `${this.#program} doesn't answer: killing it`);
     kill(program);
   }
 
+  /**
+   * Waits for a barrier, and then tells the program to release the replies up to the number
+   * `question`. The answer also says for how long, and while which files are unchanged, the program
+   * may reuse the barrier. With more than `FILES_MAX` files it lists none, which forbids reuse.
+   * Sends nothing if `signal` aborts the wait.
+   */
   async #answer(question: string, connection: Socket, signal: AbortSignal): Promise<void> {
     let cachedBarrier: CachedBarrier;
     try {
       cachedBarrier = await this.#deps.durable(signal);
     } catch {
-      // The term has ended, and the program with it.
+      // The signal has aborted, which also ends the program.
       return;
     }
+
     const { files, leadershipMs } = cachedBarrier;
     const watched = files.length > FILES_MAX ? [] : files;
     const names = watched.map(({ path, onlyGrows }) => (onlyGrows ? `+${path}` : path));
@@ -210,16 +249,23 @@ export class NativeReplies {
   }
 }
 
-/** After a failed start, Node may send the signal to any process. */
+/** Sends SIGKILL, unless the program failed to start. Node.js could then signal any process. */
 function kill(program: ChildProcess): void {
   if (program.pid !== undefined) program.kill("SIGKILL");
 }
 
-/** Node.js has no public way to pass a listening socket to another program. */
+/**
+ * Returns the file descriptor of a listening server, or throws. It reads the private `_handle`,
+ * because Node.js has no public way to pass a listening socket to another program.
+ */
 function descriptorOf(server: Server): number {
   const handle: unknown = Reflect.get(server, "_handle");
   const descriptor: unknown =
     typeof handle === "object" && handle !== null ? Reflect.get(handle, "fd") : undefined;
-  if (typeof descriptor !== "number") throw new Error("This Node.js hides its sockets");
+  if (typeof descriptor !== "number") {
+    throw new Error(
+      "This version of Node.js doesn't expose the file descriptor of a listening socket",
+    );
+  }
   return descriptor;
 }

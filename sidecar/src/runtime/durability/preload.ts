@@ -2,8 +2,9 @@ import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { MetaMasterError } from "../../base/errors.ts";
 
-/** `make build` compiles them from sidecar/native/. */
+/** The path of the library that holds syncs. `make build` compiles it from sidecar/native/. */
 export const SYNC_LIBRARY = fileURLToPath(new URL("sync-barrier.so", import.meta.url));
+/** The path of the wrapper that delays the master's commands in a pod (sidecar/native/hold.c). */
 export const HOLD_PROGRAM = fileURLToPath(new URL("hold", import.meta.url));
 
 export interface SyncPaths {
@@ -28,7 +29,9 @@ export function withSyncLibrary(
   };
 }
 
-/** Says why the master can't load the library. Undefined if it can. */
+/**
+ * Returns why the library can't be preloaded, as a phrase to follow its path, or else undefined.
+ */
 export function syncLibraryFault(library: string): string | undefined {
   if (!existsSync(library)) return "is missing: `make build` found no C compiler";
   return /[\s:]/.test(library)
@@ -37,8 +40,8 @@ export function syncLibraryFault(library: string): string | undefined {
 }
 
 /**
- * Throws `NativeCodeMissing` if the library was not built or can't be preloaded from its path.
- * `setting`: the one that needs it, for the error.
+ * Throws `NativeCodeMissing` if the library was not built or can't be preloaded from its path. The
+ * message gives `setting` as the reason why the library is needed.
  */
 export function checkSyncLibrary(library: string, setting = "durability: OnSync"): void {
   const problem = syncLibraryFault(library);

@@ -225,10 +225,11 @@ test.each([
     .map((reason) => ({ was: reason, ...protectionOf({ reason, failure }, found) }))
     .filter(({ was, reason }) => reason !== was);
   expect(overruled.map(({ was }) => was)).toEqual(expected);
-  for (const each of overruled)
+  for (const each of overruled) {
     expect(each).toMatchObject({
       state: "Unknown",
       reason: "NotInspected",
       message: expect.stringContaining(failure ?? "runAsGroup"),
     });
+  }
 });

@@ -1,20 +1,33 @@
+/**
+ * Decides what the status says about the durability of acknowledged writes (docs/decisions/0032).
+ *
+ * The mechanism in use (barrier calls, held syncs or held replies) gives a first verdict. Files
+ * that can't be replicated and the inspection of the master can overrule it. If the sidecar could
+ * not look for such findings, a good verdict becomes `NotInspected`.
+ */
 import type { MemberStatus } from "../../member/status/member-status.ts";
 import type { Inspection } from "./master-inspector.ts";
 
 const FILES_SHOWN_MAX = 5;
 const PATH_SHOWN_MAX = 200;
 
+/** The files that the primary can't fully replicate, each with the reason. */
 export type UnprotectedFiles = NonNullable<MemberStatus["ship"]>["unprotectedFiles"];
 type FileReason = UnprotectedFiles[number]["reason"];
 type State = "Protected" | "Idle" | "Unknown" | "Unprotected" | "Async";
 
-/** By the setting, not by the present successor: writes from before its drop may be in the tails. */
+/**
+ * Where durable writes are, for each value of `barrier.waitFor`. The text doesn't depend on whether
+ * there is a successor now, because writes from before its drop may still be in the tails.
+ */
 const WHERE = {
   Bucket: "in the bucket",
   Standby: "in the bucket, or on the disks of both primary and successor",
 } as const;
 
-/** What each reason means, and what to do. `FILES`, `{WHERE}` and `{OR_REPLY}` are replaced. */
+/**
+ * The state and the message for each reason. `FILES`, `{WHERE}` and `{OR_REPLY}` are placeholders.
+ */
 export const DURABILITY_REASONS = {
   Async: ["Async", "Only writes with a barrier are safe."],
   NoWriteYet: ["Async", "With `Async`, only writes with a barrier are safe. None was seen yet."],
@@ -44,12 +57,12 @@ export const DURABILITY_REASONS = {
   ],
   RepliesOnly: [
     "Unknown",
-    "Replies have passed the proxy, but the master has written to no file since. If clients have only read, their first write ends this. Otherwise the master keeps writes in memory, as with RocksDB's `disableWAL`, and no setting protects them. Turn its WAL on.",
+    "Replies have passed the proxy, but the master has written to no file since. If clients have only read, this clears with their first write. Otherwise the master keeps writes in memory, as with RocksDB's `disableWAL`, and no setting protects them. Turn its WAL on.",
   ],
   NotInspected: ["Unknown", "It is unknown whether the master's writes are protected."],
   DirectClients: [
     "Unprotected",
-    "Clients connect to the master's own port, where no reply is held: FILES. Send them to the port of the proxy, in Kubernetes to the Service. This ends a minute after their last connection.",
+    "Clients connect to the master's own port, where no reply is held: FILES. Send them to the port of the proxy, in Kubernetes to the Service. This clears a minute after their last connection.",
   ],
   LibraryNotLoaded: [
     "Unprotected",
@@ -77,7 +90,7 @@ export const DURABILITY_REASONS = {
   ],
   FileTooLarge: [
     "Unprotected",
-    "The master writes to FILES, too large to compare at each barrier, and the library of `durability: OnSync` doesn't see all these writes. Appended bytes and changes right after the previous ones are durable at once, others only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
+    "The master writes to FILES. Such a file is too large to compare at each barrier, and the library of `durability: OnSync` doesn't see all these writes. Appends and sequential writes are durable at once, but other writes only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
   ],
   FileNameUnsupported: [
     "Unprotected",
@@ -97,19 +110,23 @@ export const DURABILITY_REASONS = {
   ],
 } as const satisfies Readonly<Record<string, readonly [State, string]>>;
 
+/** The reason why writes are protected or not, before it is turned into a message. */
 export interface Verdict {
   readonly reason: keyof typeof DURABILITY_REASONS;
-  /** With `DirectClients`, the connections. With `OnReply`, its proof if that is in no WAL. */
+  /**
+   * The files that the message lists. With `DirectClients` these are connections. With `OnReply`
+   * they are the extra files that changed, if no WAL did.
+   */
   readonly files?: readonly string[];
-  /** Why a check fails that could have found another reason. */
+  /** The error of a failing check that could otherwise have found another reason. */
   readonly failure?: string | undefined;
 }
 
 /** Whether the writes that this primary's master acknowledges are durable. */
 export interface Protection {
   /**
-   * Only `Protected` has proof. `Idle` has none, and no write that needs it. With `Async` the user
-   * has asked for none.
+   * `Protected` means that the sidecar has observed protection. `Idle` means that it has seen no
+   * write to protect yet. With `Async`, the user has not asked for protection.
    */
   readonly state: State;
   readonly reason: Verdict["reason"];
@@ -121,8 +138,8 @@ export interface Protection {
 
 /**
  * Decides whether the master's acknowledged writes are protected, and explains why. This is the
- * only place that calls writes protected. `mechanism`: what the syncs or the replies show.
- * `inspection`: undefined until this run of the master was inspected.
+ * only place that calls writes protected. `mechanism` is what the master's barriers, syncs or
+ * replies show. `inspection` is undefined if the master was not inspected since its last start.
  */
 export function protectionOf(
   mechanism: Verdict,
@@ -133,31 +150,40 @@ export function protectionOf(
   const named = (why: string): string[] =>
     unprotected.filter((file) => file.reason === why).map(({ path }) => path);
   const found = verdictOf(mechanism, inspection, named);
-  const blind = whyBlind(found.reason, mechanism.failure, inspection);
+  const blind = inspectionObstacles(found.reason, mechanism.failure, inspection);
   const { reason, files = [] }: Verdict = blind.length > 0 ? { reason: "NotInspected" } : found;
+
   const [usual, text] = DURABILITY_REASONS[reason];
   const hasLapsed = reason === "NoSyncYet" && files.length > 0;
   const isUnknown = hasLapsed || (usual === "Idle" && inspection?.hasDatabase !== true);
   const state = isUnknown ? "Unknown" : usual;
   const message = hasLapsed
-    ? `No synced write was seen since the master changed ${listOf(files)} without protection. If it does that repeatedly, the status will say what to do.`
+    ? `No synced write was seen since the master changed ${formatNames(files)} without protection. If it does that repeatedly, the status will say what to do.`
     : text
         .replace("{WHERE}", WHERE[waitFor])
         .replace("{OR_REPLY}", replyAdvice(inspection))
-        .replace("FILES", () => listOf(files));
+        .replace("FILES", () => formatNames(files));
   const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : blind;
-  const all = inspection === undefined ? [] : cautionsOf(inspection);
+
+  const all = inspection === undefined ? [] : inspectionCautions(inspection);
   const cautions = all.filter((caution) => !blind.includes(caution));
-  if (reason === "OnReply" && files.length > 0) cautions.push(withoutWalText(files));
-  for (const [why, caution] of Object.entries(cautionsFor(reason))) {
-    if (caution !== false && named(why).length > 0)
-      cautions.push(caution.replace("FILES", () => listOf(named(why))));
+  if (reason === "OnReply" && files.length > 0) cautions.push(noWalWarning(files));
+  for (const [why, caution] of Object.entries(fileCautionTemplates(reason))) {
+    if (caution !== false && named(why).length > 0) {
+      cautions.push(caution.replace("FILES", () => formatNames(named(why))));
+    }
   }
+
   return { state, reason, message: [message, ...causes].join(" "), cautions };
 }
 
-/** Says why the sidecar could not look for something that would overrule a good verdict. */
-function whyBlind(
+/**
+ * Returns messages that say why the sidecar could not verify a good verdict: a check fails, or the
+ * master's open files are hidden. Hidden files count only if their process has locked a file
+ * outside the data directory, or if replies are held and there is an extra file that it could map.
+ * The list is empty if there is no such obstacle, or if the verdict is not good.
+ */
+function inspectionObstacles(
   reason: Verdict["reason"],
   failure: string | undefined,
   inspection: Inspection | undefined,
@@ -165,28 +191,39 @@ function whyBlind(
   const [state] = DURABILITY_REASONS[reason];
   if (state !== "Protected" && state !== "Idle" && reason !== "Barrier") return [];
   if (failure !== undefined) return [failure];
+
   const holdsReplies = reason === "OnReply" || reason === "NoReplyYet";
   const { hidden = [] } = inspection ?? {};
   const matters = hidden.some((each) => each.locksOutside || (holdsReplies && each.hasExtraFile));
-  return matters ? hiddenTexts(hidden) : [];
+  return matters ? hiddenProcessWarnings(hidden) : [];
 }
 
-/** Says what to set so that the sidecar may read the open files of these processes, if any. */
-export function hiddenTexts(hidden: Inspection["hidden"]): string[] {
+/**
+ * Returns one message that says how to let the sidecar read the open files of these processes, or
+ * an empty list if there are no such processes.
+ */
+export function hiddenProcessWarnings(hidden: Inspection["hidden"]): string[] {
   if (hidden.length === 0) return [];
+  const processes = formatNames(hidden.map(({ name }) => name));
   return [
-    `The sidecar may not see which files ${listOf(hidden.map(({ name }) => name))} of the master writes. Run both with the same user and group, on Kubernetes with runAsUser and runAsGroup. If the master changes its user, has capabilities or is not dumpable, run the sidecar as root with SYS_PTRACE, on Kubernetes by leaving out runAsUser.`,
+    `The sidecar has no permission to see the open files of the master's ${processes}. Run the sidecar and the master with the same user and group, on Kubernetes with runAsUser and runAsGroup. If the master changes its user, has capabilities or is not dumpable, run the sidecar as root with SYS_PTRACE, on Kubernetes by leaving out runAsUser.`,
   ];
 }
 
-/** Warns of a master that has changed only these files. They may be its journal, or a text log. */
-export function withoutWalText(files: readonly string[]): string {
-  return `The master has changed ${listOf(files)}, but no WAL, as with RocksDB's \`disableWAL\`. Unless it recovers its writes from there, they are not protected. Then turn its WAL on.`;
+/**
+ * Returns the warning for a master that has changed these files but no WAL. They may be its own
+ * journal, or just a text log.
+ */
+export function noWalWarning(files: readonly string[]): string {
+  return `The master has changed ${formatNames(files)}, but no WAL, as with RocksDB's \`disableWAL\`. Unless it recovers its writes from there, they are not protected. Then turn its WAL on.`;
 }
 
-/** False if `reason` says it already, or makes it harmless. */
-function cautionsFor(reason: Verdict["reason"]): Record<FileReason, string | false> {
-  // With held syncs, a power failure can leave the same state.
+/**
+ * Returns the template of the caution for each kind of unprotected file. An entry is false if the
+ * message for `reason` says the same already, or if `reason` makes that kind harmless.
+ */
+function fileCautionTemplates(reason: Verdict["reason"]): Record<FileReason, string | false> {
+  // With held syncs, a failover leaves only states that a power failure could leave, too.
   const isHeld = reason === "OnSync";
   return {
     TooLarge: reason !== "FileTooLarge" && DURABILITY_REASONS.FileTooLarge[1],
@@ -209,6 +246,11 @@ function cautionsFor(reason: Verdict["reason"]): Record<FileReason, string | fal
   };
 }
 
+/**
+ * Returns the reason why writes are protected or not. That is `mechanism`, the verdict from the
+ * master's barriers, syncs or replies, unless an unprotected file or the inspection overrules it.
+ * `named` returns the paths of the files that are unprotected for one reason.
+ */
 function verdictOf(
   mechanism: Verdict,
   inspection: Inspection | undefined,
@@ -220,6 +262,7 @@ function verdictOf(
   const { reason } = mechanism;
   const [state] = DURABILITY_REASONS[reason];
   if (state === "Async" && inspection?.hasDatabase === false) return { reason: "MasterStarting" };
+
   // A barrier doesn't cover these files.
   const uncovered = [
     ...tooLarge,
@@ -229,55 +272,94 @@ function verdictOf(
   ];
   if (reason === "Barrier" && uncovered.length > 0) return { reason: "Async" };
   if (state === "Async" || state === "Unprotected") return mechanism;
+
   if (tooLarge.length > 0) return { reason: "FileTooLarge", files: tooLarge };
   if (misnamed.length > 0) return { reason: "FileNameUnsupported", files: misnamed };
   if (unreadable.length > 0) return { reason: "FileUnreadable", files: unreadable };
   if (named("NoWal").length > 0) return { reason: "NoWal", files: named("NoWal") };
+
   if (inspection === undefined) return { reason: "MasterStarting" };
+  return verdictAfterInspection(mechanism, inspection, named);
+}
+
+/**
+ * Returns `mechanism`, the verdict from the master's syncs or replies, unless the inspection
+ * overrules it: the master has a database outside the data directory, has opened none yet, or
+ * writes in a way that held replies don't protect (manual WAL flushes or mapped files). To a
+ * `NoSyncYet` verdict it adds the files that are unprotected as `NoOwnWal`.
+ */
+function verdictAfterInspection(
+  mechanism: Verdict,
+  inspection: Inspection,
+  named: (why: FileReason) => readonly string[],
+): Verdict {
+  const { reason } = mechanism;
   const { outsideDatabases, manualWalFlush, mapped, hasDatabase } = inspection;
   if (outsideDatabases.length > 0) return { reason: "WritesOutside", files: outsideDatabases };
-  if (reason === "OnReply" || reason === "NoReplyYet" || reason === "RepliesOnly") {
+
+  const holdsReplies = reason === "OnReply" || reason === "NoReplyYet" || reason === "RepliesOnly";
+  if (holdsReplies) {
     if (manualWalFlush.length > 0) return { reason: "ManualWalFlush", files: manualWalFlush };
     if (mapped.length > 0) return { reason: "MappedFile", files: mapped };
   }
-  if (reason === "NoSyncYet" && named("NoOwnWal").length > 0)
+
+  if (reason === "NoSyncYet" && named("NoOwnWal").length > 0) {
     return { reason, files: [...(mechanism.files ?? []), ...named("NoOwnWal")] };
-  // `NoSyncYet` is as unknown, and raises no alert for an idle master that opens nothing yet.
+  }
+  // Without a database, `NoSyncYet` also has the state `Unknown`. Unlike `MasterStarting`, it
+  // raises no alert for an idle master that has opened nothing yet.
   return hasDatabase || reason === "NoSyncYet" ? mechanism : { reason: "MasterStarting" };
 }
 
-/** `OnReply` is advised only if it can protect this master. */
+/** Returns a clause that suggests `OnReply`, or "" unless that is known to suit this master. */
 function replyAdvice(inspection: Inspection | undefined): string {
   const canHelp = inspection?.manualWalFlush.length === 0 && inspection.mapped.length === 0;
   return canHelp ? ", or use `durability: OnReply`" : "";
 }
 
+/**
+ * Returns a sentence for each finding of the inspection that can explain why syncs bypass the
+ * library: files that are open with O_SYNC or O_DSYNC, and the use of io_uring.
+ */
 function unheldSyncs({ syncEachWrite, hasIoUring }: Inspection): string[] {
   const causes = [];
-  if (syncEachWrite.length > 0)
-    causes.push(`It opens ${listOf(syncEachWrite)} with O_SYNC or O_DSYNC, which can't be held.`);
+  if (syncEachWrite.length > 0) {
+    causes.push(
+      `It opens ${formatNames(syncEachWrite)} with O_SYNC or O_DSYNC, which can't be held.`,
+    );
+  }
   if (hasIoUring) causes.push("It uses io_uring, whose syncs can't be held.");
   return causes;
 }
 
-function cautionsOf({ outside, filteredMerges, hidden }: Inspection): string[] {
-  const cautions = hiddenTexts(hidden);
-  if (outside.length > 0)
+/**
+ * Returns the warnings about hidden processes, files outside the data directory, and column
+ * families that have both a compaction filter and a merge operator.
+ */
+function inspectionCautions({ outside, filteredMerges, hidden }: Inspection): string[] {
+  const cautions = hiddenProcessWarnings(hidden);
+  if (outside.length > 0) {
     cautions.push(
-      `The master writes ${listOf(outside)} outside the data directory. If a failover needs such a file, move it there.`,
+      `The master writes ${formatNames(outside)} outside the data directory. If a failover needs such a file, move it there.`,
     );
-  if (filteredMerges.length > 0)
+  }
+  if (filteredMerges.length > 0) {
     cautions.push(
-      `A compaction filter and a merge operator share the column family ${listOf(filteredMerges)}. After a failover, values that the filter has removed can come back and be merged with newer ones. Check that the master tolerates that.`,
+      `A compaction filter and a merge operator share the column family ${formatNames(filteredMerges)}. After a failover, values that the filter has removed can come back and be merged with newer ones. Check that the master tolerates that.`,
     );
+  }
   return cautions;
 }
 
-/** Names come from the master and from any local user, and end up on terminals. */
-function listOf(names: readonly string[]): string {
+/**
+ * Formats names for a message, like `a, b, c, d, e and 2 more`. It truncates them and replaces
+ * control characters, because any local user can choose them, and they end up on terminals.
+ */
+function formatNames(names: readonly string[]): string {
   const shown = names
     .slice(0, FILES_SHOWN_MAX)
     .map((name) => name.slice(0, PATH_SHOWN_MAX).replaceAll(/\p{C}/gu, "?"));
   const more = names.length - shown.length;
-  return `${shown.join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+  const list = shown.join(", ");
+  return more > 0 ? `${list} and ${more} more` : list;
 }

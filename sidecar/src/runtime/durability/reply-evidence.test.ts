@@ -37,12 +37,16 @@ test.each([
     });
     await evidence.check();
     for (const event of events.split(" ")) {
-      if (event === "client") evidence.clientConnected();
-      else if (event === "restart" || event === "serves") isServing = event === "serves";
-      else if (event === "compression")
+      if (event === "client") {
+        evidence.recordClient();
+      } else if (event === "restart" || event === "serves") {
+        isServing = event === "serves";
+      } else if (event === "compression") {
         appendFileSync(join(dataDirectory, "000004.log"), Buffer.alloc(11));
-      else appendFileSync(join(dataDirectory, event === "wal" ? "000004.log" : event), "x");
-      if (event === "restart") evidence.masterStarting();
+      } else {
+        appendFileSync(join(dataDirectory, event === "wal" ? "000004.log" : event), "x");
+      }
+      if (event === "restart") evidence.recordMasterStart();
       await evidence.check();
     }
     const protection = protectionOf(evidence.verdict, inspection());
@@ -58,7 +62,7 @@ test("without a health check, what the master writes before its first client is 
     const deps = { fs: new NodeFileSystem(), dataDirectory, isReplicated: () => true };
     const evidence = new ReplyEvidence({ ...deps, isServing: () => true, hasHealthCheck: false });
     await evidence.check();
-    evidence.clientConnected();
+    evidence.recordClient();
     for (const reason of ["RepliesOnly", "OnReply"]) {
       appendFileSync(join(dataDirectory, "000004.log"), "x");
       await evidence.check();

@@ -7,11 +7,11 @@ import type { SyncedFilesDeps } from "./synced-files.ts";
 
 interface ReplyEvidenceDeps extends SyncedFilesDeps {
   readonly isServing: () => boolean;
-  /** Without one, only a client shows that the master's start has ended. */
+  /** Without a health check, only the first client shows that the master has finished starting. */
   readonly hasHealthCheck: boolean;
 }
 
-/** What one run of the master has shown. */
+/** What was observed since the master's last start. */
 interface Run {
   readonly changes: FileChanges;
   hasClient?: true;
@@ -20,9 +20,9 @@ interface Run {
 }
 
 /**
- * With `durability: OnReply`: whether this run of the master puts its clients' writes into files. A
- * reply doesn't show that, and neither does what the master writes at its start or before its first
- * client.
+ * Observes whether a master with `durability: OnReply` puts its clients' writes into files. If it
+ * keeps them in memory, holding its replies protects nothing. What the master writes at its start
+ * or before its first client doesn't count.
  */
 export class ReplyEvidence {
   /** Notify it when the master begins to serve. Only what it writes from then on counts. */
@@ -35,28 +35,40 @@ export class ReplyEvidence {
     this.#run = { changes: new FileChanges(deps) };
   }
 
-  masterStarting(): void {
+  /** Forgets all observations. Call it before each start of the master. */
+  recordMasterStart(): void {
     this.#run = { changes: new FileChanges(this.#deps) };
   }
 
-  clientConnected(): void {
+  /** Records that a client has connected through the proxy. The first client triggers a check. */
+  recordClient(): void {
     if (!this.#run.hasClient) this.serving.notify();
     this.#run.hasClient = true;
   }
 
-  /** Only a reason to look now: it may be the WAL of the master's start. */
-  walShipped(): void {
+  /**
+   * Triggers a check, unless a write to a WAL was seen already. The upload of WAL bytes is no proof
+   * in itself, because they may be from the master's start.
+   */
+  recordShippedWal(): void {
     if (!this.#run.hasWalWrite) this.serving.notify();
   }
 
-  /** For a master whose replies have passed the proxy. */
+  /**
+   * Returns `OnReply` if the master has written to a file since its first client, and otherwise
+   * `RepliesOnly`. If none was a WAL, it lists the files of the first scan that found changes. Use
+   * it only once a reply has passed the proxy.
+   */
   get verdict(): Verdict {
     const { hasWalWrite, extraFiles } = this.#run;
     if (hasWalWrite) return { reason: "OnReply" };
     return extraFiles ? { reason: "OnReply", files: extraFiles } : { reason: "RepliesOnly" };
   }
 
-  /** Until `signal` aborts. */
+  /**
+   * Scans for the master's writes periodically and whenever `serving` is notified, which updates
+   * `verdict`. Runs until `signal` aborts.
+   */
   run(deps: TaskDeps, signal: AbortSignal): Promise<void> {
     const { serving: notify } = this;
     const tickMs = (): number => tickMsFor(this.#run.changes.count);
@@ -69,12 +81,17 @@ export class ReplyEvidence {
     return runTask(task, deps, signal);
   }
 
-  /** A master with a journal of its own may never write to a WAL. */
+  /**
+   * Scans for changed files while the master serves, and records them for `verdict`, until a WAL
+   * has changed. Changes are ignored until a client has connected. Extra files count, too, because
+   * a master with its own journal may never write to a WAL.
+   */
   async check(): Promise<void> {
     const run = this.#run;
     const { isServing, hasHealthCheck } = this.#deps;
     if (run.hasWalWrite || !(hasHealthCheck || run.hasClient) || !isServing()) return;
-    const changed = await run.changes.next();
+
+    const changed = await run.changes.scan();
     if (!run.hasClient || changed.length === 0) return;
     if (changed.some(({ isWal }) => isWal)) run.hasWalWrite = true;
     else run.extraFiles ??= changed.map(({ path }) => path);

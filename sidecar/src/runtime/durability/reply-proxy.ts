@@ -33,7 +33,8 @@ const listenTexts = {
   code: "ProxyAddressInvalid",
   invalid: LISTEN_HINT,
 } as const;
-const UNKNOWN: CachedBarrier = { files: [], leadershipMs: 0 };
+/** A result that the proxy program can't reuse for later replies. */
+const NOT_REUSABLE: CachedBarrier = { files: [], leadershipMs: 0 };
 
 export interface ReplyProxyConfig {
   /** Where clients connect. */
@@ -61,7 +62,8 @@ export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection"> 
  * Stands between the clients and a master that does not call the barrier, while this member is
  * primary. A reply is held back until everything that the master had written when it sent the reply
  * is durable, so no client ever learns of a write that could still be lost (external synchrony:
- * Nightingale et al., OSDI 2006).
+ * Nightingale et al., OSDI 2006). The exception is the first upload of adopted databases, during
+ * which replies wait only for a check of the databases.
  */
 export class ReplyProxy {
   readonly #config: ReplyProxyConfig;
@@ -71,16 +73,18 @@ export class ReplyProxy {
   /** Set while the proxy serves. */
   #refusals: MasterRefusals | undefined;
   #isListening = false;
-  /** The master is being stopped, so no client is served again in this term. */
+  /**
+   * The master is being stopped, so no client is served until this member next becomes writable.
+   */
   #isQuiet = false;
-  /** Each proxy has its own. */
+  /** This proxy's own scope of problems, so that it doesn't clear those of another port's proxy. */
   readonly #problems: Problems;
   #hasReplied = false;
 
   constructor(config: ReplyProxyConfig, deps: ReplyProxyDeps) {
     this.#config = config;
     this.#deps = deps;
-    this.#problems = deps.problems.until();
+    this.#problems = deps.problems.childUntil();
     this.#retry = new BarrierRetry(deps, {
       waits: "The master's replies are held back",
       continues: "The master's replies are delivered again",
@@ -90,32 +94,36 @@ export class ReplyProxy {
       logger: deps.logger,
       master: config.master,
       connectionsMax: deps.connectionsMax ?? CONNECTIONS_MAX,
-      onRefused: (reason) => this.#refusals?.refused(reason),
+      onRefused: (reason) => this.#refusals?.reportRefusal(reason),
       onConnection: deps.onConnection,
-      durable: (signal) => this.#durable(signal),
+      durable: (signal) => this.#waitUntilDurable(signal),
     });
   }
 
-  /** Clients can connect. */
+  /** Returns whether clients can connect to the proxy. */
   get isListening(): boolean {
     return this.#isListening;
   }
 
-  /** A reply of the master has passed since the proxy began to listen. */
+  /** Returns whether a barrier has released a reply since the proxy began to listen. */
   get hasReplied(): boolean {
     return this.#hasReplied;
   }
 
-  /** Throws `AddressInUse` or `ProxyAddressInvalid`, so that a mistake shows before a failover. */
+  /**
+   * Opens and closes the proxy's port, so that a wrong address shows before a failover. Throws
+   * `AddressInUse` or `ProxyAddressInvalid`.
+   */
   async checkAddress(): Promise<void> {
     const server = await this.#listen();
     await new Promise((resolve) => server.close(resolve));
   }
 
   /**
-   * Call it before a planned stop of the master: no more requests are passed on, and the master
-   * gets a moment to write. Some masters answer first, and don't write the rest when they are
-   * stopped.
+   * Stops forwarding requests, and then gives the master 50 ms to write. Call it before a planned
+   * stop, because some masters answer first, and don't finish writing when they are stopped. The
+   * proxy forwards requests again only after this member has stopped being writable and has become
+   * writable again.
    */
   async quiesce(): Promise<void> {
     this.#isQuiet = true;
@@ -125,8 +133,9 @@ export class ReplyProxy {
   }
 
   /**
-   * Listens while this member is primary, so that clients and load balancers find the primary by
-   * connecting. Returns when `signal` aborts.
+   * Runs the proxy while this member is a writable primary, so that clients and load balancers find
+   * the primary by connecting. Restarts the proxy program if it fails, except after `quiesce`.
+   * Returns when `signal` aborts.
    */
   async run(roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const stopWatching = roles.onRole(({ writable }) => {
@@ -140,12 +149,17 @@ export class ReplyProxy {
     stopWatching();
   }
 
+  /**
+   * Runs the proxy program until this member is no longer writable or `signal` aborts. After a
+   * failure it reports a problem, pauses for a second, and returns so that the caller can retry.
+   */
   async #serve(roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const scope = new Scope(signal);
     const stopWatching = roles.onRole(({ writable, reason }) => {
       if (!writable) scope.abort(new MetaMasterError("NotPrimary", reason));
     });
     this.#refusals = new MasterRefusals(this.#config.master, this.#deps, scope.signal);
+
     try {
       if (!roles.state.writable) return;
       await this.#replies.serve(async () => {
@@ -162,9 +176,10 @@ export class ReplyProxy {
     } catch (error) {
       this.#isListening = false;
       this.#problems.set("Proxy", error, "Clients can't reach the master");
-      // The term has ended.
-      if (!(await pause(this.#deps.clock, LISTEN_RETRY_MS, scope.signal)))
+      // If the pause is aborted, this member no longer serves clients, so the problem is gone.
+      if (!(await pause(this.#deps.clock, LISTEN_RETRY_MS, scope.signal))) {
         this.#problems.clear("Proxy");
+      }
     } finally {
       this.#isListening = false;
       this.#refusals = undefined;
@@ -174,6 +189,7 @@ export class ReplyProxy {
     }
   }
 
+  /** Opens the port for clients. Throws `AddressInUse` or `ProxyAddressInvalid`. */
   async #listen(): Promise<Server> {
     const server = createServer({
       keepAlive: true,
@@ -188,15 +204,22 @@ export class ReplyProxy {
     return server;
   }
 
-  /** During the first upload of existing databases no reply waits, because that may take hours. */
-  async #durable(signal: AbortSignal): Promise<CachedBarrier> {
+  /**
+   * Retries the barrier until it succeeds, and sets `hasReplied`. The result says for how long, and
+   * while which files are unchanged, later replies may reuse this barrier. During the first upload
+   * of adopted databases, which may take hours, it only checks the databases.
+   */
+  async #waitUntilDurable(signal: AbortSignal): Promise<CachedBarrier> {
     const { barrier, isAdopting, checkDatabases } = this.#deps;
-    let cachedBarrier = UNKNOWN;
+    let cachedBarrier = NOT_REUSABLE;
     if (isAdopting()) {
-      await this.#retry.until(() => checkDatabases(signal), signal);
+      await this.#retry.retryUntilSuccess(() => checkDatabases(signal), signal);
       return cachedBarrier;
     }
-    await this.#retry.until(async () => (cachedBarrier = await barrier(signal)), signal);
+
+    await this.#retry.retryUntilSuccess(async () => {
+      cachedBarrier = await barrier(signal);
+    }, signal);
     this.#hasReplied = true;
     return cachedBarrier;
   }

@@ -28,7 +28,7 @@ beforeEach(async () => {
   evidence = new SyncEvidence();
   seconds = 1000;
   changes = new FileChanges({ fs: new NodeFileSystem(), dataDirectory: root, isReplicated });
-  await changes.next();
+  await changes.scan();
 });
 
 afterEach(() => rmSync(root, { recursive: true }));
@@ -45,7 +45,7 @@ function write(path: string, text = "row"): void {
 
 function beginSync(path: string, kind: "File" | "Mapping" = "File"): () => void {
   const { ino: inode } = statSync(join(root, path), { bigint: true });
-  return evidence.began({ place: "Replicated", path, kind, inode, pid: 1 });
+  return evidence.recordSync({ place: "Replicated", path, kind, inode, pid: 1 });
 }
 
 function commit(path: string): void {
@@ -56,8 +56,9 @@ function commit(path: string): void {
 async function pass(ticks: number, each?: (index: number) => void, isServing = true) {
   for (let index = 0; index < ticks; index++) {
     each?.(index);
-    if (!evidence.takeIsStalled())
-      evidence.tick({ changes: await changes.next(), isServing, isOpening: false });
+    if (!evidence.takeIsStalled()) {
+      evidence.tick({ changes: await changes.scan(), isServing, isOpening: false });
+    }
   }
 }
 
@@ -99,7 +100,7 @@ const HABITS: Readonly<Record<string, readonly [(index: number) => void, string?
   "syncs with syncfs": [
     () => {
       write("journal");
-      evidence.began(undefined)();
+      evidence.recordSync(undefined)();
     },
   ],
   "writes a pid file once": [(index) => index === 0 && write("pid")],
@@ -195,7 +196,14 @@ test("a master that syncs a file outside the data directory is not protected", a
   const path = "/elsewhere/journal";
   await pass(5, () => {
     commit(WAL);
-    evidence.began({ place: "Outside", path, isCertain: true, kind: "File", inode: 1n, pid: 1 })();
+    evidence.recordSync({
+      place: "Outside",
+      path,
+      isCertain: true,
+      kind: "File",
+      inode: 1n,
+      pid: 1,
+    })();
   });
   expect(evidence.verdict).toEqual({ reason: "WritesOutside", files: [path] });
 });

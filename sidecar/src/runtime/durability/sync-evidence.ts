@@ -2,24 +2,32 @@ import { posix } from "node:path";
 import { walNumber, type FileChange } from "./file-changes.ts";
 import type { Sync } from "./sync-listener.ts";
 
+/** The usual time between two ticks. Each tick compares the master's changes with its syncs. */
 export const TICK_MS = 1000;
 const TICK_MS_PER_FILE = 0.2;
-/** Ticks without a sync that must have come before the library counts as not loaded. */
+/**
+ * After this many ticks in which a sync was expected and none came, the library counts as missing.
+ */
 const SILENT_TICKS_MAX = 10;
-/** A file that breaks the rule in fewer ticks may be one that the master writes only once. */
+/** The lapses after which a file is unprotected. With fewer, it may be written only once. */
 const LAPSES_MIN = 3;
-/** After so many ticks with synced writes and without a lapse, writes don't depend on a file. */
+/**
+ * A file's lapses are forgotten after this many ticks with synced writes and no new lapse of it.
+ */
 const CLEAN_TICKS = 30;
-/** Any local user can name files. */
+/** The limit on remembered files, because any local user can report syncs. */
 const SUSPECTS_MAX = 1000;
 
-/** The pause between two comparisons of so many files. */
+/**
+ * Returns the pause in ms between two scans of this many files: a second, or more for very many.
+ */
 export function tickMsFor(files: number): number {
   return Math.max(TICK_MS, TICK_MS_PER_FILE * files);
 }
 
+/** What the sidecar has observed at one tick. */
 export interface Tick {
-  /** Since the last tick. */
+  /** The files that were written since the last tick. */
   readonly changes: readonly FileChange[];
   /** The health check has succeeded, or there is none. */
   readonly isServing: boolean;
@@ -27,6 +35,7 @@ export interface Tick {
   readonly isOpening: boolean;
 }
 
+/** What the master's syncs show about its writes, and which files lack protection. */
 export interface SyncVerdict {
   readonly reason:
     | "OnSync"
@@ -40,17 +49,21 @@ export interface SyncVerdict {
 
 /** What happened between two ticks. */
 class Period {
-  /** Inodes, and the directories of WALs. `syncfs` adds `ALL`. */
+  /** What was synced, as keys from `keysOf`. */
   readonly synced = new Set<bigint | string>();
+  /** The paths of synced files outside the data directory. */
   readonly outside = new Set<string>();
   changes: readonly FileChange[] = [];
-  /** The time of a mapped file doesn't show each change. */
+  /** A mapping was synced. That counts as a write, which the file's time may not show. */
   hasMappedWrite = false;
+  /** A sync has returned to the master. */
   hasReturned = false;
 }
 
+/** The key for a sync of all files, as with `syncfs`. */
 const ALL = "/";
 
+/** A file or directory with recent lapses. */
 interface Suspect {
   readonly path: string;
   readonly reason: "NeverSyncs" | "WritesOutside";
@@ -60,15 +73,19 @@ interface Suspect {
 
 /**
  * Collects proof that the master syncs what it writes, and that its syncs reach the sidecar
- * (docs/decisions/0032). A lapse is a change of a replicated file without a sync of that file in
- * the same tick or one next to it, or the sync of a file outside the data directory. Proof is a
- * tick with a synced write and no lapse, and each lapse ends it.
+ * (docs/decisions/0032).
+ *
+ * Ticks divide time into periods of about a second. A "lapse" is a change of a replicated file
+ * without a sync of that file in the same period or an adjacent one. So each period is judged one
+ * tick late. The sync of a file outside the data directory is a lapse, too. A period with a synced
+ * write and no lapse proves protection, until the next lapse.
  */
 export class SyncEvidence {
-  /** What the syncs that have not returned are about. */
+  /** The keys of each sync that has not returned yet. */
   readonly #waiting = new Set<readonly (bigint | string)[]>();
   readonly #suspects = new Map<string, Suspect>();
   #before = new Period();
+  /** The period that the next tick judges. It lies between `#before` and `#current`. */
   #judged = new Period();
   #current = new Period();
   #hasSynced: boolean;
@@ -77,19 +94,24 @@ export class SyncEvidence {
   /** Files with a lapse since the last proof. */
   #lapsed: readonly string[] = [];
 
-  /** `hasSynced`: a sync of this run of the master has reached the sidecar before. */
+  /** Pass `hasSynced` if a sync has already reached the sidecar since the master's last start. */
   constructor(hasSynced = false) {
     this.#hasSynced = hasSynced;
   }
 
-  /** A sync has begun. Call the result when it has returned. */
-  began(sync: Sync | undefined): () => void {
+  /**
+   * Records the start of a sync, where undefined means a sync of all files. Returns a function to
+   * call when the sync has returned to the master.
+   */
+  recordSync(sync: Sync | undefined): () => void {
     this.#hasSynced = true;
     const period = this.#current;
     if (sync?.place === "Outside" && sync.kind !== "Directory") {
       if (period.outside.size < SUSPECTS_MAX) period.outside.add(sync.path);
-    } else if (sync?.place === "Replicated" && sync.kind === "Mapping")
+    } else if (sync?.place === "Replicated" && sync.kind === "Mapping") {
       period.hasMappedWrite = true;
+    }
+
     const keys = keysOf(sync);
     for (const key of keys) period.synced.add(key);
     this.#waiting.add(keys);
@@ -99,25 +121,38 @@ export class SyncEvidence {
     };
   }
 
-  /** Has any sync reached the sidecar? */
+  /** Returns whether any sync has reached the sidecar. */
   get hasSynced(): boolean {
     return this.#hasSynced;
   }
 
-  /** The master waits for the bucket, and may sync its other changes afterwards. Don't tick. */
+  /**
+   * Returns whether syncs are waiting and none has returned since the last call or tick, and resets
+   * that flag. If so, skip the tick: the master waits for the bucket, and may sync its other
+   * changes afterward.
+   */
   takeIsStalled(): boolean {
     const isStalled = this.#waiting.size > 0 && !this.#current.hasReturned;
     this.#current.hasReturned = false;
     return isStalled;
   }
 
-  /** Call it every `TICK_MS`. */
+  /**
+   * Checks whether the master has synced the files that the previous call reported as changed, and
+   * updates `verdict`. Keeps `changes` for the next call, but only while the master serves. Also
+   * counts the ticks after which a master without any sync is reported as `LibraryNotLoaded`. Call
+   * it every `TICK_MS`.
+   */
   tick({ changes, isServing, isOpening }: Tick): void {
-    const [before, judged, after] = [this.#before, this.#judged, this.#current];
+    const before = this.#before;
+    const judged = this.#judged;
+    const after = this.#current;
     const isSynced = (key: bigint | string): boolean =>
       [before, judged, after].some(({ synced }) => synced.has(key) || synced.has(ALL));
     this.#judge(judged, isSynced);
+
     if (isServing && (!isOpening || changes.some(({ isWal }) => isWal))) this.#silentTicks++;
+
     // No client depends on what the master does before it serves.
     this.#judged = isServing ? Object.assign(after, { changes }) : new Period();
     this.#before = isServing ? judged : after;
@@ -125,44 +160,68 @@ export class SyncEvidence {
     for (const key of [...this.#waiting].flat()) this.#current.synced.add(key);
   }
 
+  /**
+   * Finds the lapses of a period, such as changes without a sync. Updates the count of lapses for
+   * each file, and whether protection is proven.
+   */
   #judge(period: Period, isSynced: (key: bigint | string) => boolean): void {
     const lapses = new Map<string, Pick<Suspect, "path" | "reason">>();
     let hasSyncedWrite = period.hasMappedWrite;
     for (const { path, inode, isWal, isNew } of period.changes) {
       const directory = posix.dirname(path);
-      // A new extra file that is synced may be a marker from the start.
-      if (isSynced(isWal ? directory : inode)) hasSyncedWrite ||= isWal || !isNew;
-      // WALs and new files count for their directory, because each name may occur only once.
-      else lapses.set(isWal || isNew ? `${directory}/` : path, { path, reason: "NeverSyncs" });
+      if (isSynced(isWal ? directory : inode)) {
+        // A new extra file proves nothing, because it may be a marker from the master's start.
+        hasSyncedWrite ||= isWal || !isNew;
+      } else {
+        // WALs and new files count for their directory, because each name may occur only once.
+        lapses.set(isWal || isNew ? `${directory}/` : path, { path, reason: "NeverSyncs" });
+      }
     }
-    for (const path of period.outside)
+
+    for (const path of period.outside) {
       lapses.set(`${posix.dirname(path)}//`, { path, reason: "WritesOutside" });
-    for (const [key, suspect] of this.#suspects)
+    }
+
+    for (const [key, suspect] of this.#suspects) {
       if (hasSyncedWrite && ++suspect.cleanTicks > CLEAN_TICKS) this.#suspects.delete(key);
+    }
     for (const [key, lapse] of lapses) {
       const known = this.#suspects.get(key);
-      if (known !== undefined || this.#suspects.size < SUSPECTS_MAX)
+      if (known !== undefined || this.#suspects.size < SUSPECTS_MAX) {
         this.#suspects.set(key, { ...lapse, lapses: (known?.lapses ?? 0) + 1, cleanTicks: 0 });
+      }
     }
+
     if (lapses.size === 0 && !hasSyncedWrite) return;
     this.#isProven = lapses.size === 0;
     this.#lapsed = [...lapses.values()].map(({ path }) => path);
   }
 
+  /**
+   * Returns `OnSync` if the master was seen to sync its writes. Otherwise returns why that is not
+   * proven, with the files that it changed without a sync or synced outside the data directory.
+   */
   get verdict(): SyncVerdict {
     if (!this.#hasSynced) {
       const isSilent = this.#silentTicks >= SILENT_TICKS_MAX;
       return { reason: isSilent ? "LibraryNotLoaded" : "MasterStarting", files: [] };
     }
+
     const repeated = [...this.#suspects.values()].filter(({ lapses }) => lapses >= LAPSES_MIN);
     const reason = repeated[0]?.reason;
-    if (reason === undefined)
+    if (reason === undefined) {
       return { reason: this.#isProven ? "OnSync" : "NoSyncYet", files: this.#lapsed };
+    }
+
     const files = repeated.filter((each) => each.reason === reason).map(({ path }) => path);
     return { reason, files: [...new Set(files)] };
   }
 }
 
+/**
+ * Returns the keys by which a sync is matched with changes: the directory for a WAL, the inode for
+ * another replicated file, and `ALL` for a sync of all files. Other syncs have no key.
+ */
 function keysOf(sync: Sync | undefined): (bigint | string)[] {
   if (sync === undefined) return [ALL];
   if (sync.place !== "Replicated") return [];

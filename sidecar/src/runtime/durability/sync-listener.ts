@@ -3,6 +3,7 @@ import { LibraryServer } from "./library-server.ts";
 import { parseSyncRequest, type SyncRequest } from "./sync-request.ts";
 import { SyncedFiles, type SyncedFile, type SyncedFilesDeps } from "./synced-files.ts";
 
+/** One sync call of the master, and where its file is. */
 export type Sync = SyncedFile & Pick<SyncRequest, "kind" | "pid" | "inode">;
 
 export interface SyncListenerDeps extends SyncedFilesDeps {
@@ -14,8 +15,11 @@ export interface SyncListenerDeps extends SyncedFilesDeps {
   readonly onSync: (sync: Sync | undefined, signal: AbortSignal) => Promise<void> | void;
 }
 
-/** A server for the syncs of a master that runs with the library (`withSyncLibrary`). */
-export function syncListener(socket: string, deps: SyncListenerDeps): LibraryServer {
+/**
+ * Creates the server to which the preloaded library reports the master's syncs. It locates the file
+ * of each sync, and lets the sync return once `onSync` resolves. The server doesn't listen yet.
+ */
+export function createSyncListener(socket: string, deps: SyncListenerDeps): LibraryServer {
   const files = new SyncedFiles(deps);
   return new LibraryServer(socket, {
     logger: deps.logger,

@@ -177,7 +177,7 @@ test("opening a database doesn't wait, but each later change of its MANIFEST doe
   await until(() => barriers.length === 2);
   barriers[1]?.resolve();
   expect(await replaced.returned).toBe(true);
-  server.masterStarting(true);
+  server.recordMasterStart(true);
   expect(await sync("MANIFEST-000009").returned).toBe(true);
   expect(await sync("").returned).toBe(true);
 });
@@ -198,7 +198,7 @@ test("a flush that syncs the directory doesn't let the change of a MANIFEST pass
 
 test("after a restart the databases open only once everything from before is durable", async () => {
   expect(await sync("MANIFEST-000005").returned).toBe(true);
-  server.masterStarting(false);
+  server.recordMasterStart(false);
   expect(await sync("MANIFEST-000009").returned).toBe(true);
   manifest = "MANIFEST-000009";
   const opened = sync("");
@@ -235,7 +235,7 @@ test.each<[string, () => unknown]>([
 ])("a slow start is no fault, but %s without a sync is", async (_, change) => {
   clock.speed = 1000;
   manifest = "MANIFEST-000001";
-  server.masterStarting(true);
+  server.recordMasterStart(true);
   await until(() => ticks > 100);
   expect([server.verdict.reason, warnings]).toEqual(["MasterStarting", []]);
   change();
@@ -348,8 +348,9 @@ test("the sync of a database's directory doesn't wait once it has only RocksDB's
 
 test("extra files don't hold the creation or repair of a database, which no barrier can cover", async () => {
   mkdirSync(local("db/lost"));
-  for (const name of ["000000.dbtmp", "", "MANIFEST-000001", "000001.dbtmp", ""])
+  for (const name of ["000000.dbtmp", "", "MANIFEST-000001", "000001.dbtmp", ""]) {
     expect([name, await isHeld(name)]).toEqual([name, false]);
+  }
   expect(await isHeld("")).toBe(true);
 });
 

@@ -15,7 +15,7 @@ import type { LibraryServer } from "./library-server.ts";
 import { FileChanges } from "./file-changes.ts";
 import type { Verdict } from "./protection.ts";
 import { SyncEvidence, TICK_MS, tickMsFor } from "./sync-evidence.ts";
-import { syncListener, type Sync } from "./sync-listener.ts";
+import { createSyncListener, type Sync } from "./sync-listener.ts";
 import { isTableOrBlob, type SyncedFilesDeps } from "./synced-files.ts";
 
 interface ManifestFile {
@@ -48,27 +48,38 @@ export interface SyncServerDeps extends SyncedFilesDeps {
 }
 
 /**
- * Answers the syncs of the master: that of a WAL, a MANIFEST or an extra file returns once
- * everything that the master had written is durable.
+ * The sidecar's half of `durability: OnSync`. The library in the master reports each sync, and this
+ * class decides when the sync may return.
+ *
+ * The sync of a WAL, of the current MANIFEST or of an extra file waits for a barrier. The syncs of
+ * a database's tables don't wait, and neither do those with which RocksDB sets up a new MANIFEST
+ * while it opens a database. To tell these cases apart, the class tracks what was synced in each
+ * directory.
+ *
+ * There are two exceptions. On a standby, the syncs of extra files wait for no barrier. During the
+ * first upload of adopted databases, a check of the databases replaces every barrier.
  */
 export class SyncServer {
   readonly #server: LibraryServer;
   readonly #deps: SyncServerDeps;
   #evidence = new SyncEvidence();
-  /** Undefined until the master serves. */
+  /** Finds the files that the master has changed. Undefined while the master doesn't serve. */
   #changes: FileChanges | undefined;
   readonly #retry: BarrierRetry;
   /** Directories in which the master has synced a file that only databases have. */
   readonly #databases = new Set<string>();
-  /** Those of them that had an extra file at or since their last sync. Each look sets a new value. */
+  /**
+   * The database directories that had an extra file at or since their last sync. Each sighting
+   * stores a new symbol, so that a sync can tell whether another sighting came during its barrier.
+   */
   readonly #withExtraFile = new Map<string, symbol>();
-  /** Those of them whose next sync is RocksDB's own, for a new CURRENT or IDENTITY. */
+  /** The database directories whose next sync is RocksDB's own, for a new CURRENT or IDENTITY. */
   readonly #renaming = new Set<string>();
   /** Directories whose database this run of the master has opened. */
   readonly #opened = new Set<string>();
   /** By directory: the new MANIFEST of an open database, until CURRENT names it and is durable. */
   readonly #replaced = new Map<string, string>();
-  /** The result of `#manifests` before the master started. */
+  /** The result of `#readManifests` before the master started. */
   #manifestsAtStart: Promise<readonly (ManifestFile | undefined)[]> | undefined;
 
   constructor(socket: string, deps: SyncServerDeps) {
@@ -77,47 +88,57 @@ export class SyncServer {
       waits: "The master's syncs wait",
       continues: "The master's syncs return again",
     });
-    this.#server = syncListener(socket, {
+    this.#server = createSyncListener(socket, {
       ...deps,
       onSync: (sync, signal) => {
-        const returned = this.#evidence.began(sync);
-        return this.#synced(sync, signal).finally(returned);
+        const returned = this.#evidence.recordSync(sync);
+        return this.#holdSync(sync, signal).finally(returned);
       },
     });
   }
 
-  /** `OnSync` if the master's syncs wait for the bucket, otherwise the reason why they don't. */
+  /**
+   * Returns `OnSync` if the master's writes are seen to be protected, or else the reason why not.
+   */
   get verdict(): Verdict {
     if (this.#deps.adoption() !== undefined) return { reason: "Adopting" };
     return this.#evidence.verdict;
   }
 
   /**
-   * `isShipped`: everything that the last run wrote is durable. Otherwise the master can't open its
-   * databases before that: it would serve writes that can still be lost.
+   * Resets what is known about the master's syncs, and notes the current MANIFESTs, before the
+   * master starts.
+   *
+   * `isShipped` says that everything the previous process wrote is durable. If it is false, opening
+   * a database that an earlier process had opened waits for a barrier, because the master would
+   * otherwise serve writes that can still be lost.
    */
-  masterStarting(isShipped: boolean): void {
+  recordMasterStart(isShipped: boolean): void {
     if (isShipped) this.#opened.clear();
     this.#replaced.clear();
     this.#renaming.clear();
     this.#evidence = new SyncEvidence();
     this.#changes = undefined;
-    this.#manifestsAtStart = this.#manifests();
+    this.#manifestsAtStart = this.#readManifests();
   }
 
   /**
-   * Throws `SyncSocketInvalid`. Call it before the master starts, and then `run`. `url`: the
-   * master's METAMASTER_URL.
+   * Listens at the Unix socket, and at an abstract socket named `url`, the master's METAMASTER_URL.
+   * Call it before the master starts, and then call `run`. Throws `SyncSocketInvalid`.
    */
   async listen(url?: string): Promise<void> {
     await this.#server.listen();
     if (url !== undefined) await this.#server.listenAbstract(url);
   }
 
-  /** Serves until `signal` aborts, and checks once per second which changes were synced. */
+  /**
+   * Serves until `signal` aborts, and recreates the socket if its file is removed. It also checks
+   * which changes were synced, once per second, or less often if there are very many files.
+   */
   async run(problems: Problems, signal: AbortSignal): Promise<void> {
     const ticking = new AbortController();
     const serving = this.#server.run(ticking.signal);
+
     const task: Task = {
       source: "Verification",
       name: "check which changes the master syncs",
@@ -132,48 +153,61 @@ export class SyncServer {
       pause: TICK_MS,
       beginsWithPause: true,
     };
+
     const deps = { ...this.#deps, problems };
     await Promise.all([runTask(listening, deps, signal), runTask(task, deps, signal)]);
     ticking.abort();
     await serving;
   }
 
+  /** Scans for changed files and updates the evidence for `verdict`, unless syncs are stalled. */
   async #tick(): Promise<void> {
     const { isServing } = this.#deps;
     const evidence = this.#evidence;
     if (evidence.takeIsStalled()) return;
+
     const hasServed = this.#changes !== undefined;
     this.#changes = isServing() ? (this.#changes ?? new FileChanges(this.#deps)) : undefined;
-    const changes = (await this.#changes?.next()) ?? [];
+    const changes = (await this.#changes?.scan()) ?? [];
     const isOpening = isServing() && (await this.#isOpening());
     evidence.tick({ changes, isServing: hasServed && isServing(), isOpening });
   }
 
+  /**
+   * Returns whether, since the master's start, none of its syncs has reached the sidecar and no
+   * database's MANIFEST has changed.
+   */
   async #isOpening(): Promise<boolean> {
     if (this.#evidence.hasSynced) return false;
-    return isDeepStrictEqual(await this.#manifestsAtStart, await this.#manifests());
+    return isDeepStrictEqual(await this.#manifestsAtStart, await this.#readManifests());
   }
 
-  /** The current MANIFEST of each directory. The shipper reports if one can't be read. */
-  #manifests(): Promise<readonly (ManifestFile | undefined)[]> {
+  /**
+   * Reads which MANIFEST each database uses. An entry is undefined if there is none or it can't be
+   * read, which the code that uploads the database reports.
+   */
+  #readManifests(): Promise<readonly (ManifestFile | undefined)[]> {
     const { directories, manifestOf } = this.#deps;
     return Promise.all(directories().map((each) => manifestOf(each).catch(() => undefined)));
   }
 
-  /** Resolves when the sync of this file may return. Rejects only with `signal`. */
-  async #synced(sync: Sync | undefined, signal: AbortSignal): Promise<void> {
+  /**
+   * Resolves when a sync may return to the master, after a barrier if its file needs one. Calls
+   * `onFileSynced` for replicated files. Undefined means all files. Rejects if `signal` aborts.
+   */
+  async #holdSync(sync: Sync | undefined, signal: AbortSignal): Promise<void> {
     if (sync === undefined) {
       this.#deps.onFileSynced("All", false);
-      return await this.#syncedExtra(signal);
+      return await this.#holdExtraFileSync(signal);
     }
     switch (sync.place) {
       case "Replicated":
         this.#deps.onFileSynced(sync.inode, sync.kind === "Mapping");
-        return await this.#syncedReplicated(sync.path, sync.kind === "Directory", signal);
+        return await this.#holdReplicatedSync(sync.path, sync.kind === "Directory", signal);
       case "Displaced":
-        return await this.#durable(signal);
+        return await this.#waitUntilDurable(signal);
       case "Outside":
-        if (!sync.isCertain) await this.#syncedExtra(signal);
+        if (!sync.isCertain) await this.#holdExtraFileSync(signal);
         return;
       case "Excluded":
       case "Removed":
@@ -181,41 +215,77 @@ export class SyncServer {
     }
   }
 
-  async #syncedReplicated(path: string, isDirectory: boolean, signal: AbortSignal): Promise<void> {
+  /**
+   * Handles the sync of a replicated file or directory, and records what it shows about the
+   * directory. WALs and extra files wait for a barrier, MANIFESTs may, and a database's tables
+   * don't. On a standby, extra files wait for no barrier, and during the first upload of adopted
+   * databases no file does.
+   */
+  async #holdReplicatedSync(
+    path: string,
+    isDirectory: boolean,
+    signal: AbortSignal,
+  ): Promise<void> {
     const local = posix.join(this.#deps.dataDirectory, path);
-    if (isDirectory) return await this.#syncedDirectory(path, local, signal);
-    const [directory, name] = [posix.dirname(local), posix.basename(local)];
+    if (isDirectory) return await this.#holdDirectorySync(path, local, signal);
+
+    const directory = posix.dirname(local);
+    const name = posix.basename(local);
     const type = parseFileName(name)?.type;
-    if (type === undefined || (type !== "wal" && !(await this.#isOfDatabase(directory, name)))) {
+    if (
+      type === undefined ||
+      (type !== "wal" && !(await this.#checkDatabaseFile(directory, name)))
+    ) {
       if (this.#databases.has(directory)) this.#withExtraFile.set(directory, Symbol());
-      return await this.#syncedExtra(signal);
+      return await this.#holdExtraFileSync(signal);
     }
+
     if (type !== "wal") this.#databases.add(directory);
     if (type === "temporary" && !name.startsWith("OPTIONS-")) this.#renaming.add(directory);
     else this.#renaming.delete(directory);
-    if (type === "wal") await this.#durable(signal);
-    // On btrfs RocksDB syncs CURRENT and OPTIONS in place of the directory.
-    else if (type === "manifest" || type === "current" || type === "options")
-      await this.#syncedManifest(directory, name, signal);
+
+    if (type === "wal") {
+      await this.#waitUntilDurable(signal);
+    } else if (type === "manifest" || type === "current" || type === "options") {
+      // On btrfs RocksDB syncs CURRENT and OPTIONS in place of the directory.
+      await this.#holdManifestSync(directory, name, signal);
+    }
   }
 
-  /** RocksDB creates LOCK before it writes. A checkpoint has none, so its files are extra files. */
-  async #isOfDatabase(directory: string, name: string): Promise<boolean> {
+  /**
+   * Returns whether a file with one of RocksDB's names belongs to a database, and removes a
+   * directory without LOCK from `#databases`. RocksDB creates LOCK before it writes. A RocksDB
+   * checkpoint has no LOCK, so its files are extra files. A table or blob file also needs a
+   * directory that has CURRENT or is in `#databases`.
+   */
+  async #checkDatabaseFile(directory: string, name: string): Promise<boolean> {
     const has = async (file: string): Promise<boolean> =>
       (await this.#deps.fs.stat(`${directory}/${file}`)) !== undefined;
-    if (await has("LOCK"))
+    if (await has("LOCK")) {
       return !isTableOrBlob(name) || this.#databases.has(directory) || (await has("CURRENT"));
+    }
     this.#databases.delete(directory);
     return false;
   }
 
-  /** A database's directory may also have extra files, whose names this sync makes durable. */
-  async #syncedDirectory(path: string, local: string, signal: AbortSignal): Promise<void> {
-    if (!this.#databases.has(local)) return await this.#syncedExtra(signal);
+  /**
+   * Resolves when the sync of a directory may return. An ordinary directory waits like an extra
+   * file. That of a database waits only if the sync makes something durable: a new MANIFEST, the
+   * names of extra files, or the removal of the database. RocksDB's own sync for a new CURRENT or
+   * IDENTITY waits only for a new MANIFEST. `path` is relative to the data directory, and `local`
+   * is absolute.
+   *
+   * The wait is for a barrier, with two exceptions. On a standby, only a new MANIFEST waits. During
+   * the first upload of adopted databases, a check of the databases replaces the barrier.
+   */
+  async #holdDirectorySync(path: string, local: string, signal: AbortSignal): Promise<void> {
+    if (!this.#databases.has(local)) return await this.#holdExtraFileSync(signal);
+
     const isRenaming = this.#renaming.delete(local);
-    await this.#syncedManifest(local, "", signal);
+    await this.#holdManifestSync(local, "", signal);
+
     const { fs, isReplicated } = this.#deps;
-    // In doubt the sync waits.
+    // A directory that can't be listed counts as removed, so that the sync waits.
     const entries = await fs.list(local).catch(() => []);
     const others = entries.filter(({ name }) => parseFileName(name) === undefined);
     const hasExtraFile = others.some(
@@ -223,30 +293,34 @@ export class SyncServer {
         name !== "archive" && isReplicated(posix.join(path, name), kind === "directory"),
     );
     if (hasExtraFile) this.#withExtraFile.set(local, Symbol());
+
     const seen = this.#withExtraFile.get(local);
     const isRemoved = others.length === entries.length;
     // No barrier succeeds in the middle of a repair, or of the replacement of a database.
     if (isRenaming || (seen === undefined && !isRemoved)) return;
-    await this.#syncedExtra(signal);
+    await this.#holdExtraFileSync(signal);
     if (!hasExtraFile && this.#withExtraFile.get(local) === seen) this.#withExtraFile.delete(local);
   }
 
   /**
-   * The sync of a MANIFEST, or of the directory (no name), waits if it makes a change of the
-   * database durable. A new MANIFEST takes effect with CURRENT, and RocksDB syncs the directory
-   * after that. When it opens a database the master has acknowledged nothing yet, so that doesn't
-   * wait.
+   * Waits for a barrier if a sync makes a change of the database's MANIFEST durable. `name` is the
+   * synced file, or "" for the directory. During the first upload of adopted databases, a check of
+   * the databases replaces the barrier.
    *
-   * A flush syncs the directory, too, at any time. So each sync after the change of CURRENT waits,
-   * until one of them has returned.
+   * The sync of the current MANIFEST always waits. A new MANIFEST is only remembered, because it
+   * takes effect when CURRENT points to it, after which RocksDB syncs the directory. A flush can
+   * sync the directory at any time, too, so every such sync waits until one of them has returned.
+   * The new MANIFEST with which RocksDB opens a database causes no wait, since the master has
+   * acknowledged nothing yet.
    */
-  async #syncedManifest(directory: string, name: string, signal: AbortSignal): Promise<void> {
+  async #holdManifestSync(directory: string, name: string, signal: AbortSignal): Promise<void> {
     const isManifest = name.startsWith("MANIFEST-");
     const changed = isManifest ? name : this.#replaced.get(directory);
     if (changed === undefined) return;
+
     const { clock } = this.#deps;
     const current = await retry(
-      { clock, signal, pauseMs: BARRIER_RETRY, onError: (error) => this.#retry.failed(error) },
+      { clock, signal, pauseMs: BARRIER_RETRY, onError: (error) => this.#retry.logFailure(error) },
       // `RepairDB` replaces a damaged CURRENT only after this sync.
       () =>
         this.#deps.manifestOf(directory).catch((error: unknown) => {
@@ -254,10 +328,11 @@ export class SyncServer {
           throw error;
         }),
     );
+
     if (changed === current?.name) {
       // With `reuse_manifest_on_open`, the database was opened without a new MANIFEST.
       this.#opened.add(directory);
-      await this.#durable(signal);
+      await this.#waitUntilDurable(signal);
       if (this.#replaced.get(directory) === changed) this.#replaced.delete(directory);
     } else if (isManifest) {
       if (this.#opened.has(directory)) this.#replaced.set(directory, name);
@@ -265,18 +340,26 @@ export class SyncServer {
     }
   }
 
-  /** A standby's extra files are not replicated, and a barrier would never succeed. */
-  #syncedExtra(signal: AbortSignal): Promise<void> {
+  /**
+   * Waits for a barrier for the sync of an extra file. A standby skips the barrier, because its
+   * extra files are not replicated and a barrier would never succeed there. During the first upload
+   * of adopted databases, it only checks the databases instead.
+   */
+  #holdExtraFileSync(signal: AbortSignal): Promise<void> {
     const { isStandby, barrier } = this.#deps;
-    return this.#durable(signal, async () => isStandby() || (await barrier(signal)));
+    return this.#waitUntilDurable(signal, async () => isStandby() || (await barrier(signal)));
   }
 
-  async #durable(
+  /**
+   * Retries `barrier` until it succeeds, and records meanwhile that the master is waiting. During
+   * the first upload of adopted databases, it only checks the databases instead.
+   */
+  async #waitUntilDurable(
     signal: AbortSignal,
     barrier = (): Promise<unknown> => this.#deps.barrier(signal),
   ): Promise<void> {
     const { adoption, checkDatabases, whileMasterWaits } = this.#deps;
     const attempt = adoption() === "Uploading" ? () => checkDatabases(signal) : barrier;
-    await whileMasterWaits(this.#retry.until(attempt, signal));
+    await whileMasterWaits(this.#retry.retryUntilSuccess(attempt, signal));
   }
 }

@@ -9,7 +9,11 @@ export interface FoundFile {
   readonly stat: FileStat;
 }
 
-/** The root and each file and directory below it that `isWanted`. Follows no link. */
+/**
+ * Yields the root and the files and directories below it that pass `isWanted`, breadth first. Skips
+ * symbolic links, and whatever has vanished or may not be read. It doesn't enter a directory that
+ * fails `isWanted`.
+ */
 export async function* walkFiles(
   fs: ReadableFiles,
   root: string,
@@ -21,6 +25,7 @@ export async function* walkFiles(
     const stat = await fs.stat(local).catch(ignoreUnreadable);
     if (stat === undefined) continue;
     yield { path, stat };
+
     if (stat.kind !== "directory") continue;
     const entries = (await fs.list(local).catch(ignoreUnreadable)) ?? [];
     const isDatabase = entries.some(({ name }) => name === "CURRENT");
@@ -31,7 +36,10 @@ export async function* walkFiles(
   }
 }
 
-/** The shipper reports a replicated file that it can't read. */
+/**
+ * Swallows the error for a missing or forbidden file, and rethrows any other. The code that uploads
+ * files reports those that it can't read.
+ */
 function ignoreUnreadable(error: unknown): undefined {
   if (hasCode(error, "FileNotFound") || hasCode(error, "FileDenied")) return undefined;
   throw error;

@@ -7,7 +7,11 @@ import { requestInvalid } from "./problem.ts";
 const BODY_BYTES_MAX = 16 * 1024;
 const SHOWN_MAX = 100;
 
-/** The body as a JSON object; an empty body is an empty object. Other keys than `keys` are errors. */
+/**
+ * Reads a request's body as a JSON object. An empty body gives an empty object. Throws
+ * `HttpBodyTooLarge` above 16 KiB, and `HttpRequestInvalid` if the body is no JSON object or has a
+ * field that is not in `keys`.
+ */
 export async function readJson(
   request: IncomingMessage,
   keys: readonly string[],
@@ -19,6 +23,7 @@ export async function readJson(
       `The request's body is larger than ${BODY_BYTES_MAX} bytes.`,
     );
   }
+
   if (text === "") return {};
   const value = tryParseJson(text);
   if (value === undefined) throw requestInvalid("the body must be JSON");
@@ -27,6 +32,10 @@ export async function readJson(
   return { ...value };
 }
 
+/**
+ * Throws `HttpRequestInvalid` if a name in `given` is not in `known`. `what` is the message's word
+ * for such a name, like "field".
+ */
 export function refuseUnknown(
   what: string,
   given: readonly string[],

@@ -5,7 +5,7 @@ import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { LastGood } from "../../base/last-good.ts";
 import { checkCertificates } from "../../base/pem.ts";
 import type { Problems } from "../../base/problems.ts";
-import { problemOf } from "../../../../api/src/problems.ts";
+import { findProblemFrom } from "../../../../api/src/problems.ts";
 import {
   CredentialsDirectory,
   type CredentialFiles,
@@ -18,7 +18,7 @@ const NAMES = ["tls.crt", "tls.key", "ca.crt"];
 export interface TlsIdentity {
   readonly cert: string;
   readonly key: string;
-  /** Signs the certificates of the other side. */
+  /** The CA that must have signed the other side's certificate. */
   readonly ca: string;
 }
 
@@ -49,25 +49,35 @@ export class CertificateFiles {
     this.#deps = deps;
   }
 
-  /** Why the files can't be used, or why the other side rejects the certificate. */
+  /**
+   * Returns what `current` last found wrong with the files, such as an expired certificate, or
+   * undefined.
+   */
   get problem(): string | undefined {
-    return problemOf(this.#deps.problems.list(), "Certificate")?.message;
+    return findProblemFrom(this.#deps.problems.list(), "Certificate")?.message;
   }
 
   /**
-   * Returns the same object until the files change. Undefined: they could never be used. Reads the
-   * files at most once a second.
+   * Returns the last usable certificate with its key and CA, or undefined if the files have never
+   * been usable. The object stays the same until the files change. Reads the files at most once per
+   * second, and sets or clears the `Certificate` problem.
    */
   async current(): Promise<TlsIdentity | undefined> {
     const { problems } = this.#deps;
     const message = await this.#reload();
-    if (message === undefined) problems.clear("Certificate");
-    else
+    if (message === undefined) {
+      problems.clear("Certificate");
+    } else {
       problems.set("Certificate", new MetaMasterError("CertificateInvalid", message, { hint: "" }));
+    }
     return this.#identity;
   }
 
-  /** Returns what is wrong with the files. */
+  /**
+   * Reads the files, and switches to them if they have changed and are usable. An unexpired
+   * certificate is not replaced by one that has expired or is not valid yet. Returns what is wrong
+   * with the files, or undefined.
+   */
   async #reload(): Promise<string | undefined> {
     const nowMs = this.#deps.clock.wallMs();
     const isValid = nowMs < this.#expiresWallMs;
@@ -87,11 +97,15 @@ export class CertificateFiles {
       const remedy = "Correct the files; MetaMaster reloads them when they change.";
       return `The certificate in ${this.#path} can't be used: ${reason}.${effect} ${remedy}`;
     }
+
     if (nowMs < this.#expiresWallMs) return this.#read.warning;
     return `The certificate in ${this.#path} has expired. Renew it; MetaMaster reloads the files when they change.`;
   }
 
-  /** Throws if a file is missing or invalid, or if the key is that of another certificate. */
+  /**
+   * Validates the files, and returns their PEM texts with the certificate's period of validity.
+   * Throws if a file is missing or invalid, or if the key belongs to another certificate.
+   */
   #parse(files: CredentialFiles): {
     readonly identity: TlsIdentity;
     readonly fromWallMs: number;

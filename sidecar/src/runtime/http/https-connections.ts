@@ -20,7 +20,7 @@ const RELOAD_EVERY_MS = 10_000;
 export class HttpsConnections {
   readonly server: Server;
   readonly #files: Pick<CertificateFiles, "current">;
-  #identity = untrusted();
+  #identity = makePlaceholderIdentity();
   /** Connections that were accepted with the current certificate and CA. */
   #current = new WeakSet<Socket>();
 
@@ -37,21 +37,32 @@ export class HttpsConnections {
     this.server.on("secureConnection", (socket) => this.#current.add(socket));
   }
 
-  /** Loads the files, and reloads them until `signal` aborts. */
+  /**
+   * Loads the certificate, and then keeps reloading it in the background until `signal` aborts. It
+   * doesn't make the server listen.
+   */
   async start(clock: Clock, signal: AbortSignal): Promise<void> {
     await this.#reload();
     void this.#watch(clock, signal);
   }
 
-  /** The connection should close after its next answer: its client may have lost access. */
+  /**
+   * Returns whether a connection was accepted before the certificate or the CA last changed. It
+   * should then close after its next response, because its client may have lost access.
+   */
   isOutdated(socket: Socket): boolean {
     return !this.#current.has(socket);
   }
 
+  /** Reloads the certificate every `RELOAD_EVERY_MS`, until `signal` aborts. */
   async #watch(clock: Clock, signal: AbortSignal): Promise<void> {
     while (await pause(clock, RELOAD_EVERY_MS, signal)) await this.#reload();
   }
 
+  /**
+   * Switches the server to the current certificate and CA if they have changed, which makes all
+   * open connections outdated.
+   */
   async #reload(): Promise<void> {
     const identity = await this.#files.current();
     if (identity === undefined || isDeepStrictEqual(identity, this.#identity)) return;
@@ -60,17 +71,21 @@ export class HttpsConnections {
     this.#current = new WeakSet();
   }
 
-  /** Without tickets each connection proves its certificate again. */
+  /**
+   * Returns the TLS options for the current certificate. Session tickets are off, so that a client
+   * must present its certificate on each connection.
+   */
   #context(): SecureContextOptions {
     return { ...this.#identity, secureOptions: constants.SSL_OP_NO_TICKET };
   }
 }
 
 /**
- * Rejects all client certificates, because only this process has the CA's key. Without `ca`,
- * Node.js would trust the public CAs.
+ * Generates a self-signed certificate that is also its own CA, for use until the configured one is
+ * loaded. No client certificate is valid with it, because only this process has the CA's key.
+ * Without `ca`, Node.js would trust the public CAs.
  */
-function untrusted(): TlsIdentity {
+function makePlaceholderIdentity(): TlsIdentity {
   const own = selfSigned();
   return { ...own, ca: own.cert };
 }

@@ -14,18 +14,20 @@ import { readNamelessFiles } from "../proc/nameless-file.ts";
 /** How to call the member on this machine. */
 export interface MemberEndpoint {
   readonly url: string;
-  /** Undefined: unknown, so the member refuses calls that change something. */
+  /**
+   * The API token, if it is known. Without it, the member refuses commands such as a switchover.
+   */
   readonly token?: string | undefined;
 }
 
-/** The file in which a running member stores its endpoint. */
+/** Returns the path of the file in which a running member stores its URL and its API token. */
 export function httpFile(dataDirectory: string): string {
   return join(dataDirectory, ".metamaster", "http.json");
 }
 
 /**
- * The label by which a command finds the copy of `httpFile` in the member's memory, which works
- * without the disk.
+ * Returns the label of the in-memory file in which a member keeps its URL and token. A command can
+ * find that file even if the disk has failed.
  */
 export function endpointLabel(cluster: string, dataDirectory: string): string {
   return sha256Hex(`${cluster}\0${dataDirectory}`);
@@ -48,36 +50,44 @@ interface EndpointConfig {
 
 /**
  * Finds the URL and the token with which a command calls the member on this machine. Only the
- * member's user and root can read its endpoint. Without that, it returns the configured address, or
- * throws `MemberUnreachable` if that has port 0.
+ * member's user and root can read them. If they can't be read, it returns the configured address
+ * without a token, or throws `MemberUnreachable` if that address has port 0.
  */
 export async function memberEndpoint(config: EndpointConfig): Promise<MemberEndpoint> {
   const {
     dataDirectory,
     http: { address },
   } = config;
-  // The member may not be running, or have another data directory. It may still use the address.
+  // A failure is ignored, because a member with another data directory may still listen at the
+  // configured address.
   const { url, token } = (await storedEndpoint(config).catch(() => undefined)) ?? {};
-  if (typeof url === "string" && URL.canParse(url))
+  if (typeof url === "string" && URL.canParse(url)) {
     return { url, token: typeof token === "string" ? token : undefined };
+  }
   if (address.port !== 0) return { url: `http://${formatAddress(address)}` };
   throw new MetaMasterError("MemberUnreachable", `No member runs on ${dataDirectory}.`, {
     details: { path: httpFile(dataDirectory) },
   });
 }
 
-/** Touches the disk only if it must, because a process that waits for a disk can't even exit. */
+/**
+ * Reads the URL and the token that the member has stored. It tries the member's memory before
+ * `httpFile`, because a process that waits for a hung disk can't even exit. Returns undefined if
+ * the content is invalid or was copied from another directory. Rejects if the file can't be read.
+ */
 async function storedEndpoint({
   cluster,
   dataDirectory,
 }: EndpointConfig): Promise<Record<string, unknown> | undefined> {
   const inMemory = (path: string): string | undefined => {
     const [first, ...others] = readNamelessFiles(endpointLabel(cluster, path));
-    // Root also sees the processes of other users and containers. Then the disk decides.
+    // Root also sees the processes of other users and containers. If several match, the file on the
+    // disk decides.
     return others.length === 0 ? first : undefined;
   };
   const text = inMemory(dataDirectory) ?? inMemory(realPath(dataDirectory));
   if (text !== undefined) return parse(text);
+
   const stored = parse(await readFile(httpFile(dataDirectory), "utf8"));
   // A command in a copy of the directory must not change the original.
   return stored?.["directory"] === (await directoryId(dataDirectory)) ? stored : undefined;
@@ -93,10 +103,18 @@ export class MemberClient {
     this.#headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
   }
 
+  /**
+   * Sends a GET request, and returns the JSON response. Throws the member's error, or
+   * `MemberUnreachable` if no member answers within `seconds`.
+   */
   async get(path: string, seconds: number): Promise<Record<string, unknown>> {
     return await this.#call(path, { method: "GET" }, seconds);
   }
 
+  /**
+   * Sends `body` as JSON in a POST request with the token, and returns the JSON response. Throws
+   * the member's error, or `MemberUnreachable` if no member answers within `seconds`.
+   */
   async post(path: string, body: object, seconds: number): Promise<Record<string, unknown>> {
     const init = {
       method: "POST",
@@ -106,6 +124,10 @@ export class MemberClient {
     return await this.#call(path, init, seconds);
   }
 
+  /**
+   * Sends one request, and returns the JSON object in the response. Throws the member's error for a
+   * status other than 2xx, and `MemberUnreachable` if no such object arrives within `seconds`.
+   */
   async #call(
     path: string,
     { body, ...init }: RequestOptions & { readonly body?: string },
@@ -122,16 +144,19 @@ export class MemberClient {
       status = answer.statusCode ?? 0;
       text = await readText(answer);
     } catch (error) {
-      throw this.#unreachable(error);
+      throw this.#unreachableError(error);
     }
+
     const value = parse(text);
-    if (value === undefined)
-      throw this.#unreachable(new Error(`the answer (HTTP ${status}) is not from a member`));
-    if (status < 200 || status > 299) throw fromProblem(value, status);
+    if (value === undefined) {
+      throw this.#unreachableError(new Error(`the answer (HTTP ${status}) is not from a member`));
+    }
+    if (status < 200 || status > 299) throw errorFromResponse(value, status);
     return value;
   }
 
-  #unreachable(error: unknown): MetaMasterError {
+  /** Builds the `MemberUnreachable` error for a failed request. */
+  #unreachableError(error: unknown): MetaMasterError {
     // After a time-out the error only says that it was aborted; the cause says why.
     const cause =
       typeof error === "object" && error !== null && "cause" in error ? error.cause : error;
@@ -143,13 +168,17 @@ export class MemberClient {
   }
 }
 
+/** Parses a JSON object. Returns undefined for any other text. */
 function parse(text: string): Record<string, unknown> | undefined {
   const value = tryParseJson(text);
   return isObject(value) ? value : undefined;
 }
 
-/** The error that the member returned. */
-function fromProblem(body: Record<string, unknown>, status: number): MetaMasterError {
+/**
+ * Rebuilds the member's error from the body of an error response. An unknown code becomes
+ * `Unexpected`.
+ */
+function errorFromResponse(body: Record<string, unknown>, status: number): MetaMasterError {
   const { code, message, hint } = body;
   return new MetaMasterError(
     isErrorCode(code) ? code : "Unexpected",

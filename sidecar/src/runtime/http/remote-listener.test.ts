@@ -57,8 +57,9 @@ test("other machines get the same answers as this one, and never older ones", as
   ];
   for (const change of changes) {
     change();
-    for (const path of paths.map((each) => `${each}${query[each] ?? ""}`))
+    for (const path of paths.map((each) => `${each}${query[each] ?? ""}`)) {
       expect(await get(path)).toBe(await get(path, local.url));
+    }
   }
 });
 

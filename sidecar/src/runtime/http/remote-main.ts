@@ -6,8 +6,9 @@ import { MemberView } from "./member-view.ts";
 import { MemberHttp } from "./server.ts";
 import type { ThreadConfig, ToMember, ToThread } from "./thread-messages.ts";
 
-// The thread of `http.remoteAddress`, which remote-listener.ts starts. It imports as little as
-// possible, because its memory adds to the member's.
+// This is the program of the worker thread that serves `http.remoteAddress`, which
+// remote-listener.ts starts. It imports as little as possible, because its memory adds to the
+// member's.
 
 const LOG_EVERY_MS = 1000;
 
@@ -17,8 +18,12 @@ const send = (message: ToMember): void => parentPort?.postMessage(message, []);
 
 let loggedMs = -Infinity;
 
-/** A client may be able to cause the same error again and again. */
-function log(level: keyof Logger): Logger[keyof Logger] {
+/**
+ * Returns a logger method that forwards messages to the member's thread, without their fields. All
+ * levels together forward one message per second and drop the rest, because a client may be able to
+ * cause the same error again and again.
+ */
+function makeLoggerMethod(level: keyof Logger): Logger[keyof Logger] {
   return (_fields, message) => {
     if (clock.monotonicMs() - loggedMs < LOG_EVERY_MS) return;
     loggedMs = clock.monotonicMs();
@@ -26,7 +31,12 @@ function log(level: keyof Logger): Logger[keyof Logger] {
   };
 }
 
-const logger = { debug: log("debug"), info: log("info"), warn: log("warn"), error: log("error") };
+const logger = {
+  debug: makeLoggerMethod("debug"),
+  info: makeLoggerMethod("info"),
+  warn: makeLoggerMethod("warn"),
+  error: makeLoggerMethod("error"),
+};
 const member = new MemberView(config, { clock, send });
 const certificate = config.hasCertificate
   ? { current: async () => (await member.ask({ ask: "certificate" })).certificate }
@@ -37,7 +47,7 @@ const server = new MemberHttp(
 );
 
 parentPort?.on("message", (message: ToThread) => {
-  if (message.type === "answer") member.answered(message.id, message.answer, message.state);
+  if (message.type === "answer") member.deliverAnswer(message.id, message.answer, message.state);
   else void server.close().then(() => parentPort?.close());
 });
 

@@ -14,10 +14,12 @@ export type Access =
   | { readonly from: "SameMachine"; readonly token: string };
 
 /**
- * Refuses HTTP calls that lack the access that they need, and calls that a web page makes through a
- * browser on this machine. A page can send a POST to loopback, but then the browser adds `Origin`.
- * It can also resolve its own host name to 127.0.0.1 (DNS rebinding), but then `Host` has that
- * name.
+ * Throws `HttpForbidden` if an HTTP call lacks the access that its route needs. Other machines may
+ * only read, and over HTTPS they need a client certificate for everything but probes.
+ *
+ * It also refuses calls that a web page makes through a browser on this machine. A page can send a
+ * POST to loopback, but then the browser adds `Origin`. It can also resolve its own host name to
+ * 127.0.0.1 (DNS rebinding), but then `Host` has that name.
  */
 export function checkRequest(
   request: IncomingMessage,
@@ -25,25 +27,30 @@ export function checkRequest(
   access: Access,
 ): void {
   if (access.from === "Anywhere") {
-    if (needs !== undefined)
+    if (needs !== undefined) {
       throw forbidden(
         "this address is read-only",
         "Call the member at `http.address`, from its own machine or pod.",
       );
-    if (isProbe !== true && !isCertified(request)) throw uncertified(request);
+    }
+    if (isProbe !== true && !isCertified(request)) throw clientCertificateError(request);
     return;
   }
+
   const { headers } = request;
   const { host = "", origin, authorization = "" } = headers;
-  if (!isLoopback(hostName(host)))
+  if (!isLoopback(hostName(host))) {
     throw forbidden(`the Host header must be a loopback address, not ${JSON.stringify(host)}`);
-  if (needs !== undefined && origin !== undefined)
+  }
+  if (needs !== undefined && origin !== undefined) {
     throw forbidden("this call is not accepted from web pages (it has an Origin header)");
-  if (needs === "Token" && !isEqual(authorization, `Bearer ${access.token}`))
+  }
+  if (needs === "Token" && !isEqualInConstantTime(authorization, `Bearer ${access.token}`)) {
     throw forbidden(
       "this call needs the member's token",
       "Use the command line as the member's user or as root, with the member's own data directory and not a copy. It sends the token from `<dataDirectory>/.metamaster/http.json`.",
     );
+  }
 }
 
 /**
@@ -56,7 +63,8 @@ export function isCertified({ socket }: IncomingMessage): boolean {
   return socket.authorized && socket.getPeerX509Certificate() !== undefined;
 }
 
-function uncertified({ socket }: IncomingMessage): MetaMasterError {
+/** Builds the `HttpForbidden` error for a missing or invalid client certificate. */
+function clientCertificateError({ socket }: IncomingMessage): MetaMasterError {
   const isGiven = socket instanceof TLSSocket && socket.getPeerX509Certificate() !== undefined;
   return forbidden(
     isGiven
@@ -66,13 +74,20 @@ function uncertified({ socket }: IncomingMessage): MetaMasterError {
   );
 }
 
-/** Takes the same time wherever the texts differ, so that the token can't be guessed byte by byte. */
-function isEqual(given: string, expected: string): boolean {
-  const [a, b] = [Buffer.from(given), Buffer.from(expected)];
+/**
+ * Returns whether two texts are equal. It takes the same time wherever they differ, so that the
+ * token can't be guessed byte by byte.
+ */
+function isEqualInConstantTime(given: string, expected: string): boolean {
+  const a = Buffer.from(given);
+  const b = Buffer.from(expected);
   return a.length === b.length && timingSafeEqual(a, b);
 }
 
-/** `[::1]:8401` -> `::1`, `localhost:8401` -> `localhost`. */
+/**
+ * Returns the host in a `Host` header, in lower case and without port or brackets: `::1` for
+ * `[::1]:8401`. Returns "" for a malformed header.
+ */
 function hostName(host: string): string {
   const [, bracketed, plain] = /^(?:\[([^\]]*)\]|([^:]*))(?::\d{1,5})?$/.exec(host) ?? [];
   return (bracketed ?? plain ?? "").toLowerCase();

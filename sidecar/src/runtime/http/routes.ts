@@ -10,12 +10,14 @@ import type { Need } from "./request-guard.ts";
 import type { ServedMember } from "./served-member.ts";
 import { shortTime } from "./short-time.ts";
 
+/** An HTTP response that is ready to be sent. */
 export interface Answer {
   readonly status: number;
   readonly contentType: string;
   readonly text: string;
 }
 
+/** What a route's handler gets for one request. */
 export interface RouteCall {
   readonly member: ServedMember;
   readonly request: IncomingMessage;
@@ -29,11 +31,14 @@ export interface RouteCall {
 
 export interface Route {
   readonly method: "GET" | "POST";
-  /** What a caller needs; undefined: nothing, because the call only reads. */
+  /** The access that a caller needs. Undefined if other machines may make the call too. */
   readonly needs?: Need;
-  /** The kubelet calls it, which has no client certificate. */
+  /** Set if the kubelet makes this call, which therefore needs no client certificate. */
   readonly isProbe?: true;
-  /** Accepted in the query; undefined: any, because probes and scrapers add their own. */
+  /**
+   * The query parameters that are allowed. Undefined allows any, because probes and scrapers add
+   * their own.
+   */
   readonly parameters?: readonly string[];
   readonly handle: (call: RouteCall) => Answer | Promise<Answer>;
 }
@@ -44,13 +49,20 @@ const BARRIER_SECONDS = 30;
 const MEMBERS_SECONDS = 10;
 const ROLE_SECONDS = 30;
 const GATE_SECONDS = 25;
-/** The kubelet disconnects after the time-out of its probe. */
+/**
+ * The time limit of a probe. It can be long, because the kubelet disconnects after the probe's own
+ * timeout.
+ */
 const PROBE_SECONDS = 600;
-/** Kubernetes reports a deletion to the sidecar and to the kubelet at the same time. */
+/**
+ * The time limit of the preStop hook. It can be short, because Kubernetes reports a deletion to the
+ * sidecar and to the kubelet at the same time.
+ */
 const PRE_STOP_SECONDS = 0.5;
 const CHECKPOINT_SECONDS = 600;
 const RELEASE_SECONDS = 300;
 
+/** The endpoints of the HTTP API, by path (docs/reference/http.md). */
 export const routes: Readonly<Record<string, Route>> = {
   "/v1/barrier": { method: "POST", needs: "SameMachine", parameters: TIMEOUT, handle: barrier },
   "/v1/checkpoint": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: checkpoint },
@@ -72,58 +84,86 @@ export const routes: Readonly<Record<string, Route>> = {
   "/readyz": { method: "GET", isProbe: true, handle: readyz },
 };
 
-/** A misspelt parameter is an error: the call would otherwise run without the limit it sets. */
+/**
+ * Throws `HttpRequestInvalid` if the query has a parameter that the route doesn't allow. Otherwise
+ * a call with a misspelled time limit would run without that limit.
+ */
 export function checkQuery({ parameters }: Route, query: URLSearchParams): void {
   if (parameters !== undefined) refuseUnknown("parameter", [...query.keys()], parameters);
 }
 
+/** Builds a JSON response, with measured times rounded to three decimals. */
 export function json(status: number, body: unknown): Answer {
   return { status, contentType: "application/json", text: `${JSON.stringify(body, shortTime)}\n` };
 }
 
+/**
+ * Handles `POST /v1/barrier`: waits until everything written so far is durable, and responds with
+ * the log's position and the time waited.
+ */
 async function barrier({ member, query, within }: RouteCall): Promise<Answer> {
   const seconds = secondsOf(query, "timeoutSeconds", BARRIER_SECONDS);
   const { position, waitedMs } = await within(seconds, (signal) => member.control.barrier(signal));
   return json(200, { slot: position.slot, chain: position.chain, waitedMs });
 }
 
-/** Each call costs requests to the bucket. */
+/**
+ * Handles `GET /v1/members`: lists the cluster's members, which costs requests to the bucket. On
+ * Kubernetes it responds with an empty object.
+ */
 async function members({ member, within }: RouteCall): Promise<Answer> {
-  return json(
-    200,
-    (await within(MEMBERS_SECONDS, async (signal) => member.members?.(signal))) ?? {},
-  );
+  const list = await within(MEMBERS_SECONDS, async (signal) => member.members?.(signal));
+  return json(200, list ?? {});
 }
 
+/** Handles `POST /v1/checkpoint`: makes a checkpoint, and responds with its position in the log. */
 async function checkpoint({ member, query, within }: RouteCall): Promise<Answer> {
   const seconds = secondsOf(query, "timeoutSeconds", CHECKPOINT_SECONDS, START_WAIT_SECONDS_MAX);
   const position = await within(seconds, (signal) => member.control.checkpoint("OnDemand", signal));
   return json(200, { slot: position.slot, chain: position.chain });
 }
 
+/**
+ * Handles `POST /v1/switchover`: hands the primary role to another member, which the body may
+ * specify in `to`, and responds with the result.
+ */
 async function switchover({ member, request, query, within }: RouteCall): Promise<Answer> {
   const { to } = await readJson(request, ["to"]);
-  if (to !== undefined && typeof to !== "string")
+  if (to !== undefined && typeof to !== "string") {
     throw requestInvalid("`to` must be a member's name");
+  }
   const seconds = secondsOf(query, "timeoutSeconds", START_WAIT_SECONDS, START_WAIT_SECONDS_MAX);
   const done = await within(seconds, (signal) => member.control.switchover({ to }, signal));
   return json(200, done);
 }
 
+/**
+ * Handles `POST /v1/restore`: restores the running cluster in place to a slot or a staged backup
+ * (an undo), and responds with the result.
+ */
 async function restore({ member, request, query, within }: RouteCall): Promise<Answer> {
   const undo = undoRequestOf(await readJson(request, ["slot", "staged", "epoch"]));
   const seconds = secondsOf(query, "timeoutSeconds", UNDO_SECONDS_MAX, UNDO_SECONDS_MAX);
   return json(200, await within(seconds, (signal) => member.control.undo(undo, signal)));
 }
 
+/**
+ * Validates the body of `POST /v1/restore`, and returns it as a request. Throws
+ * `HttpRequestInvalid` unless it has `epoch` and exactly one of `slot` and `staged`.
+ */
 function undoRequestOf({ slot, staged, epoch }: Readonly<Record<string, unknown>>): UndoRequest {
   if (isWholeNumber(epoch) && isWholeNumber(slot) && staged === undefined) return { slot, epoch };
-  if (isWholeNumber(epoch) && typeof staged === "string" && slot === undefined)
+  if (isWholeNumber(epoch) && typeof staged === "string" && slot === undefined) {
     return { staged, epoch };
+  }
   throw requestInvalid("`epoch`, and either `slot` or `staged`, must be those of the plan");
 }
 
-/** Without a slot it only returns the plan. */
+/**
+ * Handles `POST /v1/accept-loss`: gives up the writes after the slot `acceptLossAfter`, which may
+ * be only on lost members, so that a standby can take over. Without that field it changes nothing,
+ * and responds with the plan.
+ */
 async function acceptLoss({ member, request, query, within }: RouteCall): Promise<Answer> {
   const { acceptLossAfter: slot } = await readJson(request, ["acceptLossAfter"]);
   if (slot === undefined) return json(200, member.control.planLoss());
@@ -132,32 +172,49 @@ async function acceptLoss({ member, request, query, within }: RouteCall): Promis
   return json(200, await within(seconds, (signal) => member.control.acceptLoss(slot, signal)));
 }
 
+/** Returns whether `value` is a safe integer that is not negative. */
 function isWholeNumber(value: unknown): value is number {
   return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
 }
 
+/**
+ * Handles `POST /v1/verify`: has the background verification check the listed files first, and
+ * responds with 202 without waiting for it.
+ */
 async function verify({ member, request }: RouteCall): Promise<Answer> {
   const { files } = await readJson(request, ["files"]);
-  if (!Array.isArray(files) || !files.every((file) => typeof file === "string"))
+  if (!Array.isArray(files) || !files.every((file) => typeof file === "string")) {
     throw requestInvalid("`files` must be a list of file names, as the log has them");
+  }
   member.suspect?.(files);
   return json(202, { files });
 }
 
+/**
+ * Handles `POST /v1/resume`: lets a halted member continue. The body must repeat the reason of the
+ * halt.
+ */
 async function resume({ member, request }: RouteCall): Promise<Answer> {
   const { reason } = await readJson(request, ["reason"]);
-  if (typeof reason !== "string")
+  if (typeof reason !== "string") {
     throw requestInvalid(
       "`reason` must be the reason of the halt, as `metamaster status` shows it",
     );
+  }
   member.control.resume(reason);
   return json(200, { resumed: reason });
 }
 
+/**
+ * Handles `GET /v1/role`: responds with the member's role, possibly after a long poll (see
+ * `nextRole`). For a local caller, it also tells the member that its master is asking, and whether
+ * the master is still `loading`.
+ */
 async function role(call: RouteCall): Promise<Answer> {
   const loading = call.query.get("loading") ?? "false";
-  if (loading !== "true" && loading !== "false")
+  if (loading !== "true" && loading !== "false") {
     throw requestInvalid("`loading` must be true or false");
+  }
   const ended = call.member.roleAsked?.(loading === "true");
   try {
     return await nextRole(call);
@@ -167,22 +224,26 @@ async function role(call: RouteCall): Promise<Answer> {
 }
 
 /**
- * With `version`, a long poll: answers as soon as the role has a newer version, or after
- * `waitSeconds` with the current one.
+ * Responds with the member's role. With the parameter `version` this is a long poll, which first
+ * waits up to `waitSeconds` for a newer version of the role.
  */
 async function nextRole({ member, query, within }: RouteCall): Promise<Answer> {
   const text = query.get("version");
   if (text === null) return json(200, roleBody(member));
-  if (!/^\d{1,15}$/.test(text))
+  if (!/^\d{1,15}$/.test(text)) {
     throw requestInvalid("`version` must be the version of an earlier answer");
+  }
+
   const version = Number(text);
-  // After a restart the versions start from 1 again.
+  // A version that is too high comes from before a restart, after which versions start from 1
+  // again.
   if (version > member.board.state.version) return json(200, roleBody(member));
   const seconds = secondsOf(query, "waitSeconds", ROLE_SECONDS);
-  await untilTimeout(within(seconds, (signal) => member.board.after(version, signal)));
+  await ignoreTimeout(within(seconds, (signal) => member.board.after(version, signal)));
   return json(200, roleBody(member));
 }
 
+/** Builds the response body of `GET /v1/role` from the member's current state. */
 function roleBody(member: ServedMember): object {
   const { state } = member.board;
   return {
@@ -199,8 +260,10 @@ function roleBody(member: ServedMember): object {
 }
 
 /**
- * Waits for the gate to open, so that the kubelet's startup probe sees a promotion at once although
- * it asks rarely.
+ * Handles `GET /v1/gate`: waits up to `waitSeconds` until the master's container may start, and
+ * responds with 200 if it may and 503 if not. The wait lets the kubelet's startup probe see a
+ * promotion at once, although it asks rarely. Throws `HttpNotFound` if the master is a child
+ * process.
  */
 async function gate({ member, query, within }: RouteCall): Promise<Answer> {
   const { gate: waited } = member;
@@ -211,14 +274,19 @@ async function gate({ member, query, within }: RouteCall): Promise<Answer> {
       { hint: "`metamaster sidecar` has a gate, for a master in a container of its own." },
     );
   }
+
   const seconds = secondsOf(query, "waitSeconds", GATE_SECONDS);
-  await untilTimeout(within(seconds, (signal) => waited.opened(signal)));
+  await ignoreTimeout(within(seconds, (signal) => waited.untilOpen(signal)));
   const { role: name, reason } = member.board.state;
   const open = member.gate?.isOpen === true;
   return json(open ? 200 : 503, { open, role: name, reason });
 }
 
-/** Answers the kubelet's probes of the master's container, also while the master isn't running. */
+/**
+ * Handles `GET /v1/probe`: answers one of the kubelet's probes of the master's container with 200
+ * or 503, even while the master isn't running. Throws `HttpNotFound` if the member doesn't answer
+ * for that probe.
+ */
 async function probe({ member, request, query, within }: RouteCall): Promise<Answer> {
   const type = probeTypes.find((each) => each === query.get("type"));
   if (type === undefined) throw requestInvalid(`\`type\` must be ${probeTypes.join(", ")}`);
@@ -239,15 +307,18 @@ async function probe({ member, request, query, within }: RouteCall): Promise<Ans
 }
 
 /**
- * The kubelet calls this endpoint before it stops the master's container. For other callers it only
- * takes time, because it has no effect until this pod is deleted.
+ * Handles `GET /v1/pre-stop`, which the kubelet calls before it stops the master's container. It
+ * makes the proxies stop forwarding requests, and responds with 200 after at most
+ * `PRE_STOP_SECONDS`. Other callers can do no harm, because it has no effect until this pod is
+ * deleted.
  */
 async function preStop({ member, within }: RouteCall): Promise<Answer> {
-  await untilTimeout(within(PRE_STOP_SECONDS, async (signal) => member.preStop?.(signal)));
+  await ignoreTimeout(within(PRE_STOP_SECONDS, async (signal) => member.preStop?.(signal)));
   return json(200, { ok: true });
 }
 
-async function untilTimeout(waiting: Promise<unknown>): Promise<void> {
+/** Awaits `waiting`, and ignores a `DeadlineExceeded` error. Throws any other error. */
+async function ignoreTimeout(waiting: Promise<unknown>): Promise<void> {
   try {
     await waiting;
   } catch (error) {
@@ -255,31 +326,45 @@ async function untilTimeout(waiting: Promise<unknown>): Promise<void> {
   }
 }
 
-/** A halted member is healthy as well: it waits for `resume`, and a restart would not help. */
+/**
+ * Handles `GET /healthz`: always responds with 200 and the role. A halted member counts as healthy
+ * too, because it waits for `resume` and a restart would not help.
+ */
 function healthz({ member }: RouteCall): Answer {
   const { role: name, reason } = member.board.state;
   return json(200, { status: "ok", role: name, ...(name === "Halted" ? { halted: reason } : {}) });
 }
 
-/** Ready: a standby that follows the log, or a primary whose master can write. */
+/**
+ * Handles `GET /readyz`: responds with 200 on a standby and on a primary whose master can write,
+ * and otherwise with 503.
+ */
 function readyz({ member }: RouteCall): Answer {
   const { role: name, writable, reason } = member.board.state;
   const ready = name === "Standby" || (name === "Primary" && writable);
   return json(ready ? 200 : 503, { ready, role: name, reason });
 }
 
-/** For load balancers. Patroni's endpoint has the same name. */
+/**
+ * Handles `GET /primary`, for load balancers: responds with 200 on a primary whose master can
+ * write, and otherwise with 503. Patroni's endpoint has the same name.
+ */
 function primary({ member }: RouteCall): Answer {
   const { role: name, writable } = member.board.state;
   const isPrimary = name === "Primary" && writable;
   return json(isPrimary ? 200 : 503, { role: name, primary: member.primary?.member });
 }
 
+/** Handles `GET /metrics`: responds with the metrics in Prometheus' text format. */
 async function metrics({ member }: RouteCall): Promise<Answer> {
   const { contentType, text } = await member.metrics();
   return { status: 200, contentType, text };
 }
 
+/**
+ * Returns the query parameter `name` as seconds, or `defaultSeconds` if it is absent. Throws
+ * `HttpRequestInvalid` unless it is a number from 0 to `max`.
+ */
 function secondsOf(
   query: URLSearchParams,
   name: string,

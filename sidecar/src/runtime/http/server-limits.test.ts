@@ -198,11 +198,12 @@ describe("for other machines", () => {
       "/v1/restore",
       "/v1/resume",
       "/v1/verify",
-    ])
+    ]) {
       expect(await server.call(path, { method: "POST" })).toMatchObject({
         status: 403,
         body: { code: "HttpForbidden" },
       });
+    }
   });
 
   test("idle connections don't keep a new caller out", async () => {
@@ -235,8 +236,9 @@ test.each([
     "/v1/restore",
     "/v1/resume",
     "/v1/verify",
-  ])
+  ]) {
     expect((await server.call(path, { method: "POST", headers })).status).toBe(403);
+  }
   expect((await server.call("/v1/barrier", { method: "POST", headers })).status).toBe(200);
 });
 

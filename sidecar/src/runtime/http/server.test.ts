@@ -111,8 +111,9 @@ describe("role", () => {
   });
 
   test("tells the member whether the master loads, and when the request has ended", async () => {
-    for (const query of ["?loading=true", "", "?loading=false"])
+    for (const query of ["?loading=true", "", "?loading=false"]) {
       await server.call(`/v1/role${query}`);
+    }
     expect(await server.call("/v1/role?loading=1")).toMatchObject({ status: 400 });
     expect(server.member.roleRequests.join(" ")).toBe("loading ended loaded ended loaded ended");
   });
@@ -186,8 +187,9 @@ describe("other calls", () => {
   );
 
   test("probes and scrapers can add query parameters", async () => {
-    for (const path of ["/healthz?verbose", "/readyz?x=1", "/metrics?name=a", "/v1/status?x=1"])
+    for (const path of ["/healthz?verbose", "/readyz?x=1", "/metrics?name=a", "/v1/status?x=1"]) {
       expect([path, (await fetch(new URL(path, server.url))).status]).not.toEqual([path, 400]);
+    }
   });
 
   test("metrics are text, and HEAD has no body", async () => {

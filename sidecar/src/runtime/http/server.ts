@@ -15,18 +15,21 @@ import type { ServedMember } from "./served-member.ts";
 import type { CertificateFiles } from "./certificate-files.ts";
 
 export interface HttpConfig {
-  /** Port 0: a free one. */
+  /** Where to listen. Port 0 picks a free port. */
   readonly address: Address;
   readonly access: Access;
-  /** Serves HTTPS with it; undefined: HTTP. */
+  /** The certificate for HTTPS. Undefined means plain HTTP. */
   readonly certificate?: Pick<CertificateFiles, "current"> | undefined;
 }
 
 const LOCAL_LIMITS = { total: 2048, servesMaster: true };
 const REMOTE_LIMITS = { total: 512, perAddress: 64, servesMaster: false };
-/** The kubelet disconnects earlier, after the time-out of its probe. */
+/**
+ * How long a call waits for the state from the member's thread. The kubelet disconnects earlier,
+ * after the timeout of its probe.
+ */
 const REFRESH_SECONDS = 600;
-/** For the answers to calls that were waiting when the server closed. */
+/** How long `close` keeps the connections open, so that waiting calls get their error responses. */
 const CLOSE_MS = 20;
 
 export interface HttpDeps {
@@ -35,7 +38,7 @@ export interface HttpDeps {
   readonly member: ServedMember;
 }
 
-/** The member's HTTP API (docs/reference/http.md). */
+/** Serves the member's HTTP API on one address (docs/reference/http.md). */
 export class MemberHttp {
   readonly #config: HttpConfig;
   readonly #deps: HttpDeps;
@@ -47,15 +50,19 @@ export class MemberHttp {
   constructor(config: HttpConfig, deps: HttpDeps) {
     this.#config = config;
     this.#deps = deps;
-    const serve = (request: IncomingMessage, response: ServerResponse): void =>
+    const serve = (request: IncomingMessage, response: ServerResponse): void => {
       void this.#serve(request, response);
+    };
     this.#https = config.certificate && new HttpsConnections(config.certificate, SERVER_OPTIONS);
     this.#server = this.#https?.server ?? http.createServer(SERVER_OPTIONS);
     const limits = config.access.from === "Anywhere" ? REMOTE_LIMITS : LOCAL_LIMITS;
     this.#connections = guardConnections(this.#server, limits, { clock: deps.clock, serve });
   }
 
-  /** Resolves with the address it listens on; throws `AddressInUse` or `HttpAddressInvalid`. */
+  /**
+   * Loads the certificate, if any, starts listening, and returns the address with the actual port.
+   * Throws `AddressInUse` or `HttpAddressInvalid`.
+   */
   async listen(): Promise<Address> {
     const { address, access } = this.#config;
     const { host, port } = address;
@@ -68,7 +75,7 @@ export class MemberHttp {
     return { host, port: typeof bound === "object" && bound !== null ? bound.port : port };
   }
 
-  /** Answers waiting calls with an error and closes every connection. */
+  /** Stops listening, answers waiting calls with an error, and closes every connection. */
   async close(): Promise<void> {
     this.#closing.abort(new MetaMasterError("MemberStopped", "the member is stopping"));
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
@@ -78,41 +85,47 @@ export class MemberHttp {
     await closed;
   }
 
+  /**
+   * Handles one request and writes its response. An error becomes a JSON response, and is also
+   * logged if it is unexpected. An HTTPS caller without a valid client certificate gets only `{ ok
+   * }` as the body, except in a 4xx response.
+   */
   async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     let answer: Answer;
     try {
       answer = await this.#route(request, response);
     } catch (error) {
-      if (!(error instanceof MetaMasterError))
+      if (!(error instanceof MetaMasterError)) {
         this.#deps.logger.error(
           { err: error },
           `${request.method} ${request.url}: ${messageOf(error)}`,
         );
+      }
       const { status, body } = toProblem(error);
       answer = json(status, body);
     }
+
     // Without a certificate, callers learn only what the kubelet needs.
-    if (!isCertified(request) && (answer.status < 400 || answer.status >= 500))
+    if (!isCertified(request) && (answer.status < 400 || answer.status >= 500)) {
       answer = json(answer.status, { ok: answer.status < 400 });
+    }
+
     if (response.destroyed || response.headersSent) return;
     // The rest of an unread body would be parsed as the next request.
-    const unread =
-      !request.complete &&
-      Number(
-        request.headers["content-length"] ??
-          (request.headers["transfer-encoding"] === undefined ? 0 : 1),
-      ) > 0;
+    const mustClose = hasUnreadBody(request) || this.#https?.isOutdated(request.socket) === true;
     response.writeHead(answer.status, {
       "content-type": answer.contentType,
       "content-length": Buffer.byteLength(answer.text),
       "cache-control": "no-store",
-      ...(unread || this.#https?.isOutdated(request.socket) === true
-        ? { connection: "close" }
-        : {}),
+      ...(mustClose ? { connection: "close" } : {}),
     });
     response.end(request.method === "HEAD" ? undefined : answer.text);
   }
 
+  /**
+   * Finds the request's route, checks the method, the access and the query, and returns the result
+   * of the route's handler. A wrong method gives a 405 response, and the other checks throw.
+   */
   async #route(request: IncomingMessage, response: ServerResponse): Promise<Answer> {
     const target = request.url ?? "/";
     const mark = target.indexOf("?");
@@ -127,21 +140,28 @@ export class MemberHttp {
         },
       );
     }
+
     const method = request.method === "HEAD" ? "GET" : request.method;
     if (method !== route.method) {
       response.setHeader("allow", route.method);
       const error = requestInvalid(`${path} needs ${route.method}, not ${request.method}.`);
       return json(405, toProblem(error).body);
     }
+
     checkRequest(request, route, this.#config.access);
     const query = new URLSearchParams(mark < 0 ? "" : target.slice(mark + 1));
     checkQuery(route, query);
+
     const { member } = this.#deps;
     const within: RouteCall["within"] = (seconds, work) => this.#within(response, seconds, work);
     if (member.refresh !== undefined) await within(REFRESH_SECONDS, member.refresh);
     return await route.handle({ member, request, query, within });
   }
 
+  /**
+   * Runs `work` with a signal that aborts after `seconds`, when the caller disconnects, or when the
+   * server closes.
+   */
   async #within<T>(
     response: ServerResponse,
     seconds: number,
@@ -162,6 +182,17 @@ export class MemberHttp {
   }
 }
 
+/** Returns whether the request has announced a body that has not been received completely. */
+function hasUnreadBody({ complete, headers }: IncomingMessage): boolean {
+  if (complete) return false;
+  const length = headers["content-length"];
+  return length === undefined ? headers["transfer-encoding"] !== undefined : Number(length) > 0;
+}
+
+/**
+ * Returns the error code and the hints for a failure to listen, which mention the setting of this
+ * listener's address.
+ */
 function listenTexts({ from }: Access): ListenTexts {
   const setting = from === "Anywhere" ? "http.remoteAddress" : "http.address";
   return {
@@ -171,6 +202,7 @@ function listenTexts({ from }: Access): ListenTexts {
   };
 }
 
+/** Builds the `DeadlineExceeded` error for a call that took longer than `seconds`. */
 function timedOut(seconds: number): MetaMasterError {
   return new MetaMasterError("DeadlineExceeded", `Not done within ${seconds} s.`, {
     hint: "It may still complete. `metamaster status` shows the last error; try again, or allow more time.",

@@ -17,9 +17,12 @@ export interface ProcessFacts {
 export interface AcknowledgedWrites {
   /** True only with the state `Protected`. */
   readonly durable: boolean;
-  /** `Unknown`: there is no proof yet. `Idle`: nor was there a write that needs it. */
+  /**
+   * The verdict. `Unknown` means that there is no proof yet. `Idle` means that there is no proof,
+   * but also no write that needs one.
+   */
   readonly state: "Protected" | "Idle" | "Unknown" | "Unprotected" | "Async";
-  /** sidecar/src/runtime/durability/protection.ts lists them. */
+  /** The reason for the state, one of those in sidecar/src/runtime/durability/protection.ts. */
   readonly reason: string;
   /** What was observed, in which files, and what to do. */
   readonly message: string;
@@ -27,8 +30,8 @@ export interface AcknowledgedWrites {
   readonly cautions: readonly string[];
 }
 
-/** What the member itself doesn't know. */
-interface StartedFacts extends Pick<
+/** The parts of the status that come from the process around the member. */
+interface RuntimeStatus extends Pick<
   StatusDocument,
   | "clusterUid"
   | "problems"
@@ -45,6 +48,10 @@ interface StartedFacts extends Pick<
   readonly acknowledgedWrites: AcknowledgedWrites | undefined;
 }
 
+/**
+ * Builds the document for `GET /v1/status` from the member's own status and what the process around
+ * it knows.
+ */
 export function statusDocument(
   status: MemberStatus,
   facts: ProcessFacts,
@@ -61,7 +68,7 @@ export function statusDocument(
     quarantines,
     requests,
     hasHealthCheck,
-  }: StartedFacts,
+  }: RuntimeStatus,
 ): StatusDocument {
   const { role, primary, failovers, lastUndo } = status;
   return {
@@ -126,10 +133,12 @@ export function statusDocument(
   };
 }
 
+/** Describes an undo for the status: when it happened, from which slot, and to which target. */
 function undoDocument(undo: Undo): StatusDocument["lastUndo"] {
   return { time: iso(undo.wallTimeMs), fromSlot: undo.replaced, to: targetText(undo) };
 }
 
+/** Describes a loss of objects in the bucket for the status, with the time in ISO 8601. */
 function lossDocument({
   noticedWallMs,
   ...loss
@@ -137,6 +146,7 @@ function lossDocument({
   return { noticed: iso(noticedWallMs), ...loss };
 }
 
+/** Formats milliseconds since 1970 as a time in ISO 8601. */
 function iso(wallMs: number): string {
   return new Date(wallMs).toISOString();
 }

@@ -8,8 +8,10 @@ import type { ProbeType } from "../pod/master-probes.ts";
 import type { TlsIdentity } from "./certificate-files.ts";
 import type { ServedMember } from "./served-member.ts";
 
-// What the member's thread and the thread of `http.remoteAddress` send each other.
+// These are the messages between the member's thread and the worker thread that serves
+// `http.remoteAddress`.
 
+/** What the worker thread gets when it starts. */
 export interface ThreadConfig {
   readonly address: Address;
   readonly name: string;
@@ -17,30 +19,38 @@ export interface ThreadConfig {
   readonly state: MemberState;
 }
 
+/** The part of the member's state that comes with every answer. */
 export interface MemberState {
   readonly role: RoleState;
   readonly primary: ServedMember["primary"];
   readonly generation: ServedMember["generation"];
-  /** Undefined: the member has no gate. */
+  /** Whether the master's container may start. Undefined if the master is a child process. */
   readonly isGateOpen: boolean | undefined;
 }
 
-/** A client can't choose a value in here, so there are only a few different questions at a time. */
+/**
+ * What the worker thread can ask the member's thread. An HTTP client can't put arbitrary values in
+ * a question, so there are only a few distinct ones at a time.
+ */
 export type Question =
   | { readonly ask: "certificate" | "gate" | "metrics" | "preStop" | "state" | "status" }
   | { readonly ask: "role"; readonly after: number }
   | { readonly ask: "probe"; readonly type: ProbeType; readonly host: string };
 
-/** Has the field with the name of the question, if there is one. */
+/**
+ * The reply to a question. A result, if there is one, is in the field that is named like the
+ * question.
+ */
 export interface Answer {
   readonly certificate?: TlsIdentity | undefined;
   readonly metrics?: Awaited<ReturnType<ServedMember["metrics"]>>;
   readonly probe?: Health | undefined;
   readonly status?: StatusDocument;
-  /** The member could not answer. */
+  /** Why the member could not answer. */
   readonly error?: string;
 }
 
+/** A message from the worker thread to the member's thread. */
 export type ToMember =
   | { readonly type: "ask"; readonly id: number; readonly question: Question }
   | { readonly type: "cancel"; readonly id: number }
@@ -53,6 +63,7 @@ export type ToMember =
       readonly hint: string;
     };
 
+/** A message from the member's thread to the worker thread. */
 export type ToThread =
   | {
       readonly type: "answer";

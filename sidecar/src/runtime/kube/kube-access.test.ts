@@ -10,8 +10,9 @@ const environment = { KUBERNETES_SERVICE_HOST: "10.0.0.1", KUBERNETES_SERVICE_PO
 
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "metamaster-access-"));
-  for (const name of ["ca.crt", "token", "namespace"])
+  for (const name of ["ca.crt", "token", "namespace"]) {
     await writeFile(join(folder, name), `${name.slice(0, 5)}-1\n`);
+  }
 });
 
 afterEach(async () => {

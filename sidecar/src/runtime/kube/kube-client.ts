@@ -16,11 +16,13 @@ import {
 import { pathOf, type KubeResource } from "./kube-resource.ts";
 import { watchEvents, type WatchEvent } from "./watch-events.ts";
 
+/** A Kubernetes object as parsed JSON, whose fields are not validated. */
 export type KubeObject = Readonly<Record<string, unknown>>;
 
+/** The settings of a `KubeClient`. */
 export interface KubeClientConfig {
   readonly userAgent: string;
-  /** The deadline of a call, except for a watch. */
+  /** The timeout of a call. For a watch, it limits the time until the response begins. */
   readonly callMs: number;
 }
 
@@ -28,8 +30,9 @@ const answerBytesMax = 4 << 20;
 const maxSockets = 8;
 
 /**
- * The few calls of the Kubernetes API that a sidecar needs. Each makes one attempt, with a
- * deadline.
+ * A client for the few calls of the Kubernetes API that a sidecar needs. Each call makes one
+ * attempt, with a timeout. It rejects with an error from kube-errors.ts, or with the reason of its
+ * aborted signal.
  */
 export class KubeClient {
   readonly #access: KubeAccess;
@@ -43,13 +46,14 @@ export class KubeClient {
     this.#clock = clock;
   }
 
-  /** The pod's own. */
+  /** Returns the namespace of this pod. */
   get namespace(): string {
     return this.#access.namespace;
   }
 
+  /** Reads an object. Rejects with `KubeNotFound` if it doesn't exist. */
   get(resource: KubeResource, signal: AbortSignal): Promise<KubeObject> {
-    return this.#object(
+    return this.#requestObject(
       { verb: "get", resource },
       { method: "GET", url: this.#url(resource) },
       signal,
@@ -57,42 +61,48 @@ export class KubeClient {
   }
 
   /**
-   * Sends a PUT, because RBAC can limit only that to a name. So it works only for kinds that an
-   * update creates, like Leases. No object has the version 1, so an existing one is a conflict.
+   * Creates an object and returns it as stored. Rejects with `KubeConflict` if it exists.
+   *
+   * The request is a PUT, because RBAC can't limit a POST to one name. So this works only for kinds
+   * that an update can create, such as Leases.
    */
   create(resource: KubeResource, object: KubeObject, signal: AbortSignal): Promise<KubeObject> {
     const { metadata } = object;
     const body = {
       ...object,
+      // No object has the version 1, so an existing object causes a conflict.
       metadata: { ...fieldsOf(metadata), resourceVersion: "1" },
     };
     const url = this.#url(resource);
-    return this.#object({ verb: "create", resource }, { method: "PUT", url, body }, signal);
+    return this.#requestObject({ verb: "create", resource }, { method: "PUT", url, body }, signal);
   }
 
-  /** Conditional if `body` has a `metadata.resourceVersion`. */
+  /**
+   * Replaces an object and returns it as stored. If `body` has a `metadata.resourceVersion`,
+   * rejects with `KubeConflict` if the object has changed since that version.
+   */
   update(resource: KubeResource, body: KubeObject, signal: AbortSignal): Promise<KubeObject> {
-    return this.#object(
+    return this.#requestObject(
       { verb: "update", resource },
       { method: "PUT", url: this.#url(resource), body },
       signal,
     );
   }
 
-  /** A merge patch (RFC 7386). */
+  /** Applies a JSON merge patch (RFC 7386) to an object, and returns the result. */
   patch(resource: KubeResource, body: KubeObject, signal: AbortSignal): Promise<KubeObject> {
     const type = "application/merge-patch+json";
-    return this.#object(
+    return this.#requestObject(
       { verb: "patch", resource },
       { method: "PATCH", url: this.#url(resource), body, type },
       signal,
     );
   }
 
-  /** `options` are fields of DeleteOptions, e.g. preconditions. */
+  /** Deletes an object. `options` are fields of DeleteOptions, such as `preconditions`. */
   remove(resource: KubeResource, options: KubeObject, signal: AbortSignal): Promise<KubeObject> {
     const body = { kind: "DeleteOptions", apiVersion: "v1", ...options };
-    return this.#object(
+    return this.#requestObject(
       { verb: "delete", resource },
       { method: "DELETE", url: this.#url(resource), body },
       signal,
@@ -100,9 +110,9 @@ export class KubeClient {
   }
 
   /**
-   * The changes of one object after `resourceVersion`. The server ends a watch after `forMs`, or
-   * earlier. Throws `KubeWatchExpired` if the version is too old: get the object again, and watch
-   * from there.
+   * Yields the changes of one object after `resourceVersion`. The server ends the watch after
+   * `forMs`, or earlier. Throws `KubeWatchExpired` if the version is too old. The caller must then
+   * get the object again, and watch from its current version.
    */
   async *watch(
     resource: KubeResource & { readonly name: string },
@@ -116,6 +126,7 @@ export class KubeClient {
     url.searchParams.set("fieldSelector", `metadata.name=${name}`);
     url.searchParams.set("resourceVersion", resourceVersion);
     url.searchParams.set("timeoutSeconds", String(Math.max(1, Math.round(forMs / 1000))));
+
     const call: KubeCall = { verb: "watch", resource };
     signal.throwIfAborted();
     const scope = new Scope(signal);
@@ -128,7 +139,8 @@ export class KubeClient {
         opening.removeEventListener("abort", cut);
         return opened;
       });
-      scope.signal.addEventListener("abort", () => void answer.destroy(), { once: true });
+
+      scope.signal.addEventListener("abort", () => answer.destroy(), { once: true });
       yield* watchEvents(call, answer, { clock: this.#clock, silentMs: forMs + callMs, signal });
     } catch (error) {
       signal.throwIfAborted();
@@ -138,6 +150,7 @@ export class KubeClient {
     }
   }
 
+  /** Closes the connections to the API server. A later call opens new ones. */
   close(): void {
     this.#transport?.http.close();
     this.#transport = undefined;
@@ -147,7 +160,8 @@ export class KubeClient {
     return new URL(pathOf(resource), this.#access.url);
   }
 
-  async #object(call: KubeCall, request: Request, signal: AbortSignal): Promise<KubeObject> {
+  /** Sends a request within the call timeout, and returns the JSON object of the response. */
+  async #requestObject(call: KubeCall, request: Request, signal: AbortSignal): Promise<KubeObject> {
     try {
       return await withDeadline(this.#deadline(call, signal), async (inner) => {
         const answer = await this.#send(call, request, inner);
@@ -161,16 +175,20 @@ export class KubeClient {
     }
   }
 
+  /** Returns the options with which `withDeadline` throws `KubeTimeout` after `callMs`. */
   #deadline(call: KubeCall, signal: AbortSignal): Deadline {
     const { callMs } = this.#config;
     const error = (): Error => timeoutError(call, callMs);
     return { clock: this.#clock, signal, ms: callMs, timeoutError: error };
   }
 
-  /** Throws unless the status is 2xx. */
+  /**
+   * Sends a request with the bearer token, and returns the response with its body unread. Throws
+   * unless the status is 2xx.
+   */
   async #send(call: KubeCall, request: Request, signal: AbortSignal): Promise<IncomingMessage> {
     const { method, url, body, type = "application/json" } = request;
-    const [http, token] = await Promise.all([this.#http(), this.#access.token()]);
+    const [http, token] = await Promise.all([this.#ensureTransport(), this.#access.token()]);
     const headers = {
       accept: "application/json",
       authorization: `Bearer ${token}`,
@@ -178,6 +196,7 @@ export class KubeClient {
       ...(body === undefined ? {} : { "content-type": type }),
     };
     const bytes = body === undefined ? {} : { body: [Buffer.from(JSON.stringify(body))] };
+
     const answer = await http.send({ method, url, headers, signal, ...bytes });
     const status = answer.statusCode ?? 0;
     if (status >= 200 && status < 300) return answer;
@@ -185,8 +204,8 @@ export class KubeClient {
     throw responseError(call, status, tryParseJson(text), answer.headers["retry-after"]);
   }
 
-  /** Opens new connections when the CA changes. */
-  async #http(): Promise<HttpTransport> {
+  /** Returns the connection pool. If the CA has changed, closes the pool and creates a new one. */
+  async #ensureTransport(): Promise<HttpTransport> {
     const ca = await this.#access.ca();
     if (this.#transport?.ca !== ca) {
       this.#transport?.http.close();
@@ -203,12 +222,18 @@ interface Request {
   readonly type?: string;
 }
 
+/**
+ * Reads the body of a response as text. Throws `KubeAnswerInvalid` above 4 MiB, and destroys the
+ * response if `signal` aborts.
+ */
 async function readAll(
   call: KubeCall,
   answer: IncomingMessage,
   signal: AbortSignal,
 ): Promise<string> {
-  const onAbort = (): void => void answer.destroy();
+  const onAbort = (): void => {
+    answer.destroy();
+  };
   signal.addEventListener("abort", onAbort, { once: true });
   try {
     const text = await readText(answer, answerBytesMax);

@@ -1,5 +1,7 @@
 import { describe, expect, test } from "@jest/globals";
-import { decodeLease, encodeLease } from "./kube-lease-store.ts";
+import type { KubeClient } from "./kube-client.ts";
+import { responseError } from "./kube-errors.ts";
+import { decodeLease, encodeLease, KubeLeaseStore } from "./kube-lease-store.ts";
 
 describe("KubeLeaseStore", () => {
   const record = {
@@ -80,4 +82,15 @@ test("a member's write uses up the permit to found a cluster", () => {
   const { object, record } = decodeLease({ metadata: { resourceVersion: "1", annotations } });
   expect(record.mayFound).toBe("Yes");
   expect(decodeLease(encodeLease(object, record)).record.mayFound).toBeUndefined();
+});
+
+test.each([
+  ["the API server means", { reason: "NotFound" }, undefined],
+  ["a proxy does not mean", undefined, "KubeNotFound"],
+])("a 404 from %s that the Lease is missing", async (_what, body, code) => {
+  const get: KubeClient["get"] = (resource) =>
+    Promise.reject(responseError({ verb: "get", resource }, 404, body, undefined));
+  const store = new KubeLeaseStore({ namespace: "db", get } as KubeClient, "meta", {});
+  const reading = store.read(new AbortController().signal);
+  expect(await reading.catch((error: { code: string }) => error.code)).toBe(code);
 });

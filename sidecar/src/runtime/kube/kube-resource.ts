@@ -12,8 +12,10 @@ export interface KubeResource {
   readonly subresource?: "status";
 }
 
+/** The verbs of the Kubernetes API that the sidecar uses. */
 export type KubeVerb = "get" | "watch" | "create" | "update" | "patch" | "delete";
 
+/** Returns the URL path of a resource, such as `/api/v1/namespaces/meta/pods/db-0`. */
 export function pathOf(of: KubeResource): string {
   const { group, version, resource, namespace, name } = of;
   const root = group === "" ? `/api/${version}` : `/apis/${group}/${version}`;
@@ -22,19 +24,25 @@ export function pathOf(of: KubeResource): string {
   return `${root}${within}/${resource}${which}${suffixOf(of)}`;
 }
 
+/** Returns the end of the path for a subresource, such as "/status", or "" without one. */
 function suffixOf({ subresource }: KubeResource): string {
   return subresource === undefined ? "" : `/${subresource}`;
 }
 
-/** `lease meta/primary` */
+/** Describes a resource for a message, such as `lease meta/primary`. */
 export function nameOf({ resource, namespace, name }: KubeResource): string {
-  if (name === undefined)
+  if (name === undefined) {
     return namespace === undefined ? resource : `${resource} of namespace ${namespace}`;
-  return `${resource.slice(0, -1)} ${namespace === undefined ? "" : `${namespace}/`}${name}`;
+  }
+  const singular = resource.slice(0, -1);
+  return namespace === undefined ? `${singular} ${name}` : `${singular} ${namespace}/${name}`;
 }
 
-/** The RBAC rule that a call needs. A Lease is created by an update. */
-export function ruleOf(verb: KubeVerb, of: KubeResource): string {
+/**
+ * Describes the RBAC rule that a call needs, for the hint of an error. `create` also needs the verb
+ * `update`, because `KubeClient.create` sends a PUT.
+ */
+export function rbacRuleOf(verb: KubeVerb, of: KubeResource): string {
   const { group, resource, namespace, name } = of;
   const names = name === undefined ? "" : `, resourceNames: ["${name}"]`;
   const verbs = verb === "create" ? '"create", "update"' : `"${verb}"`;

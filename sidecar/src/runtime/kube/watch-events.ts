@@ -4,6 +4,7 @@ import { Scope } from "../../base/concurrency/scope.ts";
 import { tryParseJson, field, isObject } from "../../base/text/json.ts";
 import { responseError, unexpectedResponse, timeoutError, type KubeCall } from "./kube-errors.ts";
 
+/** One change of a watched Kubernetes object. */
 export interface WatchEvent {
   /** A `BOOKMARK` only updates the version. */
   readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK";
@@ -14,8 +15,8 @@ const lineBytesMax = 4 << 20;
 const newline = 10;
 
 /**
- * The events in the response to a watch: one JSON object per line. Throws `KubeTimeout` if the
- * server sends nothing for `silentMs`.
+ * Yields the events in the response to a watch, which has one JSON object per line. Destroys the
+ * response at the end. Throws `KubeTimeout` if the server sends nothing for `silentMs`.
  */
 export async function* watchEvents(
   call: KubeCall,
@@ -29,22 +30,24 @@ export async function* watchEvents(
   let rest: Buffer = Buffer.alloc(0);
   const silence = new Scope();
   silence.signal.addEventListener("abort", () => answer.destroy(silence.signal.reason));
-  const listen = (): void =>
+  const restartTimeout = (): void =>
     silence.abortAfter(clock, silentMs, () => timeoutError(call, silentMs));
-  listen();
+  restartTimeout();
+
   try {
     const source: AsyncIterable<Buffer> = answer;
     for await (const chunk of source) {
-      listen();
+      restartTimeout();
       rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk]);
       for (let end = rest.indexOf(newline); end >= 0; end = rest.indexOf(newline)) {
         const line = rest.subarray(0, end).toString();
         rest = rest.subarray(end + 1);
         signal.throwIfAborted();
-        yield eventOf(call, line);
+        yield parseEvent(call, line);
       }
-      if (rest.length > lineBytesMax)
+      if (rest.length > lineBytesMax) {
         throw unexpectedResponse(call, `has a line of more than ${lineBytesMax} bytes`);
+      }
     }
   } finally {
     silence.close();
@@ -52,7 +55,8 @@ export async function* watchEvents(
   }
 }
 
-function eventOf(call: KubeCall, line: string): WatchEvent {
+/** Parses one line of a watch. Throws for an `ERROR` event, and for a line that is no event. */
+function parseEvent(call: KubeCall, line: string): WatchEvent {
   const event = tryParseJson(line);
   if (event === undefined) throw unexpectedResponse(call, "is not valid JSON");
   const type = field(event, "type");
@@ -63,6 +67,7 @@ function eventOf(call: KubeCall, line: string): WatchEvent {
   }
   const known =
     type === "ADDED" || type === "MODIFIED" || type === "DELETED" || type === "BOOKMARK";
+
   if (!known || !isObject(object)) throw unexpectedResponse(call, "is not a watch event");
   return { type, object };
 }

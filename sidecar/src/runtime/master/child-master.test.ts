@@ -43,8 +43,9 @@ beforeEach(() => {
 
 afterEach(async () => {
   for (const master of started.splice(0)) await master.kill(5000).catch(() => {});
-  for (const group of groups.splice(0))
+  for (const group of groups.splice(0)) {
     if (livingMembers(group).length > 0) process.kill(-group, "SIGKILL");
+  }
   rmSync(directory, { recursive: true, force: true });
 });
 

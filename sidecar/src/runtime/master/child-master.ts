@@ -33,34 +33,37 @@ import {
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 
+/** How to start the master as a child process, and where it keeps its databases. */
 export interface ChildMasterConfig {
   readonly command: string;
   readonly args: readonly string[];
   readonly cwd: string;
-  /** The master inherits these. */
+  /** The environment variables that the master inherits. */
   readonly env: NodeJS.ProcessEnv;
   /**
-   * The master reads these three from METAMASTER_URL, METAMASTER_MEMBER and METAMASTER_CLUSTER, and
-   * its epoch from METAMASTER_EPOCH.
+   * Returns the sidecar's URL. The master gets `url`, `member` and `cluster` in METAMASTER_URL,
+   * METAMASTER_MEMBER and METAMASTER_CLUSTER, and its epoch in METAMASTER_EPOCH.
    */
   readonly url: () => string;
   readonly member: string;
   readonly cluster: string;
   readonly dataDirectory: string;
-  /** The databases' directories. While a process holds a `LOCK` there the master has not ended. */
+  /** Lists the databases' directories. The master is not gone while a `LOCK` in one is held. */
   readonly lockDirectories: () => readonly string[];
-  /** Takes the master's standard output and standard error. Default: ours. */
+  /** Receives the master's standard output and standard error. Default: those of the sidecar. */
   readonly output?: Output;
 }
 
+/** What a `ChildMaster` uses. */
 export interface ChildMasterDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly probe: HealthProbe;
-  /** For tests. */
+  /** Lets tests replace calls to the operating system. */
   readonly system?: Partial<ChildMasterSystem> | undefined;
 }
 
+/** The calls to the operating system with which `ChildMaster` finds and signals processes. */
 export interface ChildMasterSystem {
   readonly signalGroup: (group: number, signal: NodeJS.Signals) => void;
   readonly livingMembers: (group: number) => readonly number[];
@@ -70,32 +73,41 @@ export interface ChildMasterSystem {
 
 const startMsMax = 5000;
 const checkIntervalMs = 20;
-/** A standby asks many times a second whether it could start its master. */
+/** How long the check of the command is cached. A standby asks for it many times per second. */
 const commandCheckMs = 1000;
 /** The watchdog counts hundredths of a second, so it may kill this much too early. */
 const uptimeSlackMs = 20;
-/** A master may open a database elsewhere just before those in the data directory. */
+/**
+ * How long a healthy master may have databases open only outside the data directory. It may open
+ * such a database just before those inside.
+ */
 const outsideMsMax = 2000;
 
+/** One run of the master, from its start until its process group is empty. */
 interface Run {
+  /** The ID of the process group, which is also the PID of its first process. */
   readonly group: number;
   readonly exit: Promise<MasterExit>;
   watchdog: ChildWatchdog;
+  /** When the watchdog kills the group (monotonic). */
   deadlineMs: number;
-  /** SIGTERM was sent: the rest of the group may finish after the first process has ended. */
+  /** SIGTERM was sent, so the rest of the group may finish after the first process has exited. */
   stopping: boolean;
   /** `kill` was called: the command must not execute, even if no exit was reported yet. */
   killed: boolean;
+  /** The master was seen with an open database in the data directory. */
   isInside?: boolean;
-  /** Since when it passes its health check while it is `Outside`. */
+  /**
+   * Since when the master passes its health check with databases only outside the data directory.
+   */
   outsideSinceMs?: number | undefined;
 }
 
 /**
  * Runs the master as a child process (`metamaster run -- COMMAND`), with its own process group,
- * session and watchdog. It has ended when no process of the group runs and no process holds a
- * `LOCK`. The watchdog can't kill a process that leaves the group (setsid). Linux only: reads
- * /proc.
+ * session and watchdog. The master is gone when no process of the group runs and no process holds a
+ * `LOCK`. The watchdog can't kill a process that leaves the group (setsid). This class works only
+ * on Linux, because it reads /proc.
  */
 export class ChildMaster implements Master {
   readonly #config: ChildMasterConfig;
@@ -103,14 +115,19 @@ export class ChildMaster implements Master {
   readonly #logger: Logger;
   readonly #probe: HealthProbe;
   readonly #system: ChildMasterSystem;
+  /** The cached result of `commandError`. */
   #checked: { readonly atMs: number; readonly error: Error | undefined } | undefined;
   #run: Run | undefined;
-  /** The last run after its first process has ended, until its whole group is gone. */
+  /** The last run after its first process has exited, until its whole group is gone. */
   #leftover: Run | undefined;
-  /** Outlasts the run, because its replies may still be held. */
+  /**
+   * The message for a master that has databases only outside the data directory. It is kept after
+   * the master exits, because the proxy may still hold replies of that master.
+   */
   outsideReason: string | undefined;
   #lastExit: Promise<MasterExit> = Promise.resolve({ code: undefined, signal: undefined });
 
+  /** Prepares to run the master, but starts nothing. Throws `PlatformUnsupported` without /proc. */
   constructor(config: ChildMasterConfig, deps: ChildMasterDeps) {
     if (!existsSync("/proc/locks") || !existsSync("/proc/uptime")) {
       throw new MetaMasterError(
@@ -125,34 +142,48 @@ export class ChildMaster implements Master {
     this.#system = { signalGroup, livingMembers, lockHolders, lockedByAnyProcess, ...deps.system };
   }
 
+  /** Returns whether the master's first process has been spawned and has not exited yet. */
   get running(): boolean {
     return this.#run !== undefined;
   }
 
-  /** The watchdog starts together with the master, so only the command can be missing. */
+  /**
+   * Returns an error if the master can't start because its command or working directory is missing.
+   * The result is cached for a second. The watchdog needs no check, because it starts together with
+   * the master.
+   */
   get ineligibleReason(): Error | undefined {
     if (this.running) return undefined;
     const atMs = this.#clock.monotonicMs();
-    if (this.#checked === undefined || atMs - this.#checked.atMs >= commandCheckMs)
+    if (this.#checked === undefined || atMs - this.#checked.atMs >= commandCheckMs) {
       this.#checked = { atMs, error: commandError(this.#config) };
+    }
     return this.#checked.error;
   }
 
+  /** Returns the PID of the master's first process, or undefined if it is not running. */
   get pid(): number | undefined {
     return this.#run?.group;
   }
 
+  /**
+   * Starts the master, and a watchdog that kills it after `leaseMs` unless `extend` is called. The
+   * master's command executes only once the watchdog is ready. Rejects with `MasterStillRunning`,
+   * `MasterStartFailed` or `WatchdogUnavailable`.
+   */
   async start(epoch: number, leaseMs: number): Promise<void> {
     if (this.#run !== undefined || this.#leftover !== undefined) {
-      throw new MetaMasterError("MasterStillRunning", "The master has not ended yet.");
+      throw new MetaMasterError("MasterStillRunning", "The master has not exited yet.");
     }
     const missing = commandError(this.#config);
     if (missing !== undefined) throw missing;
+
     const deadlineMs = this.#clock.monotonicMs() + leaseMs;
     const output = new MasterOutput();
     const child = this.#launch(epoch, output);
     if (child.pid === undefined) throw await spawnError(child, this.#config.command);
-    // No await between the spawn and this assignment, so `kill` always finds the process.
+
+    // There is no await between the spawn and setting `#run`, so `kill` always finds the process.
     const exit = Promise.withResolvers<MasterExit>();
     let watchdog: ChildWatchdog;
     try {
@@ -173,20 +204,29 @@ export class ChildMaster implements Master {
     child.once("exit", (code, signal) => {
       this.#onExit(run);
       const how = { code: code ?? undefined, signal: signal ?? undefined };
-      void output.atExit(this.#clock).then((text) => exit.resolve({ ...how, output: text }));
+      void output
+        .lastErrorLines(this.#clock)
+        .then((text) => exit.resolve({ ...how, output: text }));
     });
+
     try {
-      await this.#withinStart(watchdog.ready);
+      await this.#awaitWatchdogStart(watchdog.ready);
     } catch (error) {
       await this.kill(startMsMax);
       throw error;
     }
-    if (this.#run !== run || run.killed)
+    if (this.#run !== run || run.killed) {
       throw startFailed(this.#config.command, "it was stopped before it had started");
+    }
+
     void this.#keepWatchdog(run, watchdog);
     letExecute(child);
   }
 
+  /**
+   * Moves the time at which the watchdog kills the master to `fromMs` (monotonic) plus `leaseMs`.
+   * Does nothing if the master's process group is gone.
+   */
   extend(fromMs: number, leaseMs: number): void {
     const run = this.#run ?? this.#leftover;
     if (run === undefined) return;
@@ -194,16 +234,23 @@ export class ChildMaster implements Master {
     run.watchdog.extend(run.deadlineMs);
   }
 
+  /**
+   * Runs the health check once. Never rejects. A master that has databases open only outside the
+   * data directory is unhealthy, and that failure becomes final once it has passed the check in
+   * this state for two seconds.
+   */
   async healthy(signal: AbortSignal, ownMs?: () => number): Promise<Health> {
     const run = this.#run;
     if (run === undefined) return { ok: false, reason: "it is not running" };
+
     let health: Health;
     try {
       health = await this.#probe(signal, ownMs);
     } catch (error) {
       health = { ok: false, reason: messageOf(error) };
     }
-    const found = this.#currentPlacement();
+
+    const found = this.#updatePlacement();
     const nowMs = this.#clock.monotonicMs();
     const isServingOutside = health.ok && found.place === "Outside";
     run.outsideSinceMs = isServingOutside ? (run.outsideSinceMs ?? nowMs) : undefined;
@@ -212,32 +259,46 @@ export class ChildMaster implements Master {
     return { ok: false, reason: found.reason, isFinal };
   }
 
+  /** Returns the CPU time and disk I/O of the master's processes, or zeros if it is not running. */
   usage(): MasterUsage {
-    return usageOf(() => (this.#run === undefined ? [] : this.#living(this.#run)));
+    return usageOf(() => (this.#run === undefined ? [] : this.#pollGroup(this.#run)));
   }
 
+  /** Returns the activity of RocksDB's background threads in the master's processes. */
   rocksDbThreads(): RocksDbThreads {
-    return rocksDbThreadsOf(() => (this.#run === undefined ? [] : this.#living(this.#run)));
+    return rocksDbThreadsOf(() => (this.#run === undefined ? [] : this.#pollGroup(this.#run)));
   }
 
+  /** Returns whether the master has an open incoming connection, or undefined if unknown. */
   hasClient(): boolean | undefined {
-    return anyHasClient(this.#run === undefined ? [] : this.#living(this.#run));
+    return anyHasClient(this.#run === undefined ? [] : this.#pollGroup(this.#run));
   }
 
+  /** Returns whether the master listens on a port or a Unix socket, or undefined if unknown. */
   isListening(): boolean | undefined {
-    return anyListens(this.#run === undefined ? [] : this.#living(this.#run));
+    return anyListens(this.#run === undefined ? [] : this.#pollGroup(this.#run));
   }
 
+  /**
+   * Checks whether the master keeps its databases in the data directory, and updates
+   * `outsideReason`. After one `Outside`, the result stays `Outside` until a master is seen with a
+   * database inside.
+   */
   placement(): Placement {
-    const found = this.#currentPlacement();
+    const found = this.#updatePlacement();
     const reason = this.outsideReason;
     return reason === undefined ? found : { place: "Outside", reason };
   }
 
-  #currentPlacement(): Placement {
+  /**
+   * Looks up in /proc where the running master has databases open, and sets or clears
+   * `outsideReason`. The result `Inside` is cached until the master exits.
+   */
+  #updatePlacement(): Placement {
     const run = this.#run;
     if (run === undefined) return { place: "Unknown" };
     if (run.isInside === true) return { place: "Inside" };
+
     // A member of another cluster on this machine may have the same names, but not the same URL.
     const isMasters = (pid: number): boolean =>
       groupOf(pid) === run.group || isMasterOf(this.#config, pid, this.#config.url());
@@ -253,10 +314,15 @@ export class ChildMaster implements Master {
     }
   }
 
+  /** Resolves with the exit of the running master, or with the last exit if none is running. */
   exited(): Promise<MasterExit> {
     return this.#run?.exit ?? this.#lastExit;
   }
 
+  /**
+   * Sends SIGTERM to the master's process group, and waits until it is gone, `graceMs` has passed
+   * or `forceStop` aborts. Then calls `kill` for what is left, and returns how the master exited.
+   */
   async stop(how: StopOptions): Promise<MasterExit> {
     const run = this.#run;
     if (run !== undefined) {
@@ -268,14 +334,21 @@ export class ChildMaster implements Master {
     return await this.#lastExit;
   }
 
+  /**
+   * Sends SIGKILL to the master's process group, and waits until the group is gone and no process
+   * on this machine holds a `LOCK`. Also kills processes of the master that hold a `LOCK` outside
+   * the group. Rejects with `MasterWillNotDie` after `withinMs`.
+   */
   async kill(withinMs: number): Promise<void> {
     const run = this.#run ?? this.#leftover;
     if (run !== undefined) run.killed = true;
+
     const untilMs = this.#clock.monotonicMs() + withinMs;
     const never = new AbortController().signal;
     const outside = new Set<number>();
     for (;;) {
       const living = run === undefined ? [] : this.#signal(run, "SIGKILL");
+
       // Node has reaped the first process once it reports the exit: then there is no zombie, and the
       // kernel may reuse the PID.
       const reaped = run === undefined || run !== this.#run;
@@ -288,6 +361,7 @@ export class ChildMaster implements Master {
         outside.add(pid);
         this.#killOutside(pid);
       }
+
       const isRunning = living.length > 0 || !reaped || holders.length > 0;
       const elsewhere = isRunning ? [] : this.#system.lockedByAnyProcess(this.#lockFiles());
       if (!isRunning && elsewhere.length === 0) return;
@@ -299,7 +373,7 @@ export class ChildMaster implements Master {
     }
   }
 
-  /** Kills a process of the master that the process group doesn't have. */
+  /** Kills a process of the master that is outside its process group, and logs a warning. */
   #killOutside(pid: number): void {
     this.#logger.warn(
       { pid },
@@ -308,10 +382,15 @@ export class ChildMaster implements Master {
     signalProcess(pid, "SIGKILL");
   }
 
+  /** Returns the paths of the databases' `LOCK` files. */
   #lockFiles(): string[] {
     return this.#config.lockDirectories().map((directory) => join(directory, "LOCK"));
   }
 
+  /**
+   * Spawns the launcher in a new process group, and starts to forward its output. The launcher is a
+   * shell that waits for `letExecute`, and then becomes the master's command.
+   */
   #launch(epoch: number, output: MasterOutput): ChildProcess {
     const { command, args, cwd, env, url, member, cluster } = this.#config;
     const child = spawn("/bin/sh", ["-c", launchScript, "metamaster-launch", command, ...args], {
@@ -326,11 +405,12 @@ export class ChildMaster implements Master {
         METAMASTER_EPOCH: `${epoch}`,
       },
     });
-    output.read(child, this.#config.output);
+    output.startForwarding(child, this.#config.output);
     return child;
   }
 
-  async #withinStart(work: Promise<void>): Promise<void> {
+  /** Waits for `work`, the start of a watchdog, and rejects if it takes more than five seconds. */
+  async #awaitWatchdogStart(work: Promise<void>): Promise<void> {
     const never = new AbortController().signal;
     await withDeadline(
       { clock: this.#clock, ms: startMsMax, signal: never, what: "starting the watchdog" },
@@ -338,6 +418,10 @@ export class ChildMaster implements Master {
     );
   }
 
+  /**
+   * Records that the master's first process has exited. Kills the rest of its process group, unless
+   * a graceful stop is under way, and watches the group until it is gone.
+   */
   #onExit(run: Run): void {
     if (this.#run !== run) return;
     this.#run = undefined;
@@ -348,44 +432,60 @@ export class ChildMaster implements Master {
     void this.#watchLeftover(run);
   }
 
-  /** Notices the end of the group soon, because the kernel may then give its ID to another one. */
+  /**
+   * Polls until the run's process group is empty. That must be noticed soon, because the kernel may
+   * then give the group's ID to another group.
+   */
   async #watchLeftover(run: Run): Promise<void> {
     const never = new AbortController().signal;
-    while (this.#living(run).length > 0) await pause(this.#clock, checkIntervalMs, never);
+    while (this.#pollGroup(run).length > 0) await pause(this.#clock, checkIntervalMs, never);
   }
 
-  /** The processes of the run's group. Once there is none, the group's ID is never used again. */
-  #living(run: Run): readonly number[] {
+  /**
+   * Returns the PIDs of the running processes in the run's group. When it finds the group of an
+   * exited master empty, or its ID reused, it forgets the run and lets the watchdog exit. So that
+   * ID never gets another signal.
+   */
+  #pollGroup(run: Run): readonly number[] {
     // Until Node has reaped the first process, no other one can get its ID.
     if (this.#run === run) return this.#system.livingMembers(run.group);
     if (this.#leftover !== run) return [];
+
     const members = this.#system.livingMembers(run.group);
     const isReused = groupOf(run.group) !== undefined;
     if (members.length > 0 && !isReused) return members;
+
     this.#leftover = undefined;
-    run.watchdog.groupEnded();
+    run.watchdog.dismiss();
     return [];
   }
 
-  /** Returns the processes that got the signal. */
+  /** Sends a signal to the run's process group unless it is empty, and returns the group's PIDs. */
   #signal(run: Run, signal: NodeJS.Signals): readonly number[] {
-    const living = this.#living(run);
+    const living = this.#pollGroup(run);
     if (living.length > 0) this.#system.signalGroup(run.group, signal);
     return living;
   }
 
-  /** Restarts a watchdog that has ended; if that fails the master is killed. */
+  /**
+   * Restarts the watchdog whenever it exits while the master runs. Kills the master instead if its
+   * deadline has passed, or if the restart fails.
+   */
   async #keepWatchdog(run: Run, watchdog: ChildWatchdog): Promise<void> {
     await watchdog.ended;
     if (this.#run !== run || run.watchdog !== watchdog) return;
-    // It has killed the master, whose exit is not reported yet.
-    if (this.#clock.monotonicMs() + uptimeSlackMs >= run.deadlineMs)
-      return void this.#signal(run, "SIGKILL");
-    this.#logger.warn({ group: run.group }, "The master's watchdog has ended, restarting it");
+
+    // The watchdog has killed the master at its deadline, and Node has not reported that exit yet.
+    if (this.#clock.monotonicMs() + uptimeSlackMs >= run.deadlineMs) {
+      this.#signal(run, "SIGKILL");
+      return;
+    }
+
+    this.#logger.warn({ group: run.group }, "The master's watchdog has exited, restarting it");
     try {
       const next = new ChildWatchdog(this.#clock, run.group, run.deadlineMs);
       run.watchdog = next;
-      await this.#withinStart(next.ready);
+      await this.#awaitWatchdogStart(next.ready);
       void this.#keepWatchdog(run, next);
     } catch (error) {
       this.#logger.error(
@@ -397,8 +497,9 @@ export class ChildMaster implements Master {
   }
 
   /**
-   * Also returns after `ms`, or when `signal` aborts. A master that has left its process group may
-   * get SIGTERM from the process that started it.
+   * Waits until the master's processes have exited, `ms` has passed, or `signal` aborts. This
+   * includes a master that holds a `LOCK` outside its process group, because its parent may pass
+   * the SIGTERM on to it.
    */
   async #waitUntilGone(run: Run, ms: number, signal: AbortSignal): Promise<void> {
     const untilMs = this.#clock.monotonicMs() + ms;
@@ -406,37 +507,45 @@ export class ChildMaster implements Master {
       this.#system
         .lockHolders(this.#config.lockDirectories())
         .some(({ pid }) => isMasterOf(this.#config, pid));
-    while (this.#run === run || this.#living(run).length > 0 || isOutside()) {
+    while (this.#run === run || this.#pollGroup(run).length > 0 || isOutside()) {
       if (this.#clock.monotonicMs() >= untilMs) return;
       if (!(await pause(this.#clock, checkIntervalMs, signal))) return;
     }
   }
 }
 
+/** Tells the waiting launcher (`launchScript`) to execute the master's command. */
 function letExecute(child: ChildProcess): void {
   const pipe = child.stdio[3];
   if (!(pipe instanceof Writable)) throw new Error("the launcher has no pipe");
-  // The launcher has ended already; its exit reports that.
+  // An error means that the launcher has exited already, which its exit event reports.
   pipe.on("error", () => undefined);
   pipe.end("go\n");
 }
 
+/** Waits for the error event of a failed spawn, and returns it as `MasterStartFailed`. */
 function spawnError(child: ChildProcess, command: string): Promise<MetaMasterError> {
   return new Promise((resolveWith) => {
     child.once("error", (error) => resolveWith(startFailed(command, error.message)));
   });
 }
 
-/** The launcher's `exec` would report it only on the master's stderr. */
+/**
+ * Returns `MasterStartFailed` if the master's command is not an executable, or its working
+ * directory is missing. The launcher's `exec` would report a missing command only on the master's
+ * standard error.
+ */
 function commandError({ command, cwd, env }: ChildMasterConfig): Error | undefined {
   const places = command.includes("/")
     ? [resolve(cwd, command)]
     : (env["PATH"] ?? "").split(delimiter).map((directory) => resolve(cwd, directory, command));
-  if (!places.some(isExecutable))
+  if (!places.some(isExecutable)) {
     return startFailed(command, "the command does not exist or is not executable");
+  }
   return existsSync(cwd) ? undefined : startFailed(command, `the directory ${cwd} does not exist`);
 }
 
+/** Returns whether this user has execute permission for `path`, which may also be a directory. */
 function isExecutable(path: string): boolean {
   try {
     accessSync(path, constants.X_OK);
@@ -454,6 +563,7 @@ function startFailed(command: string, message: string): MetaMasterError {
   });
 }
 
+/** Builds the error for a master that is not gone `withinMs` after SIGKILL. */
 function willNotDie(living: readonly number[], withinMs: number): MetaMasterError {
   const what =
     living.length > 0
@@ -464,7 +574,10 @@ function willNotDie(living: readonly number[], withinMs: number): MetaMasterErro
   });
 }
 
-/** These processes may be other programs. Only those that `isMasterOf` recognizes were killed. */
+/**
+ * Builds the error for processes outside the master's group that still hold a `LOCK`. They may be
+ * other programs, because `kill` signals only those that `isMasterOf` recognizes.
+ */
 function heldOutside(holders: readonly LockHolder[]): MetaMasterError {
   const locks = holders.map(({ path, pid }) => `process ${pid} holds ${path}`).join("; ");
   return new MetaMasterError(

@@ -109,8 +109,9 @@ describe.each(shells.map((shell) => [shell.join(" "), shell] as const))("in %s",
     const master = startMaster();
     const watchdog = new ChildWatchdog(clock, master.pid ?? NaN, Infinity, shell);
     await watchdog.ready;
-    for (let count = 0; count < 1000; count++)
+    for (let count = 0; count < 1000; count++) {
       watchdog.extend(clock.monotonicMs() + 600_000 + (count % 7) * 100);
+    }
     const deadlineMs = clock.monotonicMs() + 150;
     watchdog.extend(deadlineMs);
     expect(await once(master, "exit")).toEqual([null, "SIGKILL"]);

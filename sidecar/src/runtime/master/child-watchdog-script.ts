@@ -5,28 +5,31 @@
 const sleepMax = 200;
 
 /**
- * The content of the watchdog's file. It has a fixed length, and the value twice, because a read
- * may overlap a write.
+ * Formats a deadline for the file that the watchdog reads. The line has a fixed length and contains
+ * the value twice, so that the watchdog can detect a read that overlaps a write.
  *
- * - A number: the group may run until /proc/uptime reads this many hundredths of a second.
- * - `forever`: the group may run as long as stdin is open.
- * - `end`: the group is gone, exit.
+ * - A number: the process group may run until /proc/uptime reads this many hundredths of a second.
+ * - `forever`: the group may run as long as the watchdog's stdin is open.
+ * - `end`: the group is gone, so the watchdog exits.
  */
 export function deadlineRecord(deadline: number | "forever" | "end"): string {
-  return `${`${deadline}`.padEnd(16).repeat(2)}\n`;
+  const padded = String(deadline).padEnd(16);
+  return `${padded}${padded}\n`;
 }
 
 /**
- * Kills the master's process group when the sidecar is dead or late (docs/decisions/0007). Runs in
- * any POSIX sh on Linux whose sleep(1) takes fractions (coreutils, busybox).
+ * The shell script that kills the master's process group if the sidecar dies, or doesn't extend the
+ * deadline in time (docs/decisions/0007). It runs in any POSIX sh on Linux whose sleep(1) takes
+ * fractions (coreutils, busybox).
  *
- * - $1 is the process group, and descriptor 3 a file with a `deadlineRecord`.
- * - A line on stdin ends the sleep. Only an earlier deadline needs that.
+ * - $1 is the process group, and descriptor 3 is a file with a `deadlineRecord`.
+ * - A line on stdin wakes the script. That is needed only if the deadline has become earlier.
  * - End of file on stdin means that the sidecar is dead.
  *
- * It reads the clock before the file, so it never kills for a deadline that was moved in time. It
- * reads the file again after each sleep, so it may lose a line. Any failure ends in the kill. It
- * spares only a process that has got the same ID later, and so has another start time.
+ * The script reads the clock before the file, so it never kills for a deadline that was extended in
+ * time. It reads the file again after each sleep, so losing a line of stdin does no harm. If
+ * anything fails, it kills the group. It spares only a process that has reused the ID, which it
+ * recognizes by a different start time.
  */
 export const watchdogScript = `
 pgid=$1
@@ -66,5 +69,8 @@ while read -r up rest < /proc/uptime && read -r deadline copy < $file; do
 done 2> /dev/null
 `;
 
-/** Waits for the watchdog before it executes the user's command. */
+/**
+ * The shell script that executes the user's command once it gets a line on descriptor 3. The
+ * sidecar sends that line when the watchdog is ready.
+ */
 export const launchScript = `read -r go <&3 || exit 0; exec 3<&-; exec "$@"`;

@@ -3,27 +3,36 @@ import { closeSync, writeSync } from "node:fs";
 import type { Clock } from "../../base/clock.ts";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { uptimeHundredths } from "../../base/system/uptime.ts";
-import { namelessFile } from "../proc/nameless-file.ts";
+import { createNamelessFile } from "../proc/nameless-file.ts";
 import { deadlineRecord, watchdogScript } from "./child-watchdog-script.ts";
 
-/** The watchdog of one run of `ChildMaster`: a shell that survives this process. */
+/**
+ * Controls the watchdog of one run of `ChildMaster`. The watchdog is a shell that survives this
+ * process, and kills the master at a deadline that it reads from a shared file.
+ */
 export class ChildWatchdog {
   readonly #clock: Clock;
   readonly #child: ChildProcess;
+  /** Resolves once the watchdog guards the master. Rejects with `WatchdogUnavailable`. */
   readonly ready: Promise<void>;
-  /** Resolves when the watchdog has ended for any reason. */
+  /** Resolves when the watchdog has exited for any reason. */
   readonly ended: Promise<void>;
-  /** Undefined once the watchdog takes no more deadlines. */
+  /** The descriptor of the deadline's file. Undefined once the watchdog takes no more deadlines. */
   #file: number | undefined;
   #deadlineMs: number;
 
-  /** Throws `WatchdogUnavailable`. `shell` is for tests. */
+  /**
+   * Spawns a watchdog that kills the process group at `deadlineMs` (monotonic). Throws
+   * `WatchdogUnavailable` if the deadline's file can't be created. `shell` is for tests.
+   */
   constructor(clock: Clock, group: number, deadlineMs: number, shell = ["/bin/sh"]) {
     this.#clock = clock;
     this.#deadlineMs = deadlineMs;
-    this.#file = deadlineFile(this.#record());
+    this.#file = createDeadlineFile(this.#formatDeadline());
+
     const [command = "", ...args] = shell;
-    // Its own session, so that no signal from a terminal or to the sidecar's group reaches it.
+    // The watchdog gets its own session, so that no signal from a terminal or to the sidecar's
+    // group reaches it.
     this.#child = spawn(
       command,
       [...args, "-c", watchdogScript, "metamaster-watchdog", `${group}`],
@@ -34,11 +43,12 @@ export class ChildWatchdog {
         cwd: "/",
       },
     );
+
     const ended = Promise.withResolvers<void>();
     const ready = Promise.withResolvers<void>();
     const end = (): void => {
       this.#closeFile();
-      // Its child processes end with the pipe.
+      // Closing the pipe makes the watchdog's child processes exit.
       this.#child.stdin?.destroy();
       ended.resolve();
     };
@@ -47,7 +57,7 @@ export class ChildWatchdog {
       end();
     });
     this.#child.on("exit", end);
-    // Unlike the exit, this comes after its output.
+    // Unlike "exit", "close" comes after the output, which may have a better error message.
     this.#child.on("close", (code, signal) =>
       ready.reject(unavailable(`it exited at once (${signal ?? code})`)),
     );
@@ -55,36 +65,41 @@ export class ChildWatchdog {
       if (output.startsWith("ready")) ready.resolve();
       else ready.reject(unavailable(output.trim()));
     });
-    // The watchdog is gone; `ended` reports that.
+    // An error means that the watchdog is gone, which `ended` reports.
     this.#child.stdin?.on("error", () => undefined);
+
     ready.promise.catch(() => undefined);
     this.ready = ready.promise;
     this.ended = ended.promise;
   }
 
+  /** Returns the watchdog's PID, or undefined if it could not be spawned. */
   get pid(): number | undefined {
     return this.#child.pid;
   }
 
   /**
-   * The watchdog has the deadline when this returns, also an earlier one. Infinity lets the group
-   * run as long as this process does.
+   * Moves the deadline (monotonic) to a later or an earlier time. The watchdog can read it as soon
+   * as this returns. Infinity lets the group run as long as this process does.
    */
   extend(deadlineMs: number): void {
     if (deadlineMs === this.#deadlineMs) return;
     const isEarlier = deadlineMs < this.#deadlineMs;
     this.#deadlineMs = deadlineMs;
-    this.#write(() => this.#record(), isEarlier);
+    this.#write(() => this.#formatDeadline(), isEarlier);
   }
 
-  /** Lets the watchdog exit: the group is gone. */
-  groupEnded(): void {
+  /**
+   * Tells the watchdog to exit without killing anything. Call it once the process group is gone.
+   */
+  dismiss(): void {
     this.#write(() => deadlineRecord("end"), true);
     this.#closeFile();
     this.#child.stdin?.end();
   }
 
-  #record(): string {
+  /** Returns the current deadline as a `deadlineRecord`, converted to the machine's uptime. */
+  #formatDeadline(): string {
     if (this.#deadlineMs === Infinity) return deadlineRecord("forever");
     // Read the uptime first: if this process freezes between the two lines, the deadline comes out
     // too early, never too late.
@@ -93,6 +108,10 @@ export class ChildWatchdog {
     return deadlineRecord(Math.max(0, uptime + Math.floor(leftMs / 10)));
   }
 
+  /**
+   * Overwrites the deadline's file, and wakes the watchdog if `mustWake` is set. Never throws. If a
+   * write with `mustWake` fails, makes the watchdog kill the group at once.
+   */
   #write(record: () => string, mustWake: boolean): void {
     if (this.#file === undefined) return;
     try {
@@ -110,15 +129,16 @@ export class ChildWatchdog {
   }
 }
 
-/** Returns its descriptor. */
-function deadlineFile(content: string): number {
+/** Creates the deadline's file and returns its descriptor. Throws `WatchdogUnavailable`. */
+function createDeadlineFile(content: string): number {
   try {
-    return namelessFile("watchdog", content);
+    return createNamelessFile("watchdog", content);
   } catch (error) {
     throw unavailable(messageOf(error));
   }
 }
 
+/** Builds the error for a watchdog that can't be started. */
 function unavailable(message: string): MetaMasterError {
   return new MetaMasterError("WatchdogUnavailable", `Can't start the watchdog: ${message}.`);
 }

@@ -4,13 +4,18 @@ import { descriptorsOf, fileOf, pathIn, targetOf } from "../proc/descriptors.ts"
 import { heldLocks, lockHolders } from "../proc/lock-holders.ts";
 import type { Placement } from "../../member/master.ts";
 
+/** Where the master is expected to keep its databases. */
 export interface PlacementConfig {
-  /** Without symbolic links. */
+  /** The path of the data directory, with symbolic links resolved. */
   readonly dataDirectory: string;
   readonly lockDirectories: () => readonly string[];
 }
 
-/** Where the processes for which `isMasters` is true have databases open at the moment. */
+/**
+ * Finds out from /proc where the master has databases open now. Returns `Inside` if any process
+ * holds a `LOCK` in the data directory. Otherwise returns `Outside` if a process for which
+ * `isMasters` is true has a database open elsewhere, and `Unknown` if none has.
+ */
 export function databaseLocation(
   { dataDirectory, lockDirectories }: PlacementConfig,
   isMasters: (pid: number) => boolean,
@@ -20,7 +25,8 @@ export function databaseLocation(
   const outside = [...new Set(locks.map(({ pid }) => pid))]
     .flatMap((pid) => databasesOf(pid, inodes))
     .find((path) => !`${path}/`.startsWith(`${dataDirectory}/`));
-  // By inode, because the master may reach the data directory through another mount.
+
+  // This compares inodes, because the master may reach the data directory through another mount.
   if (lockHolders(lockDirectories()).length > 0) return { place: "Inside" };
   if (outside === undefined) return { place: "Unknown" };
   return {
@@ -29,7 +35,10 @@ export function databaseLocation(
   };
 }
 
-/** Finds nothing if the process has ended or belongs to another user. */
+/**
+ * Returns the directories of the databases whose `LOCK` the process has open, if its inode is in
+ * `lockedInodes`. Finds nothing if the process has exited or belongs to another user.
+ */
 function databasesOf(pid: number, lockedInodes: ReadonlySet<bigint>): string[] {
   return descriptorsOf(pid).flatMap((descriptor) => {
     const path = targetOf(descriptor);

@@ -1,4 +1,4 @@
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
@@ -35,6 +35,22 @@ describe("exec", () => {
       ok: false,
       reason: expect.stringContaining("ENOENT"),
     });
+  });
+
+  test("a sidecar without free file descriptors reports a failed check, and keeps running", () => {
+    const program = `
+      import { openSync } from "node:fs";
+      import { healthProbe } from "${new URL("health-probes.ts", import.meta.url).href}";
+      const probe = healthProbe({ type: "Exec", command: ["true"] }, { env: process.env });
+      const { stdout } = process;
+      try {
+        for (;;) openSync("/dev/null");
+      } catch {}
+      stdout.write((await probe(new AbortController().signal)).reason);
+    `;
+    const script = 'ulimit -n 100 && exec "$0" --input-type=module --eval "$1"';
+    const output = execFileSync("sh", ["-c", script, process.execPath, program]);
+    expect(String(output)).toContain("EMFILE");
   });
 
   test("a command that hangs is killed with its children", async () => {

@@ -7,39 +7,48 @@ import { http } from "../../base/system/node-http.ts";
 import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
 
 const reasonCharsMax = 300;
-/** While the master waits for a barrier, the time that it has left stays the same. */
+/**
+ * The shortest time for which a TCP check waits again. While the master waits for a barrier, its
+ * remaining time doesn't shrink, so a tiny remainder would be polled in a tight loop.
+ */
 const WAIT_MS_MIN = 20;
 const SILENT =
   " is open but silent: the master neither sent a byte nor closed the connection. If it works, use health.http or health.exec";
 
+/** The environment variables and the working directory for the command of an `Exec` check. */
 export interface ProbeEnvironment {
-  /** The environment of `Exec` commands. */
   readonly env: NodeJS.ProcessEnv;
   readonly cwd: string | undefined;
 }
 
 /**
  * Builds the function that checks the master's health by a command, HTTP or TCP. Each call answers
- * once and leaves no process, socket or listener behind.
+ * once and leaves no process, socket or listener behind. For the type `None`, the function checks
+ * nothing and always reports success.
  */
 export function healthProbe(check: HealthCheck, environment: ProbeEnvironment): HealthProbe {
   switch (check.type) {
     case "None":
       return () => Promise.resolve({ ok: true, reason: "its process runs" });
     case "Exec":
-      return (signal) => answer(signal, (report) => runCommand(check.command, environment, report));
+      return (signal) =>
+        runProbe(signal, (report) => runCommand(check.command, environment, report));
     case "Http":
-      return (signal) => answer(signal, (report) => askHttp(check, report));
+      return (signal) => runProbe(signal, (report) => probeHttp(check, report));
     case "Tcp":
       break;
   }
-  return (signal, ownMs) => answer(signal, (report) => askTcp(check, report, ownMs));
+  return (signal, ownMs) => runProbe(signal, (report) => probeTcp(check, report, ownMs));
 }
 
 type Report = (health: Health) => void;
 
-/** `ask` starts a probe and returns its clean-up. Only the first report counts. */
-function answer(signal: AbortSignal, ask: (report: Report) => () => void): Promise<Health> {
+/**
+ * Runs one probe, resolves with the first result that it reports, and cleans it up. `ask` starts
+ * the probe and returns its cleanup function. An exception or an aborted `signal` counts as
+ * unhealthy, so this never rejects.
+ */
+function runProbe(signal: AbortSignal, ask: (report: Report) => () => void): Promise<Health> {
   return new Promise((resolve) => {
     let cleanUp: (() => void) | undefined;
     const report = (health: Health): void => {
@@ -49,6 +58,7 @@ function answer(signal: AbortSignal, ask: (report: Report) => () => void): Promi
     };
     const onAbort = (): void =>
       report({ ok: false, reason: `no answer: ${messageOf(signal.reason)}` });
+
     if (signal.aborted) {
       onAbort();
       return;
@@ -62,7 +72,10 @@ function answer(signal: AbortSignal, ask: (report: Report) => () => void): Promi
   });
 }
 
-/** In its own process group, so that the command's children end with it. */
+/**
+ * Starts a command, and reports it as healthy if it exits with code 0. Returns a cleanup function
+ * that kills it. The command gets its own process group, so that its children are killed with it.
+ */
 function runCommand(
   command: readonly [string, ...string[]],
   environment: ProbeEnvironment,
@@ -76,29 +89,36 @@ function runCommand(
     detached: true,
     stdio: ["ignore", "ignore", "pipe"],
   });
+
+  child.on("error", (error) => report({ ok: false, reason: `${file}: ${error.message}` }));
+  // The command could not be started, and "error" follows. If there were no free file descriptors,
+  // the child has no stderr either.
+  if (child.pid === undefined) return () => undefined;
+
   let output = "";
   child.stderr.setEncoding("utf8");
   child.stderr.on("data", (text: string) => {
     output = (output + text).slice(-reasonCharsMax);
   });
-  child.on("error", (error) => report({ ok: false, reason: `${file}: ${error.message}` }));
-  // Only once: after that, the kernel may give the group's ID to another process.
-  let group = child.pid;
+
+  // Kill the group only once, because the kernel may then give its ID to another process.
+  let group: number | undefined = child.pid;
   const endGroup = (): void => {
     if (group !== undefined) killGroup(group);
     group = undefined;
   };
   child.on("exit", (code) => {
-    // A child that is left would keep stderr open.
+    // A surviving child of the command would keep stderr open.
     endGroup();
     if (code === 0) report({ ok: true, reason: `${file} exited with code 0` });
   });
-  // All output was read, which may be later than the exit.
+  // A failure is reported once all output has been read, which may be later than the exit.
   child.on("close", (code, killedBy) => {
     const how = code === null ? `ended by ${killedBy ?? "a signal"}` : `exited with code ${code}`;
     const reason = output === "" ? `${file} ${how}` : `${file} ${how}: ${output.trim()}`;
     report({ ok: code === 0, reason });
   });
+
   return () => {
     child.stderr.destroy();
     endGroup();
@@ -113,7 +133,11 @@ function killGroup(pid: number): void {
   }
 }
 
-function askHttp(
+/**
+ * Sends a GET request, and reports a status from 200 to 399 as healthy. Returns a cleanup function
+ * that cancels the request.
+ */
+function probeHttp(
   { url, headers = {}, acceptsAnyCertificate = false }: HealthCheck & { readonly type: "Http" },
   report: Report,
 ): () => void {
@@ -131,8 +155,15 @@ function askHttp(
   return () => request.destroy();
 }
 
-/** The kernel accepts connections for a frozen process, so only a reaction shows that it runs. */
-function askTcp(
+/**
+ * Connects to the master's port, and reports whether that works. Returns a cleanup function that
+ * closes the socket.
+ *
+ * With `reactionMs`, the master must also send a byte or close the connection in that time, because
+ * the kernel accepts connections even for a frozen process. `ownMs` returns the time that counts
+ * against this limit, which excludes waits for barriers.
+ */
+function probeTcp(
   { host, port, reactionMs }: HealthCheck & { readonly type: "Tcp" },
   report: Report,
   ownMs: () => number = () => Infinity,

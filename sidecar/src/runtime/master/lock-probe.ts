@@ -4,11 +4,12 @@ import { MetaMasterError } from "../../base/errors.ts";
 const SQLITE_BUSY = 5;
 
 /**
- * The files that any process of this machine has locked with fcntl(2), as RocksDB does with `LOCK`.
- * Unlike /proc/locks this includes other PID namespaces. Node has no fcntl, but its SQLite locks
- * some bytes of a file for a moment to read it, and writes nothing. Call it only while no master of
- * ours can start, because that would find its `LOCK` taken. Without SQLite in Node the result is
- * empty.
+ * Returns those of the files that any process on this machine has locked with fcntl(2), as RocksDB
+ * does with `LOCK`. Unlike /proc/locks, this includes other PID namespaces.
+ *
+ * Node has no fcntl, so this uses its built-in SQLite, which briefly locks some bytes of a file to
+ * read it, and writes nothing. Call it only while our master can't start, because the master could
+ * find its `LOCK` taken. The result is empty if Node was built without SQLite.
  */
 export function lockedByAnyProcess(paths: readonly string[]): string[] {
   const sqlite = process.getBuiltinModule("node:sqlite");
@@ -17,18 +18,20 @@ export function lockedByAnyProcess(paths: readonly string[]): string[] {
   return paths.filter((path) => existsSync(path) && isLocked(sqlite, path));
 }
 
+/** Builds the `MasterWillNotDie` error for `LOCK` files that are held in another PID namespace. */
 export function heldElsewhere(paths: readonly string[]): MetaMasterError {
   const held = paths.join(", ");
   return new MetaMasterError(
     "MasterWillNotDie",
     `A process in another PID namespace has a database open: it holds ${held}.`,
     {
-      hint: "It may be the master of a force-deleted pod that still runs on this node with the same volume. This member waits for its end and writes nothing until then. If it stays, end that container.",
+      hint: "It may be the master of a force-deleted pod that still runs on this node with the same volume. This member writes nothing until that process exits. If it keeps running, stop its container.",
       details: { locks: held },
     },
   );
 }
 
+/** Returns whether another process has locked the file, by trying to read it with SQLite. */
 function isLocked({ DatabaseSync }: typeof import("node:sqlite"), path: string): boolean {
   let database;
   try {

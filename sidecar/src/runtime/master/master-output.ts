@@ -9,7 +9,9 @@ import { standardError, standardOutput, type Output } from "../../base/output.ts
 import { redact } from "../../bucket/store-errors.ts";
 
 const CHARS_MAX = 400;
-/** A process that survives the master may keep the pipe open. */
+/**
+ * How long to wait for the last output. A process that survives the master may keep a pipe open.
+ */
 const WAIT_MS_MAX = 100;
 /** A longer line is passed on in parts. */
 const LINE_BYTES_MAX = 16 * 1024;
@@ -20,38 +22,48 @@ interface Pipe {
 }
 
 /**
- * Passes the output of one run of a master on, and remembers the end of its standard error. It
- * always reads, so that the master neither waits for the reader of our output nor dies with it.
+ * Forwards the output of one run of the master, and remembers the end of its standard error. It
+ * keeps reading even if the reader of the sidecar's output hangs or exits, so that the master
+ * neither hangs nor dies with that reader.
  */
 export class MasterOutput {
   readonly #pipes = openPipes();
   #ended: Promise<unknown> | undefined;
   #text = "";
 
-  /** For `spawn`: standard output and standard error. */
+  /**
+   * Returns the entries for standard output and standard error in the `stdio` option of `spawn`.
+   */
   get stdio(): readonly (number | "pipe")[] {
     return this.#pipes?.map(({ writer }) => writer) ?? ["pipe", "pipe"];
   }
 
-  /** Call it after `spawn`, also if that has failed. */
-  read(child: ChildProcess, output?: Output): void {
+  /**
+   * Starts to forward the child's output to `output`, by default to the sidecar's own streams. Call
+   * it after `spawn`, even a failed one, because it also closes our writing ends of the pipes.
+   */
+  startForwarding(child: ChildProcess, output?: Output): void {
     const [out, error] = this.#pipes?.map(({ reader, writer }) => {
       closeSync(writer);
       return new Socket({ fd: reader, writable: false });
     }) ?? [child.stdout, child.stderr];
     if (!out || !error) return;
+
     error.on("data", (bytes: Buffer) => {
       const end = bytes.subarray(-8 * CHARS_MAX).toString("utf8");
       this.#text = (this.#text + end).slice(-2 * CHARS_MAX);
     });
     this.#ended = Promise.all([
-      passOn(out, output ?? standardOutput),
-      passOn(error, output ?? standardError),
+      forwardLines(out, output ?? standardOutput),
+      forwardLines(error, output ?? standardError),
     ]);
   }
 
-  /** The last lines in one, once the master has ended; undefined if there are none. */
-  async atExit(clock: Clock): Promise<string | undefined> {
+  /**
+   * Waits up to 100 ms for the remaining output of an exited master, and returns the end of its
+   * standard error as one line, with secrets redacted. Returns undefined if there is no such text.
+   */
+  async lastErrorLines(clock: Clock): Promise<string | undefined> {
     await Promise.race([this.#ended, clock.sleep(WAIT_MS_MAX)]);
     const lines = this.#text.split("\n").map((line) => line.trim());
     const text = lines.filter((line) => line !== "").join(" | ");
@@ -60,8 +72,12 @@ export class MasterOutput {
   }
 }
 
-/** Whole lines, so that ours don't begin in the middle of one. Resolves when `stream` has closed. */
-function passOn(stream: Readable, output: Output): Promise<void> {
+/**
+ * Copies `stream` to `output` in whole lines, so that the sidecar's own lines don't begin in the
+ * middle of one. A line above `LINE_BYTES_MAX` is passed on in parts. Briefly pauses `stream` if
+ * `output` asks for that. Resolves when `stream` has closed.
+ */
+function forwardLines(stream: Readable, output: Output): Promise<void> {
   let rest: Buffer = Buffer.alloc(0);
   stream.on("error", () => undefined);
   stream.on("data", (more: Buffer) => {
@@ -70,11 +86,13 @@ function passOn(stream: Readable, output: Output): Promise<void> {
     const end = bytes.length - lineEnd > LINE_BYTES_MAX ? bytes.length : lineEnd;
     if (end > 0) output.write(bytes.subarray(0, end), "master");
     rest = bytes.subarray(end);
+
     const room = output.untilRoom();
     if (room === undefined) return;
     stream.pause();
     void room.then(() => stream.resume());
   });
+
   return new Promise((resolve) => {
     stream.once("close", () => {
       if (rest.length > 0) output.write(Buffer.concat([rest, Buffer.from("\n")]), "master");
@@ -84,14 +102,15 @@ function passOn(stream: Readable, output: Output): Promise<void> {
 }
 
 /**
- * What Node calls a pipe is a socket, and a master with such an output can't open /dev/stdout. So
- * these are real ones. Undefined if there is no writable temporary directory or no `mkfifo`.
+ * Opens two real pipes for the master's standard output and standard error. What Node calls a pipe
+ * is a socket, and a master with such an output can't open /dev/stdout. Returns undefined if there
+ * is no writable temporary directory or no `mkfifo`.
  */
 function openPipes(): readonly Pipe[] | undefined {
   let folder: string | undefined;
   try {
-    const made = (folder = mkdtempSync(join(tmpdir(), "metamaster-output-")));
-    const paths = ["out", "error"].map((name) => join(made, name));
+    folder = mkdtempSync(join(tmpdir(), "metamaster-output-"));
+    const paths = [join(folder, "out"), join(folder, "error")];
     spawnSync("mkfifo", paths, { stdio: "ignore", timeout: 1000 });
     return paths.map((path) => ({
       reader: openSync(path, constants.O_RDONLY | constants.O_NONBLOCK),

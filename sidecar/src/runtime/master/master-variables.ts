@@ -1,8 +1,9 @@
 import { environmentOf } from "../proc/processes.ts";
 
 /**
- * Was this process started as the member's master, or by it? Also true for one that has outlived
- * its sidecar, unless `url` is given and was another. False if its environment can't be read.
+ * Returns whether the environment variables of a process show that it is this member's master, or
+ * was started by that master. This includes a master that has outlived its sidecar. If `url` is
+ * given, METAMASTER_URL must match too. Returns false if the environment can't be read.
  */
 export function isMasterOf(
   { member, cluster }: { readonly member: string; readonly cluster: string },
@@ -10,7 +11,7 @@ export function isMasterOf(
   url?: string,
 ): boolean {
   const environment = `\0${environmentOf(pid) ?? ""}`;
-  // A user may set the first two for the command line.
+  // The first two are not enough, because a user may set them for the command line.
   return [
     `\0METAMASTER_MEMBER=${member}\0`,
     `\0METAMASTER_CLUSTER=${cluster}\0`,

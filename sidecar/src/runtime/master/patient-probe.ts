@@ -1,42 +1,47 @@
 /**
+ * Keeps the kubelet's probes from failing only because the master waits for barriers.
+ *
  * The kubelet gives a probe one second by default, and knows nothing of barriers. So while a probe
- * stands in the queue of a master that waits for barriers, the kubelet is told that it has passed.
- * The sidecar keeps track of how long the master really takes.
+ * is queued in a master that waits for barriers, the sidecar excuses it: it tells the kubelet that
+ * the probe has passed. The sidecar keeps track of how long the master really takes.
  */
 import type { Clock } from "../../base/clock.ts";
 import { CANCELLED, Scope } from "../../base/concurrency/scope.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
 import type { Stopwatch } from "../../member/rules/stopwatch.ts";
 
-/** The kubelet gets an excuse after this time, well within its shortest time limit. */
+/** When an unanswered probe may be excused. This is well within the kubelet's shortest timeout. */
 const EXCUSE_AFTER_MS = 400;
 
+/** The success that the kubelet gets while a probe must not fail yet. */
 export const STARTING: Health = { ok: true, reason: "the master is not running or still starting" };
 const EXCUSED: Health = { ok: true, reason: "the master is waiting for barriers" };
 
+/** What is needed to tell a slow master from one that waits for barriers. */
 export interface PatienceDeps {
   readonly clock: Clock;
   readonly stopwatch: () => Stopwatch;
-  /** How much of its own time the master gets for an answer. */
+  /** How long the master may take to answer, not counting its waits for barriers. */
   readonly timeoutMs: number;
-  /** `Member.lateAnswerMs` */
+  /** Returns when the master last passed a health check that barriers had delayed (monotonic). */
   readonly lateAnswerMs: () => number;
 }
 
-interface Question {
+/** A probe request that the master has not answered yet. */
+interface PendingProbe {
   readonly answer: Promise<Health>;
   readonly stopwatch: Stopwatch;
   readonly scope: Scope;
 }
 
-/** An HTTP or TCP probe that stays open after the kubelet's call has ended. */
+/** An HTTP or TCP probe whose request to the master stays open after the kubelet's call ends. */
 export class PatientProbe {
   /** The master has passed this probe, even if only after the kubelet got an excuse. */
   hasPassed = false;
   readonly #probe: HealthProbe;
   readonly #deps: PatienceDeps;
-  #question: Question | undefined;
-  /** The last question got a failure or no answer. Only a success ends that, and no excuse does. */
+  #pending: PendingProbe | undefined;
+  /** The last request failed or timed out. Nothing is excused until a request really succeeds. */
   #isFailing = false;
 
   constructor(probe: HealthProbe, deps: PatienceDeps) {
@@ -45,17 +50,20 @@ export class PatientProbe {
   }
 
   /**
-   * Answers one call of the kubelet. While the master `isStarting`, any late answer is excused.
-   * Rejects when `signal` aborts.
+   * Answers one call of the kubelet. Probes the master, or keeps waiting for an earlier request
+   * that has not timed out, and returns the master's answer.
+   *
+   * After 400 ms without an answer, returns a success if the master `isStarting`, or if it has
+   * mostly waited for barriers and the previous request didn't fail. Rejects when `signal` aborts.
    */
   async check(signal: AbortSignal, isStarting = false): Promise<Health> {
     const { clock, timeoutMs } = this.#deps;
-    if ((this.#question?.stopwatch.ownMs ?? 0) >= timeoutMs) {
+    if ((this.#pending?.stopwatch.ownMs ?? 0) >= timeoutMs) {
       this.#isFailing = true;
       this.close();
     }
-    this.#question ??= this.#ask();
-    const { answer, stopwatch } = this.#question;
+    this.#pending ??= this.#sendProbe();
+    const { answer, stopwatch } = this.#pending;
 
     const call = new Scope(signal);
     try {
@@ -72,18 +80,22 @@ export class PatientProbe {
     }
   }
 
-  /** Gives up the open question, if there is one. */
+  /** Cancels the pending request to the master, if there is one. */
   close(): void {
-    this.#question?.scope.abort(CANCELLED);
-    this.#question = undefined;
+    this.#pending?.scope.abort(CANCELLED);
+    this.#pending = undefined;
   }
 
-  #ask(): Question {
+  /**
+   * Sends a new probe request. Its answer updates `hasPassed` and `#isFailing`, unless it is
+   * canceled.
+   */
+  #sendProbe(): PendingProbe {
     const scope = new Scope();
     const stopwatch = this.#deps.stopwatch();
     const answer = this.#probe(scope.signal).then((health) => {
       if (scope.signal.aborted) return health;
-      this.#question = undefined;
+      this.#pending = undefined;
       this.#isFailing = !health.ok;
       this.hasPassed ||= health.ok;
       return health;
@@ -92,20 +104,31 @@ export class PatientProbe {
   }
 }
 
-/** An exec probe. Its command runs in the master's container, and ends with the kubelet's call. */
+/**
+ * Decides whether a slow exec probe counts as passed because the master waits for barriers. Unlike
+ * a `PatientProbe`, it can't wait for the real answer, because the command runs in the master's
+ * container and stops with the kubelet's call.
+ */
 export class PatientCommand {
   readonly #deps: PatienceDeps;
+  /** Times the latest run of the command. */
   #run: Stopwatch | undefined;
-  /** Since the first run after the last success. */
+  /** Times how long the probe has not succeeded, from the first run after the last success. */
   #silence: Stopwatch | undefined;
 
   constructor(deps: PatienceDeps) {
     this.#deps = deps;
   }
 
+  /**
+   * Records that the kubelet has started the probe's command, and begins to time this run. It first
+   * calls `recordSuccess` if the master has meanwhile passed a health check that barriers had
+   * delayed.
+   */
   recordStart(): void {
     const { clock, lateAnswerMs, stopwatch } = this.#deps;
-    // An ended command never shows whether the master would have answered. A health check does.
+    // A command that was cut short never shows whether the master would have answered. So a delayed
+    // health check that has passed in the meantime counts as a success.
     const silenceMs = this.#silence?.elapsedMs ?? 0;
     if (clock.monotonicMs() - lateAnswerMs() < silenceMs) this.recordSuccess();
 
@@ -113,11 +136,18 @@ export class PatientCommand {
     this.#silence ??= this.#run;
   }
 
+  /**
+   * Records that the master has answered, which resets the limit on how long slow commands may
+   * count as passed.
+   */
   recordSuccess(): void {
     this.#silence = undefined;
   }
 
-  /** Whether the command that is still running may be ended and count as passed. */
+  /**
+   * Returns whether the running command may be stopped and count as passed. The master must have
+   * waited for barriers during at least half of this run, and a real success must not be overdue.
+   */
   get isExcused(): boolean {
     return this.#run?.wasMostlyHeld === true && this.#silence?.isOverdue !== true;
   }

@@ -1,6 +1,9 @@
 import type { FailoverRecord } from "../../member/status/failover-record.ts";
 
-/** The known phases of a promotion in order, with their duration in milliseconds. */
+/**
+ * Returns the phases of a takeover in order, each with its duration in milliseconds. Phases that
+ * were not measured are left out.
+ */
 export function failoverParts(record: FailoverRecord): [part: string, ms: number][] {
   const { detectMs, leaseMs, drainMs, claimMs, openMs, firstWriteMs } = record;
   const parts: [string, number | undefined][] = [

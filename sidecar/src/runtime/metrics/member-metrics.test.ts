@@ -75,7 +75,7 @@ async function linesOf(
 
 test("the metrics of a primary", async () => {
   const lines = await linesOf(base, (metrics) => {
-    metrics.walShipped("meta", 160_000_000);
+    metrics.recordShippedWal("meta", 160_000_000);
     metrics.onCall({
       operation: "put",
       outcome: "ok",
@@ -83,12 +83,12 @@ test("the metrics of a primary", async () => {
       bytesSent: 10,
       bytesReceived: 0,
     });
-    metrics.barrierServed(3);
+    metrics.recordBarrier(3);
     metrics.tableUploaded(100, true);
     metrics.gapFound("meta");
-    metrics.retried("put", "BucketTimeout");
-    metrics.repeated("get");
-    metrics.quarantined();
+    metrics.recordRetry("put", "BucketTimeout");
+    metrics.recordRepeat("get");
+    metrics.recordQuarantine();
   });
   for (const line of [
     'metamaster_build_info{version="1.2.3"} 1',
@@ -146,7 +146,7 @@ test("each problem has a series for as long as it lasts", async () => {
 
 test("predicted replay: the WAL since the last checkpoint, or what a standby holds", async () => {
   const shipped = await linesOf(base, (metrics) => {
-    metrics.walShipped("meta", 160_000_000);
+    metrics.recordShippedWal("meta", 160_000_000);
     metrics.checkpointed("Interval", 50);
   });
   expect(shipped).toContain("metamaster_predicted_replay_seconds 0");
@@ -183,7 +183,7 @@ test("the phases of a promotion, and the reason of a halt", async () => {
     remedy: "",
     advice: "",
   } as const;
-  const lines = await linesOf({ ...base, halt }, (metrics) => metrics.becamePrimary(record));
+  const lines = await linesOf({ ...base, halt }, (metrics) => metrics.recordTakeover(record));
   expect(lines).toEqual(
     expect.arrayContaining([
       'metamaster_failovers_total{kind="Failover"} 1',
@@ -193,6 +193,31 @@ test("the phases of a promotion, and the reason of a halt", async () => {
     ]),
   );
   expect(lines.some((line) => line.includes('part="open"'))).toBe(false);
+});
+
+test("a takeover counts once, and the next one doesn't inherit its phases", async () => {
+  const healthy: FailoverRecord = {
+    kind: "Failover",
+    cause: "LeaseExpired",
+    from: "beta",
+    to: "alpha",
+    epoch: 4,
+    slot: 30,
+    atWallMs: 0,
+    detectMs: 100,
+    leaseMs: 3000,
+    drainMs: 5,
+    claimMs: 10,
+    openMs: 20,
+    firstWriteMs: undefined,
+  };
+  const lines = await linesOf(base, (metrics) => {
+    metrics.recordTakeover(healthy);
+    metrics.recordTakeover({ ...healthy, firstWriteMs: 7 });
+    metrics.recordTakeover({ ...healthy, epoch: 6 });
+  });
+  expect(lines).toContain('metamaster_failovers_total{kind="Failover"} 2');
+  expect(lines.filter((line) => line.includes('part="firstWrite"'))).toEqual([]);
 });
 
 test.each([
@@ -229,13 +254,13 @@ test.each([
 
 test("the greatest age of a grant stays for at least one minute and at most two", async () => {
   const lines = await linesOf(base, (metrics) => {
-    metrics.grantAged(900, 909_000);
-    metrics.grantAged(400, 970_000);
-    metrics.grantAged(101, 1_029_000);
-    metrics.successorDropped();
+    metrics.recordGrantAge(900, 909_000);
+    metrics.recordGrantAge(400, 970_000);
+    metrics.recordGrantAge(101, 1_029_000);
+    metrics.recordSuccessorDrop();
   });
   expect(lines).toContain("metamaster_grant_age_max_seconds 0.4");
   expect(lines).toContain("metamaster_successor_drops_total 1");
-  const later = await linesOf(base, (metrics) => metrics.grantAged(900, 909_000));
+  const later = await linesOf(base, (metrics) => metrics.recordGrantAge(900, 909_000));
   expect(later.some((line) => line.startsWith("metamaster_grant_age"))).toBe(false);
 });

@@ -12,22 +12,32 @@ import { RecentMaximum } from "../../base/recent-maximum.ts";
 
 const ROLES = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
 
-/** RocksDB 10.4.2 replayed 27 MB of WAL in 166 to 338 ms, in our own measurement. */
+/**
+ * The assumed speed of WAL replay. RocksDB 10.4.2 replayed 27 MB of WAL in 166 to 338 ms, in our
+ * own measurement.
+ */
 const REPLAY_BYTES_PER_SECOND = 80e6;
 
+/** The histogram boundaries for the latency of requests and barriers. */
 const SECONDS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30];
 
 export interface MemberMetricsDeps {
   readonly status: () => MemberStatus;
   readonly problems: () => readonly Problem[];
-  /** Size of the WAL that a standby holds; undefined on a primary. */
+  /** Returns the size of the WALs that a standby holds, or undefined in other roles. */
   readonly followedWalBytes: () => number | undefined;
-  /** Undefined until the member has started. */
+  /**
+   * Returns the results of the checks for damage, or undefined until the member has reached the
+   * bucket.
+   */
   readonly verification: () => Verification | undefined;
-  /** Undefined unless this is a primary that should protect acknowledged writes. */
+  /**
+   * Returns whether acknowledged writes are protected. Returns undefined unless this is a primary
+   * that should protect them.
+   */
   readonly protectsWrites: () => boolean | undefined;
   readonly wallMs: () => number;
-  /** 0: this member's settings allow no successor. */
+  /** The setting `failover.detection`, or 0 if this member's settings allow no successor. */
   readonly detectionMs: number;
   /** `barrier.waitFor` is `Standby`. */
   readonly wantsTails: boolean;
@@ -39,173 +49,200 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
   readonly #described: { name: string; type: string; labels: readonly string[]; help: string }[] =
     [];
   readonly #walSinceCheckpoint = { bytes: 0 };
-  readonly #bucketRequests = this.#counter(
+  readonly #bucketRequests = this.#addCounter(
     "bucket_requests_total",
     "Requests to the bucket, including retries",
     ["operation", "outcome"],
   );
-  readonly #bucketBytes = this.#counter(
+  readonly #bucketBytes = this.#addCounter(
     "bucket_bytes_total",
     "Bytes sent to and received from the bucket",
     ["operation", "direction"],
   );
-  readonly #bucketSeconds = this.#histogram(
+  readonly #bucketSeconds = this.#addHistogram(
     "bucket_request_duration_seconds",
     "Duration of a request to the bucket",
     SECONDS,
     ["operation"],
   );
-  readonly #bucketRetries = this.#counter(
+  readonly #bucketRetries = this.#addCounter(
     "bucket_retries_total",
     "Failed requests to the bucket that were retried",
     ["operation", "code"],
   );
-  readonly #bucketRepeats = this.#counter(
+  readonly #bucketRepeats = this.#addCounter(
     "bucket_repeats_total",
     "Slow requests to the bucket that were sent again before an answer came",
     ["operation"],
   );
-  readonly #walBytes = this.#counter(
+  readonly #walBytes = this.#addCounter(
     "wal_shipped_bytes_total",
     "WAL bytes uploaded to the bucket",
     ["database"],
   );
-  readonly #gaps = this.#counter("wal_gaps_total", "Gaps in a WAL, which a checkpoint closed", [
-    "database",
-  ]);
-  readonly #tables = this.#counter(
+  readonly #gaps = this.#addCounter(
+    "wal_gaps_total",
+    "Gaps that this primary found in a WAL. A checkpoint closes each gap",
+    ["database"],
+  );
+  readonly #tables = this.#addCounter(
     "tables_uploaded_total",
-    "Tables of checkpoints; reused: the bucket already had them",
+    "Tables (SST files) stored for checkpoints. `reused` is true for those that the bucket already had",
     ["reused"],
   );
-  readonly #tableBytes = this.#counter("table_bytes_total", "Bytes of the tables of checkpoints", [
-    "reused",
-  ]);
-  readonly #checkpoints = this.#counter("checkpoints_total", "Checkpoints written", ["reason"]);
-  readonly #checkpointSeconds = this.#histogram(
+  readonly #tableBytes = this.#addCounter(
+    "table_bytes_total",
+    "Bytes of the tables stored for checkpoints. `reused` is true for those that the bucket already had",
+    ["reused"],
+  );
+  readonly #checkpoints = this.#addCounter("checkpoints_total", "Checkpoints written", ["reason"]);
+  readonly #checkpointSeconds = this.#addHistogram(
     "checkpoint_duration_seconds",
     "Duration of a checkpoint",
     [0.01, 0.05, 0.1, 0.5, 1, 5, 15, 60, 300],
     [],
   );
-  readonly #barrierSeconds = this.#histogram(
+  readonly #barrierSeconds = this.#addHistogram(
     "barrier_duration_seconds",
-    "Duration of a barrier",
+    "Time that a barrier waited until the writes were durable",
     SECONDS,
     [],
   );
-  readonly #failovers = this.#counter(
+  readonly #failovers = this.#addCounter(
     "failovers_total",
     "Number of times this member became primary",
     ["kind"],
   );
-  readonly #failoverSeconds = this.#gauge(
+  readonly #failoverSeconds = this.#addGauge(
     "last_failover_seconds",
     "Duration of each phase of this member's last takeover",
     ["part"],
   );
-  readonly #quarantines = this.#counter(
+  readonly #quarantines = this.#addCounter(
     "quarantines_total",
-    "Number of times this member moved diverged data to quarantine",
+    "Number of times this member moved data that the log lacks to quarantine",
     [],
   );
-  readonly #drops = this.#counter(
+  readonly #drops = this.#addCounter(
     "successor_drops_total",
-    "Number of times this member dropped its successor, also one that was stopped",
+    "Number of times this member dropped its successor, including a successor that was shut down",
     [],
   );
   readonly #grantAges = new RecentMaximum();
 
   constructor(version: string) {
-    this.#gauge("build_info", "Always 1; the label has the version", ["version"]).set(
+    this.#addGauge("build_info", "Always 1. The label has MetaMaster's version", ["version"]).set(
       { version },
       1,
     );
   }
 
-  /** Adds the metrics that are read at each scrape, and those of the process. */
+  /**
+   * Registers the metrics that are read from `deps` at each scrape. Also registers the standard
+   * metrics of a Node.js process, unless `process` is false.
+   */
   watch(deps: MemberMetricsDeps, { process } = { process: true }): void {
     if (process) collectDefaultMetrics({ register: this.registry });
+
     const { status } = deps;
-    this.#read("role", "1 for the current role, 0 for the others", ["role"], (gauge) => {
+    this.#addScrapedGauge("role", "1 for the current role, 0 for the others", ["role"], (gauge) => {
       const { role } = status().role;
       for (const each of ROLES) gauge.set({ role: each }, each === role ? 1 : 0);
     });
-    this.#read("epoch", "Epoch of the newest claim that this member has seen", [], (gauge) => {
-      const { role, primary } = status();
-      gauge.set(role.epoch ?? primary?.epoch ?? 0);
-    });
-    this.#read(
+    this.#addScrapedGauge(
+      "epoch",
+      "Epoch of the newest claim that this member has seen",
+      [],
+      (gauge) => {
+        const { role, primary } = status();
+        gauge.set(role.epoch ?? primary?.epoch ?? 0);
+      },
+    );
+    this.#addScrapedGauge(
       "slot",
-      "Newest slot of the log that a standby has applied or a primary has written; -1: none",
+      "Newest slot of the log that a standby has applied or a primary has written, or -1 if there is none",
       [],
       (gauge) => gauge.set(status().position?.slot ?? -1),
     );
+
     this.#watchLag(deps);
-    this.#readIfKnown(
+    this.#addOptionalGauge(
       "acknowledged_writes_durable",
-      "1 if `durability: OnSync` or `OnReply` is proven on this primary, 0 if it is not in force; absent until a write was seen",
+      "1 if this primary has evidence that `durability: OnSync` or `OnReply` protects acknowledged writes, otherwise 0. Absent until a write has been seen",
       () => {
         const isDurable = deps.protectsWrites();
         return isDurable === undefined ? undefined : Number(isDurable);
       },
     );
-    this.#read("snapshot_age_seconds", "Time since this primary's last checkpoint", [], (gauge) => {
-      gauge.reset();
-      const atMs = status().ship?.lastCheckpointWallMs;
-      if (atMs === undefined) gauge.remove();
-      else gauge.set(Math.max(0, deps.wallMs() - atMs) / 1000);
-    });
-    this.#read(
+    this.#addScrapedGauge(
+      "snapshot_age_seconds",
+      "Time since this primary's last checkpoint",
+      [],
+      (gauge) => {
+        gauge.reset();
+        const atMs = status().ship?.lastCheckpointWallMs;
+        if (atMs === undefined) gauge.remove();
+        else gauge.set(Math.max(0, deps.wallMs() - atMs) / 1000);
+      },
+    );
+    this.#addScrapedGauge(
       "predicted_replay_seconds",
-      "Estimated time that RocksDB would need to replay the WAL if it were opened now",
+      "Estimated time that RocksDB would need to replay the WAL if it were opened now. A primary counts only the WAL since its last checkpoint",
       [],
       (gauge) =>
         gauge.set(
           (deps.followedWalBytes() ?? this.#walSinceCheckpoint.bytes) / REPLAY_BYTES_PER_SECOND,
         ),
     );
-    this.#read("halted", "1 while the member is halted for this reason", ["reason"], (gauge) => {
-      gauge.reset();
-      const { halt } = status();
-      if (halt !== undefined) gauge.set({ reason: halt.reason }, 1);
-    });
+
+    this.#addScrapedGauge(
+      "halted",
+      "1 while the member is halted for this reason",
+      ["reason"],
+      (gauge) => {
+        gauge.reset();
+        const { halt } = status();
+        if (halt !== undefined) gauge.set({ reason: halt.reason }, 1);
+      },
+    );
     this.#watchProblems(deps);
     this.#watchLease(deps);
     this.#watchSuccessor(deps);
     this.#watchVerification(deps);
     this.#watchOutput();
-    this.#readCounter(
+
+    this.#addScrapedCounter(
       "fenced_total",
-      "Number of times this member lost leadership because it could not renew it or another member claimed",
+      "Number of times this member stopped being primary because it could not renew its lease or another member took over",
       () => status().fencedTotal,
     );
-    this.#readCounter(
+    this.#addScrapedCounter(
       "master_restarts_total",
-      "Number of times the master was restarted in place",
+      "Number of times the master was restarted on this member, without a failover",
       () => status().restarts,
     );
   }
 
+  /** Registers the gauges for data that is not uploaded or downloaded yet. */
   #watchLag({ status }: MemberMetricsDeps): void {
-    this.#read(
+    this.#addScrapedGauge(
       "durable_lag_seconds",
       "Age of the oldest write that is not uploaded yet",
       [],
       (gauge) => gauge.set(status().ship?.durableLagSeconds ?? 0),
     );
-    this.#read(
+    this.#addScrapedGauge(
       "durable_lag_bytes",
       "Bytes of WALs, tables and other files that are not uploaded yet",
       [],
       (gauge) => gauge.set(status().ship?.durableLagBytes ?? 0),
     );
-    this.#readIfKnown(
+    this.#addOptionalGauge(
       "download_lag_bytes",
       "Bytes of uploaded tables that this standby has not downloaded yet",
       () => status().downloadLagBytes,
     );
-    this.#read(
+    this.#addScrapedGauge(
       "retained_bytes",
       "Bytes of files that are kept on disk only until they are uploaded",
       [],
@@ -213,54 +250,57 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
   }
 
+  /** Registers the gauge that has one series for each current problem. */
   #watchProblems({ problems }: MemberMetricsDeps): void {
     const labels = ["source", "severity", "code"];
-    this.#read("problem", "1 while the status lists this problem", labels, (gauge) => {
+    this.#addScrapedGauge("problem", "1 while the status lists this problem", labels, (gauge) => {
       gauge.reset();
       for (const { source, severity, code } of problems()) gauge.set({ source, severity, code }, 1);
     });
   }
 
+  /** Registers the gauge that shows whether a primary runs without its Kubernetes Lease. */
   #watchLease({ status }: MemberMetricsDeps): void {
-    this.#read(
+    this.#addScrapedGauge(
       "primary_without_lease",
-      "1 while this primary can't renew its Kubernetes Lease, and only the log keeps it alive",
+      "1 while this primary can't renew its Kubernetes Lease, and stays primary only by writing to the log",
       [],
       (gauge) => gauge.set(Number(status().isWithoutLease)),
     );
   }
 
+  /** Registers the gauges about the successor and the tails. */
   #watchSuccessor({ status, wallMs, detectionMs, wantsTails }: MemberMetricsDeps): void {
     const onPrimary = (value: boolean): number | undefined =>
       status().role.role === "Primary" ? Number(value) : undefined;
-    this.#readIfKnown(
+    this.#addOptionalGauge(
       "has_successor",
-      "1 if this primary has a successor, 0 if not; absent if its settings allow none",
+      "1 if this primary has a successor, otherwise 0. Absent if its settings allow no successor",
       () => (detectionMs > 0 ? onPrimary(status().successor?.member !== undefined) : undefined),
     );
-    this.#readIfKnown(
+    this.#addOptionalGauge(
       "successor_has_tails",
-      "1 if this primary's barriers wait for the tails, 0 if for the bucket; only with `waitFor: Standby`",
+      "1 if this primary's barriers wait for the tails on its own disk and the successor's, 0 if they wait for the bucket. Present only with `barrier.waitFor: Standby`",
       () => (wantsTails ? onPrimary(status().successor?.hasTails === true) : undefined),
     );
-    this.#readIfKnown(
+    this.#addOptionalGauge(
       "grant_age_max_seconds",
-      "Greatest age of the successor's grant in the last 1 to 2 minutes; at 2/3 of the detection time the master is killed",
+      "Longest time in the last 1 to 2 minutes since the primary sent a ping that the successor answered. If this time reaches 2/3 of `failover.detection`, the primary kills its master",
       () => this.#grantAges.at(wallMs()),
     );
-    this.#readIfKnown(
+    this.#addOptionalGauge(
       "failover_detection_seconds",
-      "`failover.detection`; absent if the settings allow no successor",
+      "Value of the setting `failover.detection`. Absent if the settings allow no successor",
       () => (detectionMs > 0 ? detectionMs / 1000 : undefined),
     );
-    this.#readIfKnown(
+    this.#addOptionalGauge(
       "waiting_for_tails",
       "1 while this standby can't take over, because acknowledged writes may be only in the tails",
       () => Number(status().successor?.waitsFor !== undefined),
     );
-    this.#read(
+    this.#addScrapedGauge(
       "successor_problem",
-      "1 while the status shows this reason for a missing successor or missing tails",
+      "1 while the status reports this reason why there is no successor, or why barriers can't use the tails",
       ["reason"],
       (gauge) => {
         gauge.reset();
@@ -270,10 +310,14 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
   }
 
+  /**
+   * Registers the counter of the lines that were dropped from standard output and standard error.
+   */
   #watchOutput(): void {
     const name = "output_dropped_lines_total";
-    const help = "Lines that were dropped because standard output or standard error was not read";
-    this.#describe("counter", name, help, ["source"]);
+    const help =
+      "Output lines that were dropped because nothing was reading standard output or standard error";
+    this.#addDescription("counter", name, help, ["source"]);
     const counter: Counter = new Counter({
       name: `metamaster_${name}`,
       help,
@@ -281,14 +325,16 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       registers: [this.registry],
       collect: () => {
         counter.reset();
-        for (const source of ["sidecar", "master"] as const)
+        for (const source of ["sidecar", "master"] as const) {
           counter.inc({ source }, standardOutput.dropped[source] + standardError.dropped[source]);
+        }
       },
     });
   }
 
+  /** Registers the metrics about damage and repairs, on the disk and in the bucket. */
   #watchVerification({ verification, wallMs }: MemberMetricsDeps): void {
-    this.#read(
+    this.#addScrapedGauge(
       "verification_age_seconds",
       "Time since all files on this disk were last compared with the log",
       [],
@@ -298,108 +344,151 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
         else gauge.set(Math.max(0, wallMs() - atMs) / 1000);
       },
     );
-    this.#read(
+    this.#addScrapedGauge(
       "damaged_files",
       "Damaged files on this disk that are not repaired yet",
       [],
       (gauge) => gauge.set(verification()?.damaged.length ?? 0),
     );
-    this.#read(
+    this.#addScrapedGauge(
       "damaged_objects",
       "Damaged or archived objects in the bucket that this primary has not replaced yet",
       [],
       (gauge) => gauge.set(verification()?.damagedObjects.length ?? 0),
     );
-    this.#readCounter(
+    this.#addScrapedCounter(
       "lost_objects_total",
-      "Objects that a restore needs and that the bucket had lost, damaged or archived",
+      "Objects needed for a restore that were found to be missing, damaged or archived in the bucket",
       () => verification()?.lostObjects ?? 0,
     );
-    this.#readCounter(
+    this.#addScrapedCounter(
       "repaired_files_total",
       "Damaged files on this disk that were replaced by the bucket's copy",
       () => verification()?.repaired ?? 0,
     );
   }
 
-  /** For the requests in the status. */
+  /**
+   * Called for each request to the bucket, so that the status can estimate the requests per month.
+   */
   onBucketCall: ((call: ObservedCall) => void) | undefined;
 
+  /**
+   * Records a finished request to the bucket, with its outcome, duration and bytes, and passes it
+   * to `onBucketCall`.
+   */
   onCall(call: ObservedCall): void {
     const { operation, outcome, durationMs, bytesSent, bytesReceived } = call;
     this.onBucketCall?.(call);
     this.#bucketRequests.inc({ operation, outcome });
     this.#bucketSeconds.observe({ operation }, durationMs / 1000);
     if (bytesSent > 0) this.#bucketBytes.inc({ operation, direction: "sent" }, bytesSent);
-    if (bytesReceived > 0)
+    if (bytesReceived > 0) {
       this.#bucketBytes.inc({ operation, direction: "received" }, bytesReceived);
+    }
   }
 
-  retried(operation: string, code: string): void {
+  /** Counts the retry of a request to the bucket that failed with the error `code`. */
+  recordRetry(operation: string, code: string): void {
     this.#bucketRetries.inc({ operation, code });
   }
 
-  repeated(operation: string): void {
+  /** Counts a slow request to the bucket that was sent again before it was answered. */
+  recordRepeat(operation: string): void {
     this.#bucketRepeats.inc({ operation });
   }
 
-  /** For the evidence of barriers, and the requests in the status. */
+  /**
+   * Called for each upload of WAL, so that the status can judge the protection of writes and
+   * explain the request rate.
+   */
   onWalShipped: (() => void) | undefined;
 
-  walShipped(database: string, bytes: number): void {
+  /**
+   * Counts uploaded WAL bytes, for the database and toward the predicted replay time, and calls
+   * `onWalShipped`.
+   */
+  recordShippedWal(database: string, bytes: number): void {
     this.onWalShipped?.();
     this.#walBytes.inc({ database }, bytes);
     this.#walSinceCheckpoint.bytes += bytes;
   }
 
+  /**
+   * Counts a table of a checkpoint, and its bytes. `reused` means that the bucket already had the
+   * table.
+   */
   tableUploaded(bytes: number, reused: boolean): void {
     this.#tables.inc({ reused: String(reused) });
     this.#tableBytes.inc({ reused: String(reused) }, bytes);
   }
 
+  /**
+   * Records a finished checkpoint and its duration, and resets the primary's predicted replay time.
+   */
   checkpointed(reason: CheckpointReason, tookMs: number): void {
     this.#checkpoints.inc({ reason });
     this.#checkpointSeconds.observe(tookMs / 1000);
     this.#walSinceCheckpoint.bytes = 0;
   }
 
-  barrierServed(waitedMs: number): void {
+  /** Records how long a barrier took. */
+  recordBarrier(waitedMs: number): void {
     this.#barrierSeconds.observe(waitedMs / 1000);
   }
 
-  /** Shards come and go, and their series would grow without a limit. */
+  /**
+   * Removes the series of a deleted database. Shards come and go, so the number of series would
+   * otherwise grow without a limit.
+   */
   databaseRemoved(database: string): void {
     for (const counter of [this.#walBytes, this.#gaps]) counter.remove({ database });
   }
 
+  /** Counts a gap in a database's WAL. */
   gapFound(database: string): void {
     this.#gaps.inc({ database });
   }
 
-  becamePrimary(record: FailoverRecord): void {
-    this.#failovers.inc({ kind: record.kind });
+  /**
+   * Counts a takeover by this member, and records the duration of each of its phases. The member
+   * reports a takeover a second time after the first write, which only updates the durations.
+   */
+  recordTakeover(record: FailoverRecord): void {
+    if (record.firstWriteMs === undefined) this.#failovers.inc({ kind: record.kind });
+    this.#failoverSeconds.reset();
     for (const [part, ms] of failoverParts(record)) this.#failoverSeconds.set({ part }, ms / 1000);
   }
 
-  grantAged(ageMs: number, wallMs: number): void {
+  /**
+   * Records the age of the last ping that the successor answered (its grant), as measured at
+   * `wallMs`. A gauge reports the recent maximum.
+   */
+  recordGrantAge(ageMs: number, wallMs: number): void {
     this.#grantAges.add(Math.round(ageMs) / 1000, wallMs);
   }
 
-  successorDropped(): void {
+  /** Counts that this primary has dropped its successor. */
+  recordSuccessorDrop(): void {
     this.#drops.inc();
   }
 
-  quarantined(): void {
+  /** Counts that this member has moved data to quarantine. */
+  recordQuarantine(): void {
     this.#quarantines.inc();
   }
 
-  /** For the reference. */
+  /**
+   * Returns the name, type, labels and help text of each of MetaMaster's registered metrics, for
+   * the reference page.
+   */
   describe(): { name: string; type: string; labels: readonly string[]; help: string }[] {
     return this.#described;
   }
 
-  #counter<L extends string>(name: string, help: string, labelNames: L[]): Counter<L> {
-    this.#describe("counter", name, help, labelNames);
+  /** Registers and returns the counter `metamaster_<name>`, and lists it for the reference page. */
+  #addCounter<L extends string>(name: string, help: string, labelNames: L[]): Counter<L> {
+    this.#addDescription("counter", name, help, labelNames);
     return new Counter({
       name: `metamaster_${name}`,
       help,
@@ -408,18 +497,22 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     });
   }
 
-  #gauge<L extends string>(name: string, help: string, labelNames: L[]): Gauge<L> {
-    this.#describe("gauge", name, help, labelNames);
+  /** Registers and returns the gauge `metamaster_<name>`, and lists it for the reference page. */
+  #addGauge<L extends string>(name: string, help: string, labelNames: L[]): Gauge<L> {
+    this.#addDescription("gauge", name, help, labelNames);
     return new Gauge({ name: `metamaster_${name}`, help, labelNames, registers: [this.registry] });
   }
 
-  #histogram<L extends string>(
+  /**
+   * Registers and returns the histogram `metamaster_<name>`, and lists it for the reference page.
+   */
+  #addHistogram<L extends string>(
     name: string,
     help: string,
     buckets: number[],
     labelNames: L[],
   ): Histogram<L> {
-    this.#describe("histogram", name, help, labelNames);
+    this.#addDescription("histogram", name, help, labelNames);
     return new Histogram({
       name: `metamaster_${name}`,
       help,
@@ -429,13 +522,14 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     });
   }
 
-  #read<L extends string>(
+  /** Registers a gauge that `collect` sets at each scrape, and lists it for the reference page. */
+  #addScrapedGauge<L extends string>(
     name: string,
     help: string,
     labelNames: L[],
     collect: (gauge: Gauge<L>) => void,
   ): void {
-    this.#describe("gauge", name, help, labelNames);
+    this.#addDescription("gauge", name, help, labelNames);
     const gauge: Gauge<L> = new Gauge<L>({
       name: `metamaster_${name}`,
       help,
@@ -446,16 +540,24 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     this.registry.registerMetric(gauge);
   }
 
-  #readIfKnown(name: string, help: string, read: () => number | undefined): void {
-    this.#read(name, help, [], (gauge) => {
+  /**
+   * Registers a gauge that gets its value from `read` at each scrape. The gauge is absent while
+   * `read` returns undefined.
+   */
+  #addOptionalGauge(name: string, help: string, read: () => number | undefined): void {
+    this.#addScrapedGauge(name, help, [], (gauge) => {
       const value = read();
       if (value === undefined) gauge.remove();
       else gauge.set(value);
     });
   }
 
-  #readCounter(name: string, help: string, value: () => number): void {
-    this.#describe("counter", name, help, []);
+  /**
+   * Registers a counter that gets its total from `value` at each scrape, and lists it for the
+   * reference page.
+   */
+  #addScrapedCounter(name: string, help: string, value: () => number): void {
+    this.#addDescription("counter", name, help, []);
     const counter: Counter = new Counter({
       name: `metamaster_${name}`,
       help,
@@ -468,7 +570,8 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     this.registry.registerMetric(counter);
   }
 
-  #describe(type: string, name: string, help: string, labels: readonly string[]): void {
+  /** Adds a metric to the list for the reference page. */
+  #addDescription(type: string, name: string, help: string, labels: readonly string[]): void {
     this.#described.push({ name: `metamaster_${name}`, type, labels, help });
   }
 }

@@ -9,7 +9,7 @@ function world() {
   const clock = new ManualClock();
   const rate = new RequestRate(clock);
   const call = (operation: Operation, bytesSent = 0): void =>
-    rate.called({ operation, outcome: "ok", durationMs: 1, bytesSent, bytesReceived: 0 });
+    rate.recordCall({ operation, outcome: "ok", durationMs: 1, bytesSent, bytesReceived: 0 });
   const eachSecond = (seconds: number, action: () => void): void => {
     for (let second = 0; second < seconds; second++) {
       action();
@@ -50,8 +50,8 @@ test.each([
   (cause, writes, callsBarrier, waitFor, hasTails) => {
     const { rate, eachSecond } = world();
     eachSecond(20, () => {
-      if (writes) rate.walShipped();
-      if (callsBarrier) rate.barrierServed();
+      if (writes) rate.recordShippedWal();
+      if (callsBarrier) rate.recordBarrier();
     });
     expect(rate.perMonth({ waitFor, hasTails })?.cause).toBe(cause);
   },

@@ -23,7 +23,8 @@ let warnings: string[] = [];
 
 afterEach(async () => {
   for (const cleanup of cleanups.splice(0)) await cleanup();
-  [clock, warnings] = [new ManualClock(), []];
+  clock = new ManualClock();
+  warnings = [];
 });
 
 async function until(isDone: () => boolean): Promise<void> {
@@ -162,7 +163,9 @@ describe("a caller that knows the fingerprint", () => {
 
 test("connections that aren't trusted end after a while, and a trusted one stays", async () => {
   const { raw, knocked, dial, endpoint } = await openPrimary();
-  const [quiet, slow, withoutHandshake] = [await raw(), await raw(), await raw()];
+  const quiet = await raw();
+  const slow = await raw();
+  const withoutHandshake = await raw();
   slow.write("x");
   withoutHandshake.write(knockFor(endpoint.fingerprint));
   const strangers = [quiet, slow, withoutHandshake, await knocked()].map((each) => each.resume());

@@ -6,23 +6,25 @@ import { isNotFound } from "../kube/kube-errors.ts";
 import type { KubeResource } from "../kube/kube-resource.ts";
 
 const MEMBERS_MAX = 99;
-/** The members' Role names the pods in steps of ten. */
+/** The members' RBAC Role lists pod names up to a multiple of this number. */
 const ROLE_STEP = 10;
 
+/** Identifies one pod in the Kubernetes API. */
 export type PodResource = KubeResource & { readonly namespace: string; readonly name: string };
 
-/** Null removes a label or an annotation; others stay. */
+/** A change of a pod's labels and annotations. Null removes one, and those not listed stay. */
 export interface MetadataPatch {
   readonly labels?: Readonly<Record<string, string | null>>;
   readonly annotations?: Readonly<Record<string, string | null>>;
-  /** With this or `resourceVersion`, the patch fails if the pod has another one. */
+  /** A precondition, like `resourceVersion`: the patch fails if the pod has a different value. */
   readonly uid?: string;
   readonly resourceVersion?: string | undefined;
 }
 
 /**
- * The pods of a cluster's StatefulSet. They are read by name, because the right to list pods can't
- * be limited to names, and would show the `env` of every pod in the namespace.
+ * Reads and patches the pods of a cluster's StatefulSet. It reads them by name, because the
+ * permission to list pods can't be limited to names, and would show the `env` of every pod in the
+ * namespace.
  */
 export class ClusterPods {
   readonly #client: KubeClient;
@@ -33,11 +35,12 @@ export class ClusterPods {
     this.#cluster = cluster;
   }
 
+  /** Returns the identifier that `KubeClient` needs for the pod with this name. */
   resource(name: string): PodResource {
     return { group: "", version: "v1", resource: "pods", namespace: this.#client.namespace, name };
   }
 
-  /** Undefined: there is no such pod. */
+  /** Reads a pod from the API server. Returns undefined if there is no such pod. */
   async get(name: string, signal: AbortSignal): Promise<KubeObject | undefined> {
     try {
       return await this.#client.get(this.resource(name), signal);
@@ -47,23 +50,29 @@ export class ClusterPods {
     }
   }
 
-  /** All that the Role names, in order. A pod on a dead node may remain behind any gap. */
+  /**
+   * Yields the cluster's pods in the order of their ordinals, with one request for each name that
+   * the RBAC Role allows. It skips a pod that lacks the cluster's label. It doesn't stop at a
+   * missing pod, because a pod with a higher ordinal may remain on a dead node.
+   */
   async *all(signal: AbortSignal): AsyncGenerator<KubeObject> {
     for (let ordinal = 0; ordinal < MEMBERS_MAX; ordinal++) {
       const pod = await this.get(`${this.#cluster}-${ordinal}`, signal).catch((error: unknown) => {
-        const isBehindRole = ordinal > 0 && ordinal % ROLE_STEP === 0;
-        if (!isBehindRole || !hasCode(error, "KubeAccessDenied")) throw error;
+        const mayBeEndOfRole = ordinal > 0 && ordinal % ROLE_STEP === 0;
+        if (!mayBeEndOfRole || !hasCode(error, "KubeAccessDenied")) throw error;
         return null;
       });
       if (pod === null) return;
-      if (pod !== undefined && field(pod, "metadata", "labels", CLUSTER_LABEL) === this.#cluster)
+      if (pod !== undefined && field(pod, "metadata", "labels", CLUSTER_LABEL) === this.#cluster) {
         yield pod;
+      }
     }
   }
 
   /**
-   * Writes through the subresource `status`, which accepts labels and annotations. Admission
-   * webhooks for pods don't see it, and its right can't change an image (docs/decisions/0037).
+   * Changes a pod's labels and annotations. It writes through the subresource `status`, because
+   * admission webhooks for pods don't see that request, and the permission for it can't be used to
+   * change an image (docs/decisions/0037).
    */
   async patch(name: string, metadata: MetadataPatch, signal: AbortSignal): Promise<void> {
     await this.#client.patch(

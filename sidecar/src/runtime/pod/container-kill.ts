@@ -3,8 +3,9 @@ import type { DatabaseLockout } from "./database-lockout.ts";
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 
 /**
- * The processes of the master: those of `known` that still run, those that hold a `LOCK`, and those
- * that have one open and may lock it next. `containerProcesses` adds their relatives.
+ * Finds the processes of the master: those of `known` that still run, those that hold a `LOCK`, and
+ * those that have one open for writing and may lock it next. The result includes their descendants
+ * and the rest of their containers (see `containerProcesses`).
  */
 export function masterProcesses(
   known: readonly ProcessInfo[],
@@ -12,14 +13,14 @@ export function masterProcesses(
   table: ProcessTable,
 ): ProcessInfo[] {
   const findLockers = (): number[] => {
-    const { holders, files } = lockout.suspects();
+    const { holders, files } = lockout.lockHoldersAndFiles();
     const certain = holders.filter(({ isPidCertain }) => isPidCertain);
     return [...certain.map(({ pid }) => pid), ...table.openers(files)];
   };
   return containerProcesses(known, findLockers, table);
 }
 
-/** Sends SIGKILL to each process and returns the last error. */
+/** Sends SIGKILL to each process, even after an error. Returns the last error, or undefined. */
 export function killAll(processes: readonly ProcessInfo[], table: ProcessTable): unknown {
   let lastError: unknown;
   for (const each of processes) {
@@ -34,16 +35,20 @@ export function killAll(processes: readonly ProcessInfo[], table: ProcessTable):
 
 interface KillResult {
   readonly killed: readonly ProcessInfo[];
-  /** The last SIGKILL that failed. */
+  /** The error of the last SIGKILL that failed, or undefined. */
   readonly killError: unknown;
   /**
-   * Why the databases are not locked out; undefined: they are. Without the lockout a restarted
-   * container can open them again.
+   * The error of the lockout, or undefined if it succeeded. Without the lockout, a restarted
+   * container can open the databases again.
    */
   readonly lockoutError: unknown;
 }
 
-/** Kills the master even if the lockout fails, for example on a disk that rejects writes. */
+/**
+ * Keeps all processes from opening the databases, and then sends SIGKILL to the master's processes,
+ * without waiting for their exit. Returns the errors of both steps, so the master is killed even if
+ * the lockout fails, for example on a disk that rejects writes.
+ */
 export function lockOutAndKill(
   known: readonly ProcessInfo[],
   lockout: DatabaseLockout,
@@ -54,7 +59,7 @@ export function lockOutAndKill(
   return { killed, killError: killAll(killed, table), lockoutError };
 }
 
-/** What `work` throws, or undefined. */
+/** Runs `work`, and returns what it throws, or undefined if it succeeds. */
 export function errorOf(work: () => void): unknown {
   try {
     work();

@@ -29,6 +29,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
 import type { Problems } from "../../base/problems.ts";
 
+/** What a `ContainerMaster` uses. */
 export interface ContainerMasterDeps {
   readonly clock: Clock;
   readonly logger: Logger;
@@ -40,25 +41,28 @@ export interface ContainerMasterDeps {
   readonly table: ProcessTable;
   readonly watchdog: Pick<
     WatchdogClient,
-    "extend" | "masterStopped" | "acknowledged" | "untilMs" | "unavailableReason"
+    "extend" | "reportMasterStopped" | "untilAcknowledged" | "untilMs" | "unavailableReason"
   >;
 }
 
-/** How often the processes are checked: of a running master, and of one that must end. */
+/** How often the processes of a running master are checked. */
 const checkIntervalMs = 100;
+/** How often they are checked while the master is being stopped. */
 const stopCheckIntervalMs = 20;
-/** Until the master opens its first database, which is part of every failover. */
+/** How often they are checked until the master opens a database. This wait adds to a failover. */
 const openCheckIntervalMs = 50;
 const guardIntervalMs = 500;
 /**
- * While a known process of the master lives. Reading /proc/locks blocks for a grace period of the
- * kernel's RCU, and a directory that has changed is listed again.
+ * How often the holders of the `LOCK` files are looked up while a known process of the master runs.
+ * The lookup is expensive: reading /proc/locks blocks for an RCU grace period of the kernel, and
+ * each directory that has changed is listed again.
  */
 const holdersIntervalMs = 1000;
 
 /** The kernel reports exit codes only to the parent process, which is not this one. */
 const unknownExit: MasterExit = { code: undefined, signal: undefined };
 
+/** One run of the master, from the opening of the gate until its processes have exited. */
 interface Run {
   /** All processes of the containers that hold a `LOCK`; empty until one does. */
   processes: readonly ProcessInfo[];
@@ -68,17 +72,20 @@ interface Run {
 }
 
 /**
- * The master as a container next to ours, in a pod with a shared process namespace
- * (docs/reference/pod.md). The kubelet starts and restarts it; this class decides whether it can
- * open its databases. `start` releases the database lockout and opens the gate. `stop` and `kill`
- * engage the lockout and end every process that holds a `LOCK`, with its whole container. The
- * master counts as running from `start` until the processes that held a `LOCK` have ended.
+ * Controls a master that runs in another container of this pod, through the shared process
+ * namespace (docs/reference/pod.md).
+ *
+ * The kubelet starts and restarts that container, so this class decides only whether the master can
+ * open its databases. `start` releases the `DatabaseLockout` and opens the `Gate`. `stop` and
+ * `kill` engage the lockout, and terminate every process that holds a `LOCK` together with its
+ * whole container.
  */
 export class ContainerMaster implements Master {
   readonly #deps: ContainerMasterDeps;
   #run: Run | undefined;
+  /** The processes that were last known to be the master's. They are kept until `kill` succeeds. */
   #lastProcesses: readonly ProcessInfo[] = [];
-  /** A start that awaits the watchdog must not open anything if a stop came in the meantime. */
+  /** Counts the stops, so that `start` notices a stop that came while it awaited the watchdog. */
   #stopCount = 0;
   /** A start awaits the watchdog. */
   #isStarting = false;
@@ -89,30 +96,48 @@ export class ContainerMaster implements Master {
     this.#deps = deps;
   }
 
+  /**
+   * Returns true from `start` until the master is stopped, or the processes that held a `LOCK` have
+   * exited.
+   */
   get running(): boolean {
     return this.#run !== undefined;
   }
 
+  /**
+   * Returns why the master could not start now: the watchdog is unavailable, or no process waits at
+   * the gate with `gate: HoldProcess`. Otherwise returns undefined.
+   */
   get ineligibleReason(): Error | undefined {
     const { watchdog, hold } = this.#deps;
     return watchdog.unavailableReason ?? (this.running ? undefined : hold?.unavailableReason);
   }
 
+  /**
+   * Lets the master run. Waits until the watchdog has acknowledged a deadline in `leaseMs`, then
+   * unlocks the databases, opens the gate and begins to track the master's processes. Does nothing
+   * if `leaseMs` is Infinity, which is the case for a hot standby.
+   *
+   * Rejects with `MasterStillRunning`, with `WatchdogUnavailable`, or with `MasterStartFailed` if a
+   * stop came in the meantime.
+   */
   async start(_epoch: number, leaseMs: number): Promise<void> {
-    // Next to a standby (`gate: RoleAware`) the kubelet has started the master already, and it may
-    // not open a database for writing.
+    // On a hot standby (`gate: RoleAware`), the kubelet has started the master already, and the
+    // master must not open a database for writing.
     if (leaseMs === Infinity) return;
-    if (this.#run !== undefined)
-      throw new MetaMasterError("MasterStillRunning", "The master has not ended yet.");
+    if (this.#run !== undefined) {
+      throw new MetaMasterError("MasterStillRunning", "The master has not exited yet.");
+    }
+
     const { lockout, gate, watchdog, clock } = this.#deps;
     const stopCount = this.#stopCount;
     const deadlineMs = clock.monotonicMs() + leaseMs;
     watchdog.extend(deadlineMs);
     this.#isStarting = true;
     try {
-      await watchdog.acknowledged(deadlineMs);
+      await watchdog.untilAcknowledged(deadlineMs);
     } catch (error) {
-      if (this.#stopCount === stopCount) watchdog.masterStopped();
+      if (this.#stopCount === stopCount) watchdog.reportMasterStopped();
       throw error;
     } finally {
       if (this.#stopCount === stopCount) this.#isStarting = false;
@@ -124,19 +149,27 @@ export class ContainerMaster implements Master {
         { hint: "Nothing to do: this member is stopping, or is no longer primary." },
       );
     }
+
     this.#isIdle = false;
     lockout.release();
     const run: Run = { processes: [], holdersDueMs: 0, exit: Promise.withResolvers() };
     this.#run = run;
     gate.open();
-    void this.#watch(run);
+    void this.#watchProcesses(run);
   }
 
+  /**
+   * Asks the watchdog to move the time at which it kills the master to `fromMs` (monotonic) plus
+   * `leaseMs`. Does nothing unless the master is starting or running.
+   */
   extend(fromMs: number, leaseMs: number): void {
     if (this.#run === undefined && !this.#isStarting) return;
     this.#deps.watchdog.extend(fromMs + leaseMs);
   }
 
+  /**
+   * Runs the health check once. The master is unhealthy until it opens a database. Never rejects.
+   */
   async healthy(signal: AbortSignal, ownMs?: () => number): Promise<Health> {
     const run = this.#run;
     if (run === undefined) return { ok: false, reason: "it is not running" };
@@ -147,6 +180,7 @@ export class ContainerMaster implements Master {
           "no process holds the LOCK of a database yet; check whether the master's container starts",
       };
     }
+
     try {
       return await this.#deps.probe(signal, ownMs);
     } catch (error) {
@@ -154,22 +188,31 @@ export class ContainerMaster implements Master {
     }
   }
 
+  /** Returns the CPU time and disk I/O of the master's processes. */
   usage(): MasterUsage {
     return usageOf(() => this.#pids());
   }
 
+  /** Returns the activity of RocksDB's background threads in the master's processes. */
   rocksDbThreads(): RocksDbThreads {
     return rocksDbThreadsOf(() => this.#pids());
   }
 
+  /** Returns whether the master has an open incoming connection, or undefined if unknown. */
   hasClient(): boolean | undefined {
     return anyHasClient(this.#pids());
   }
 
+  /** Returns whether the master listens on a port or a Unix socket, or undefined if unknown. */
   isListening(): boolean | undefined {
     return anyListens(this.#pids());
   }
 
+  /**
+   * Returns the PIDs of the master's processes, for measurements only. Without `gate: HoldProcess`,
+   * the master's container is unknown until it has opened a database, and until then this returns
+   * the PIDs in all of the user's containers.
+   */
   #pids(): number[] {
     const { hold, table } = this.#deps;
     const known = [...(this.#run?.processes ?? []), ...(hold?.released ?? [])];
@@ -179,13 +222,26 @@ export class ContainerMaster implements Master {
     return all.map(({ pid }) => pid);
   }
 
+  /**
+   * Resolves when the master has exited, or at once if it is not running. The exit code and the
+   * signal are always unknown.
+   */
   exited(): Promise<MasterExit> {
     return this.#run?.exit.promise ?? Promise.resolve(unknownExit);
   }
 
+  /**
+   * Closes the gate, locks the databases and sends SIGTERM to the master. Calls `kill` once the
+   * master has exited, `graceMs` has passed or `forceStop` aborts. If `graceMs` is 0, the known
+   * processes get SIGKILL before anything else.
+   *
+   * With `isDiskHanging` and `gate: HoldProcess`, it only closes the gate and sends SIGKILL, and
+   * the caller must call `kill` later. If a SIGKILL can't be sent, it continues with the full
+   * stop.
+   */
   async stop(how: StopOptions): Promise<MasterExit> {
     const { clock, table, hold } = this.#deps;
-    // The lockout writes to the disk, and blocks this thread if that hangs.
+    // Kill first, because the lockout writes to the disk, and blocks this thread if the disk hangs.
     if (how.graceMs === 0) killAll(this.#lastProcesses, table);
     if (how.isDiskHanging === true && hold !== undefined) {
       // The gate alone holds a restarted container, until `kill` or the watchdog locks it out.
@@ -195,6 +251,7 @@ export class ContainerMaster implements Master {
         return unknownExit;
       }
     }
+
     this.#lockOut();
     const untilMs = clock.monotonicMs() + how.graceMs;
     const forceStop = how.forceStop ?? new AbortController().signal;
@@ -203,24 +260,36 @@ export class ContainerMaster implements Master {
         if (!(await pause(clock, stopCheckIntervalMs, forceStop))) break;
       }
     }
+
     await this.kill(how.killWithinMs);
     return unknownExit;
   }
 
+  /**
+   * Closes the gate, locks the databases, and sends SIGKILL until the master's processes are gone
+   * and no process on this machine holds a `LOCK`. Then tells the watchdog that no master runs.
+   * Rejects with `MasterWillNotDie` if a process is left or the lockout still fails after
+   * `withinMs`.
+   */
   async kill(withinMs: number): Promise<void> {
     const { clock, lockout, watchdog, table } = this.#deps;
     this.#lockOut();
+
     const untilMs = clock.monotonicMs() + withinMs;
     const never = new AbortController().signal;
     for (;;) {
       const { killError, lockoutError } = lockOutAndKill(this.#lastProcesses, lockout, table);
+
       const living = this.#findProcesses();
-      let { holders } = lockout.suspects();
-      const holdersError = errorOf(() => (holders = lockout.holders()));
+      let { holders } = lockout.lockHoldersAndFiles();
+      const holdersError = errorOf(() => {
+        holders = lockout.holders();
+      });
       const isClear = living.length === 0 && holders.length === 0 && holdersError === undefined;
       const elsewhere = isClear && lockoutError === undefined ? lockout.heldOnThisMachine() : [];
       const isGone = isClear && elsewhere.length === 0;
       if (isGone && lockoutError === undefined) break;
+
       if (clock.monotonicMs() >= untilMs) {
         if (isGone) throw lockoutFailed(lockoutError);
         throw elsewhere.length > 0
@@ -229,25 +298,30 @@ export class ContainerMaster implements Master {
       }
       await pause(clock, stopCheckIntervalMs, never);
     }
+
     this.#lastProcesses = [];
-    watchdog.masterStopped();
+    watchdog.reportMasterStopped();
     this.#markStopped();
   }
 
   /**
-   * Locks out the databases that reach a standby later, and kills a process that has opened one.
-   * Returns when `signal` aborts.
+   * Checks twice per second for new databases while the master is stopped, such as those that a
+   * standby receives. Locks them, and kills any process that has opened one, even if the lockout
+   * fails. Runs until `signal` aborts.
    */
   guard(problems: Problems, signal: AbortSignal): Promise<void> {
     const { logger, lockout, table } = this.#deps;
     const work = async (): Promise<void> => {
       if (!this.#isIdle || lockout.isComplete()) return;
-      lockout.engage();
-      if (lockout.holders().length === 0) return;
-      const { killed } = lockOutAndKill([], lockout, table);
-      const message = "Killed a process that opened a database while this member is not primary";
-      logger.error({ processes: killed.map(({ pid }) => pid) }, message);
+      const lockoutError = errorOf(() => lockout.engage());
+      if (lockout.lockHoldersAndFiles().holders.length > 0) {
+        const { killed } = lockOutAndKill([], lockout, table);
+        const message = "Killed a process that opened a database while this member is not primary";
+        logger.error({ processes: killed.map(({ pid }) => pid) }, message);
+      }
+      if (lockoutError !== undefined) throw lockoutError;
     };
+
     const task: Task = {
       source: "Master",
       name: "lock the databases",
@@ -258,12 +332,18 @@ export class ContainerMaster implements Master {
     return runTask(task, { ...this.#deps, problems }, signal);
   }
 
-  /** From here on no process can open a database. False: the lockout failed. */
+  /**
+   * Closes the gate, and keeps all processes from opening a database. Returns false if that fails.
+   */
   #lockOut(): boolean {
     this.#closeGate();
     return errorOf(() => this.#deps.lockout.engage()) === undefined;
   }
 
+  /**
+   * Closes the gate, and makes a pending `start` fail. Remembers the processes that have passed the
+   * gate as the master's, so that they are stopped too.
+   */
   #closeGate(): void {
     const { gate, hold } = this.#deps;
     this.#stopCount += 1;
@@ -273,6 +353,10 @@ export class ContainerMaster implements Master {
     if (hold !== undefined) this.#lastProcesses = [...this.#lastProcesses, ...hold.released];
   }
 
+  /**
+   * Records that the master no longer runs, and resolves `exited`. `isIdle` says whether `guard`
+   * may lock databases from now on.
+   */
   #markStopped(isIdle = true): void {
     const run = this.#run;
     this.#run = undefined;
@@ -280,22 +364,27 @@ export class ContainerMaster implements Master {
     run?.exit.resolve(unknownExit);
   }
 
-  /** Tracks the processes that hold a `LOCK` until they have ended. Never rejects. */
-  async #watch(run: Run): Promise<void> {
+  /**
+   * Polls the master's processes until this run is over. Records their exit, and kills them if the
+   * watchdog's deadline passes. Logs errors, and never rejects.
+   */
+  async #watchProcesses(run: Run): Promise<void> {
     const { clock, logger, watchdog } = this.#deps;
     const never = new AbortController().signal;
     let isLogged = false;
     while (this.#run === run) {
       try {
-        if (clock.monotonicMs() >= watchdog.untilMs ? this.#killAfterDeadline() : this.#check(run))
-          return;
+        const isPastDeadline = clock.monotonicMs() >= watchdog.untilMs;
+        const hasStopped = isPastDeadline ? this.#killAfterDeadline() : this.#trackProcesses(run);
+        if (hasStopped) return;
         isLogged = false;
       } catch (error) {
-        if (!isLogged)
+        if (!isLogged) {
           logger.error(
             { err: error },
             `Can't check the master's processes, retrying: ${messageOf(error)}`,
           );
+        }
         isLogged = true;
       }
       await pause(clock, run.processes.length === 0 ? openCheckIntervalMs : checkIntervalMs, never);
@@ -303,18 +392,20 @@ export class ContainerMaster implements Master {
   }
 
   /**
-   * The deadline that the watchdog last acknowledged has passed. The watchdog may be gone, so the
-   * master is killed here too. True once no process is left.
+   * Locks the databases and kills the master, because the last deadline that the watchdog
+   * acknowledged has passed and the watchdog itself may be gone. Once no process is left and the
+   * lockout is in place, marks the master as stopped, tells the watchdog so, and returns true.
    */
   #killAfterDeadline(): boolean {
     const { lockout, table, watchdog, logger } = this.#deps;
     this.#lockOut();
     const { killed, killError, lockoutError } = lockOutAndKill(this.#lastProcesses, lockout, table);
     if (killed.length === 0 && lockoutError === undefined) {
-      watchdog.masterStopped();
+      watchdog.reportMasterStopped();
       this.#markStopped();
       return true;
     }
+
     const cause = killError ?? lockoutError;
     logger.error(
       { ...(cause === undefined ? {} : { err: cause }), processes: killed.length },
@@ -323,11 +414,17 @@ export class ContainerMaster implements Master {
     return false;
   }
 
-  /** True once the master has ended. */
-  #check(run: Run): boolean {
+  /**
+   * Adds new holders of a `LOCK` to the run's processes, at most once per second while a known
+   * process runs. If the master has opened a database and all its processes have since exited,
+   * locks the databases, marks the master as stopped and returns true. It tells the watchdog of
+   * that stop only if the lockout has succeeded.
+   */
+  #trackProcesses(run: Run): boolean {
     const { clock, lockout, table } = this.#deps;
     const living = stillRunning(run.processes, table.all());
     if (living.length > 0 && clock.monotonicMs() < run.holdersDueMs) return false;
+
     run.holdersDueMs = clock.monotonicMs() + holdersIntervalMs;
     const known = new Set(living.map(({ pid }) => pid));
     if (lockout.holders().some(({ pid }) => !known.has(pid))) {
@@ -336,27 +433,30 @@ export class ContainerMaster implements Master {
       return false;
     }
     if (run.processes.length === 0 || living.length > 0) return false;
+
     // Without the lockout the kubelet may restart a master that opens the databases. Then the
     // watchdog stays on guard, and the next `kill` reports the error.
-    if (this.#lockOut()) this.#deps.watchdog.masterStopped();
+    if (this.#lockOut()) this.#deps.watchdog.reportMasterStopped();
     this.#markStopped();
     return true;
   }
 
+  /** Finds the master's running processes, from those known so far and the users of a `LOCK`. */
   #findProcesses(): ProcessInfo[] {
     const { lockout, table } = this.#deps;
     return masterProcesses(this.#lastProcesses, lockout, table);
   }
 
   /**
-   * Signals the first process of each container and those that hold a `LOCK`. Returns how many
-   * processes the master has.
+   * Finds and remembers the master's processes. Signals the first process of each container and
+   * those that hold a `LOCK`, and only logs a failure. Returns how many processes the master has.
    */
   #signal(signal: NodeJS.Signals): number {
     const { table, lockout, logger } = this.#deps;
     const processes = this.#findProcesses();
     this.#lastProcesses = processes;
-    const holders = new Set(lockout.suspects().holders.map(({ pid }) => pid));
+
+    const holders = new Set(lockout.lockHoldersAndFiles().holders.map(({ pid }) => pid));
     const roots = new Set(rootProcesses(processes).map(({ pid }) => pid));
     for (const each of processes) {
       const { pid } = each;
@@ -374,10 +474,11 @@ export class ContainerMaster implements Master {
   }
 }
 
+/** Builds the error for a master that has exited, but whose databases can't be locked. */
 function lockoutFailed(cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "MasterWillNotDie",
-    `The master has ended, but a restarted container could open the databases: ${messageOf(cause)}`,
+    `The master has exited, but a restarted container could open the databases: ${messageOf(cause)}`,
     {
       cause,
       hint: "The volume rejects writes: free space on it or repair it. Until then this member claims and acknowledges nothing.",
@@ -385,6 +486,7 @@ function lockoutFailed(cause: unknown): MetaMasterError {
   );
 }
 
+/** Builds the error for processes that still run or hold a `LOCK`, `withinMs` after SIGKILL. */
 function willNotDie(
   living: readonly ProcessInfo[],
   holders: readonly LockHolder[],
@@ -392,18 +494,16 @@ function willNotDie(
   cause: unknown,
 ): MetaMasterError {
   const held = holders.map(({ path, pid }) => `process ${pid} holds ${path}`).join("; ");
+  const pids = living.map(({ pid }) => pid);
   const running =
     living.length === 0
       ? "it is unknown which processes have a database open"
-      : `processes ${living.map(({ pid }) => pid).join(", ")} still run`;
+      : `processes ${pids.join(", ")} still run`;
+  const what = held === "" ? running : held;
   const why = cause === undefined ? "" : ` (${messageOf(cause)})`;
-  return new MetaMasterError(
-    "MasterWillNotDie",
-    `${withinMs} ms after SIGKILL ${held === "" ? running : held}${why}.`,
-    {
-      cause,
-      hint: "Run the sidecar as the master's user, in a pod with shareProcessNamespace. A process in uninterruptible sleep ends only once its device responds.",
-      details: { processes: living.map(({ pid }) => pid).join(" "), locks: held },
-    },
-  );
+  return new MetaMasterError("MasterWillNotDie", `${withinMs} ms after SIGKILL ${what}${why}.`, {
+    cause,
+    hint: "Run the sidecar as the master's user, in a pod with shareProcessNamespace. A process in uninterruptible sleep exits only once its device responds.",
+    details: { processes: pids.join(" "), locks: held },
+  });
 }

@@ -5,7 +5,10 @@ import { processInfo as info, processTable } from "./testing/fixed-process-table
 
 // The table of decision 0048. e2e/cli/bystanders.test.ts runs a sample with real processes.
 
-const [FIRST, CHILD, ORPHAN, EXEC] = [20, 21, 22, 23];
+const FIRST = 20;
+const CHILD = 21;
+const ORPHAN = 22;
+const EXEC = 23;
 const MASTER = [FIRST, CHILD, ORPHAN];
 const POD = [
   info(1, 0, "sandbox"),

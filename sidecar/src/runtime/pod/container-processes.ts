@@ -1,34 +1,46 @@
+/**
+ * Decides which processes of a pod are the master's, and so may get a signal (docs/decisions/0048).
+ *
+ * The containers share one PID namespace, so only the cgroup shows which container a process is in.
+ * A process is identified by its PID together with its start time, because the kernel reuses PIDs.
+ */
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 
-// Decides which processes of a pod are the master's, and so may get a signal (docs/decisions/0048).
-
-/** The pod's sandbox, which adopts the orphans of all containers. */
+/**
+ * The PID of the pod's sandbox (the pause container), which adopts the orphans of all containers.
+ */
 const SANDBOX = 1;
-/** The parent of a container's first process, and of each command of `kubectl exec`. */
+/** The parent PID of a container's first process, and of each command of `kubectl exec`. */
 const RUNTIME = 0;
 
 /**
- * The master's processes: those of `known` that still run, those that `findLockers` returns, and
- * all their descendants. A locker that is new, and a known first process of a container, also bring
- * the rest of their container. Sidecar, watchdog and sandbox are never among them.
+ * Finds the master's processes: those of `known` that still run, the users of a `LOCK` that
+ * `findLockers` returns, and all their descendants. Never returns the sidecar, the watchdog or the
+ * sandbox.
+ *
+ * The rest of a container is included if its first process is in `known`, or if it has a new user
+ * of a `LOCK` that was not started by `kubectl exec`.
  */
 export function containerProcesses(
   known: readonly ProcessInfo[],
   findLockers: () => readonly number[],
   table: ProcessTable,
 ): ProcessInfo[] {
+  // List the processes before and after the lookup, to notice a PID that was reused in between.
   const before = table.all();
   const pids = findLockers();
   const all = table.all();
   const isReused = (now: ProcessInfo): boolean =>
     before.some((earlier) => earlier.pid === now.pid && !isSame(earlier, now));
+
   const others = all.filter(({ pid }) => !isOurs(pid, table));
   const running = stillRunning(known, others);
   const seen = withDescendants(running, others);
   const lockers = others.filter(
     (each) => pids.includes(each.pid) && !isReused(each) && !seen.some((s) => isSame(s, each)),
   );
-  // A process that was moved doesn't bring the processes of its new cgroup.
+
+  // If a process was moved to another cgroup, the other processes there are not the master's.
   const unmoved = others.filter(
     (now) =>
       now.parent === RUNTIME &&
@@ -41,14 +53,20 @@ export function containerProcesses(
   return withDescendants([...running, ...lockers, ...containers], others);
 }
 
-/** All processes outside of the containers of sidecar, watchdog and sandbox. Not for signals. */
+/**
+ * Returns all processes outside the containers of the sidecar, the watchdog and the sandbox. They
+ * need not be the master's, so never send them a signal.
+ */
 export function inOtherContainers(table: ProcessTable): ProcessInfo[] {
   const all = table.all();
   const ours = new Set(all.filter(({ pid }) => isOurs(pid, table)).map(({ cgroup }) => cgroup));
   return all.filter(({ cgroup }) => !ours.has(cgroup));
 }
 
-/** Compares start times too, because the kernel reuses process IDs. */
+/**
+ * Returns those of `processes` that are also in `all`, the current list. Compares start times too,
+ * because the kernel reuses PIDs.
+ */
 export function stillRunning(
   processes: readonly ProcessInfo[],
   all: readonly ProcessInfo[],
@@ -56,14 +74,14 @@ export function stillRunning(
   return processes.filter((each) => all.some((now) => isSame(each, now)));
 }
 
-/** Processes whose parent is not in the list: a container runtime signals these. */
+/** Returns the processes whose parent is not in the list. A container runtime signals these. */
 export function rootProcesses(processes: readonly ProcessInfo[]): ProcessInfo[] {
   return processes.filter((each) => !processes.some((parent) => isParent(parent, each)));
 }
 
 /**
- * Whether the process belongs to `kubectl exec` or an exec probe and not to its container's own
- * command. False if containers can't be told apart.
+ * Returns whether the process belongs to `kubectl exec` or an exec probe, and not to its
+ * container's own command. Returns false if containers can't be told apart.
  */
 export function isExec(process: ProcessInfo, table: ProcessTable): boolean {
   return containerOf(process, table.all(), table)?.isStartedByIt === false;
@@ -76,7 +94,11 @@ interface Container {
   readonly isStartedByIt: boolean;
 }
 
-/** Undefined: the cgroup is unknown, is one of ours, or has no process that a runtime started. */
+/**
+ * Finds the container of a process by its cgroup. Returns undefined if the cgroup is unknown,
+ * contains the sidecar, the watchdog or the sandbox, or has no process that a container runtime
+ * started.
+ */
 function containerOf(
   process: ProcessInfo,
   all: readonly ProcessInfo[],
@@ -91,34 +113,47 @@ function containerOf(
   return { roots, isStartedByIt };
 }
 
-/** If a process is listed twice, its first description counts. */
+/**
+ * Returns `processes` and all their descendants in `all`. If a PID occurs twice, keeps its first
+ * entry.
+ */
 function withDescendants(
   processes: readonly ProcessInfo[],
   all: readonly ProcessInfo[],
 ): ProcessInfo[] {
   const found = new Map<number, ProcessInfo>();
-  const add = (each: ProcessInfo): void => void (found.has(each.pid) || found.set(each.pid, each));
+  function add(process: ProcessInfo): void {
+    if (!found.has(process.pid)) found.set(process.pid, process);
+  }
   for (const each of processes) add(each);
+
   const children = Map.groupBy(all, ({ parent }) => parent);
-  // A map visits what is added on the way.
-  for (const parent of found.values())
+  // The loop also visits the entries that it adds to the map.
+  for (const parent of found.values()) {
     for (const child of children.get(parent.pid) ?? []) if (isParent(parent, child)) add(child);
+  }
   return [...found.values()];
 }
 
-/** The table is not read at one moment: a younger process may have got the parent's PID. */
+/**
+ * Returns whether `parent` is the parent of `child`. Checks the start times too, because /proc is
+ * not read atomically, so a younger process may have reused the parent's PID.
+ */
 function isParent(parent: ProcessInfo, child: ProcessInfo): boolean {
   return child.parent === parent.pid && parent.startTime <= child.startTime;
 }
 
+/** Returns whether both are the same process. It compares start times, as PIDs are reused. */
 function isSame(a: ProcessInfo, b: ProcessInfo): boolean {
   return a.pid === b.pid && a.startTime === b.startTime;
 }
 
+/** Returns whether the PID is that of the sidecar, the watchdog or the pod's sandbox. */
 function isOurs(pid: number, { self, peer }: ProcessTable): boolean {
   return pid === self || pid === peer || pid === SANDBOX;
 }
 
+/** Compares two processes so that the older one sorts first. */
 function byAge(a: ProcessInfo, b: ProcessInfo): number {
   return a.startTime - b.startTime || a.pid - b.pid;
 }

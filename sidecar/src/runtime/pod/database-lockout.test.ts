@@ -13,7 +13,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
-import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { afterEach, beforeEach, expect, jest, test } from "@jest/globals";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { ContainerMaster } from "./container-master.ts";
 import { lockOutAndKill, masterProcesses } from "./container-kill.ts";
@@ -21,7 +21,7 @@ import { Gate } from "./gate.ts";
 import { DatabaseLockout } from "./database-lockout.ts";
 import { LinuxProcessTable } from "./process-table.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
-import { testProblems } from "../../base/testing/test-problems.ts";
+import { problemText, testProblems } from "../../base/testing/test-problems.ts";
 
 let root: string;
 let path: string;
@@ -60,18 +60,22 @@ async function opener(file: string, locks: boolean): Promise<number> {
   return child.pid;
 }
 
-function containerMaster(locks: DatabaseLockout): ContainerMaster {
+function containerMaster(
+  locks: DatabaseLockout,
+  clock = new SystemClock(),
+  table = new LinuxProcessTable(),
+): ContainerMaster {
   return new ContainerMaster({
-    clock: new SystemClock(),
+    clock,
     logger: silent,
     probe: async () => ({ ok: true, reason: "" }),
     gate: new Gate(),
     lockout: locks,
-    table: new LinuxProcessTable(),
+    table,
     watchdog: {
       extend: () => undefined,
-      acknowledged: async () => undefined,
-      masterStopped: () => undefined,
+      untilAcknowledged: async () => undefined,
+      reportMasterStopped: () => undefined,
       untilMs: Infinity,
       unavailableReason: undefined,
     },
@@ -187,6 +191,45 @@ test("the master is killed even if the lockout fails", async () => {
   expect(full.holders()).toEqual([]);
 });
 
+test.each([
+  { fails: false, isOpen: true },
+  { fails: true, isOpen: true },
+  { fails: true, isOpen: false },
+])(
+  "a standby kills the holder of a new database, and reports a failed lockout: %j",
+  async ({ fails, isOpen }) => {
+    const clock = new SystemClock();
+    const table = new LinuxProcessTable();
+    const signal = jest.spyOn(table, "signal");
+    const master = containerMaster(lockout, clock, table);
+    await master.kill(1000);
+    writeFileSync(copyOfDatabase(path), "");
+    const holders = isOpen ? [await opener(lock, true)] : [];
+    // A file in place of the folder makes the lockout fail.
+    if (fails) writeFileSync(join(root, ".metamaster"), "");
+
+    // The guard runs two rounds, between three pauses. The clock jumps, because only a
+    // lasting failure is reported.
+    const ended = new AbortController();
+    const problems = testProblems();
+    let reported: string | undefined;
+    jest
+      .spyOn(clock, "sleep")
+      .mockResolvedValueOnce()
+      .mockImplementationOnce(async () => {
+        jest.spyOn(clock, "monotonicMs").mockReturnValue(Number.MAX_SAFE_INTEGER);
+      })
+      .mockImplementation(async () => {
+        reported = problemText(problems);
+        ended.abort();
+      });
+    await master.guard(problems, ended.signal);
+
+    expect(new Set(signal.mock.calls.map(([{ pid }]) => pid))).toEqual(new Set(holders));
+    expect(reported !== undefined).toBe(fails);
+  },
+);
+
 test("a database that can't be locked out leaves no other one open", () => {
   expect(() => withBrokenDisk().engage()).toThrow("ENAMETOOLONG");
   expect(statSync(lock).isDirectory()).toBe(true);
@@ -215,6 +258,25 @@ test("a LOCK that can't be checked does not save the processes of the others", a
   await Promise.all(children.map((child) => new Promise((resolve) => child.once("exit", resolve))));
 });
 
+test("a standby kills the holder of a new database, although another LOCK can't be checked", async () => {
+  const clock = new SystemClock();
+  const table = new LinuxProcessTable();
+  const signal = jest.spyOn(table, "signal");
+  const master = containerMaster(lockout, clock, table);
+  await master.kill(1000);
+  withBrokenDisk();
+  const holder = await opener(lock, true);
+
+  // The guard runs one round, between two pauses.
+  const ended = new AbortController();
+  jest
+    .spyOn(clock, "sleep")
+    .mockResolvedValueOnce()
+    .mockImplementation(async () => ended.abort());
+  await master.guard(testProblems(), ended.signal);
+  expect(new Set(signal.mock.calls.map(([{ pid }]) => pid))).toEqual(new Set([holder]));
+});
+
 test("a stop fails while a LOCK can't be checked, because its holder is unknown", async () => {
   const broken = withBrokenDisk();
   await opener(lock, true);
@@ -224,7 +286,7 @@ test("a stop fails while a LOCK can't be checked, because its holder is unknown"
     code: "MasterWillNotDie",
     message: expect.stringContaining("ENAMETOOLONG"),
   });
-  expect(broken.suspects().holders).toEqual([]);
+  expect(broken.lockHoldersAndFiles().holders).toEqual([]);
 });
 
 test("the release restores the same LOCK file, the newest of several: a holder we can't see keeps it locked", () => {

@@ -19,7 +19,10 @@ import { lockedByAnyProcess } from "../master/lock-probe.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 
 interface DatabaseDirectory {
-  /** In the folder of displaced files. */
+  /**
+   * A hash of the relative path. It begins the names of this database's entries in
+   * `.metamaster/locks`.
+   */
   readonly name: string;
   readonly path: string;
 }
@@ -36,10 +39,12 @@ const skipErrors: ErrorPolicy = (work) => {
 };
 
 /**
- * Keeps every process from opening the databases: a directory stands where RocksDB expects its
- * `LOCK` file, so `DB::Open` fails (docs/decisions/0013). The lockout needs no running process and
- * survives this one. `LOCK` files that were in use are displaced to a folder on the same file
- * system, because their inodes still identify the processes that hold them or may lock them next.
+ * Keeps every process from opening the databases. It puts an empty directory where RocksDB expects
+ * its `LOCK` file, so that `DB::Open` fails (docs/decisions/0013). This lockout needs no running
+ * process, so it survives the sidecar.
+ *
+ * An existing `LOCK` file is not deleted but displaced, that is, moved to `.metamaster/locks` on
+ * the same file system. Its inode still identifies the processes that hold it or may lock it next.
  */
 export class DatabaseLockout {
   readonly #dataDirectory: string;
@@ -53,8 +58,9 @@ export class DatabaseLockout {
   }
 
   /**
-   * From now on no process can open a database that exists; one that has it open keeps it.
-   * Idempotent. If one can't be locked out, the others still are, and the first error is thrown.
+   * Replaces the `LOCK` of each existing database with a directory, so that no process can open it.
+   * A process that has a database open keeps it. Idempotent. If one database fails, the others are
+   * still locked, and then the first error is thrown.
    */
   engage(): void {
     let failure: unknown;
@@ -69,7 +75,8 @@ export class DatabaseLockout {
   }
 
   /**
-   * From now on the databases can be opened. Throws `MasterStillRunning` if a process has one open.
+   * Lets the databases be opened again: moves the blocking directories away, and puts the `LOCK`
+   * files back. Throws `MasterStillRunning` if a process has a database open.
    */
   release(): void {
     const [holder] = this.holders();
@@ -79,6 +86,7 @@ export class DatabaseLockout {
         `Process ${holder.pid} still holds ${holder.path}.`,
       );
     }
+
     const displaced = this.#displacedLocks();
     for (const { name, path } of this.#databases()) {
       const lock = join(path, "LOCK");
@@ -86,39 +94,54 @@ export class DatabaseLockout {
       const [last] = displaced.filter((each) => this.#databaseOf(each) === name);
       if (last !== undefined) restoreLock(last, lock);
     }
+
     for (const each of displaced) unlinkSync(each);
+    this.#removeUnusedDirectories();
+  }
+
+  /** Removes the blocking directories in `.metamaster/locks` that are no database's spare. */
+  #removeUnusedDirectories(): void {
     const spares = new Set(this.#databases().map(({ name }) => this.#spareDirectory(name)));
-    for (const name of existsSync(this.#displacedFolder)
-      ? readdirSync(this.#displacedFolder)
-      : []) {
+    if (!existsSync(this.#displacedFolder)) return;
+    for (const name of readdirSync(this.#displacedFolder)) {
       const path = join(this.#displacedFolder, name);
       const isLockout = /(\.lockout|-\d+)$/.test(name) && !spares.has(path) && isDirectory(path);
       if (isLockout && readdirSync(path).length === 0) rmdirSync(path);
     }
   }
 
-  /** True if no database can be opened. Much cheaper than `holders`. */
+  /**
+   * Returns whether every database is known to be locked, so that none can be opened. Much cheaper
+   * than `holders`.
+   */
   isComplete(): boolean {
-    return this.#databases().every(({ path }) => isDirectory(join(path, "LOCK")));
+    return this.#databases().every(isLockedOut);
   }
 
-  /** Processes that hold a `LOCK`, displaced or not. Throws if a `LOCK` can't be checked. */
+  /**
+   * Finds the processes that hold a `LOCK`, including one that the lockout has moved away. Throws
+   * if a `LOCK` can't be checked.
+   */
   holders(): LockHolder[] {
     return holdersOf(this.#lockFiles());
   }
 
-  /** The databases that are open while the lockout is released, relative to the data directory. */
-  open(): string[] {
+  /**
+   * Lists the databases that a process has open, as sorted paths relative to the data directory.
+   * Finds none while the lockout is engaged.
+   */
+  listOpenDatabases(): string[] {
     const locks = this.#databases().map(({ path }) => join(path, "LOCK"));
     const open = holdersOf(locks).map(({ path }) => relative(this.#dataDirectory, dirname(path)));
     return [...new Set(open)].map((path) => path || ".").toSorted();
   }
 
   /**
-   * Processes to kill and files that lead to more of them. A `LOCK` that can't be checked (a disk
-   * error) hides only the processes that use it.
+   * Returns the holders of the `LOCK` files, and the `stat` of each file, with which the caller can
+   * find processes that only have it open. Unlike `holders`, it skips a `LOCK` that can't be
+   * checked, so that a disk error hides only the users of that file.
    */
-  suspects(): { readonly holders: LockHolder[]; readonly files: BigIntStats[] } {
+  lockHoldersAndFiles(): { readonly holders: LockHolder[]; readonly files: BigIntStats[] } {
     const locks = this.#lockFiles(skipErrors);
     return {
       holders: locks.flatMap((path) => skipErrors(() => holdersOf([path]))),
@@ -127,13 +150,15 @@ export class DatabaseLockout {
   }
 
   /**
-   * `LOCK` files that a process of this machine holds, also one in another PID namespace. Call it
-   * only while the lockout is engaged and `holders` is empty.
+   * Returns the `LOCK` files that any process on this machine holds, even in another PID namespace.
+   * It briefly tries to lock them, so call it only while the lockout is engaged and `holders` is
+   * empty.
    */
   heldOnThisMachine(): string[] {
     return lockedByAnyProcess(this.#lockFiles());
   }
 
+  /** Searches the data directory for databases. */
   #databases(): DatabaseDirectory[] {
     return this.#find().map((path) => ({
       name: createHash("sha256").update(path).digest("hex").slice(0, 32),
@@ -141,6 +166,10 @@ export class DatabaseLockout {
     }));
   }
 
+  /**
+   * Lists the `LOCK` paths of the databases that are not locked out, and the `LOCK` files that were
+   * moved away.
+   */
   #lockFiles(policy: ErrorPolicy = throwErrors): string[] {
     const inPlace = this.#databases().map(({ path }) => join(path, "LOCK"));
     return [
@@ -149,6 +178,7 @@ export class DatabaseLockout {
     ];
   }
 
+  /** Moves one database's `LOCK` file away, and puts a directory in its place. Idempotent. */
   #lockOut({ name, path }: DatabaseDirectory): void {
     const lock = join(path, "LOCK");
     // A process may create a new LOCK file between the two steps: that one is displaced as well.
@@ -160,18 +190,24 @@ export class DatabaseLockout {
     }
   }
 
+  /**
+   * Moves a `LOCK` file to `.metamaster/locks/<name>-<inode>`. Does nothing if the file is gone.
+   */
   #displaceLock(name: string, lock: string): void {
     try {
       const { ino } = lstatSync(lock, { bigint: true });
       const place = join(this.#displacedFolder, `${name}-${ino}`);
       renameSync(lock, place);
-      // Sidecar and watchdog both engage the lockout: this is the directory that the other one put
-      // there.
-      if (isDirectory(place)) rmdirSync(place);
+      // The sidecar and the watchdog both engage the lockout, so we may have moved the directory
+      // that the other one has just put there.
+      if (isDirectory(place)) {
+        rmdirSync(place);
+      }
       // rename(2) leaves both names if they belong to one file. That happens after a process was
       // killed in `release`.
-      else if (lstatSync(lock, { bigint: true, throwIfNoEntry: false })?.ino === ino)
+      else if (lstatSync(lock, { bigint: true, throwIfNoEntry: false })?.ino === ino) {
         unlinkSync(lock);
+      }
     } catch (error) {
       // The file is gone, or the directory is in place by now: the caller checks again.
       if (!["ENOENT", "ENOTDIR", "EISDIR"].some((code) => errnoOf(error) === code)) throw error;
@@ -179,14 +215,14 @@ export class DatabaseLockout {
   }
 
   /**
-   * Keeps the directory while the databases may be opened: a full disk still allows a rename, but
-   * no new directory.
+   * Returns the path at which a database's blocking directory is kept between lockouts. It is kept
+   * because a full disk still allows a rename, but no new directory.
    */
   #spareDirectory(name: string): string {
     return join(this.#displacedFolder, `${name}.lockout`);
   }
 
-  /** Newest first. */
+  /** Lists the paths of the `LOCK` files that were moved to `.metamaster/locks`, newest first. */
   #displacedLocks(policy: ErrorPolicy = throwErrors): string[] {
     if (!existsSync(this.#displacedFolder)) return [];
     const files = readdirSync(this.#displacedFolder).flatMap((name) => {
@@ -194,7 +230,8 @@ export class DatabaseLockout {
       return policy(() => {
         const stat = lstatSync(path, { bigint: true, throwIfNoEntry: false });
         if (stat?.isFile() !== true) return [];
-        // In a copy of the volume it has another inode. RocksDB writes nothing to it.
+        // In a copy of the volume, the inode no longer matches the name. So an empty file counts
+        // too, because RocksDB writes nothing to its LOCK.
         const isLock = name.endsWith(`-${stat.ino}`) || (/-\d+$/.test(name) && stat.size === 0n);
         return isLock ? [{ path, changed: stat.ctimeNs }] : [];
       });
@@ -202,22 +239,25 @@ export class DatabaseLockout {
     return files.toSorted((a, b) => (a.changed > b.changed ? -1 : 1)).map(({ path }) => path);
   }
 
-  /** The database's name, without the inode number. */
+  /** Returns the `name` of the database that a moved `LOCK` file belongs to. */
   #databaseOf(displaced: string): string {
     return basename(displaced).replace(/-\d+$/, "");
   }
 }
 
-/** Identifies processes that have the file open and may lock it next. */
+/**
+ * Returns a list with the file's `stat`, or an empty list if the file is missing. Its device and
+ * inode lead to the processes that have it open.
+ */
 function identityOf(path: string): BigIntStats[] {
   const stat = statSync(path, { bigint: true, throwIfNoEntry: false });
   return stat === undefined ? [] : [stat];
 }
 
 /**
- * Restores the same file, not a copy: a process of another PID namespace, which we can't see, may
- * still hold it, and then keeps other processes out as RocksDB intends. A new `LOCK` that is there
- * already stays.
+ * Hard-links a moved `LOCK` file back into its database, unless a new `LOCK` is there already. It
+ * must be the same file, because an invisible process of another PID namespace may still hold it.
+ * That lock then keeps other processes out, as RocksDB intends.
  */
 function restoreLock(displaced: string, lock: string): void {
   try {
@@ -227,6 +267,10 @@ function restoreLock(displaced: string, lock: string): void {
   }
 }
 
+/**
+ * Puts an empty directory at the path `lock`, by moving `spare` there or else by creating one. Does
+ * nothing if a file is in the way, so the caller must check the result.
+ */
 function putLockDirectory(spare: string, lock: string): void {
   try {
     renameSync(spare, lock);
@@ -236,6 +280,7 @@ function putLockDirectory(spare: string, lock: string): void {
     // caller checks again.
     if (!["ENOENT", "EXDEV", "ENOTDIR"].some((code) => errnoOf(error) === code)) throw error;
   }
+
   try {
     mkdirSync(lock);
   } catch (error) {
@@ -243,7 +288,10 @@ function putLockDirectory(spare: string, lock: string): void {
   }
 }
 
-/** If the directory can't be kept it is removed, and the next lockout creates a new one. */
+/**
+ * Moves the blocking directory from `lock` to `spare`, for the next lockout. If that fails, removes
+ * the directory, and the next lockout creates a new one.
+ */
 function keepSpare(lock: string, spare: string): void {
   try {
     renameSync(lock, spare);
@@ -258,5 +306,15 @@ function isDirectory(path: string): boolean {
   } catch (error) {
     if (errnoOf(error) === "ENOENT") return false;
     throw error;
+  }
+}
+
+/** Returns whether the database's `LOCK` is a directory. Returns false if it can't be checked. */
+function isLockedOut({ path }: DatabaseDirectory): boolean {
+  try {
+    return isDirectory(join(path, "LOCK"));
+  } catch {
+    // The caller then tries to lock the database out, which reports the error.
+    return false;
   }
 }

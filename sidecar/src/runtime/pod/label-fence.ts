@@ -8,15 +8,17 @@ import { LABEL_BACKOFF } from "./role-label.ts";
 interface LabelFenceDeps extends TaskDeps {
   readonly member: string;
   readonly roles: RoleBoard;
-  /** `Member.checkLeads` */
+  /** Throws `NotPrimary` unless this member can prove right now that it is the only primary. */
   readonly checkLeads: () => void;
   readonly pods: Pick<ClusterPods, "all" | "patch">;
 }
 
 /**
- * After each claim, removes a primary's labels from the other pods: a dead sidecar can't. Every
- * other pod gets a write, also one without these labels. That changes its version, so a delayed
- * patch of an old primary fails. Runs until `signal` aborts, never rejects.
+ * Removes the primary's labels from all other pods after each claim of this member, because a dead
+ * sidecar can't remove its own. Runs until `signal` aborts, and never rejects.
+ *
+ * It also patches the pods without these labels. That changes their `resourceVersion`, so a delayed
+ * patch of an old primary fails.
  */
 export function fenceOtherPods(deps: LabelFenceDeps, signal: AbortSignal): Promise<void> {
   const { roles } = deps;
@@ -38,16 +40,24 @@ export function fenceOtherPods(deps: LabelFenceDeps, signal: AbortSignal): Promi
   return runTask(task, deps, signal);
 }
 
+/**
+ * Returns the epoch in which this member is or is becoming primary, or undefined in other roles.
+ */
 function ledEpoch({ role, epoch }: RoleState): number | undefined {
   return role === "Promoting" || role === "Primary" ? epoch : undefined;
 }
 
-/** A pod that can't be written doesn't keep the next one from being fenced. */
+/**
+ * Removes the primary's labels from each other pod, and stops if this member no longer leads
+ * `epoch`. Throws `NotPrimary` if it still has the role, but can't prove that it is the only
+ * primary. If a patch fails, continues with the next pod, and throws the first error at the end.
+ */
 async function fence(deps: LabelFenceDeps, epoch: number, signal: AbortSignal): Promise<void> {
   const { member, roles, pods } = deps;
   const errors: unknown[] = [];
   for await (const pod of pods.all(signal)) {
-    // Checked after the read: a successor that has labeled its pod by then has ended this term.
+    // Check after reading the pod. If a newer primary had labeled it by then, this member no longer
+    // leads, and so leaves those labels alone.
     if (ledEpoch(roles.state) !== epoch) return;
     deps.checkLeads();
     const view = podView(pod);
@@ -57,6 +67,10 @@ async function fence(deps: LabelFenceDeps, epoch: number, signal: AbortSignal): 
   if (errors.length > 0) throw errors[0];
 }
 
+/**
+ * Removes the primary's labels from one pod, and annotates it with this member and epoch, unless
+ * both are done already. Rejects if the pod has changed since it was read.
+ */
 async function fenceOne(
   { member, pods, logger }: LabelFenceDeps,
   { name, resourceVersion, labels, annotations }: PodView,
@@ -66,6 +80,7 @@ async function fenceOne(
   const by = `${member} in epoch ${epoch}`;
   const wasPrimary = labels[ROLE_LABEL] === "primary";
   if (annotations[FENCED_ANNOTATION] === by && !wasPrimary && !(SERVING_LABEL in labels)) return;
+
   const patch = {
     resourceVersion,
     labels: { [SERVING_LABEL]: null, ...(wasPrimary ? { [ROLE_LABEL]: null } : {}) },

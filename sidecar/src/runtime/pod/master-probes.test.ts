@@ -78,7 +78,7 @@ test("probes succeed until the master serves, and then ask it at the pod's addre
 test("a master that starts slowly isn't killed by its liveness probe", async () => {
   isServing = true;
   expect(await succeeds("liveness")).toBe(true);
-  expect(master.mayFail("liveness")).toBe(false);
+  expect(master.decideIfMayFail("liveness")).toBe(false);
   isHealthy = true;
   await succeeds("liveness");
   isHealthy = false;
@@ -99,13 +99,13 @@ test("the kubelet doesn't wait for a starting master that accepts the probe but 
   master = makeProbes({ clock: new SystemClock(), probeOf: () => () => answer.promise });
   isServing = true;
   expect(await succeeds("liveness")).toBe(true);
-  expect(master.mayFail("liveness")).toBe(false);
+  expect(master.decideIfMayFail("liveness")).toBe(false);
 
   answer.resolve({ ok: true, reason: "late" });
   await answer.promise;
   answer = Promise.withResolvers();
   await succeeds("liveness");
-  expect(master.mayFail("liveness")).toBe(true);
+  expect(master.decideIfMayFail("liveness")).toBe(true);
 });
 
 test("a liveness probe that has never succeeded waits for a start that makes progress", async () => {

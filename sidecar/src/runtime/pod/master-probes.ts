@@ -9,10 +9,14 @@ import {
   type PatienceDeps,
 } from "../master/patient-probe.ts";
 
+/** The kinds of probe that a container can have. */
 export const probeTypes = ["startup", "liveness", "readiness"] as const;
 export type ProbeType = (typeof probeTypes)[number];
 
-/** As in a container's spec: HTTP with a path, TCP without one, and a command without a port. */
+/**
+ * A probe from the spec of the master's container. It is an HTTP probe if it has a port and a path,
+ * a TCP probe if it has only a port, and otherwise an exec probe.
+ */
 export interface MasterProbe {
   readonly type: ProbeType;
   /** Milliseconds from the container's start until the probe may fail. */
@@ -20,17 +24,19 @@ export interface MasterProbe {
   readonly port?: number | undefined;
   readonly path?: string | undefined;
   readonly scheme: "HTTP" | "HTTPS";
-  /** Like `Host: example`. */
+  /** HTTP headers, each like `Host: example`. */
   readonly headers: readonly string[];
 }
 
 interface MasterProbesDeps extends PatienceDeps {
-  /** `gate: HoldProcess`. With the other gates, the kubelet knows when the master starts. */
+  /**
+   * True with `gate: HoldProcess`. With the other gates, the kubelet knows when the master starts.
+   */
   readonly isProcessHeld: boolean;
   /** How often the master has been started. */
   readonly startCount: () => number;
   readonly probes: readonly MasterProbe[];
-  /** The master's health check has succeeded. */
+  /** Returns whether this member is the primary, and lets its master run. */
   readonly isServing: () => boolean;
   /** The least time that a master gets before its startup and liveness probes may fail. */
   readonly startupTimeoutMs: number;
@@ -39,22 +45,26 @@ interface MasterProbesDeps extends PatienceDeps {
 }
 
 /**
- * Answers the kubelet's probes of the master's container, and excuses the time that the master
- * waits for barriers (patient-probe.ts).
+ * Answers the kubelet's probes of the master's container. The time that the master waits for
+ * barriers doesn't count against it (patient-probe.ts).
  *
- * With `gate: HoldProcess`, all probes succeed until the master serves. When it starts, the kubelet
- * has long finished the startup probe and `initialDelaySeconds`. So startup and liveness probes can
- * fail only after one has succeeded, or after the time that they give a new container and the limit
- * of a start.
+ * With `gate: HoldProcess`, all probes succeed until the master serves. By the time the master
+ * starts, the kubelet has long finished the startup probe and `initialDelaySeconds`, so this class
+ * provides the grace period instead. Startup and liveness probes can fail only after one of them
+ * has succeeded, or after both their grace period and the `StartLimit` have run out.
  */
 export class MasterProbes {
   readonly #deps: MasterProbesDeps;
-  /** From when a probe first found the master serving, in monotonic ms. Undefined: it isn't. */
+  /** When a probe first found the master serving (monotonic). Undefined while it doesn't serve. */
   #serving: { readonly sinceMs: number; readonly limit: StartLimit } | undefined;
+  /** With `HoldProcess`: the grace period is over, so startup and liveness probes may fail. */
   #hasStarted = false;
-  /** With the other gates: which start of the master the first liveness probe saw, and when. */
+  /**
+   * With the other gates: the number of the master's start, and the time since its first liveness
+   * probe.
+   */
   #start: { readonly count: number; readonly stopwatch: Stopwatch } | undefined;
-  /** By type and host. */
+  /** The HTTP and TCP probes, by type and host. */
   readonly #probes = new Map<string, PatientProbe>();
   readonly #commands = new Map<ProbeType, PatientCommand>();
 
@@ -62,12 +72,17 @@ export class MasterProbes {
     this.#deps = deps;
   }
 
-  /** `host`: the pod's address. Undefined: the container has no such probe for the sidecar. */
+  /**
+   * Runs the container's HTTP or TCP probe of this type against `host`, the pod's address, and
+   * returns the answer for the kubelet. That is always a success unless `decideIfMayFail` allows
+   * this probe to fail. A passed startup or liveness probe ends the grace period of `gate:
+   * HoldProcess`. Returns undefined if the container has no such probe.
+   */
   async check(type: ProbeType, host: string, signal: AbortSignal): Promise<Health | undefined> {
     const { probes, probeOf } = this.#deps;
     const probe = probes.find((each) => each.type === type);
     if (probe?.port === undefined) return undefined;
-    const mayFail = this.mayFail(type);
+    const mayFail = this.decideIfMayFail(type);
     if (this.#serving === undefined && !mayFail) return STARTING;
 
     const key = `${type} ${host}`;
@@ -81,30 +96,40 @@ export class MasterProbes {
     return health.ok || mayFail ? health : STARTING;
   }
 
-  /** Returns the state of the exec probe of this type, in this run of the master. */
+  /** Returns the state of the exec probe of this type, and creates it on first use. */
   command(type: ProbeType): PatientCommand {
     const command = this.#commands.get(type) ?? new PatientCommand(this.#deps);
     this.#commands.set(type, command);
     return command;
   }
 
-  /** Why a probe with a port fails now, whether or not the kubelet would act on it yet. */
-  async failure(host: string, signal: AbortSignal): Promise<string | undefined> {
+  /**
+   * Runs the container's HTTP and TCP probes for liveness and readiness, without any grace period.
+   * Returns the reason of the first failure, or undefined if all pass.
+   */
+  async findFailure(host: string, signal: AbortSignal): Promise<string | undefined> {
     for (const probe of this.#deps.probes) {
       // The kubelet has finished the startup probe while the master waited.
       if (probe.type === "startup" || probe.port === undefined) continue;
-      const health = await this.#deps.probeOf(checkOf({ ...probe, port: probe.port }, host))(
-        signal,
-      );
+      const runProbe = this.#deps.probeOf(checkOf({ ...probe, port: probe.port }, host));
+      const health = await runProbe(signal);
       if (!health.ok) return `its ${probe.type} probe fails: ${health.reason}`;
     }
     return undefined;
   }
 
-  /** False: a failure of the probe means nothing yet. */
-  mayFail(type: ProbeType): boolean {
+  /**
+   * Returns whether a failure of this probe may be reported to the kubelet now. With `gate:
+   * HoldProcess`, no probe may fail until the master serves, and then only the readiness probe may
+   * until the time to start is over. With the other gates, only the liveness probe gets a time to
+   * start, and the others may always fail.
+   *
+   * It also keeps track of that time. With `gate: HoldProcess`, the first call that finds the
+   * master serving starts the clock, and a call that doesn't resets it and cancels pending probes.
+   */
+  decideIfMayFail(type: ProbeType): boolean {
     const { clock, isServing, startupTimeoutMs, probes, usage, stopwatch } = this.#deps;
-    if (!this.#deps.isProcessHeld) return type !== "liveness" || this.#hadTimeToStart();
+    if (!this.#deps.isProcessHeld) return type !== "liveness" || this.#checkStartGrace();
     if (!isServing()) {
       for (const probe of this.#probes.values()) probe.close();
       this.#probes.clear();
@@ -113,19 +138,24 @@ export class MasterProbes {
       this.#hasStarted = false;
       return false;
     }
+
     const nowMs = clock.monotonicMs();
     this.#serving ??= { sinceMs: nowMs, limit: new StartLimit(usage, nowMs, stopwatch()) };
     const graceMs = Math.max(startupTimeoutMs, ...probes.map(({ grace }) => grace));
-    // The sidecar doesn't see a command succeed, so a master's work would look like its start.
+    // Progress extends the start only with an HTTP or TCP liveness probe. The success of an exec
+    // probe doesn't end the start, so the master's normal work would look like starting.
     const mayStart = (limit: StartLimit): boolean =>
       probes.some((probe) => probe.type === "liveness" && probe.port !== undefined) &&
-      limit.exceeded(nowMs, startupTimeoutMs) === undefined;
+      limit.checkTimeout(nowMs, startupTimeoutMs) === undefined;
     this.#hasStarted ||= !mayStart(this.#serving.limit) && nowMs - this.#serving.sinceMs >= graceMs;
     return type === "readiness" || this.#hasStarted;
   }
 
-  /** Barriers make a start longer, so the time that the liveness probe allows is the master's own. */
-  #hadTimeToStart(): boolean {
+  /**
+   * Returns whether the liveness probe's grace period is over. The first call after each start of
+   * the master starts the clock. Waits for barriers don't count, because they make a start longer.
+   */
+  #checkStartGrace(): boolean {
     const { probes, startCount, stopwatch } = this.#deps;
     const count = startCount();
     if (this.#start?.count !== count) this.#start = { count, stopwatch: stopwatch() };
@@ -134,6 +164,7 @@ export class MasterProbes {
   }
 }
 
+/** Converts a container's HTTP or TCP probe to a health check against `host`. */
 function checkOf(
   { port, path, scheme, headers }: MasterProbe & { readonly port: number },
   host: string,
@@ -144,7 +175,7 @@ function checkOf(
     type: "Http",
     url: `${scheme.toLowerCase()}://${authority}:${port}${path}`,
     headers: Object.fromEntries(headers.map((line) => line.split(/: (.*)/s, 2))),
-    // Like the kubelet: the certificate is for the master's name, not for the pod's address.
+    // The kubelet accepts any too. The certificate is for the master's name, not the pod's address.
     acceptsAnyCertificate: true,
   };
 }

@@ -1,3 +1,4 @@
+/** Handles the requests that the operator sends to a member through annotations of its pod. */
 import {
   REFUSED_ANNOTATION,
   ROLE_LABEL,
@@ -11,8 +12,6 @@ import type { Member } from "../../member/member.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
-// What the operator asks of a member, through annotations of its pod.
-
 const REASON_LENGTH_MAX = 500;
 
 interface SwitchoverDeps {
@@ -23,27 +22,35 @@ interface SwitchoverDeps {
   readonly logger: Logger;
 }
 
-/** The member that the annotation names; undefined: there is no request. */
+/** Returns the target in the pod's switchover annotation, or undefined if there is no request. */
 export function requestedPrimary({ annotations }: PodView): string | undefined {
   const to = annotations[SWITCHOVER_ANNOTATION];
   return typeof to === "string" ? to : undefined;
 }
 
-/** Switches over to `to` and answers in the pod's annotations. False: refused. */
-export async function obeyAnnotation(
+/**
+ * Carries out the switchover to `to` that the pod's annotation requests. On success, returns true
+ * and removes the annotation, unless the pod is replaced anyway. It also counts as success if this
+ * member stops during the switchover. If `to` is not a standby or the switchover fails, returns
+ * false and replaces the annotation with one that gives the reason.
+ */
+export async function handleSwitchoverRequest(
   deps: SwitchoverDeps,
   to: string,
   signal: AbortSignal,
 ): Promise<boolean> {
   const { pod, logger, isPodReplaced } = deps;
   const notStandby = await whyNotStandby(pod, to, signal);
-  if (notStandby !== undefined)
+  if (notStandby !== undefined) {
     logger.warn({ to }, `Refused to switch over to ${to}: ${notStandby}`);
+  }
+
   const refused = notStandby ?? (await switchOver(deps, to, signal));
   if (refused === undefined) {
     if (!isPodReplaced) await pod.patch({ annotations: { [SWITCHOVER_ANNOTATION]: null } }, signal);
     return true;
   }
+
   const reason = refused.slice(0, REASON_LENGTH_MAX);
   await pod.patch(
     { annotations: { [SWITCHOVER_ANNOTATION]: null, [REFUSED_ANNOTATION]: reason } },
@@ -52,7 +59,10 @@ export async function obeyAnnotation(
   return false;
 }
 
-/** Checked before the switchover, because that stops the master first. Undefined: a standby. */
+/**
+ * Reads the cluster's pods, and returns why the pod `to` is not an available standby, or undefined
+ * if it is one. This is checked beforehand, because a switchover stops the master first.
+ */
 async function whyNotStandby(
   pod: OwnPod,
   to: string,
@@ -63,6 +73,7 @@ async function whyNotStandby(
     ({ labels, isTerminating }) => labels[ROLE_LABEL] === "standby" && !isTerminating,
   );
   if (standbys.some(({ name }) => name === to)) return undefined;
+
   const target = pods.find(({ name }) => name === to);
   const names = standbys.map(({ name }) => name).join(", ");
   const rest = names === "" ? "There is no standby now." : `Standbys: ${names}.`;
@@ -71,7 +82,10 @@ async function whyNotStandby(
   return `The pod ${to} is not a standby: it lacks the label ${ROLE_LABEL}=standby. ${rest}`;
 }
 
-/** Undefined: done, or this member has stopped; otherwise why it failed. */
+/**
+ * Runs a switchover to `to`. Returns the error message if it fails, and undefined if it succeeds or
+ * this member stops in the meantime.
+ */
 async function switchOver(
   { member, logger }: SwitchoverDeps,
   to: string,
@@ -79,18 +93,20 @@ async function switchOver(
 ): Promise<string | undefined> {
   try {
     logger.info({ to }, `Switching over to ${to}, as this pod's annotation requests`);
-    // No time limit here: the new primary ends a start that makes no progress.
+    // No timeout is needed, because the new primary gives up a start that makes no progress.
     await member.switchover({ to }, signal);
     return undefined;
   } catch (error) {
     signal.throwIfAborted();
-    // With `HoldStart` this pod ends before the new master serves. The operator sees the result.
+    // With `HoldStart`, this pod is deleted before the new master serves. The operator sees the
+    // result.
     if (hasCode(error, "MemberStopped")) return undefined;
     logger.warn({ err: error, to }, `The switchover to ${to} failed: ${messageOf(error)}`);
     return messageWithHint(error);
   }
 }
 
+/** What `answerTrialPuts` uses. */
 export interface TrialPutsDeps extends Pick<TaskDeps, "clock" | "logger"> {
   readonly watch: Pick<PodWatch, "views">;
   readonly served: {
@@ -101,8 +117,12 @@ export interface TrialPutsDeps extends Pick<TaskDeps, "clock" | "logger"> {
 }
 
 /**
- * Tries a put whenever the operator asks, which it does while the primary's puts fail. Reads can't
- * show that this member would do better (docs/decisions/0057). Rejects with the signal's reason.
+ * Sends a trial PUT request to the bucket if the pod has the `try-put` annotation at the start, and
+ * whenever that annotation changes or is removed. Stores the result in `trialPut`. Runs until
+ * `signal` aborts, and then rejects with its reason.
+ *
+ * The operator asks while the primary's PUT requests fail, because reads can't show that this
+ * member would do better (docs/decisions/0057).
  */
 export async function answerTrialPuts(deps: TrialPutsDeps, signal: AbortSignal): Promise<void> {
   const { watch, clock, logger, served } = deps;
@@ -110,13 +130,14 @@ export async function answerTrialPuts(deps: TrialPutsDeps, signal: AbortSignal):
   for await (const { annotations } of watch.views(signal)) {
     if (annotations[TRY_PUT_ANNOTATION] === handled) continue;
     handled = annotations[TRY_PUT_ANNOTATION];
+
     const sentMs = clock.monotonicMs();
     try {
       await served.tryPut(signal);
       served.trialPut = { isOk: true, sentMs };
     } catch (error) {
       signal.throwIfAborted();
-      logger.warn({ err: error }, "The bucket did not take a trial put of this member");
+      logger.warn({ err: error }, "This member's trial PUT request to the bucket failed");
       served.trialPut = { isOk: false, sentMs };
     }
   }

@@ -38,9 +38,11 @@ async function watched({
   events?: object[];
 }): Promise<OwnPod> {
   server = createServer(({ url = "" }, answer) => {
-    if (url.includes("watch=true"))
+    if (url.includes("watch=true")) {
       answer.end(events.map((event) => `${JSON.stringify(event)}\n`).join(""));
-    else (gets.shift() ?? json({}, 500))(answer);
+    } else {
+      (gets.shift() ?? json({}, 500))(answer);
+    }
   });
   await new Promise<void>((resolve) => server?.listen(0, "127.0.0.1", resolve));
   const { port } = server.address() as AddressInfo;
@@ -97,6 +99,15 @@ test.each([
   expect(await pod.get(never)).toBeUndefined();
 });
 
+test.each([
+  ["succeeds if the pod is gone", json(notFound, 404), undefined],
+  ["succeeds if another pod has its name", json({ reason: "Conflict" }, 409), undefined],
+  ["fails after another server's 404", json({}, 404), "KubeNotFound"],
+])("deleting the pod %s", async (_what, answer, code) => {
+  const pod = await watched({ gets: [answer] });
+  expect(await pod.delete(never).catch((error: { code: string }) => error.code)).toBe(code);
+});
+
 test("a pod that was never found is not gone", async () => {
   const pod = await watched({ gets: [json(object("u0"))] });
   await expect(seen(pod)).rejects.toThrow("There is no pod db/meta-0 with the UID u1.");
@@ -131,7 +142,7 @@ test("a container in CrashLoopBackOff is reported with its exit code and last li
     code: "137",
     reason: "it exited with code 137 (OOMKilled)",
   });
-  expect(view(undefined)).toEqual({ cause: "Exited", reason: "its container keeps ending" });
+  expect(view(undefined)).toEqual({ cause: "Exited", reason: "its container keeps exiting" });
   expect(podView({ status: { containerStatuses: [{ state: { running: {} } }] } }).backOff).toBe(
     undefined,
   );
@@ -145,7 +156,7 @@ test("another container than the master's in CrashLoopBackOff is not reported", 
       status: { containerStatuses: [{ name, state: { waiting: { reason: "CrashLoopBackOff" } } }] },
     }).backOff;
   expect(view("exporter")).toBeUndefined();
-  expect(view("db")).toEqual({ cause: "Exited", reason: "its container keeps ending" });
+  expect(view("db")).toEqual({ cause: "Exited", reason: "its container keeps exiting" });
 });
 
 const restarted = (counts: Readonly<Record<string, number>>): object => ({

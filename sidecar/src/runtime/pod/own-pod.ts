@@ -1,46 +1,55 @@
 import { MASTER_ANNOTATION } from "../../../../api/src/labels.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
-import { withLines, type Failure } from "../../../../api/src/failure-causes.ts";
+import { withLastLogLines, type Failure } from "../../../../api/src/failure-causes.ts";
 import { field, fieldsOf, itemsOf } from "../../base/text/json.ts";
 import type { KubeClient } from "../kube/kube-client.ts";
+import { isNotFound } from "../kube/kube-errors.ts";
 import type { ClusterPods, MetadataPatch, PodResource } from "./cluster-pods.ts";
 
+/** The facts about a pod that the sidecar uses. */
 export interface PodView {
   readonly name: string;
   readonly resourceVersion: string;
   readonly annotations: Readonly<Record<string, unknown>>;
   readonly labels: Readonly<Record<string, unknown>>;
-  /** It was deleted, and its containers are being stopped. */
+  /** The pod was deleted, and its containers are being stopped. */
   readonly isTerminating: boolean;
   /**
    * The kubelet has started a container that is not an init container. From then on it restarts
    * that container without asking the gate.
    */
   readonly masterStarted: boolean;
-  /** The kubelet's last word. Unlike the pod's condition, it stays when the node is not Ready. */
+  /**
+   * The kubelet last reported the master's container as ready. Unlike the pod's Ready condition,
+   * this stays true when the node is not Ready.
+   */
   readonly masterReady: boolean;
-  /** How the container that is in CrashLoopBackOff last ended; undefined if there is none. */
+  /** How the master's container last exited, if it is in CrashLoopBackOff. */
   readonly backOff: Failure | undefined;
   /**
-   * Sidecar and watchdog were both restarted. If both end again, the kubelet may back off from both
-   * for longer than a lease.
+   * The sidecar and the watchdog were both restarted. If both exit again, the kubelet may delay
+   * both restarts for longer than a lease.
    */
   readonly sidecarsRestarted: boolean;
-  /** Undefined in a pod that doesn't name the master's container. */
+  /** The master's container. Undefined if no annotation of the pod says which one that is. */
   readonly master?: MasterView | undefined;
 }
 
+/** What a pod's spec and status say about the master's container. */
 export interface MasterView {
   /** The pod's address. */
   readonly host: string;
   /** The TCP ports that the container lists. */
   readonly ports: readonly number[];
   readonly isReady: boolean;
-  /** When the container last ended, in whole seconds, and how. */
+  /** When and how the container last exited. `wallMs` has a precision of one second. */
   readonly exit: { readonly wallMs: number; readonly failure: Failure } | undefined;
 }
 
-/** The operator's names; `sidecarsRestarted` stays false in a pod that uses others. */
+/**
+ * The names that the operator gives to the containers of the sidecar and the watchdog.
+ * `sidecarsRestarted` stays false in a pod that uses other names.
+ */
 const SIDECAR_CONTAINERS: readonly string[] = ["metamaster", "metamaster-watchdog"];
 
 interface PodIdentity {
@@ -48,7 +57,10 @@ interface PodIdentity {
   readonly uid: string;
 }
 
-/** The pod that this process runs in. Another pod may take its name, but not its UID. */
+/**
+ * Reads, watches, patches and deletes the pod that this process runs in. It checks the UID, because
+ * another pod may take the same name.
+ */
 export class OwnPod {
   readonly #client: KubeClient;
   readonly #pods: ClusterPods;
@@ -63,11 +75,14 @@ export class OwnPod {
     this.#uid = uid;
   }
 
+  /** Changes this pod's labels and annotations. Rejects if another pod has taken its name. */
   async patch(metadata: MetadataPatch, signal: AbortSignal): Promise<void> {
     await this.#pods.patch(this.#name, { ...metadata, uid: this.#uid }, signal);
   }
 
-  /** Its controller (a StatefulSet) then creates a new pod. No error if the pod is gone already. */
+  /**
+   * Deletes this pod, so that its StatefulSet creates a new one. Succeeds if it is gone already.
+   */
   async delete(signal: AbortSignal): Promise<void> {
     try {
       await this.#client.remove(
@@ -77,11 +92,14 @@ export class OwnPod {
       );
     } catch (error) {
       // It is gone, or another pod has its name by now.
-      if (!hasCode(error, "KubeNotFound") && !hasCode(error, "KubeConflict")) throw error;
+      if (!isNotFound(error) && !hasCode(error, "KubeConflict")) throw error;
     }
   }
 
-  /** False without the right to read nodes. */
+  /**
+   * Asks the API server whether this pod's node is cordoned. Returns false without the permission
+   * to read nodes.
+   */
   async isOnCordonedNode(signal: AbortSignal): Promise<boolean> {
     const name = field(await this.#read(signal), "spec", "nodeName");
     if (typeof name !== "string") return false;
@@ -97,22 +115,26 @@ export class OwnPod {
     }
   }
 
-  /** Includes this pod. */
+  /** Reads all pods of the cluster, including this one. */
   async clusterPods(signal: AbortSignal): Promise<readonly PodView[]> {
     const views: PodView[] = [];
     for await (const pod of this.#pods.all(signal)) views.push(podView(pod));
     return views;
   }
 
-  /** Undefined: the pod is gone; another one may have its name. */
+  /**
+   * Reads this pod. Returns undefined if it is gone, even if another pod now has its name. Rejects
+   * with `KubeNotFound` if it was never found.
+   */
   async get(signal: AbortSignal): Promise<PodView | undefined> {
     const pod = await this.#read(signal);
     return pod === undefined ? undefined : podView(pod);
   }
 
   /**
-   * The pod now and after every change, until `signal` aborts or a request fails. Yields undefined
-   * and ends once the pod is gone.
+   * Yields this pod's state now and after every change, until `signal` aborts or a request fails.
+   * Once the pod is gone, yields undefined and returns. `forMs` is the duration of each watch
+   * request.
    */
   async *changes(forMs: number, signal: AbortSignal): AsyncGenerator<PodView | undefined> {
     const resource = this.#pods.resource(this.#name);
@@ -123,12 +145,16 @@ export class OwnPod {
         return;
       }
       yield podView(pod);
-      yield* this.#after(resource, versionOf(pod), forMs, signal);
+      yield* this.#changesAfter(resource, versionOf(pod), forMs, signal);
     }
   }
 
-  /** Ends when the watch shows a deletion or another pod of that name: then read the pod again. */
-  async *#after(
+  /**
+   * Yields each state of this pod after the version `from`, and renews the watch every `forMs`.
+   * Returns when the watch shows a deletion, or another pod with this name. The caller must then
+   * read the pod again.
+   */
+  async *#changesAfter(
     resource: PodResource,
     from: string,
     forMs: number,
@@ -148,7 +174,11 @@ export class OwnPod {
     }
   }
 
-  /** A pod that was never found is not gone: its name or its UID is wrong. */
+  /**
+   * Reads this pod's object, and remembers that it was found. Returns undefined if the pod has
+   * disappeared since an earlier read. Throws `KubeNotFound` if it was never found, because the
+   * configured name or UID must then be wrong.
+   */
   async #read(signal: AbortSignal): Promise<unknown> {
     const pod = await this.#pods.get(this.#name, signal);
     if (this.#isThis(pod)) {
@@ -163,11 +193,16 @@ export class OwnPod {
     );
   }
 
+  /** Returns whether a pod object has the UID of this pod. */
   #isThis(pod: unknown): boolean {
     return field(pod, "metadata", "uid") === this.#uid;
   }
 }
 
+/**
+ * Extracts the facts that the sidecar uses from a pod object. If no annotation says which container
+ * is the master's, all containers except init containers count.
+ */
 export function podView(pod: unknown): PodView {
   const annotations = fieldsOf(field(pod, "metadata", "annotations"));
   const statuses = itemsOf(field(pod, "status", "containerStatuses"));
@@ -185,16 +220,19 @@ export function podView(pod: unknown): PodView {
     masterStarted: statuses.some((each) => masterStarted(each)),
     masterReady: masters.length > 0 && masters.every((each) => field(each, "ready") === true),
     sidecarsRestarted: sidecarsRestarted(pod),
-    backOff: backingOff === undefined ? undefined : exitOf(lastEndOf(backingOff)),
+    backOff: backingOff === undefined ? undefined : exitOf(lastTerminationOf(backingOff)),
     master: typeof master === "string" ? masterView(pod, master) : undefined,
   };
 }
 
+/**
+ * Extracts the address, ports, readiness and last exit of the container `name` from a pod object.
+ */
 function masterView(pod: unknown, name: string): MasterView {
   const named = (list: unknown): unknown =>
     itemsOf(list).find((each) => field(each, "name") === name);
   const status = named(field(pod, "status", "containerStatuses"));
-  const ended = field(status, "state", "terminated") ?? lastEndOf(status);
+  const ended = field(status, "state", "terminated") ?? lastTerminationOf(status);
   const wallMs = Date.parse(String(field(ended, "finishedAt")));
   const host = field(pod, "status", "podIP");
   return {
@@ -207,27 +245,34 @@ function masterView(pod: unknown, name: string): MasterView {
   };
 }
 
-function lastEndOf(status: unknown): unknown {
+/** Returns the `terminated` state of a container's previous run, or undefined if there is none. */
+function lastTerminationOf(status: unknown): unknown {
   return field(status, "lastState", "terminated");
 }
 
 /**
- * The message has the end of the container's log if the container asks for it, with
- * `terminationMessagePolicy: FallbackToLogsOnError`.
+ * Converts a container's `terminated` state to a failure with its exit code and message. With
+ * `terminationMessagePolicy: FallbackToLogsOnError`, the message is the end of the container's
+ * log.
  */
 function exitOf(ended: unknown): Failure {
   const code = field(ended, "exitCode");
-  if (typeof code !== "number") return { cause: "Exited", reason: "its container keeps ending" };
-  const [reason, message] = [field(ended, "reason"), field(ended, "message")];
+  if (typeof code !== "number") return { cause: "Exited", reason: "its container keeps exiting" };
+
+  const reason = field(ended, "reason");
+  const message = field(ended, "message");
   const why = typeof reason === "string" && reason !== "Error" ? ` (${reason})` : "";
   const log = typeof message === "string" ? message : "";
   return {
     cause: "Exited",
     code: String(code),
-    reason: withLines(`it exited with code ${code}${why}`, log),
+    reason: withLastLogLines(`it exited with code ${code}${why}`, log),
   };
 }
 
+/**
+ * Returns whether the containers of the sidecar and the watchdog have both restarted at least once.
+ */
 function sidecarsRestarted(pod: unknown): boolean {
   const statuses = itemsOf(field(pod, "status", "initContainerStatuses"));
   return SIDECAR_CONTAINERS.every((name) =>
@@ -237,6 +282,7 @@ function sidecarsRestarted(pod: unknown): boolean {
   );
 }
 
+/** Returns whether a container's status shows that the kubelet has ever started it. */
 function masterStarted(status: unknown): boolean {
   if (Number(field(status, "restartCount") ?? 0) > 0) return true;
   return (
@@ -245,6 +291,7 @@ function masterStarted(status: unknown): boolean {
   );
 }
 
+/** Returns the object's `resourceVersion`, or "" if it has none. */
 function versionOf(object: unknown): string {
   const version = field(object, "metadata", "resourceVersion");
   return typeof version === "string" ? version : "";

@@ -1,7 +1,8 @@
 import { expect, test } from "@jest/globals";
 import { notInPodReason } from "./pod-check.ts";
 
-const [MACHINE, OTHER] = ["pid:[4026531836]", "pid:[4026532301]"];
+const MACHINE = "pid:[4026531836]";
+const OTHER = "pid:[4026532301]";
 
 test.each([
   ["a machine", undefined, MACHINE, false],

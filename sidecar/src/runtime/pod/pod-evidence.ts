@@ -3,14 +3,14 @@ import type { KubeClient } from "../kube/kube-client.ts";
 import type { ClusterPods } from "./cluster-pods.ts";
 
 /**
- * Proves that a pod's containers have ended for good: the kubelet reported them as terminated, will
- * not restart the pod, and its node is Ready. A missing pod object or an unreachable node proves
- * nothing: the containers may still run on a partitioned node.
+ * Looks for proof in the Kubernetes API that a pod's containers have exited for good. A missing pod
+ * object or an unreachable node proves nothing, because the containers may still run on a
+ * partitioned node.
  */
 export class PodEvidence {
   readonly #client: KubeClient;
   readonly #pods: ClusterPods;
-  /** The pod that was asked for last. Without a name it is gone. */
+  /** The result of the last search by UID. `name` is undefined if no such pod was found. */
   #last: { readonly uid: string; readonly name: string | undefined } | undefined;
 
   constructor(client: KubeClient, pods: ClusterPods) {
@@ -18,6 +18,11 @@ export class PodEvidence {
     this.#pods = pods;
   }
 
+  /**
+   * Returns whether the pod with this UID has provably stopped for good: the kubelet reports all
+   * its containers as terminated and will not restart them, and its node is Ready. Returns false if
+   * the pod is not found.
+   */
   async hasEnded(uid: string, signal: AbortSignal): Promise<boolean> {
     const pod = await this.#find(uid, signal);
     if (pod === undefined || !allContainersEnded(pod) || mayStartAgain(pod)) return false;
@@ -28,12 +33,17 @@ export class PodEvidence {
     );
   }
 
+  /**
+   * Reads the cluster's pod with this UID, or returns undefined. Remembers its name or its absence,
+   * so that the next call for the same UID need not search all pods.
+   */
   async #find(uid: string, signal: AbortSignal): Promise<unknown> {
     if (this.#last?.uid === uid) {
       const { name } = this.#last;
       const pod = name === undefined ? undefined : await this.#pods.get(name, signal);
       return field(pod, "metadata", "uid") === uid ? pod : undefined;
     }
+
     for await (const pod of this.#pods.all(signal)) {
       if (field(pod, "metadata", "uid") !== uid) continue;
       this.#last = { uid, name: String(field(pod, "metadata", "name")) };
@@ -45,7 +55,9 @@ export class PodEvidence {
 }
 
 /**
- * Includes sidecars and other init containers. A container that is waiting may start at any moment.
+ * Returns whether the pod's status reports every container as terminated, including sidecars and
+ * other init containers. A waiting container doesn't count as terminated, because it may start at
+ * any moment.
  */
 export function allContainersEnded(pod: unknown): boolean {
   const kinds = [
@@ -68,9 +80,12 @@ export function allContainersEnded(pod: unknown): boolean {
 }
 
 /**
- * After a node restart the kubelet starts a pod again under the same UID, and its next status may
- * be late. It does not restart a pod in a final phase, nor one whose deletion it has seen: from
- * Kubernetes 1.34 on `observedGeneration` tells whether it has.
+ * Returns whether the kubelet could still restart this pod's containers. After a reboot of the
+ * node, it starts a pod again under the same UID, and may report that late.
+ *
+ * Returns false for a pod that is in a final phase or is being deleted, unless `observedGeneration`
+ * shows that the kubelet has not seen the pod's latest change. Before Kubernetes 1.34 that field is
+ * missing, and a deletion counts as seen.
  */
 export function mayStartAgain(pod: unknown): boolean {
   const { phase, observedGeneration: seen } = fieldsOf(field(pod, "status"));
@@ -79,7 +94,10 @@ export function mayStartAgain(pod: unknown): boolean {
   return phase !== "Succeeded" && phase !== "Failed" && typeof deletionTimestamp !== "string";
 }
 
-/** The node controller sets the condition to Unknown when the kubelet stops reporting. */
+/**
+ * Returns whether the node's Ready condition is True. The node controller sets it to Unknown when
+ * the kubelet stops reporting.
+ */
 export function isNodeReady(node: unknown): boolean {
   const conditions = field(node, "status", "conditions");
   if (!Array.isArray(conditions)) return false;

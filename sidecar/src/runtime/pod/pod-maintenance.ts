@@ -7,7 +7,7 @@ import type { Role } from "../../member/role-board.ts";
 import type { PodWatch } from "./pod-watch.ts";
 import {
   answerTrialPuts,
-  obeyAnnotation,
+  handleSwitchoverRequest,
   requestedPrimary,
   type TrialPutsDeps,
 } from "./operator-requests.ts";
@@ -19,26 +19,30 @@ const BACK_OFF_CHECK_MS = 1000;
 interface PodMaintenanceDeps extends TaskDeps, Pick<TrialPutsDeps, "served"> {
   readonly member: Member;
   readonly gate: Gate;
-  /** A process has a database open. */
+  /** Returns whether any process has a database open. */
   readonly isDatabaseOpen: () => boolean;
   /** A master ran when this process started, so an earlier run had opened the gate. */
   readonly masterWasRunning: boolean;
   readonly pod: OwnPod;
   readonly watch: PodWatch;
-  /** With `HoldStart` only a new pod can hold the master back after its term. */
+  /**
+   * The setting `gate`. With `HoldStart`, only a new pod can hold back a former primary's master.
+   */
   readonly gateType: MemberConfig["gate"];
 }
 
 /**
- * Deletes this pod, so that its controller creates a new one, if a restart of its containers
- * doesn't help. Also obeys the operator's annotations. Runs until `signal` aborts, never rejects.
+ * Runs the background tasks that look after this pod. They delete the pod whenever restarting its
+ * containers would not help, so that its controller creates a new one. They also carry out the
+ * switchovers and trial PUT requests that annotations ask for. Runs until `signal` aborts, and
+ * never rejects.
  */
 export async function maintainPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
   const { gateType } = deps;
   const tasks = [
-    untilDone(deps, "act on the changes of this pod", watchPod, signal),
-    untilDone(deps, "try puts for the operator", answerTrialPuts, signal),
-    untilDone(
+    retryUntilDone(deps, "act on the changes of this pod", watchPod, signal),
+    retryUntilDone(deps, "send trial PUT requests for the operator", answerTrialPuts, signal),
+    retryUntilDone(
       deps,
       "replace this pod after restarts of its sidecar and watchdog",
       replaceAfterRestarts,
@@ -47,19 +51,27 @@ export async function maintainPod(deps: PodMaintenanceDeps, signal: AbortSignal)
   ];
   if (gateType === "HoldProcess") {
     const name = "replace this pod, whose master's container is in CrashLoopBackOff";
-    tasks.push(untilDone(deps, name, replaceAfterBackOff, signal));
+    tasks.push(retryUntilDone(deps, name, replaceAfterBackOff, signal));
   }
   if (gateType === "HoldStart") {
     tasks.push(
-      untilDone(deps, "replace this pod after its term as primary", replaceAfterTerm, signal),
-      untilDone(deps, "replace this pod after an earlier run", replaceAfterEarlierRun, signal),
+      retryUntilDone(deps, "replace this pod after its term as primary", replaceAfterTerm, signal),
+      retryUntilDone(
+        deps,
+        "replace this pod after a restart of its sidecar",
+        replaceAfterEarlierRun,
+        signal,
+      ),
     );
   }
   await Promise.all(tasks);
 }
 
-/** `wait` may take forever, so it counts as a success if it doesn't fail soon. */
-function untilDone(
+/**
+ * Runs `wait`, and retries it with a backoff until it resolves or `signal` aborts. Reports its
+ * failures as problems. Since `wait` may take forever, ten seconds without an error clear them.
+ */
+function retryUntilDone(
   deps: PodMaintenanceDeps,
   name: string,
   wait: (deps: PodMaintenanceDeps, signal: AbortSignal) => Promise<void>,
@@ -77,10 +89,14 @@ function untilDone(
   );
 }
 
-/** In these roles this member's term as primary begins, lasts or ends. */
+/** The roles in which a member is becoming primary, is primary, or is stepping down. */
 const termRoles: ReadonlySet<Role> = new Set(["Primary", "Promoting", "Fencing"]);
 
-/** After its term: the kubelet restarts the master's container now without asking the gate. */
+/**
+ * Deletes this pod once its member has been primary and no longer is, and then waits until `signal`
+ * aborts. With `gate: HoldStart`, the kubelet would otherwise restart the master's container
+ * without asking the gate.
+ */
 async function replaceAfterTerm(
   { member, gate, pod, logger }: PodMaintenanceDeps,
   signal: AbortSignal,
@@ -92,15 +108,18 @@ async function replaceAfterTerm(
       "This member is no longer primary, replacing its pod to hold the master back again",
     );
     await pod.delete(signal);
-    // Nothing is left to do until the kubelet ends this process.
+    // Nothing is left to do until the kubelet stops this process.
     await member.roles.after(Infinity, signal);
   }
 }
 
 /**
- * An earlier run of this sidecar opened the gate, so the kubelet restarts the master's container
- * without asking, with a growing back-off. What the master wrote is shipped first if it is still
- * this member's to ship. Then a new pod is better, and another member can lead at once.
+ * Deletes this pod if the master's container was started before the sidecar restarted. With `gate:
+ * HoldStart`, the kubelet then restarts that container without asking the gate, and with a growing
+ * back-off. Replacing the pod lets another member lead at once.
+ *
+ * It first waits until this member leads again, follows another primary, or halts. That way, the
+ * master's last writes are uploaded if this member may still upload them.
  */
 async function replaceAfterEarlierRun(
   deps: PodMaintenanceDeps,
@@ -108,27 +127,34 @@ async function replaceAfterEarlierRun(
 ): Promise<void> {
   const { member, gate, masterWasRunning, pod, clock, logger } = deps;
   if (!masterWasRunning && (await pod.get(signal))?.masterStarted !== true) return;
+
   for (;;) {
     if (gate.isOpen || followsAnotherPrimary(member) || member.roles.state.role === "Halted") break;
     await clock.sleep(ROLE_CHECK_MS, signal);
   }
+
   logger.info({}, "The master's container was started in an earlier run, replacing its pod");
   await pod.delete(signal);
 }
 
 /**
- * With `HoldProcess`, each term ends with a restart of the master's container. After several short
- * ones the kubelet backs off for up to five minutes, and until then this member can't take over, or
- * leads again without a master.
+ * Waits until a CrashLoopBackOff keeps this former primary from running its master, and then
+ * deletes the pod. A standby keeps its pod while its node is cordoned.
+ *
+ * With `gate: HoldProcess`, the master's container restarts each time the member stops being
+ * primary. After several restarts in a short time, the kubelet waits for up to five minutes. In
+ * that time the member can't take over, or leads again without a master.
  */
 async function replaceAfterBackOff(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
   const { member, pod, clock, logger } = deps;
   for (;;) {
     while (!isHeldUpByBackOff(deps)) await clock.sleep(BACK_OFF_CHECK_MS, signal);
-    // With a local volume the new pod would find no node, while the back-off ends by itself.
+    // If the node is cordoned, a new pod with a local volume could not be scheduled, whereas the
+    // back-off ends by itself.
     if (member.roles.state.role !== "Standby" || !(await pod.isOnCordonedNode(signal))) break;
     await clock.sleep(BACKOFF.maxMs, signal);
   }
+
   logger.info(
     {},
     "The master's container is in CrashLoopBackOff after its term as primary, replacing the pod",
@@ -136,6 +162,10 @@ async function replaceAfterBackOff(deps: PodMaintenanceDeps, signal: AbortSignal
   await pod.delete(signal);
 }
 
+/**
+ * Returns whether the master's container has run in this pod and is now in a CrashLoopBackOff that
+ * keeps this member from taking over, or from finishing its promotion.
+ */
 function isHeldUpByBackOff({ member, gate, watch, isDatabaseOpen }: PodMaintenanceDeps): boolean {
   if (!gate.wasOpened || watch.view?.backOff === undefined) return false;
   const { state, history } = member.roles;
@@ -145,7 +175,10 @@ function isHeldUpByBackOff({ member, gate, watch, isDatabaseOpen }: PodMaintenan
   return state.role === "Promoting" && hasServed && !isDatabaseOpen();
 }
 
-/** Then this pod can go without an interruption. */
+/**
+ * Returns whether this member is a standby and another member is primary. Its pod can then be
+ * deleted without downtime.
+ */
 function followsAnotherPrimary(member: Member): boolean {
   const { primary } = member.status;
   return (
@@ -156,9 +189,11 @@ function followsAnotherPrimary(member: Member): boolean {
 }
 
 /**
- * Sidecar and watchdog were both restarted. If both fail again the kubelet may back off from both,
- * and for longer than a lease no process could end the master. So the pod is replaced before it
- * leads, as soon as it follows another primary.
+ * Waits until the sidecar and the watchdog have both been restarted and this member follows another
+ * primary, and then deletes the pod.
+ *
+ * If both failed again, the kubelet could delay both restarts for longer than a lease, and no
+ * process could stop the master. So the pod is replaced before it becomes primary.
  */
 async function replaceAfterRestarts(
   { member, pod, watch, clock, logger }: PodMaintenanceDeps,
@@ -176,13 +211,18 @@ async function replaceAfterRestarts(
   }
 }
 
-/** Obeys the switchover annotation, and replaces a primary's pod whose master is in back-off. */
+/**
+ * Acts on each change of this pod: tells the member whether the master's container is in
+ * CrashLoopBackOff, and carries out the switchover that an annotation requests, unless its target
+ * is empty or this member. If a primary's master is down because of such a back-off, deletes the
+ * pod and returns, except with `gate: RoleAware`.
+ */
 async function watchPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
   const { member, pod, logger, isDatabaseOpen, gateType, watch } = deps;
   let handled: string | undefined;
   for await (const view of watch.views(signal)) {
     const isPrimary = member.roles.state.role === "Primary";
-    member.containerBackOff(view.backOff);
+    member.setContainerBackOff(view.backOff);
     if (view.backOff !== undefined && gateType !== "RoleAware" && isPrimary && !isDatabaseOpen()) {
       logger.warn(
         {},
@@ -191,13 +231,14 @@ async function watchPod(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<
       await pod.delete(signal);
       return;
     }
+
     const to = requestedPrimary(view);
     // The next request may have the same value.
     if (to === undefined) handled = undefined;
     if (to === undefined || to === handled) continue;
     handled = to;
     if (to === "" || to === member.status.member) continue;
-    const isDone = await obeyAnnotation(
+    const isDone = await handleSwitchoverRequest(
       { ...deps, isPodReplaced: gateType === "HoldStart" },
       to,
       signal,

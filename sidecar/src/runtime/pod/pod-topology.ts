@@ -6,8 +6,8 @@ import {
 import type { PodView } from "./own-pod.ts";
 
 /**
- * A user sets the first and the operator the second. The operator deletes the volume of this pod
- * once its member is no successor.
+ * The annotations that say that this pod's volume will be replaced. A user sets the first, and the
+ * operator sets the second. The operator deletes the volume once the member is not the successor.
  */
 const VOLUME_ANNOTATIONS = [NEW_VOLUME_ANNOTATION, VOLUME_OUTDATED_ANNOTATION];
 
@@ -18,8 +18,11 @@ export interface PodPlacement {
 }
 
 /**
- * Kubernetes or the operator copies the zone from the node. A deleted pod leaves at once, because
- * the kubelet signals the sidecar only after the other containers have ended.
+ * Returns the pod's zone, and whether the pod is leaving because it is being deleted or its volume
+ * will be replaced. Kubernetes or the operator copies the zone's label from the node.
+ *
+ * The deletion is taken from the pod object, because the kubelet signals the sidecar only after the
+ * other containers have exited.
  */
 export function podTopology(
   view: Pick<PodView, "labels" | "annotations" | "isTerminating"> | undefined,

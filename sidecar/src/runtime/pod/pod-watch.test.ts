@@ -88,7 +88,7 @@ test.each([
   ["is unknown", ["away"], false],
 ] as const)("the pod %s: is it terminating?", async (_how, sights, expected) => {
   const { watch } = await watching(sights);
-  const isTerminating = watch.terminating(AbortSignal.abort(new Error("no"))).then(
+  const isTerminating = watch.untilTerminating(AbortSignal.abort(new Error("no"))).then(
     () => true,
     () => false,
   );

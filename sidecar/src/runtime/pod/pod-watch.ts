@@ -5,18 +5,24 @@ import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-ta
 import { pause } from "../../base/concurrency/scope.ts";
 import type { Timer } from "../../base/clock.ts";
 
-/** A missing permission, which only a person can grant, has the longer pauses. */
+/**
+ * The backoff after a failed watch. The pauses exceed `PAUSE_MS_MAX` only if access is denied,
+ * which only a person can fix.
+ */
 const RETRY = { minMs: 500, maxMs: 60_000 };
 const PAUSE_MS_MAX = 10_000;
+/** How long a watch must last before it counts as working. */
 const SETTLE_MS = 2000;
-/** A watch whose connection died without a word reports nothing for this long. */
+/**
+ * The duration of a watch request. If its connection dies silently, changes are missed this long.
+ */
 const WATCH_MS = 60_000;
-/** Between the two reads that must both find the pod gone. */
+/** The pause between the two reads that must both find the pod gone. */
 const GONE_CHECK_MS = 2000;
 
 interface PodWatchDeps extends TaskDeps {
   readonly pod: Pick<OwnPod, "changes">;
-  /** The pod no longer exists: two reads in a row did not find it. */
+  /** Called when the pod no longer exists, which means that two reads in a row did not find it. */
   readonly onGone: () => void;
 }
 
@@ -32,14 +38,14 @@ export class PodWatch {
     this.#deps = deps;
   }
 
-  /** Undefined: not read yet. */
+  /** Returns the last known state of the pod, or undefined before the first read. */
   get view(): PodView | undefined {
     return this.#view;
   }
 
   /**
-   * The current state, then each new one. A slow reader skips to the latest state. Rejects with the
-   * signal's reason.
+   * Yields the pod's current state, and then each new one. A slow reader skips to the latest state.
+   * Rejects with the signal's reason.
    */
   async *views(signal: AbortSignal): AsyncGenerator<PodView> {
     for (;;) {
@@ -50,10 +56,10 @@ export class PodWatch {
   }
 
   /**
-   * Resolves as soon as the pod is being deleted. A deletion without a grace period removes it at
-   * once. Rejects with the signal's reason.
+   * Resolves as soon as the pod is being deleted or is missing, as after a deletion without a grace
+   * period. Rejects with the signal's reason.
    */
-  async terminating(signal: AbortSignal): Promise<void> {
+  async untilTerminating(signal: AbortSignal): Promise<void> {
     for (;;) {
       const since = this.changed.count;
       if (this.#isMissing || this.#view?.isTerminating === true) return;
@@ -62,8 +68,9 @@ export class PodWatch {
   }
 
   /**
-   * Runs until `signal` aborts or the pod is gone, never rejects. An API server that is unavailable
-   * or denies access does not mean that the pod is gone.
+   * Watches the pod and keeps `view` up to date until `signal` aborts. If two reads in a row don't
+   * find the pod, calls `onGone` and returns. Never rejects: if the API server is unavailable or
+   * denies access, it retries.
    */
   run(signal: AbortSignal): Promise<void> {
     const { clock, onGone } = this.#deps;
@@ -93,7 +100,10 @@ export class PodWatch {
     return runTask(task, this.#deps, signal);
   }
 
-  /** Ends once the pod is gone. False: it was gone from the start. */
+  /**
+   * Stores each new state of the pod and notifies the readers, until the pod is gone. Returns false
+   * if it was gone from the start. Calls `succeeded` two seconds after the first state.
+   */
   async #follow(succeeded: () => void, signal: AbortSignal): Promise<boolean> {
     const { pod, clock } = this.#deps;
     let wasThere = false;

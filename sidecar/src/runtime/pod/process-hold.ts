@@ -6,8 +6,9 @@ import type { Gate } from "./gate.ts";
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 
 /**
- * `gate: HoldProcess`: the master's container runs on every member, and its process waits until the
- * gate opens, in `hold` or in the preloaded library (docs/decisions/0020).
+ * Implements `gate: HoldProcess`. The master's container runs on every member, but its process
+ * waits until the gate opens, either in the `hold` program or in the preloaded library
+ * (docs/decisions/0020). This class tracks which processes wait, and which were released.
  */
 export class ProcessHold {
   readonly #gate: Gate;
@@ -17,6 +18,9 @@ export class ProcessHold {
   readonly #held = new Set<number>();
   #released: readonly ProcessInfo[];
 
+  /**
+   * Loads from `releasedFile` which running processes an earlier run of the sidecar has released.
+   */
   constructor(gate: Gate, table: ProcessTable, releasedFile: string) {
     this.#gate = gate;
     this.#table = table;
@@ -25,12 +29,14 @@ export class ProcessHold {
     this.#released = table.all().filter((process) => before.has(textOf(process)));
   }
 
-  /** The processes that were let through, also by an earlier run of the sidecar. */
+  /** Returns the processes that have passed the gate, even before a restart of the sidecar. */
   get released(): readonly ProcessInfo[] {
     return this.#released;
   }
 
-  /** Why the master can't start now. */
+  /**
+   * Returns `MasterNotHeld` if no process waits at the gate, so that the master can't start now.
+   */
   get unavailableReason(): MetaMasterError | undefined {
     if (this.#held.size > 0) return undefined;
     return new MetaMasterError(
@@ -39,17 +45,23 @@ export class ProcessHold {
     );
   }
 
-  /** Resolves when the process may run. */
+  /**
+   * Waits on behalf of a process until the gate opens, and then records it as released, in memory
+   * and in the file. Resolves at once for a process of `kubectl exec` or an exec probe.
+   */
   async wait(pid: number, signal: AbortSignal): Promise<void> {
-    // The process may end while it waits, and another one may get its PID.
+    // Note its start time now, because the process may exit while it waits, and its PID may be
+    // reused.
     const asking = this.#table.all().filter((each) => each.pid === pid);
     if (asking.some((each) => isExec(each, this.#table))) return;
+
     this.#held.add(pid);
     try {
-      await this.#gate.opened(signal);
+      await this.#gate.untilOpen(signal);
     } finally {
       this.#held.delete(pid);
     }
+
     const before = this.#released.filter((each) => each.pid !== pid);
     this.#released = stillRunning([...before, ...asking], this.#table.all());
     writeFileSync(`${this.#releasedFile}.new`, this.#released.map(textOf).join("\n"));
@@ -57,10 +69,12 @@ export class ProcessHold {
   }
 }
 
+/** Formats a process as a line of the file of released processes: its PID and its start time. */
 function textOf({ pid, startTime }: ProcessInfo): string {
   return `${pid} ${startTime}`;
 }
 
+/** Reads the lines of the file of released processes. A missing file has none. */
 function readReleased(file: string): ReadonlySet<string> {
   try {
     return new Set(readFileSync(file, "utf8").split("\n"));

@@ -3,12 +3,16 @@ import { signalProcess, allPids, cgroupOf, livingStatOf } from "../proc/processe
 
 /** The processes of a pod's containers, from /proc in a shared process namespace. */
 export interface ProcessTable {
-  /** Without zombies. */
+  /** Lists all running processes, without zombies. */
   all(): ProcessInfo[];
-  /** Does nothing if the process has ended, also if another one has its PID by now. */
+  /** Sends a signal. Does nothing if the process has exited, even if its PID has been reused. */
   signal(target: ProcessInfo, signal: NodeJS.Signals): void;
-  /** Processes that have locked one of the files, or have it open for writing and may lock it. */
+  /**
+   * Returns the PIDs of other processes that have locked one of the files, or have it open for
+   * writing and so may lock it.
+   */
   openers(files: readonly FileIdentity[]): number[];
+  /** The PID of this process. */
   readonly self: number;
   /**
    * The watchdog's PID in the sidecar, the sidecar's in the watchdog. Both open `LOCK` files to
@@ -17,15 +21,18 @@ export interface ProcessTable {
   peer: number | undefined;
 }
 
+/** A process as it was when /proc was read. */
 export interface ProcessInfo {
   readonly pid: number;
-  /** 0: a process outside the PID namespace, such as the container runtime. */
+  /**
+   * The parent's PID, or 0 for a parent outside the PID namespace, such as the container runtime.
+   */
   readonly parent: number;
   /** Clock ticks since boot: identifies a process together with its PID. */
   readonly startTime: number;
   /**
-   * /proc/<pid>/cgroup, which is the same for all processes of a container. Undefined: it names no
-   * container.
+   * The text of /proc/<pid>/cgroup, which is the same for all processes of a container. Undefined
+   * if it identifies no container, because the process is exiting or is in the root cgroup.
    */
   readonly cgroup: string | undefined;
 }
@@ -35,18 +42,22 @@ interface FileIdentity {
   readonly ino: bigint;
 }
 
+/** The real `ProcessTable`, which reads /proc at each call. */
 export class LinuxProcessTable implements ProcessTable {
   readonly self = process.pid;
   peer: number | undefined;
 
+  /** Lists all running processes, without zombies. */
   all(): ProcessInfo[] {
     return allPids().flatMap((pid) => processOf(pid) ?? []);
   }
 
+  /** Sends a signal. Does nothing if the process has exited, even if its PID has been reused. */
   signal({ pid, startTime }: ProcessInfo, signal: NodeJS.Signals): void {
     if (processOf(pid)?.startTime === startTime) signalProcess(pid, signal);
   }
 
+  /** Returns the PIDs of other processes that have one of the files locked or open for writing. */
   openers(files: readonly FileIdentity[]): number[] {
     if (files.length === 0) return [];
     return allPids().filter((pid) => pid !== this.self && mayLock(pid, files));
@@ -56,10 +67,10 @@ export class LinuxProcessTable implements ProcessTable {
 /** A line such as `4:memory:/kubepods/pod1/ab12`, whose path is not the root. */
 const BELOW_ROOT = /^\d+:[^:]*:\/./m;
 
-/** Undefined: the process has ended. */
+/** Reads the parent, start time and cgroup of a process. Returns undefined if it has exited. */
 function processOf(pid: number): ProcessInfo | undefined {
-  // With cgroup v1 an exiting process shows the root cgroup. The flag is read afterwards, so it
-  // also covers an exit that began between the two reads.
+  // With cgroup v1, an exiting process shows the root cgroup. `isExiting` is read after the cgroup,
+  // so it also covers an exit that began between the two reads.
   const cgroup = cgroupOf(pid);
   if (cgroup === undefined) return undefined;
   const stat = livingStatOf(pid);
@@ -70,8 +81,9 @@ function processOf(pid: number): ProcessInfo | undefined {
 }
 
 /**
- * RocksDB's lock needs a file that is open for writing, so a reader such as `tar` is no master.
- * False for a process of another user, but /proc/locks still shows the locks that it holds.
+ * Returns whether the process has one of the files locked or open for writing. RocksDB's lock needs
+ * a writable descriptor, so a reader such as `tar` is not taken for a master. Returns false for a
+ * process of another user, but /proc/locks still shows the locks that it holds.
  */
 function mayLock(pid: number, files: readonly FileIdentity[]): boolean {
   return descriptorsOf(pid).some((descriptor) => {

@@ -7,16 +7,17 @@ import type { Role, RoleBoard } from "../../member/role-board.ts";
 import type { OwnPod, PodView } from "./own-pod.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
+/** The pauses between retries of a failed change of labels. */
 export const LABEL_BACKOFF = { minMs: 50, maxMs: 5000 };
 const REMOVE_MS_MAX = 2000;
 /** The watch may lag behind the last patch by this much. */
 const WATCH_LAG_MS = 1000;
-/** The connection of a watch may die without a word, so an unready primary also reads its pod. */
+/** How often an unready primary also reads its pod, because a watch may die silently. */
 const UNREADY_READ_MS = 2000;
 /** The longest pause between patches while another client keeps setting another label. */
 const CONFLICT_MS_MAX = 60_000;
 
-/** Undefined: no label. */
+/** The value of the role label in each role. Undefined means that the pod has no such label. */
 const roleLabels: Readonly<Record<Role, "primary" | "standby" | undefined>> = {
   Primary: "primary",
   Standby: "standby",
@@ -26,7 +27,7 @@ const roleLabels: Readonly<Record<Role, "primary" | "standby" | undefined>> = {
   Halted: undefined,
 };
 
-/** Null: no label. */
+/** Labels by key. Null means that the label must be absent. */
 type Labels = Readonly<Record<string, string | null>>;
 const NO_LABELS: Labels = { [ROLE_LABEL]: null, [SERVING_LABEL]: null };
 
@@ -34,16 +35,17 @@ interface RoleLabelDeps extends TaskDeps {
   /** The name of the cluster. */
   readonly cluster: string;
   readonly roles: RoleBoard;
-  /** `Member.checkLeads` */
+  /** Throws `NotPrimary` unless this member can prove right now that it is the only primary. */
   readonly checkLeads: () => void;
   readonly pod: Pick<OwnPod, "get" | "patch">;
   readonly watch: Pick<PodWatch, "changed" | "view">;
 }
 
 /**
- * Keeps this pod's labels in line with the member's role and the master's readiness until `signal`
- * aborts, then removes them within 2 s. A patch that timed out may still take effect after the next
- * one, so the labels are set again whenever the watch shows wrong ones. Never rejects.
+ * Keeps this pod's role and serving labels in line with the member's role and the master's
+ * readiness until `signal` aborts, then tries for up to 2 s to remove them. It also restores the
+ * cluster's label, which stays. A patch that timed out may still take effect after the next one, so
+ * the labels are set again whenever the watch shows wrong ones. Never rejects.
  */
 export async function keepRoleLabel(deps: RoleLabelDeps, signal: AbortSignal): Promise<void> {
   const { roles, watch } = deps;
@@ -52,13 +54,15 @@ export async function keepRoleLabel(deps: RoleLabelDeps, signal: AbortSignal): P
   const over = new AbortController();
   void forwardChanges(watch, changed, over.signal);
   try {
-    if (!areEqual(NO_LABELS, await keepUntil(deps, changed, signal))) await removeLabels(deps);
+    const applied = await reconcileLabels(deps, changed, signal);
+    if (!labelsMatch(NO_LABELS, applied)) await removeLabels(deps);
   } finally {
     over.abort(new Error("the label is no longer kept"));
     unsubscribe();
   }
 }
 
+/** Notifies `to` of each change of the watched pod, until `signal` aborts. */
 async function forwardChanges(
   { changed: from }: RoleLabelDeps["watch"],
   to: Notify,
@@ -70,41 +74,59 @@ async function forwardChanges(
   }
 }
 
+/**
+ * Returns the role and serving labels that the pod should have. Only a ready primary is serving.
+ */
 function labelsFor(role: Role, view: PodView | undefined): Labels {
   const isServing = role === "Primary" && view?.masterReady === true;
   return { [ROLE_LABEL]: roleLabels[role] ?? null, [SERVING_LABEL]: isServing ? "true" : null };
 }
 
-function areEqual(labels: Labels, found: PodView["labels"] | undefined): boolean {
+/**
+ * Returns whether `found` has each of `labels` with the same value, and lacks those that are null.
+ * Ignores other labels. Returns false if `found` is undefined.
+ */
+function labelsMatch(labels: Labels, found: PodView["labels"] | undefined): boolean {
   if (found === undefined) return false;
   return Object.entries(labels).every(([key, value]) => (found[key] ?? null) === value);
 }
 
-/** Returns the last labels that were set; undefined: unknown. */
-async function keepUntil(
+/**
+ * Patches this pod's labels whenever they don't match the member's role and the master's readiness,
+ * or the cluster's label is wrong, until `signal` aborts. Backs off if another client keeps
+ * changing them. Returns the labels that it set last, or undefined if it can't know what the pod
+ * has.
+ */
+async function reconcileLabels(
   deps: RoleLabelDeps,
   changed: Notify,
   signal: AbortSignal,
 ): Promise<Labels | undefined> {
   const { roles, pod, watch, clock } = deps;
-  // Unknown: an earlier run may have left any label.
+  // The labels of our last patch. Undefined at first, because an earlier run may have left any.
   let applied: Labels | undefined;
   let appliedMs = -Infinity;
   let since = changed.count;
   let conflictMs = WATCH_LAG_MS;
-  // The state before the last patch: a later one may still predate the patch, but not for long.
+  // The pod as seen before the last patch. A newer view may predate the patch too, but not for
+  // long.
   let before: PodView | undefined;
+  // The result of a direct read, which is used instead of the watch until that reports a change.
   let read: { readonly view: PodView | undefined; readonly since: number } | undefined;
+
   const work = async ({ succeeded }: Round): Promise<void> => {
     since = changed.count;
     const { role } = roles.state;
     const { view } = read?.since === watch.changed.count ? read : watch;
-    // Without the cluster's label, a primary would keep the Lease unseen by Service and operator.
+    // Restore the cluster's label too. Without it, a primary would keep the Lease while neither the
+    // Service nor the operator sees its pod.
     const wanted: Labels = { ...labelsFor(role, view), [CLUSTER_LABEL]: deps.cluster };
-    const isApplied = areEqual(wanted, applied);
-    const isOther = view !== undefined && view !== before && !areEqual(wanted, view.labels);
+    const isApplied = labelsMatch(wanted, applied);
+    const showsOtherLabels =
+      view !== undefined && view !== before && !labelsMatch(wanted, view.labels);
     const sinceMs = clock.monotonicMs() - appliedMs;
-    if (!isApplied || (isOther && sinceMs >= conflictMs)) {
+
+    if (!isApplied || (showsOtherLabels && sinceMs >= conflictMs)) {
       const isConflict = isApplied && sinceMs < 2 * CONFLICT_MS_MAX;
       conflictMs = isConflict ? Math.min(CONFLICT_MS_MAX, 2 * conflictMs) : WATCH_LAG_MS;
       applied = undefined;
@@ -112,17 +134,19 @@ async function keepUntil(
       await setLabels(deps, wanted, signal);
       applied = wanted;
       appliedMs = clock.monotonicMs();
-    } else if (isOther) {
+    } else if (showsOtherLabels) {
       await sleepOrNotified(clock, conflictMs - sinceMs, { notify: changed, since }, signal);
     } else if (role === "Primary" && wanted[SERVING_LABEL] === null) {
       await sleepOrNotified(clock, UNREADY_READ_MS, { notify: changed, since }, signal);
-      if (changed.count === since)
+      if (changed.count === since) {
         read = { since: watch.changed.count, view: await pod.get(signal) };
+      }
     } else {
       succeeded();
       await changed.wait(signal, since);
     }
   };
+
   const task: Task = {
     source: "Labels",
     name: "set this pod's labels",
@@ -137,8 +161,9 @@ async function keepUntil(
 }
 
 /**
- * A primary's labels are set only on a version of the pod that was read during the term. The
- * successor changes that version (`fenceOtherPods`), so a late patch fails.
+ * Patches this pod's labels. For a primary's labels, it first reads the pod, checks that this
+ * member still leads, and makes the patch conditional on the version read. The next primary changes
+ * that version (`fenceOtherPods`), so a delayed patch fails.
  */
 async function setLabels(
   { pod, checkLeads }: RoleLabelDeps,
@@ -151,6 +176,7 @@ async function setLabels(
   await pod.patch({ labels, resourceVersion: read?.resourceVersion }, signal);
 }
 
+/** Removes this pod's role and serving labels within two seconds. Only logs a failure. */
 async function removeLabels({ pod, clock, logger }: RoleLabelDeps): Promise<void> {
   try {
     const timeoutError = (): Error =>

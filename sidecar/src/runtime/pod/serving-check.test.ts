@@ -60,7 +60,8 @@ async function start(): Promise<
   const config = { failover: { restartGraceMs: 30_000, openTimeoutMs: 120_000 } };
   const old = world.machine("old").start(config);
   await world.until(() => old.role === "Primary");
-  const [next, spare] = [world.machine("next").start(config), world.machine("spare").start(config)];
+  const next = world.machine("next").start(config);
+  const spare = world.machine("spare").start(config);
   await world.until(() => next.member.status.canTakeOver && spare.member.status.canTakeOver);
   const pod: Pod = {
     annotation: canary,
@@ -161,7 +162,7 @@ test.each([[["Checkpoint"]], [["Retention"]], [["Log", "Shipping"]]] as const)(
     const { old, next } = await start();
     await world.settle(old.member.switchover({ to: "next" }, never));
     const error = new MetaMasterError("BucketUnavailable", "the store is away");
-    for (const source of sources) next.shipper?.problems.until().set(source, error);
+    for (const source of sources) next.shipper?.problems.childUntil().set(source, error);
     await world.pass(60_000);
     expect(next.member.problems.map(({ source }) => source)).toEqual(sources);
     expect([next.role, next.master.epochs]).toEqual(["Primary", [2]]);

@@ -4,7 +4,7 @@ import { pause } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
-import { problemOf } from "../../../../api/src/problems.ts";
+import { findProblemFrom } from "../../../../api/src/problems.ts";
 import type { Serving } from "../../../../api/src/status.ts";
 import type { Master } from "../../member/master.ts";
 import type { Member } from "../../member/member.ts";
@@ -16,21 +16,27 @@ import type { Sockets } from "./pod-sockets.ts";
 import type { PodWatch } from "./pod-watch.ts";
 
 const CHECK_MS = 200;
-/** After `SLOW_AFTER_MS`, or once a master that is no canary has served. */
+/** The pause between checks after `SLOW_AFTER_MS`, or once a master that is not a canary serves. */
 const SLOW_CHECK_MS = 1000;
 const SLOW_AFTER_MS = 20_000;
-/** On other pods than a canary only the time of the start is measured, for at most this long. */
+/**
+ * How long to wait for a master that is not a canary to serve. Only its startup time is measured.
+ */
 const MEASURE_MS_MAX = 3_600_000;
 const PROBE_MS_MAX = 2000;
-/** A master hangs if a connection waits to be accepted for this much of the master's own time. */
+/**
+ * How often the accept queues are compared. A port hangs if a connection stays queued this long,
+ * not counting the master's waits for barriers.
+ */
 const SAMPLE_MS = 3000;
 /** The kernel lists the closed connections of an earlier run for this long. */
 const TIME_WAIT_MS = 60_000;
-/** The operator passes the names on in an annotation. */
+/** The limit for the paths of the open databases, which the operator copies to an annotation. */
 const DATABASE_CHARS_MAX = 4000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
 
+/** What a `ServingCheck` uses. */
 export interface ServingCheckDeps extends TaskDeps {
   readonly member: Pick<
     Member,
@@ -43,7 +49,7 @@ export interface ServingCheckDeps extends TaskDeps {
   readonly gate: Pick<Gate, "isOpen">;
   readonly openDatabases: () => readonly string[];
   readonly sockets: () => Promise<Sockets | undefined>;
-  /** See `MasterProbes.failure`. */
+  /** See `MasterProbes.findFailure`. */
   readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
 }
 
@@ -52,16 +58,18 @@ interface Run {
   readonly epoch: number | undefined;
   readonly sinceMs: number;
   readonly sinceWallMs: number;
-  /** Undefined: the last check succeeded. */
+  /** Since when the master has not served. Undefined if the last check succeeded. */
   failingSinceMs: number | undefined;
-  /** When its files could last be shipped. */
+  /** When a failed check last found nothing that keeps the master's files from being uploaded. */
   shippedMs: number;
+  /** How long the master took until it first served. Undefined until then. */
   startMs: number | undefined;
   readonly limit: StartLimit;
-  /** It has not served yet, but makes progress. Undefined until a check has found out. */
+  /** The master has not served yet, but makes progress. Undefined until a check has found out. */
   isStarting?: boolean;
+  /** Why the master doesn't serve, or undefined if it does. */
   problem: string | undefined;
-  /** `waiting` has a stopwatch for each connection that is not accepted, from its first sample. */
+  /** The last sample of the accept queues. Each connection is timed from when it was first seen. */
   sample: { readonly waiting: ReadonlyMap<string, Stopwatch>; readonly atMs: number } | undefined;
   databases: Serving["databases"];
   ports: Serving["ports"];
@@ -70,14 +78,20 @@ interface Run {
 }
 
 /**
- * Measures how long the master takes until it serves clients, and watches its ports. While the pod
- * is a canary, it hands over when the master ends or neither serves nor makes progress. That needs
- * no operator (docs/decisions/0035).
+ * Measures how long the primary's master takes until it serves clients, and watches its ports.
+ *
+ * While the pod is a canary, this class also makes the member step down if the master exits, opens
+ * the wrong database, or neither serves nor makes progress. So a failed canary hands over even
+ * without the operator (docs/decisions/0035).
  */
 export class ServingCheck {
   readonly #deps: ServingCheckDeps;
   #run: Run | undefined;
 
+  /**
+   * Sets up the member so that, while this pod is a canary, a failure of its master hands over to
+   * the canary's fallback member. The periodic checks begin with `run`.
+   */
   constructor(deps: ServingCheckDeps) {
     this.#deps = deps;
     deps.member.setProbation(() => {
@@ -87,21 +101,30 @@ export class ServingCheck {
     });
   }
 
-  /** Undefined unless the master runs as primary. */
+  /**
+   * Returns the latest findings for the status: the master's ports, its open databases, its startup
+   * time, and why it doesn't serve. Undefined unless the master runs as primary.
+   */
   get serving(): Serving | undefined {
     if (this.#run === undefined) return undefined;
     const { ports, hungPorts, usedPorts, databases, startMs, problem } = this.#run;
     return { ports, hungPorts, usedPorts, databases, startMs, problem };
   }
 
-  /** How long a start has run, also if only the container's probes show it. */
+  /**
+   * Returns for how long the master has been starting, or undefined if it is not starting. A master
+   * that passes its health check but not yet the container's probes is still starting.
+   */
   get startingMs(): number | undefined {
     const run = this.#run;
     if (run?.isStarting !== true) return undefined;
     return Math.round(this.#deps.clock.monotonicMs() - run.sinceMs);
   }
 
-  /** Runs until `signal` aborts, never rejects. */
+  /**
+   * Checks the master periodically until `signal` aborts, and makes a failed canary step down.
+   * Never rejects.
+   */
   run(signal: AbortSignal): Promise<void> {
     const task: Task = {
       source: "Pod",
@@ -112,6 +135,10 @@ export class ServingCheck {
     return runTask(task, this.#deps, signal);
   }
 
+  /**
+   * Returns the pause before the next check. It is longer once the master has run for 20 s, or
+   * serves and is not a canary.
+   */
   get #intervalMs(): number {
     const run = this.#run;
     if (run === undefined) return CHECK_MS;
@@ -120,21 +147,25 @@ export class ServingCheck {
     return isSlow || isServing ? SLOW_CHECK_MS : CHECK_MS;
   }
 
+  /** Returns this pod's canary settings, or undefined if it is not a canary or is being deleted. */
   get #canary(): CanarySettings | undefined {
     const { view } = this.#deps.watch;
     // The kubelet stops the master of a deleted pod, which says nothing about its template.
     return view?.isTerminating === true ? undefined : canarySettingsIn(view?.annotations);
   }
 
+  /**
+   * Checks once whether the master serves, and records the result. Makes a canary step down if its
+   * master has exited, listens with the wrong database, or has not served within its timeout.
+   */
   async #check(signal: AbortSignal): Promise<void> {
-    const { watch, clock, member, startupTimeoutMs } = this.#deps;
-    const run = this.#currentRun();
+    const { watch, clock } = this.#deps;
+    const run = this.#updateRun();
     const master = watch.view?.master;
     if (run === undefined) return;
+
     const canary = this.#canary;
-    const isMeasured =
-      run.startMs !== undefined || clock.monotonicMs() - run.sinceMs > MEASURE_MS_MAX;
-    const isSettled = canary === undefined && isMeasured;
+    const isSettled = this.#isSettled(run, canary);
     await this.#sample(run, isSettled);
     if (master === undefined) return;
     if (isSettled) {
@@ -143,58 +174,103 @@ export class ServingCheck {
       run.isStarting = false;
       return;
     }
-    // The sidecar itself notices only the end of a master that has opened a database.
+
+    // Use the kubelet's report, because the sidecar itself notices an exit only if the master has
+    // opened a database.
     const { exit } = master;
     if (canary !== undefined && exit !== undefined && exit.wallMs >= run.sinceWallMs) {
       this.#fail(exit.failure);
       return;
     }
+
     const wrong = this.#wrongDatabase();
-    // Clients that know the pod's address could write to it.
-    if (wrong !== undefined && canary?.ports.some((port) => run.ports?.includes(port)) === true) {
+    // Fail at once, because clients that know the pod's address could write to the wrong database.
+    if (wrong !== undefined && listensOnCanaryPort(run, canary)) {
       this.#fail(wrong);
       return;
     }
+
     const beforeMs = clock.monotonicMs();
-    run.problem = wrong?.reason ?? (await this.#problem(master, run, canary, signal));
+    run.problem = wrong?.reason ?? (await this.#whyNotServing(master, run, canary, signal));
     const nowMs = clock.monotonicMs();
-    const limitMs = canary === undefined ? startupTimeoutMs : canary.timeoutSeconds * 1000;
-    // Until the first successful health check, the member itself applies the rule of progress.
-    if (member.status.masterStart?.elapsedMs !== undefined) run.limit.excuse(nowMs);
-    run.isStarting =
-      run.isStarting !== false &&
-      run.problem !== undefined &&
-      run.limit.exceeded(nowMs, limitMs) === undefined;
-    if (run.problem === undefined) {
-      run.startMs ??= Math.round(nowMs - run.sinceMs);
-      run.failingSinceMs = undefined;
-      return;
-    }
-    const failingMs = nowMs - (run.failingSinceMs ??= beforeMs);
-    if (this.#unshipped === undefined) run.shippedMs = nowMs;
-    if (canary === undefined || failingMs < limitMs) return;
-    // Clients can keep a master busy whose writes don't become durable.
-    if (run.isStarting && canary.isFixed !== true && nowMs - run.shippedMs < limitMs) return;
-    // The watch may be dead. Without the API server this throws, and no member could take over.
+    const failingMs = this.#recordResult(run, canary, beforeMs, nowMs);
+    if (failingMs === undefined || canary === undefined) return;
+    if (!hasCanaryTimedOut(run, canary, failingMs, nowMs)) return;
+
+    // Read the pod again, because the watch may be dead. If the API server is unavailable, this
+    // throws and the canary stays, but then no other member could take over anyway.
     const fresh = await this.#deps.pod.get(signal);
-    if (run.problem === NOT_READY && fresh?.master?.isReady === true) run.failingSinceMs = nowMs;
-    else if (this.#currentRun() === run) {
+    if (run.problem === NOT_READY && fresh?.master?.isReady === true) {
+      run.failingSinceMs = nowMs;
+    } else if (this.#updateRun() === run) {
       const reason = `it did not serve for ${Math.floor(failingMs / 1000)} s: ${run.problem}`;
       this.#fail({ cause: "NotServing", reason });
     }
   }
 
-  /** No template is to blame for a bucket that is away. */
-  get #unshipped(): string | undefined {
-    const { problems } = this.#deps.member;
-    return problemOf(problems, "Log") ? undefined : problemOf(problems, "Shipping")?.message;
+  /**
+   * Returns whether only the master's ports and databases still need watching: the pod is not a
+   * canary, and its master has served once or has run for an hour.
+   */
+  #isSettled(run: Run, canary: CanarySettings | undefined): boolean {
+    const isMeasured =
+      run.startMs !== undefined || this.#deps.clock.monotonicMs() - run.sinceMs > MEASURE_MS_MAX;
+    return canary === undefined && isMeasured;
   }
 
+  /**
+   * Updates the run's timers and `isStarting` after a check that lasted from `beforeMs` to `nowMs`
+   * and has set `run.problem`. Returns for how long the master has not served, or undefined if it
+   * serves.
+   */
+  #recordResult(
+    run: Run,
+    canary: CanarySettings | undefined,
+    beforeMs: number,
+    nowMs: number,
+  ): number | undefined {
+    const { member, startupTimeoutMs } = this.#deps;
+    const limitMs = canary === undefined ? startupTimeoutMs : canary.timeoutSeconds * 1000;
+    // Until the first successful health check, the member itself checks the master's progress.
+    if (member.status.masterStart?.elapsedMs !== undefined) run.limit.excuse(nowMs);
+    run.isStarting =
+      run.isStarting !== false &&
+      run.problem !== undefined &&
+      run.limit.checkTimeout(nowMs, limitMs) === undefined;
+
+    if (run.problem === undefined) {
+      run.startMs ??= Math.round(nowMs - run.sinceMs);
+      run.failingSinceMs = undefined;
+      return undefined;
+    }
+
+    run.failingSinceMs ??= beforeMs;
+    if (this.#shippingProblem === undefined) run.shippedMs = nowMs;
+    return nowMs - run.failingSinceMs;
+  }
+
+  /**
+   * Returns why the master's files can't be uploaded, or undefined if they can. Also returns
+   * undefined while the log itself has a problem, because an unavailable bucket is not the pod
+   * template's fault.
+   */
+  get #shippingProblem(): string | undefined {
+    const { problems } = this.#deps.member;
+    return findProblemFrom(problems, "Log")
+      ? undefined
+      : findProblemFrom(problems, "Shipping")?.message;
+  }
+
+  /** Makes this primary step down, and marks the failure as one of the rollout. */
   #fail(failure: Failure): void {
     this.#deps.member.failTerm({ ...failure, isRollout: true });
   }
 
-  /** With a mistyped path, a master creates an empty database next to the right one, and serves. */
+  /**
+   * Returns a failure if a canary's master has opened a new database, and has not opened one that
+   * the previous master had open. With a mistyped path, a master creates an empty database next to
+   * the right one, and serves from it.
+   */
   #wrongDatabase(): Failure | undefined {
     const before = this.#canary?.databases;
     if (before === undefined) return undefined;
@@ -202,15 +278,20 @@ export class ServingCheck {
     const added = open.find((path) => !before.includes(path));
     const missing = before.find((path) => !open.includes(path));
     if (added === undefined || missing === undefined) return undefined;
-    const reason = `it has opened the database ${added}, but not ${missing} like the master before it. Check its paths. If that is intended, use update.policy OnDelete`;
+    const reason = `it has opened the database ${added}, but not ${missing}, which the previous master had open. Check its paths. If that is intended, use update.policy OnDelete`;
     return { cause: "WrongDatabase", reason };
   }
 
-  #currentRun(): Run | undefined {
+  /**
+   * Updates and returns the record of the master's current run. Starts a new record when the gate
+   * has opened or the epoch has changed. Drops it and returns undefined while the gate is closed.
+   */
+  #updateRun(): Run | undefined {
     const { member, master, gate, clock } = this.#deps;
     const { epoch } = member.roles.state;
-    if (!gate.isOpen) this.#run = undefined;
-    else if (this.#run === undefined || this.#run.epoch !== epoch) {
+    if (!gate.isOpen) {
+      this.#run = undefined;
+    } else if (this.#run === undefined || this.#run.epoch !== epoch) {
       const sinceMs = clock.monotonicMs();
       this.#run = {
         epoch,
@@ -230,18 +311,28 @@ export class ServingCheck {
     return this.#run;
   }
 
-  async #problem(
+  /**
+   * Returns the first reason why the master doesn't serve clients, or undefined if it does. Checks
+   * its health, the upload of its files and its ports, then runs the container's probes, and last
+   * looks at the readiness that the kubelet reports.
+   */
+  async #whyNotServing(
     master: MasterView,
     { ports: listening, hungPorts }: Run,
     canary: CanarySettings | undefined,
     signal: AbortSignal,
   ): Promise<string | undefined> {
     const { member, clock, probeFailure } = this.#deps;
-    // With `gate: RoleAware`, the role comes before the first health check.
-    if (member.roles.state.role !== "Primary" || member.status.masterStart?.elapsedMs !== undefined)
+    // With `gate: RoleAware`, the role becomes Primary before the first health check has passed.
+    if (
+      member.roles.state.role !== "Primary" ||
+      member.status.masterStart?.elapsedMs !== undefined
+    ) {
       return "it has opened no database in the data directory, or fails spec.health";
-    const unshipped = this.#unshipped;
+    }
+    const unshipped = this.#shippingProblem;
     if (unshipped !== undefined) return `its files can't be shipped: ${unshipped}`;
+
     const isClosed = (port: number): boolean => listening?.includes(port) === false;
     // A container may list a port that its master never opens.
     const closed =
@@ -249,7 +340,9 @@ export class ServingCheck {
     if (closed !== undefined) return `nothing listens on port ${closed} of the pod's address`;
     const hung = canary?.ports.find((port) => hungPorts.includes(port));
     if (hung !== undefined) return `it accepts no connection on port ${hung}`;
-    // The kubelet has found the waiting container ready, and needs several periods to change that.
+
+    // Run the probes here, because the kubelet found the container ready while it was waiting, and
+    // needs several periods to change that.
     const stopwatch = member.stopwatch();
     const extension = (): number => (stopwatch.ownMs < PROBE_MS_MAX - 1 ? CHECK_MS : 0);
     const failure = await withDeadline(
@@ -260,19 +353,27 @@ export class ServingCheck {
     return master.isReady ? undefined : NOT_READY;
   }
 
+  /**
+   * Records the open databases and the listening ports in `run`. Every three seconds, also records
+   * the ports that hang, which means that a connection is not being accepted. With `isSettled`,
+   * does all of this only every three seconds.
+   */
   async #sample(run: Run, isSettled: boolean): Promise<void> {
     const stopwatch = this.#deps.member.stopwatch();
     const atMs = this.#deps.clock.monotonicMs();
     const isDue = atMs - (run.sample?.atMs ?? -Infinity) >= SAMPLE_MS;
     if (isSettled && !isDue) return;
+
     const open = this.#deps.openDatabases();
     run.databases = open.join("").length <= DATABASE_CHARS_MAX ? open : undefined;
     const sockets = await this.#deps.sockets();
     const { ports, unaccepted = new Map<string, number>(), used = [] } = sockets ?? {};
     run.ports = ports;
-    if (atMs - run.sinceMs > TIME_WAIT_MS)
+    if (atMs - run.sinceMs > TIME_WAIT_MS) {
       run.usedPorts = [...new Set([...(run.usedPorts ?? []), ...used])];
+    }
     if (!isDue) return;
+
     // A master whose sync waits for the bucket may accept nothing, through no fault of its own.
     const isHeld = this.#deps.member.isHeld(run.sample?.atMs ?? atMs);
     const before = isHeld ? undefined : run.sample?.waiting;
@@ -283,4 +384,29 @@ export class ServingCheck {
     );
     run.sample = { waiting, atMs };
   }
+}
+
+/** Returns whether the pod is a canary and listens on one of the ports that it must serve. */
+function listensOnCanaryPort(run: Run, canary: CanarySettings | undefined): boolean {
+  return canary?.ports.some((port) => run.ports?.includes(port)) === true;
+}
+
+/**
+ * Returns whether a canary whose master has not served for `failingMs` has used up its time. A
+ * start that makes progress gets more time, unless the user has set a fixed timeout, or the
+ * master's files could not be uploaded for the whole timeout.
+ */
+function hasCanaryTimedOut(
+  run: Run,
+  canary: CanarySettings,
+  failingMs: number,
+  nowMs: number,
+): boolean {
+  const limitMs = canary.timeoutSeconds * 1000;
+  if (failingMs < limitMs) return false;
+
+  // Progress alone is not enough: clients can keep a master busy whose writes don't become durable.
+  const hasShippedRecently = nowMs - run.shippedMs < limitMs;
+  const getsMoreTime = run.isStarting === true && canary.isFixed !== true && hasShippedRecently;
+  return !getsMoreTime;
 }

@@ -1,11 +1,12 @@
 import type { Duplex } from "node:stream";
 
-/** Far more than the watchdog and the sidecar send before they read. */
+/** The limit for buffered data. The watchdog and the sidecar send far less before they read. */
 const BUFFERED_BYTES_MAX = 16 * 1024;
 
 /**
- * Calls `onLine` for each complete line. Errors only close the stream: a process that is killed
- * resets its connection. So does a line without an end, and a peer that reads no answers.
+ * Calls `onLine` for each complete line that arrives. Destroys the stream if more than 16 KiB are
+ * buffered, because a line never ends or the peer reads no answers. An error only closes the
+ * stream, because it is normal for a killed process to reset its connection.
  */
 export function readLines(stream: Duplex, onLine: (line: string) => void): void {
   let rest = "";

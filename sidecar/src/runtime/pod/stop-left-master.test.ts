@@ -17,8 +17,9 @@ async function stopAfter(
   const shown: (readonly Problem[])[] = [];
   const stop: Master["stop"] = async () => {
     shown.push(problems.list());
-    if (++attempts <= failures)
+    if (++attempts <= failures) {
       throw new MetaMasterError("MasterWillNotDie", "process 7 still runs");
+    }
     return { code: undefined, signal: undefined };
   };
   await stopLeftMaster(

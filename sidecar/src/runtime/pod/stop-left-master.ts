@@ -19,9 +19,11 @@ interface LeftMasterDeps {
 }
 
 /**
- * Stops a master that an earlier run of the sidecar has left, and locks the databases. Its last
- * writes are shipped once this member is primary again. Tries at least once. Retries until `signal`
- * aborts, then rejects with its reason.
+ * Stops a master that an earlier run of the sidecar has left behind, and locks the databases. The
+ * master's last writes are uploaded once this member is primary again.
+ *
+ * Tries at least once. After `MasterWillNotDie`, reports a problem and retries until `signal`
+ * aborts, and then rejects with the signal's reason.
  */
 export async function stopLeftMaster(
   { master, isRunning, graceMs, clock, logger, problems }: LeftMasterDeps,
@@ -29,13 +31,14 @@ export async function stopLeftMaster(
 ): Promise<void> {
   const locked = "The databases are locked until this member is primary";
   logger.info({}, isRunning ? `${locked}, stopping the running master` : locked);
+
   const onRetry = (error: unknown): void => {
     if (!hasCode(error, "MasterWillNotDie")) throw error;
     problems.set("Sync", error, "Can't stop the running master, retrying");
   };
   const stop = (): Promise<unknown> => master.stop({ graceMs, killWithinMs: KILL_MS });
   try {
-    // Also if `signal` aborted before: the master must not outlive this process.
+    // Try even if `signal` has aborted, because the master must not outlive this process.
     await stop();
   } catch (error) {
     signal.throwIfAborted();

@@ -8,9 +8,14 @@ import { pause } from "../../base/concurrency/scope.ts";
 import { readLines } from "./socket-lines.ts";
 import { uptimeHundredths } from "../../base/system/uptime.ts";
 
-/** Between attempts to connect. A restarted watchdog waits one second for its sidecar. */
+/**
+ * The pause between attempts to connect. A restarted watchdog waits only a second for its sidecar.
+ */
 const reconnectMs = 100;
-/** A watchdog answers at once; after a kill its kubelet restarts it within seconds. */
+/**
+ * How long `untilAcknowledged` waits. A running watchdog answers at once, and the kubelet restarts
+ * a killed one within seconds.
+ */
 const acknowledgeMsMax = 10_000;
 /**
  * A watchdog that leaves a message unanswered for this long is stopped or hangs. Long enough that a
@@ -25,57 +30,68 @@ interface PendingDeadline {
 }
 
 /**
- * The sidecar's side of the watchdog, a separate process that kills the master unless the sidecar
- * extends the deadline in time. So no master outlives its lease when the sidecar hangs, is stopped
- * or dies. Only acknowledged deadlines count: the master may run until `untilMs`, and both
- * processes end it then.
+ * The sidecar's connection to the watchdog, a separate process that kills the master unless the
+ * sidecar extends the deadline in time. So no master outlives its lease when the sidecar hangs, is
+ * stopped or dies.
+ *
+ * Only acknowledged deadlines count. The master may run until `untilMs`, and then both the sidecar
+ * and the watchdog kill it.
  */
 export class WatchdogClient {
   readonly #socket: string;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #onPeer: (pid: number | undefined) => void;
+  readonly #uptime: () => number;
   readonly #closed = new AbortController();
   readonly #changes = new Notify();
   #stream: Socket | undefined;
   #isConnecting = false;
-  /** The latest deadline that the watchdog must know; undefined: no master runs. */
+  /** The deadline that was last requested, or undefined if no master runs. */
   #wantedMs: number | undefined;
-  /** False until the first call: a previous run may have left a master, so nothing is sent yet. */
+  /**
+   * Whether `extend` or `reportMasterStopped` has been called. Until then no state is sent, because
+   * a previous run of the sidecar may have left a master.
+   */
   #hasState = false;
   /** The watchdog has sent something on this connection. */
   #hasAnswered = false;
   #untilMs = -Infinity;
-  /** Sent and not acknowledged yet, oldest first. */
+  /** The deadlines that were sent but are not acknowledged yet, oldest first. */
   #pending: PendingDeadline[] = [];
-  /** Why there is no connection; empty: there is one, or none was tried yet. */
+  /** Why there is no connection. Empty while connected, and before the first attempt. */
   #disconnectReason = "";
   #wasConnected = false;
 
   /**
-   * `socket`: the path at which the watchdog listens. `onPeer`: called with the watchdog's PID, and
-   * with undefined when the connection ends.
+   * Creates a client for the watchdog at the Unix socket `socket`, without connecting yet. `onPeer`
+   * is called with the watchdog's PID, and with undefined when the connection ends.
    */
   constructor(
     socket: string,
     clock: Clock,
     logger: Logger,
     onPeer: (pid: number | undefined) => void = () => undefined,
+    uptime = uptimeHundredths,
   ) {
     this.#socket = socket;
     this.#clock = clock;
     this.#logger = logger;
     this.#onPeer = onPeer;
+    this.#uptime = uptime;
   }
 
-  /** Monotonic ms: the last deadline that the watchdog acknowledged, or an earlier one since. */
+  /**
+   * Returns until when the master may run (monotonic): the earlier of the last acknowledged and the
+   * last requested deadline. Returns -Infinity if no master may run.
+   */
   get untilMs(): number {
     return Math.min(this.#untilMs, this.#wantedMs ?? -Infinity);
   }
 
   /**
-   * Why no master could be started now; undefined: as far as this process knows, the watchdog
-   * answers.
+   * Returns `WatchdogUnavailable` if the watchdog is not connected, or has left a message
+   * unanswered for three seconds. No master could start then. Otherwise returns undefined.
    */
   get unavailableReason(): MetaMasterError | undefined {
     const [first] = this.#pending;
@@ -84,7 +100,7 @@ export class WatchdogClient {
     return this.#hasAnswered && !isSilent ? undefined : this.#unavailable();
   }
 
-  /** Connects, and reconnects until `close`. */
+  /** Starts to connect in the background, and reconnects until `close`. Idempotent. */
   connect(): void {
     if (this.#isConnecting) return;
     this.#isConnecting = true;
@@ -92,8 +108,9 @@ export class WatchdogClient {
   }
 
   /**
-   * Resolves once sidecar and watchdog know each other's PID, or if there is no watchdog. Call it
-   * before this process opens a `LOCK` file: until then the watchdog could take it for the master.
+   * Connects, and waits until the sidecar and the watchdog know each other's PID. Also resolves if
+   * the connection fails, or after three seconds. Call it before this process opens a `LOCK` file,
+   * or the watchdog could take this process for the master.
    */
   async handshake(): Promise<void> {
     this.connect();
@@ -106,8 +123,9 @@ export class WatchdogClient {
         this.#disconnectReason !== "" ||
         leftMs <= 0 ||
         this.#closed.signal.aborted
-      )
+      ) {
         return;
+      }
       await sleepOrNotified(
         this.#clock,
         leftMs,
@@ -117,7 +135,11 @@ export class WatchdogClient {
     }
   }
 
-  /** Monotonic ms. A later deadline counts once it is acknowledged, an earlier one at once. */
+  /**
+   * Sends the watchdog a new time (monotonic) at which to kill the master, without waiting for the
+   * answer. A later deadline counts once it is acknowledged, and an earlier one at once. Only logs
+   * a failure.
+   */
   extend(deadlineMs: number): void {
     if (deadlineMs === this.#wantedMs) return;
     this.connect();
@@ -126,19 +148,20 @@ export class WatchdogClient {
     try {
       this.#send();
     } catch (error) {
-      // Nothing is acknowledged, so the master ends at the previous deadline.
+      // Nothing is acknowledged, so the master is killed at the previous deadline.
       this.#logger.error(
         { err: error },
-        `Can't extend the watchdog's deadline, the master ends at the previous one: ${messageOf(error)}`,
+        `Can't extend the watchdog's deadline, so the master will be killed at the previous one: ${messageOf(error)}`,
       );
     }
   }
 
   /**
-   * Resolves once a deadline at least as late or the last one is acknowledged, or the master was
-   * stopped in the meantime. Rejects with `WatchdogUnavailable` if the watchdog does not answer.
+   * Waits until the watchdog has acknowledged a deadline of at least `deadlineMs`, or the last
+   * requested deadline if that is earlier. Also resolves if the master is stopped in the meantime.
+   * Rejects with `WatchdogUnavailable` after ten seconds.
    */
-  async acknowledged(deadlineMs: number): Promise<void> {
+  async untilAcknowledged(deadlineMs: number): Promise<void> {
     const isAcknowledged = (): boolean =>
       this.#wantedMs === undefined || this.#untilMs >= Math.min(deadlineMs, this.#wantedMs);
     if (isAcknowledged()) return;
@@ -151,8 +174,11 @@ export class WatchdogClient {
     );
   }
 
-  /** No master runs, and the databases are locked out. */
-  masterStopped(): void {
+  /**
+   * Tells the watchdog that no master runs, and cancels all deadlines. Call it only when the
+   * databases are locked.
+   */
+  reportMasterStopped(): void {
     this.connect();
     this.#hasState = true;
     this.#wantedMs = undefined;
@@ -162,21 +188,24 @@ export class WatchdogClient {
     this.#changes.notify();
   }
 
-  /** Unless `masterStopped` came first, the watchdog now kills the master. */
+  /**
+   * Closes the connection for good. The watchdog then kills the master, unless
+   * `reportMasterStopped` was called first.
+   */
   close(): void {
     this.#closed.abort(new Error("the connection to the watchdog was closed"));
     this.#stream?.end();
   }
 
+  /** Connects to the watchdog, and reconnects 100 ms after each failure, until `closed` aborts. */
   async #keepConnected(closed: AbortSignal): Promise<void> {
     while (!closed.aborted) {
       try {
         const stream = await connectTo(this.#socket);
-        if (this.#disconnectReason !== "")
-          this.#logger.info(
-            {},
-            `${this.#wasConnected ? "Reconnected" : "Connected"} to the watchdog`,
-          );
+        if (this.#disconnectReason !== "") {
+          const verb = this.#wasConnected ? "Reconnected" : "Connected";
+          this.#logger.info({}, `${verb} to the watchdog`);
+        }
         this.#disconnectReason = "";
         this.#wasConnected = true;
         await this.#serve(stream);
@@ -188,32 +217,48 @@ export class WatchdogClient {
     }
   }
 
-  /** Logs only the first failure until the next connection. */
+  /**
+   * Records why there is no connection, and wakes the waiting calls. Logs only the first failure
+   * until the next connection.
+   */
   #onDisconnect(reason: string): void {
     if (this.#disconnectReason === "" && !this.#closed.signal.aborted) {
       const risk =
         this.#wantedMs === undefined
           ? ""
-          : "; the master ends unless the watchdog is back before the end of the lease";
-      if (this.#wasConnected)
+          : "; the master will be killed unless the watchdog is back before the lease expires";
+      if (this.#wasConnected) {
         this.#logger.error({}, `Lost the watchdog, reconnecting${risk}: ${reason}`);
-      else this.#logger.info({}, `Waiting for the watchdog to start: ${reason}`);
+      } else {
+        this.#logger.info({}, `Waiting for the watchdog to start: ${reason}`);
+      }
     }
     this.#disconnectReason = reason;
     this.#changes.notify();
   }
 
-  /** Resolves when the connection ends. */
+  /**
+   * Takes a new connection into use: sends our PID and the current deadline, and handles the
+   * answers. Resolves when the connection ends.
+   */
   async #serve(stream: Socket): Promise<void> {
     if (this.#closed.signal.aborted) {
       stream.destroy();
       return;
     }
+
     this.#stream = stream;
     this.#pending = [];
     readLines(stream, (line) => this.#onMessage(line));
     stream.write(`pid ${process.pid}\n`);
-    this.#send();
+    try {
+      this.#send();
+    } catch (error) {
+      this.#stream = undefined;
+      stream.destroy();
+      throw error;
+    }
+
     await new Promise<void>((resolve) => {
       stream.once("close", () => {
         this.#stream = undefined;
@@ -225,6 +270,10 @@ export class WatchdogClient {
     });
   }
 
+  /**
+   * Handles a line from the watchdog: its PID, or an `ok` that acknowledges the oldest pending
+   * deadline.
+   */
   #onMessage(line: string): void {
     this.#hasAnswered = true;
     const [, pid] = /^pid (\d{1,10})$/.exec(line) ?? [];
@@ -232,6 +281,7 @@ export class WatchdogClient {
       this.#onPeer(Number(pid));
       this.#changes.notify();
     }
+
     const acknowledged = line === "ok" ? this.#pending.shift() : undefined;
     if (acknowledged === undefined) return;
     this.#untilMs = acknowledged.deadlineMs;
@@ -239,27 +289,35 @@ export class WatchdogClient {
   }
 
   /**
-   * The watchdog answers each message with `ok`:
+   * Sends the requested deadline to the watchdog if it is connected, and records it as pending
+   * until the watchdog answers `ok`. The message is one of:
    *
-   * - `until N at M`: the master may run until /proc/uptime reads N hundredths of a second; sent at M
-   * - `forever`: as long as this connection lasts
-   * - `stopped`: no master runs
+   * - `until N at M`: the master may run until /proc/uptime reads N hundredths of a second. M is the
+   *   uptime of sending.
+   * - `forever`: the master may run as long as this connection lasts.
+   * - `stopped`: no master runs.
    */
   #send(): void {
     if (!this.#hasState || this.#stream?.writable !== true) return;
     const deadlineMs = this.#wantedMs ?? -Infinity;
+    const message = this.#messageFor(deadlineMs);
     this.#pending.push({ deadlineMs, sentMs: this.#clock.monotonicMs() });
-    if (!Number.isFinite(deadlineMs)) {
-      this.#stream.write(deadlineMs > 0 ? "forever\n" : "stopped\n");
-      return;
-    }
-    // Read the uptime first: if this process freezes between the two lines, the deadline comes out
-    // too early, never too late.
-    const uptime = uptimeHundredths();
-    const leftMs = deadlineMs - this.#clock.monotonicMs();
-    this.#stream.write(`until ${Math.max(0, uptime + Math.floor(leftMs / 10))} at ${uptime}\n`);
+    this.#stream.write(message);
   }
 
+  /** Returns the message for a deadline. Throws if the uptime can't be read. */
+  #messageFor(deadlineMs: number): string {
+    if (!Number.isFinite(deadlineMs)) return deadlineMs > 0 ? "forever\n" : "stopped\n";
+
+    // Read the uptime first: if this process freezes between the two lines, the deadline comes out
+    // too early, never too late.
+    const uptime = this.#uptime();
+    const leftMs = deadlineMs - this.#clock.monotonicMs();
+    const until = Math.max(0, uptime + Math.floor(leftMs / 10));
+    return `until ${until} at ${uptime}\n`;
+  }
+
+  /** Builds the `WatchdogUnavailable` error, with the state of the connection as its reason. */
   #unavailable(): MetaMasterError {
     const notConnected =
       this.#disconnectReason === "" ? "it has not started yet" : this.#disconnectReason;

@@ -19,14 +19,15 @@ import { errnoOf } from "../../base/system/node-file-errors.ts";
 const logIntervalMs = 5000;
 let loggedMs = -Infinity;
 
+/** Writes a JSON log line to standard error. Drops it if the last one is under five seconds old. */
 function logError(message: string, error: unknown): void {
   const nowMs = performance.now();
   if (nowMs - loggedMs < logIntervalMs) return;
   loggedMs = nowMs;
   const cause = error instanceof Error ? { error: error.message } : {};
-  standardError.write(
-    `${JSON.stringify({ level: "error", time: new Date().toISOString(), ...cause, msg: `watchdog: ${message}` })}\n`,
-  );
+  const time = new Date().toISOString();
+  const line = JSON.stringify({ level: "error", time, ...cause, msg: `watchdog: ${message}` });
+  standardError.write(`${line}\n`);
 }
 
 function exit(code: number): never {
@@ -34,12 +35,14 @@ function exit(code: number): never {
   process.exit(code);
 }
 
+/** Prints an error and what to do about it, and exits with code 2. */
 function fail(what: string, toDo: string): never {
   process.stderr.write(`error: ${what}\n  what to do: ${toDo}\n`);
   exit(2);
 }
 
-function optionsOf(args: readonly string[]): {
+/** Parses the watchdog's command line. Prints the usage and exits if it is invalid. */
+function parseOptions(args: readonly string[]): {
   readonly socket?: string;
   readonly data?: string;
   readonly exclude?: readonly string[];
@@ -60,8 +63,8 @@ function optionsOf(args: readonly string[]): {
 }
 
 /**
- * Removes the socket that a previous run has left. A second watchdog would get no deadline, and
- * kill the master.
+ * Removes the socket that a previous run has left. Exits with an error if a process still listens
+ * there, because a second watchdog would get no deadline and would kill the master.
  */
 async function removeStaleSocket(path: string): Promise<void> {
   const isInUse = await new Promise<boolean>((resolve) => {
@@ -79,28 +82,32 @@ async function removeStaleSocket(path: string): Promise<void> {
 
 const usage =
   "metamaster watchdog --socket PATH --data DIRECTORY [--exclude GLOB ...] (metamaster watchdog --help)";
-const { socket, data, exclude = [] } = optionsOf(process.argv.slice(2));
-if (socket === undefined || data?.startsWith("/") !== true)
+const { socket, data, exclude = [] } = parseOptions(process.argv.slice(2));
+if (socket === undefined || data?.startsWith("/") !== true) {
   fail("the watchdog needs --socket, and --data with an absolute path.", usage);
+}
 const notInPod = notInPodReason(process.env);
 if (notInPod !== undefined) fail(`the watchdog runs only in a pod: ${notInPod}.`, NOT_IN_POD_HINT);
 await removeStaleSocket(socket);
 // The sidecar reports an invalid pattern.
 const patterns = exclude.filter((pattern) => globFault(pattern) === undefined);
 
-// Like the sidecar's: the master must be able to remove the directories of the lockout.
+// Use the sidecar's umask, because the master must be able to remove the lockout's directories.
 if (process.getuid?.() === 0) process.umask(0o002);
 const watchdog = new Watchdog({
   lockout: new DatabaseLockout(data, patterns),
   table: new LinuxProcessTable(),
   uptime: uptimeHundredths,
   logError,
-  exit: () => void standardError.flush().then(() => exit(0)),
+  exit: () => {
+    void standardError.flush().then(() => exit(0));
+  },
 });
 
-// A signal that reaches every process of the pod must end the sidecar first.
-for (const signal of ["SIGTERM", "SIGINT", "SIGHUP"] as const)
+// If a signal reaches every process of the pod, the watchdog must outlive the sidecar.
+for (const signal of ["SIGTERM", "SIGINT", "SIGHUP"] as const) {
   process.on(signal, () => watchdog.exitWhenIdle());
+}
 
 const server = createServer((stream) => watchdog.accept(stream));
 void new ConnectionLimit(server, {

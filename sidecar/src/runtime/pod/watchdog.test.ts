@@ -116,8 +116,9 @@ function sidecar(): WatchdogClient {
 async function until(what: string, condition: () => boolean): Promise<void> {
   const endMs = performance.now() + 20_000;
   while (!condition()) {
-    if (performance.now() > endMs)
+    if (performance.now() > endMs) {
       throw new Error(`timed out waiting until ${what}: ${[...errors, ...logged].join("; ")}`);
+    }
     await clock.sleep(10);
   }
 }
@@ -143,7 +144,7 @@ test("the master is killed and locked out at the acknowledged deadline", async (
   expect(client.untilMs).toBe(-Infinity);
   const laterMs = clock.monotonicMs() + LONG_MS;
   client.extend(laterMs);
-  await client.acknowledged(laterMs);
+  await client.untilAcknowledged(laterMs);
   const child = await master();
   const deadlineMs = clock.monotonicMs() + SHORT_MS;
   client.extend(deadlineMs);
@@ -160,12 +161,12 @@ test("a watchdog that has stalled reads all waiting deadlines before it kills", 
   const client = sidecar();
   const firstMs = clock.monotonicMs() + LONG_MS;
   client.extend(firstMs);
-  await client.acknowledged(firstMs);
+  await client.untilAcknowledged(firstMs);
   const child = await master();
   for (let ms = 100; ms <= 2000; ms += 100) client.extend(firstMs + ms);
   client.extend(firstMs + 2 * LONG_MS);
   suspend(2 * LONG_MS);
-  await client.acknowledged(firstMs + 2 * LONG_MS);
+  await client.untilAcknowledged(firstMs + 2 * LONG_MS);
   await clock.sleep(50);
   expect([isDead(child), isLockedOut()]).toEqual([false, false]);
 });
@@ -174,7 +175,7 @@ test("a start waits for no deadline that was taken back", async () => {
   const client = sidecar();
   const laterMs = clock.monotonicMs() + 2 * LONG_MS;
   client.extend(laterMs);
-  const acknowledged = client.acknowledged(laterMs);
+  const acknowledged = client.untilAcknowledged(laterMs);
   client.extend(laterMs - LONG_MS);
   await start();
   await acknowledged;
@@ -186,7 +187,7 @@ test("after a suspension that lasts past the deadline the master is killed at on
   const client = sidecar();
   const laterMs = clock.monotonicMs() + LONG_MS;
   client.extend(laterMs);
-  await client.acknowledged(laterMs);
+  await client.untilAcknowledged(laterMs);
   const child = await master();
   suspend(LONG_MS);
   await until("it is killed", () => isDead(child));
@@ -198,12 +199,12 @@ test("an extended master lives on, and is killed at once when its sidecar is los
   const client = sidecar();
   const laterMs = clock.monotonicMs() + LONG_MS;
   client.extend(laterMs);
-  await client.acknowledged(laterMs);
+  await client.untilAcknowledged(laterMs);
   const child = await master();
   const firstMs = clock.monotonicMs() + SHORT_MS;
   client.extend(firstMs);
   client.extend(laterMs + 1);
-  await client.acknowledged(laterMs + 1);
+  await client.untilAcknowledged(laterMs + 1);
   await clock.sleep(firstMs + 200 - clock.monotonicMs());
   expect(isDead(child)).toBe(false);
   client.close();
@@ -216,12 +217,12 @@ test("after the sidecar of a stopped master has gone, nothing is touched until a
   const client = sidecar();
   const deadlineMs = clock.monotonicMs() + LONG_MS;
   client.extend(deadlineMs);
-  await client.acknowledged(deadlineMs);
-  client.masterStopped();
+  await client.untilAcknowledged(deadlineMs);
+  client.reportMasterStopped();
   expect(client.untilMs).toBe(-Infinity);
   // The next message shows that this one arrived.
   client.extend(deadlineMs);
-  client.masterStopped();
+  client.reportMasterStopped();
   await clock.sleep(300);
   client.close();
   await clock.sleep(300);
@@ -238,7 +239,7 @@ test("a killed watchdog is noticed at once, its last deadline still counts, and 
   const client = sidecar();
   const early = clock.monotonicMs() + LONG_MS;
   client.extend(early);
-  await client.acknowledged(early);
+  await client.untilAcknowledged(early);
   const child = await master();
   await first.kill();
   await until("the loss is logged", () =>
@@ -267,7 +268,7 @@ test("without an answer no master starts, and the error says what to check", asy
   const client = sidecar();
   const deadlineMs = clock.monotonicMs() + LONG_MS;
   client.extend(deadlineMs);
-  await expect(client.acknowledged(deadlineMs)).rejects.toMatchObject({
+  await expect(client.untilAcknowledged(deadlineMs)).rejects.toMatchObject({
     code: "WatchdogUnavailable",
     message: expect.stringContaining(`no process answers at ${socket}`),
   });
@@ -281,7 +282,7 @@ test("it is unavailable until it answers, while a message is unanswered, and aft
   const silent: Duplex[] = [];
   const mute = createServer((stream) => void silent.push(stream));
   await new Promise<void>((resolve) => mute.listen(socket, resolve));
-  client.masterStopped();
+  client.reportMasterStopped();
   await until("it is connected", () => silent.length > 0);
   await clock.sleep(100);
   expect(client.unavailableReason).toMatchObject({
@@ -309,6 +310,46 @@ test("sidecar and watchdog know each other's PID after the handshake, so neither
   await client.handshake();
   expect([table.peer, peers]).toEqual([process.pid, [process.pid]]);
 });
+
+test.each([0, 1, 2])(
+  "a deadline is acknowledged after %i others could not be sent",
+  async (failures) => {
+    await start();
+    let reads = 0;
+    const client = new WatchdogClient(socket, clock, logger, undefined, () => {
+      if (++reads <= failures) throw new Error("EMFILE");
+      return uptimeHundredths();
+    });
+    ends.push(() => client.close());
+    await client.handshake();
+
+    const deadlineMs = clock.monotonicMs() + LONG_MS;
+    for (let left = failures; left >= 0; left--) client.extend(deadlineMs - left);
+    await until("the watchdog answers", () => client.untilMs > -Infinity);
+    expect(client.untilMs).toBe(deadlineMs);
+  },
+);
+
+test.each([0, 1, 2])(
+  "no connection stays open after %i of them could not send their first deadline",
+  async (failures) => {
+    const { watchdog, hasExited } = await start();
+    let reads = 0;
+    const client = new WatchdogClient(socket, clock, logger, undefined, () => {
+      if (++reads <= failures) throw new Error("EMFILE");
+      return uptimeHundredths();
+    });
+    ends.push(() => client.close());
+    const deadlineMs = clock.monotonicMs() + LONG_MS;
+    client.extend(deadlineMs);
+    await client.untilAcknowledged(deadlineMs);
+
+    client.close();
+    watchdog.exitWhenIdle();
+    await until("the watchdog has no connection left, and exits", hasExited);
+    expect(reads).toBe(failures + 1);
+  },
+);
 
 test("the handshake ends soon if there is no watchdog, or a stopped one", async () => {
   const sinceMs = clock.monotonicMs();

@@ -6,17 +6,18 @@ import type { ProcessTable } from "./process-table.ts";
 import type { DatabaseLockout } from "./database-lockout.ts";
 
 const checkIntervalMs = 50;
-/** While there is neither a master nor a sidecar. */
+/** The pause between checks while there is neither a master nor a sidecar. */
 const idleCheckIntervalMs = 250;
-/** After a restart, time for a running sidecar to extend the deadline before anything is killed. */
+/** How long a new watchdog waits for a deadline from the sidecar before it kills anything. */
 const firstMessageMsMax = 1000;
 /** Timers stand still while the machine is suspended, so the deadline is checked this often. */
 const timerMsMax = 250;
-/** Both processes read the same clock, so a message can't come from the future. */
+/** How far in the future a message's time may be. More means that the sender has another clock. */
 const clockSlackHundredths = 100;
-/** A sidecar sends a deadline with its second line. */
+/** How many lines a connection may send without a deadline. A sidecar's second line has one. */
 const strangerLinesMax = 16;
 
+/** What a `Watchdog` uses. */
 export interface WatchdogDeps {
   readonly lockout: DatabaseLockout;
   readonly table: ProcessTable;
@@ -28,32 +29,40 @@ export interface WatchdogDeps {
 }
 
 /**
- * Kills the master when its sidecar is dead or late (docs/reference/pod.md). Over a connection the
- * sidecar extends a deadline or reports that no master runs. The watchdog locks the databases and
- * kills every process that holds a `LOCK` when the deadline passes, when the connection ends while
- * a master may run, and when it starts and no sidecar reports. Any failure in here ends in the
- * kill, too.
+ * Kills the master if its sidecar is dead or late (docs/reference/pod.md). The sidecar connects,
+ * and either keeps extending a deadline or reports that no master runs. The watchdog locks the
+ * databases and kills every process that holds a `LOCK` in these cases:
+ *
+ * - The deadline passes.
+ * - The connection ends while a master may run.
+ * - No sidecar reports within a second after the watchdog starts.
+ *
+ * Any failure of the watchdog itself leads to the kill too.
  */
 export class Watchdog {
   readonly #deps: WatchdogDeps;
   readonly #connections = new Set<Duplex>();
-  /** The connection whose message came last: its deadline counts. */
+  /** The connection that sent the last valid deadline or `stopped`. */
   #sidecar: Duplex | undefined;
-  /** Hundredths of a second of the machine's uptime. */
+  /** When to kill the master, in hundredths of a second of the machine's uptime. */
   #deadline = Infinity;
   #waitForSidecarUntilMs = performance.now() + firstMessageMsMax;
-  /** The databases may be open to all processes: the last sidecar was lost with a master running. */
+  /** The databases may be unlocked, because the sidecar's last message allowed a master to run. */
   #mayBeOpen = false;
   #mayExit = false;
   #timer: NodeJS.Timeout | undefined;
   #isReadingBeforeKill = false;
 
+  /** Starts the watchdog. It kills a running master unless a sidecar reports within a second. */
   constructor(deps: WatchdogDeps) {
     this.#deps = deps;
-    this.#check();
+    this.#enforceDeadline();
   }
 
-  /** Takes messages from a sidecar. */
+  /**
+   * Starts to handle the messages of a new connection, which counts as the sidecar once it sends a
+   * deadline or `stopped`. Drops the connection if it sends too many other lines first.
+   */
   accept(stream: Duplex): void {
     const { table } = this.#deps;
     this.#connections.add(stream);
@@ -66,11 +75,13 @@ export class Watchdog {
       this.#connections.delete(stream);
       if (this.#connections.size === 0) table.peer = undefined;
       if (this.#sidecar === stream) this.#onSidecarLost();
-      else this.#check();
+      else this.#enforceDeadline();
     });
   }
 
-  /** Whether the master is killed when this connection ends. */
+  /**
+   * Returns whether this is the current sidecar's connection. If that closes, the master is killed.
+   */
   isSidecar(stream: Duplex): boolean {
     return stream === this.#sidecar;
   }
@@ -78,19 +89,25 @@ export class Watchdog {
   /** Calls `exit` once there is no sidecar and no master left. */
   exitWhenIdle(): void {
     this.#mayExit = true;
-    this.#check();
+    this.#enforceDeadline();
   }
 
+  /**
+   * Handles one line from a connection. For a PID, records it and answers with our own. For a
+   * deadline or `stopped`, applies it, makes the sender the current sidecar, and answers `ok`. Logs
+   * and ignores any other line.
+   */
   #onMessage(from: Duplex, line: string): void {
     const [, pid] = /^pid (\d{1,10})$/.exec(line) ?? [];
     if (pid !== undefined) {
-      // Before the answer: it allows the sidecar to open LOCK files, and this process must not take
-      // it for the master then.
+      // Record the PID before answering. The answer allows the sidecar to open LOCK files, and this
+      // process must not take it for the master then.
       this.#deps.table.peer = Number(pid);
       from.write(`pid ${process.pid}\n`);
       return;
     }
-    const deadline = deadlineOf(line, this.#deps.uptime());
+
+    const deadline = parseDeadline(line, this.#deps.uptime());
     if (deadline === undefined) {
       this.#deps.logError(
         `Ignored an invalid message of the sidecar: ${line.slice(0, 100)}`,
@@ -98,57 +115,76 @@ export class Watchdog {
       );
       return;
     }
+
     this.#sidecar = from;
     this.#deadline = deadline;
     this.#mayBeOpen = line !== "stopped";
     from.write("ok\n");
-    this.#check();
+    this.#enforceDeadline();
   }
 
+  /** Forgets the sidecar's connection, and kills a running master at once. */
   #onSidecarLost(): void {
     this.#sidecar = undefined;
     this.#waitForSidecarUntilMs = -Infinity;
-    this.#check();
+    this.#enforceDeadline();
   }
 
-  /** `readUntil`: every message that was sent before this uptime has been read. */
-  #check(readUntil = -Infinity): void {
+  /**
+   * Kills the master if its deadline or the wait for a sidecar has run out, and schedules the next
+   * check. Exits instead if `exitWhenIdle` was called and nothing is left to guard. `readUntil` is
+   * an uptime up to which all of the sidecar's messages have been read.
+   */
+  #enforceDeadline(readUntil = -Infinity): void {
     clearTimeout(this.#timer);
     const leftMs =
       this.#sidecar === undefined
         ? this.#waitForSidecarUntilMs - performance.now()
         : (this.#deadline - this.#deps.uptime()) * 10;
     if (leftMs > 0) {
-      if (leftMs < Infinity)
-        this.#timer = setTimeout(() => this.#check(), Math.min(leftMs, timerMsMax));
+      if (leftMs < Infinity) {
+        this.#timer = setTimeout(() => this.#enforceDeadline(), Math.min(leftMs, timerMsMax));
+      }
       return;
     }
+
     if (this.#sidecar !== undefined && this.#deadline > readUntil) return this.#readBeforeKill();
     const isGone = this.#killMaster();
     if (isGone && this.#mayExit && this.#connections.size === 0) {
       this.#deps.exit();
       return;
     }
+
     // A kubelet restarts containers, so this repeats until a sidecar sends the next message.
     const isIdle = isGone && this.#sidecar === undefined;
-    this.#timer = setTimeout(() => this.#check(), isIdle ? idleCheckIntervalMs : checkIntervalMs);
+    this.#timer = setTimeout(
+      () => this.#enforceDeadline(),
+      isIdle ? idleCheckIntervalMs : checkIntervalMs,
+    );
   }
 
-  /** After a stall of this process, a later deadline may wait in the socket. */
+  /**
+   * Lets the event loop read the sockets, and then checks the deadline again. If this process was
+   * stalled, a later deadline may be waiting there.
+   */
   #readBeforeKill(): void {
     if (this.#isReadingBeforeKill) return;
     this.#isReadingBeforeKill = true;
     const uptime = this.#deps.uptime();
-    // The event loop polls the sockets between the two.
+    // The event loop polls the sockets between the two callbacks.
     setImmediate(() =>
       setImmediate(() => {
         this.#isReadingBeforeKill = false;
-        this.#check(uptime);
+        this.#enforceDeadline(uptime);
       }),
     );
   }
 
-  /** True if no process of the master is left. */
+  /**
+   * Sends SIGKILL to the master's processes, and locks the databases unless no master can have run.
+   * Returns true if it found no process and nothing failed, and false if it must be called again.
+   * Logs errors instead of throwing them.
+   */
   #killMaster(): boolean {
     const { lockout, table, logError } = this.#deps;
     const reason =
@@ -160,7 +196,8 @@ export class Watchdog {
       // another pod, which our sidecar waits for.
       const running = masterProcesses([], lockout, table);
       if (!this.#mayBeOpen && running.length === 0) return true;
-      // First, because the lockout writes to a disk that may hang.
+
+      // Kill before the lockout, because the lockout writes to a disk that may hang.
       killAll(running, table);
       const { killed: left, killError, lockoutError } = lockOutAndKill(running, lockout, table);
       const killed = left.length > 0 ? left : running;
@@ -183,8 +220,12 @@ export class Watchdog {
   }
 }
 
-/** Undefined: the message is invalid, or comes from a machine with another clock. */
-function deadlineOf(line: string, uptime: number): number | undefined {
+/**
+ * Parses a message of the sidecar into a deadline, in hundredths of a second of uptime. Returns
+ * Infinity for `stopped` and `forever`. Returns undefined if the message is invalid, or was sent in
+ * the future and so comes from a different clock.
+ */
+function parseDeadline(line: string, uptime: number): number | undefined {
   if (line === "stopped" || line === "forever") return Infinity;
   const [, until, at] = /^until (\d{1,15}) at (\d{1,15})$/.exec(line) ?? [];
   if (until === undefined || Number(at) > uptime + clockSlackHundredths) return undefined;

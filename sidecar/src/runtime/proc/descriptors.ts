@@ -3,18 +3,21 @@ import { readProcFile } from "../../base/system/proc-file.ts";
 import { unlessGone } from "./unless-gone.ts";
 
 /**
- * The descriptors of a process. These functions block, because a watchdog must not wait for a
- * thread. They find nothing if the process has ended or belongs to another user.
+ * Reads the file descriptors of a process from /proc. These functions are synchronous, because a
+ * watchdog must not wait for the thread pool. They find nothing if the process has exited or
+ * belongs to another user.
  */
 
+/** An open file descriptor of a process. `descriptor` is its name in /proc/<pid>/fd. */
 export interface Descriptor {
   readonly pid: number;
   readonly descriptor: string;
 }
 
+/** How a descriptor was opened, and whether it holds a file lock. */
 export interface DescriptorInfo {
   readonly isWritable: boolean;
-  /** `O_SYNC` or `O_DSYNC`. */
+  /** The file was opened with `O_SYNC` or `O_DSYNC`. */
   readonly syncsEachWrite: boolean;
   readonly hasLock: boolean;
   readonly mountId: string | undefined;
@@ -40,8 +43,8 @@ export function descriptorsOf(pid: number): Descriptor[] {
 }
 
 /**
- * Says what a descriptor refers to: the path of the file as its process sees it, or a text such as
- * `socket:[815]`.
+ * Returns what a descriptor refers to: the path of the file as its process sees it, or a text such
+ * as `socket:[815]`. Undefined if it is gone or can't be read.
  */
 export function targetOf({ pid, descriptor }: Descriptor): string | undefined {
   return unlessGone(() => readlinkSync(`/proc/${pid}/fd/${descriptor}`));
@@ -60,14 +63,17 @@ export function infoOf({ pid, descriptor }: Descriptor): DescriptorInfo | undefi
   return unlessGone(() => parseDescriptorInfo(readProcFile(`/proc/${pid}/fdinfo/${descriptor}`)));
 }
 
-/** The inodes of the sockets that the process has open. */
+/** Returns the inodes of the sockets that the process has open. */
 export function socketsOf(pid: number): string[] {
   return descriptorsOf(pid).flatMap(
     (each) => /^socket:\[(\d+)]$/.exec(targetOf(each) ?? "")?.[1] ?? [],
   );
 }
 
-/** Where this process finds an absolute path of another one, which may have other mounts. */
+/**
+ * Converts an absolute path as the process `pid` sees it to a path that this process can open. The
+ * two processes may have different mounts.
+ */
 export function pathIn(pid: number, path: string): string {
   return `/proc/${pid}/root${path}`;
 }

@@ -10,8 +10,9 @@ export interface LockHolder {
   readonly path: string;
   readonly pid: number;
   /**
-   * A lock of fcntl(2), which RocksDB takes, ends with its process. One of flock(2) is inherited,
-   * and keeps the PID of a process that may have ended long ago.
+   * Whether `pid` is sure to be the current holder. That is true for an fcntl(2) lock, which
+   * RocksDB takes, because it is released when its process exits. An flock(2) lock is inherited,
+   * and keeps the PID of a process that may have exited long ago.
    */
   readonly isPidCertain: boolean;
 }
@@ -31,6 +32,7 @@ export function deviceText(device: bigint): string {
   return lockDevice(Number(major), Number(minor));
 }
 
+/** Formats a device number as in /proc/locks, such as `08:01`. */
 function lockDevice(major: number, minor: number): string {
   return `${major.toString(16).padStart(2, "0")}:${minor.toString(16).padStart(2, "0")}`;
 }
@@ -72,15 +74,18 @@ export function lockHolders(directories: readonly string[]): LockHolder[] {
   return holdersOf(directories.map((directory) => join(directory, "LOCK")));
 }
 
-/** Processes that hold a lock on one of the files; a missing file has no holder. */
+/**
+ * Finds the processes of this PID namespace that hold a lock on one of the files. A missing file
+ * has no holder. Throws if a file can't be checked.
+ */
 export function holdersOf(paths: readonly string[]): LockHolder[] {
   const locks = heldLocks();
   if (locks.length === 0) return [];
   return paths.flatMap((path) => {
     try {
       const { dev, ino } = statSync(path, { bigint: true });
-      // On btrfs and overlayfs stat(2) returns another device than /proc/locks, which prints the
-      // file system's.
+      // On btrfs and overlayfs, the device from stat(2) differs from the one in /proc/locks, which
+      // is the device of the mount.
       const isDevice = (device: string): boolean =>
         device === deviceText(dev) || device === mountDevice(path);
       return locks
@@ -93,6 +98,10 @@ export function holdersOf(paths: readonly string[]): LockHolder[] {
   });
 }
 
+/**
+ * Returns the device of the mount that contains the file, formatted as in /proc/locks, or undefined
+ * if it is unknown. Opens the file for a moment.
+ */
 function mountDevice(path: string): string | undefined {
   const descriptor = openSync(path, "r");
   try {

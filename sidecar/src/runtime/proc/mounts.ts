@@ -1,5 +1,6 @@
 import { readProcFile } from "../../base/system/proc-file.ts";
 
+/** One line of /proc/self/mountinfo. */
 export interface Mount {
   readonly id: string;
   /** The device of the file system. */
@@ -8,7 +9,7 @@ export interface Mount {
   readonly point: string;
 }
 
-/** The mounts that this process sees. */
+/** Lists the mounts that this process sees. */
 export function mounts(): Mount[] {
   return readProcFile("/proc/self/mountinfo")
     .split("\n")

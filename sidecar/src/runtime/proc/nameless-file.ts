@@ -8,10 +8,13 @@ import { allPids } from "./processes.ts";
 import { unlessGone } from "./unless-gone.ts";
 
 /**
- * Creates a file that ends with its descriptor, and returns that. Prefers memory, where no call can
- * hang with a disk. Only this user and root can read the file, through /proc.
+ * Creates an unlinked temporary file with this content, and returns its descriptor. The file
+ * disappears when it is closed. Only this user and root can read it, through /proc.
+ *
+ * Prefers /dev/shm to the temporary directory, because a hanging disk can't block a file in memory.
+ * Throws if neither is writable.
  */
-export function namelessFile(label: string, content: string): number {
+export function createNamelessFile(label: string, content: string): number {
   const errors: string[] = [];
   for (const directory of ["/dev/shm", tmpdir()]) {
     const path = join(directory, `metamaster-${label}-${randomUUID()}`);
@@ -29,7 +32,10 @@ export function namelessFile(label: string, content: string): number {
   throw new Error(`it needs a file in /dev/shm or in TMPDIR (${errors.join("; ")})`);
 }
 
-/** The distinct contents of the files with this label that running processes have open. */
+/**
+ * Searches all processes for open files that `createNamelessFile` has created with this label, and
+ * returns their distinct contents.
+ */
 export function readNamelessFiles(label: string): string[] {
   const contents = allPids()
     .flatMap(descriptorsOf)

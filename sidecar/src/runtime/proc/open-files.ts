@@ -3,49 +3,63 @@ import { readdir, readFile, readlink, stat } from "node:fs/promises";
 import { parseDescriptorInfo, pathIn, type Descriptor } from "./descriptors.ts";
 import { ignoreGone } from "./unless-gone.ts";
 
-/** The files that a process writes. A master has thousands open, so these functions don't block. */
+/**
+ * Finds the files that a process writes. These functions are asynchronous, because a master has
+ * thousands of open files.
+ */
 
-/** Standard output and standard error are not data. */
+/** The first descriptor after the standard streams, whose output is not the master's data. */
 const FIRST_DESCRIPTOR = 3;
 const KERNEL_FILES = /^\/(dev|proc|sys)\//;
 
+/** A regular file that a process has open or mapped. */
 export interface OpenFile {
   readonly pid: number;
-  /** As the process sees it. */
+  /** The path as the process sees it. */
   readonly path: string;
   readonly device: bigint;
   readonly inode: bigint;
   readonly links: number;
 }
 
+/** A regular file that a process has open for writing. */
 export interface WrittenFile extends OpenFile, Descriptor {
-  /** `O_SYNC` or `O_DSYNC`: each write is a sync that the library can't hold. */
+  /** Opened with `O_SYNC` or `O_DSYNC`, so each write is a sync that the library can't delay. */
   readonly syncsEachWrite: boolean;
 }
 
+/** What the descriptors of a process show about its writes. */
 export interface OpenFiles {
   /** Regular files that have a name and are open for writing. */
   readonly written: readonly WrittenFile[];
-  /** Syncs through io_uring bypass the library. Many programs use it only for other things. */
+  /**
+   * The process has an io_uring. Syncs through it bypass the library, but many programs use it only
+   * for other things.
+   */
   readonly hasIoUring: boolean;
 }
 
 /**
- * Lists the files that a process has open for writing, except tables, and whether it uses io_uring.
- * Undefined if the process has ended, or if this one may not look: that needs the same user and
- * group, all of its capabilities and a dumpable process, or else `CAP_SYS_PTRACE` (ptrace(2)).
+ * Lists the regular files that a process has open for writing, and whether it uses io_uring. It
+ * leaves out tables, deleted files, the standard streams, and everything below /dev, /proc and
+ * /sys.
+ *
+ * Returns undefined if the process has exited, or if we may not inspect it. Inspecting needs either
+ * `CAP_SYS_PTRACE`, or a dumpable process whose user, group and capabilities we have too
+ * (ptrace(2)).
  */
 export async function openFilesOf(pid: number): Promise<OpenFiles | undefined> {
-  // With `CAP_DAC_OVERRIDE` alone the descriptors can be listed, but not followed.
+  // Try a link first. With `CAP_DAC_OVERRIDE` alone, descriptors can be listed but not followed.
   const descriptors = await readlink(`/proc/${pid}/root`)
     .then(() => readdir(`/proc/${pid}/fd`))
     .catch(ignoreGone);
   if (descriptors === undefined) return undefined;
+
   const written: WrittenFile[] = [];
   let hasIoUring = false;
   for (const descriptor of descriptors) {
     if (Number(descriptor) < FIRST_DESCRIPTOR) continue;
-    // The process may close it at any time.
+    // The process may close the descriptor at any time.
     const path = (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(ignoreGone)) ?? "";
     hasIoUring ||= path === "anon_inode:[io_uring]";
     // Most open files are tables.
@@ -56,7 +70,10 @@ export async function openFilesOf(pid: number): Promise<OpenFiles | undefined> {
   return { written, hasIoUring };
 }
 
-/** The files that the process has mapped shared and writable. It need not keep them open. */
+/**
+ * Lists the files that the process has memory-mapped as shared and writable. It can write to them
+ * without an open descriptor.
+ */
 export async function mappedFilesOf(pid: number): Promise<OpenFile[]> {
   const maps = (await readFile(`/proc/${pid}/maps`, "utf8").catch(ignoreGone)) ?? "";
   const paths = [...maps.matchAll(/^\S+ .w.s \S+ \S+ \d+ +(\/.*)$/gm)].map(([, path = ""]) => path);
@@ -73,13 +90,17 @@ function openFileOf(pid: number, path: string, { dev, ino, nlink }: BigIntStats)
 }
 
 /**
- * Whether the process still has the file open at the same path. False if the file was closed,
- * renamed or removed in the meantime.
+ * Returns whether the process still has the file open at the same path. False if the file was
+ * closed, renamed or removed in the meantime.
  */
 export async function isStillOpen({ pid, descriptor, path }: WrittenFile): Promise<boolean> {
   return (await readlink(`/proc/${pid}/fd/${descriptor}`).catch(ignoreGone)) === path;
 }
 
+/**
+ * Describes the file behind a descriptor. Returns undefined unless it is a regular file that is
+ * open for writing and has not been deleted.
+ */
 async function writtenFile(
   pid: number,
   descriptor: string,

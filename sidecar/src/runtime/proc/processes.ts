@@ -6,6 +6,7 @@ import { unlessGone } from "./unless-gone.ts";
 /** The kernel gives the machine's own PID namespace this fixed number (`PROC_PID_INIT_INO`). */
 export const MACHINE_NAMESPACE = "pid:[4026531836]";
 
+/** The fields of /proc/<pid>/stat that MetaMaster uses. */
 export interface ProcessStat {
   readonly state: string;
   readonly parent: number;
@@ -18,12 +19,15 @@ export interface ProcessStat {
 
 const PF_EXITING = 0x4;
 
-/** The name in parentheses may contain spaces and parentheses, so fields count from the last one. */
+/**
+ * Splits /proc/<pid>/stat into the fields after the process's name. The name is in parentheses and
+ * may itself contain spaces and parentheses, so the fields begin after the last ")".
+ */
 function fieldsOf(stat: string): string[] {
   return stat.slice(stat.lastIndexOf(")") + 2).split(" ");
 }
 
-/** Parses /proc/<pid>/stat (proc(5)). */
+/** Parses /proc/<pid>/stat (proc(5)). Returns undefined if the text has too few fields. */
 export function parseStat(text: string): ProcessStat | undefined {
   const { 0: state, 1: parent, 2: group, 6: flags, 19: startTime } = fieldsOf(text);
   if (state === undefined || group === undefined) return undefined;
@@ -44,16 +48,16 @@ export function allPids(proc = "/proc"): number[] {
 }
 
 /**
- * Reads the state of a process that still runs. Undefined if the process has ended. A zombie has
- * not ended while one of its threads runs.
+ * Reads the state of a running process. Returns undefined if the process has exited. A zombie
+ * counts as running while one of its threads runs.
  */
 export function livingStatOf(pid: number, proc = "/proc"): ProcessStat | undefined {
   const stat = statIn(`${proc}/${pid}`);
-  if (stat === undefined || runs(stat)) return stat;
-  return threadsOf(pid, proc).some((thread) => runs(statIn(thread))) ? stat : undefined;
+  if (stat === undefined || isRunning(stat)) return stat;
+  return threadsOf(pid, proc).some((thread) => isRunning(statIn(thread))) ? stat : undefined;
 }
 
-/** Processes of the group that still run. */
+/** Returns the PIDs of the running processes in a process group. */
 export function livingMembers(group: number, proc = "/proc"): number[] {
   return allPids(proc).filter((pid) => livingStatOf(pid, proc)?.group === group);
 }
@@ -65,12 +69,15 @@ export function groupOf(pid: number): number | undefined {
   return statIn(`/proc/${pid}`)?.group;
 }
 
-/** The text of /proc/<pid>/cgroup. Undefined if the process is gone. */
+/** Reads /proc/<pid>/cgroup. Returns undefined if the process is gone. */
 export function cgroupOf(pid: number): string | undefined {
   return unlessGone(() => readProcFile(`/proc/${pid}/cgroup`));
 }
 
-/** Like `user 1000, group 2000`. Any user may read that. Undefined if the process is gone. */
+/**
+ * Describes the effective user and group of a process, such as `user 1000, group 2000`. This also
+ * works for processes of other users. Returns undefined if the process is gone.
+ */
 export function ownerOf(pid: number): string | undefined {
   const status = unlessGone(() => readProcFile(`/proc/${pid}/status`)) ?? "";
   const [, user, group] = /^Uid:\t\d+\t(\d+).*\nGid:\t\d+\t(\d+)/m.exec(status) ?? [];
@@ -79,7 +86,7 @@ export function ownerOf(pid: number): string | undefined {
 
 /**
  * Reads the environment of a process, with each variable as `NAME=value\0`. Undefined if the
- * process has ended or belongs to another user.
+ * process has exited or belongs to another user.
  */
 export function environmentOf(pid: number): string | undefined {
   return unlessGone(() => readProcFile(`/proc/${pid}/environ`));
@@ -89,8 +96,8 @@ export function environmentOf(pid: number): string | undefined {
 const TICK_MS = 10;
 
 /**
- * Adds up the processor time and the disk traffic of these processes, and of the children that they
- * have waited for (proc(5)). Never throws: counters that can't be read are 0.
+ * Adds up the CPU time and the disk I/O of these processes, and of the children that they have
+ * waited for (proc(5)). Never throws: counters that can't be read are 0.
  */
 export function usageOf(findPids: () => readonly number[]): {
   cpuMs: number;
@@ -116,8 +123,9 @@ export function usageOf(findPids: () => readonly number[]): {
 }
 
 /**
- * Measures whether RocksDB's background threads in these processes are working. With glibc, RocksDB
- * names the threads of its pools `rocksdb:low` and so on (threadpool_imp.cc). Never throws.
+ * Returns the sum of the context switches of RocksDB's background threads in these processes, and
+ * whether one of them is running or waiting for the disk. Never throws. It finds the threads by
+ * name: with glibc, RocksDB calls them `rocksdb:low` and so on (threadpool_imp.cc).
  */
 export function rocksDbThreadsOf(findPids: () => readonly number[]): {
   switches: number;
@@ -126,14 +134,16 @@ export function rocksDbThreadsOf(findPids: () => readonly number[]): {
   const sum = { switches: 0, isActive: false };
   try {
     for (const pid of findPids()) {
-      // In a frozen cgroup of version 1, all threads seem to wait for the disk.
+      // In a frozen cgroup v1, all threads seem to wait for the disk (state D). So D doesn't count
+      // as active if the main thread is in that state too.
       const active = statIn(`/proc/${pid}`)?.state === "D" ? /^State:\tR/m : /^State:\t[RD]/m;
       for (const thread of threadsOf(pid)) {
         const status = unlessGone(() => readProcFile(`${thread}/status`)) ?? "";
         if (!status.startsWith("Name:\trocksdb:")) continue;
         sum.isActive ||= active.test(status);
-        for (const [, count] of status.matchAll(/ctxt_switches:\t(\d+)/g))
+        for (const [, count] of status.matchAll(/ctxt_switches:\t(\d+)/g)) {
           sum.switches += Number(count);
+        }
       }
     }
   } catch {
@@ -142,7 +152,7 @@ export function rocksDbThreadsOf(findPids: () => readonly number[]): {
   return sum;
 }
 
-/** The PID namespace of this process. */
+/** Returns the PID namespace of this process, such as `pid:[4026531836]`. */
 export function pidNamespace(): string {
   try {
     return readlinkSync("/proc/self/ns/pid");
@@ -153,21 +163,26 @@ export function pidNamespace(): string {
   }
 }
 
-/** The folder of each thread. */
+/** Lists the /proc folder of each thread of a process. Empty if the process is gone. */
 function threadsOf(pid: number, proc = "/proc"): string[] {
   const tasks = `${proc}/${pid}/task`;
   return (unlessGone(() => readdirSync(tasks)) ?? []).map((thread) => `${tasks}/${thread}`);
 }
 
+/** Reads `stat` in the /proc folder of a process or thread. Undefined if it is gone. */
 function statIn(folder: string): ProcessStat | undefined {
   return unlessGone(() => parseStat(readProcFile(`${folder}/stat`)));
 }
 
-function runs(stat: ProcessStat | undefined): boolean {
+/** Returns whether a process or thread exists, and is neither a zombie nor dead. */
+function isRunning(stat: ProcessStat | undefined): boolean {
   return stat !== undefined && stat.state !== "Z" && stat.state !== "X";
 }
 
-/** Ignores that the process is gone, but no other error, such as a missing permission. */
+/**
+ * Sends a signal to a process, or to a process group if `pid` is negative. Does nothing if the
+ * target is gone, but throws any other error, such as a missing permission.
+ */
 export function signalProcess(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal);

@@ -3,7 +3,10 @@ import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { socketsOf } from "./descriptors.ts";
 import { tcpSockets, unixSockets } from "./sockets.ts";
 
-/** Whether one of these processes listens on a TCP port or a Unix socket. Undefined: unknown. */
+/**
+ * Returns whether one of these processes listens on a TCP port or a Unix socket. Returns undefined
+ * if no listener was found, but a process can't be inspected.
+ */
 export function anyListens(pids: readonly number[]): boolean | undefined {
   const inodes = new Set(pids.flatMap((pid) => socketsOf(pid)));
   const listeners = [
@@ -15,7 +18,8 @@ export function anyListens(pids: readonly number[]): boolean | undefined {
 }
 
 /**
- * Whether one of these processes has accepted a connection that is still open. Undefined: unknown.
+ * Returns whether one of these processes has accepted a connection that is still open. Returns
+ * undefined if no connection was found, but a process can't be inspected.
  */
 export function anyHasClient(pids: readonly number[]): boolean | undefined {
   const inodes = new Set(pids.flatMap((pid) => socketsOf(pid)));
@@ -28,7 +32,7 @@ export function anyHasClient(pids: readonly number[]): boolean | undefined {
   return pids.some(isHidden) ? undefined : false;
 }
 
-/** Whether a process exists, but this one may not read its open files. */
+/** Returns whether a process exists, but we lack the permission to see its open files. */
 function isHidden(pid: number): boolean {
   try {
     readlinkSync(`/proc/${pid}/cwd`);

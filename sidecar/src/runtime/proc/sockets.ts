@@ -5,7 +5,7 @@ import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
 
-/** The sockets of this network namespace. */
+/** Reads the sockets of this network namespace from /proc/net. */
 
 const TCP_STATES: Readonly<Record<string, TcpSocket["state"]>> = {
   "01": "Established",
@@ -15,11 +15,15 @@ const TCP_STATES: Readonly<Record<string, TcpSocket["state"]>> = {
 };
 /** A row that is not a listener. The kernel lists the listeners first. */
 const CONNECTION = /^\s*\d+: \S+ \S+ (?!0A)\w\w /m;
+/** The flags of a listening socket in /proc/net/unix. */
 const UNIX_ACCEPTS = "00010000";
 const PAGE_BYTES = 4096;
 
+/** One row of /proc/net/tcp or /proc/net/tcp6. */
 export interface TcpSocket {
-  /** As the kernel prints it. `hostOf` decodes it, which is too slow for every row. */
+  /**
+   * The local address in hexadecimal. `hostOf` decodes it, which is too slow to do for every row.
+   */
   readonly address: string;
   readonly port: number;
   readonly remoteAddress: string;
@@ -29,10 +33,11 @@ export interface TcpSocket {
   readonly queued: number;
   /** "0" until the connection is accepted, and for the minute after it is closed. */
   readonly inode: string;
-  /** The user of its process, as long as it has an inode. */
+  /** The user ID of the socket's process. It is valid only while the socket has an inode. */
   readonly uid: string;
 }
 
+/** One row of /proc/net/unix. */
 export interface UnixSocket {
   readonly path: string;
   readonly isListening: boolean;
@@ -49,26 +54,29 @@ export function tcpSockets({ onlyListeners = false } = {}): TcpSocket[] {
 }
 
 /**
- * All sockets with one of these ports at either end. The calling thread doesn't wait. Throws if the
- * kernel doesn't list its sockets. A kernel without IPv6 has no second table.
+ * Lists the TCP sockets that have one of these ports at either end, without blocking the thread.
+ * Throws `FileDenied` if the kernel doesn't list its sockets.
  */
 export async function tcpSocketsAt(ports: readonly number[]): Promise<TcpSocket[]> {
   const marks = ports.map((port) => `:${port.toString(16).toUpperCase().padStart(4, "0")} `);
   const sockets: TcpSocket[] = [];
   for (const path of ["/proc/net/tcp", "/proc/net/tcp6"]) {
     const file = await open(path).catch((error: unknown) => {
+      // A kernel without IPv6 has no second table.
       if (path.endsWith("6") && errnoOf(error) === "ENOENT") return undefined;
       const hint = "Let the sidecar read /proc/net.";
       throw new MetaMasterError("FileDenied", messageOf(error), { cause: error, hint });
     });
-    for await (const line of file?.readLines() ?? [])
-      if (marks.some((mark) => line.includes(mark)))
+    for await (const line of file?.readLines() ?? []) {
+      if (marks.some((mark) => line.includes(mark))) {
         sockets.push(...parseTcpSockets(`\n${line}\n`));
+      }
+    }
   }
   return sockets;
 }
 
-/** Whether an IP address from `hostOf` is one that only this machine can reach. */
+/** Returns whether an IP address from `hostOf` is one that only this machine can reach. */
 export function isLoopback(host: string): boolean {
   return /^(127\.|::1$)/.test(host);
 }
@@ -93,6 +101,10 @@ export function parseTcpSockets(text: string): TcpSocket[] {
   });
 }
 
+/**
+ * Reads /proc/net/<name>, or returns "" if it is missing or access is denied. With `onlyListeners`,
+ * stops after the first page that contains a connection, because the listeners come first.
+ */
 function readTable(name: string, onlyListeners: boolean): string {
   let fd: number;
   try {
@@ -101,9 +113,11 @@ function readTable(name: string, onlyListeners: boolean): string {
     if (errnoOf(error) === "ENOENT" || errnoOf(error) === "EACCES") return "";
     throw error;
   }
+
   try {
     const buffer = Buffer.allocUnsafe(PAGE_BYTES);
-    let [text, page] = ["", ""];
+    let text = "";
+    let page = "";
     do {
       page = buffer.toString("latin1", 0, readSync(fd, buffer));
       text += page;
@@ -136,7 +150,9 @@ export function ephemeralPorts(): { readonly min: number; readonly max: number }
   return { min, max };
 }
 
-/** Without the header, and without a last line that is cut off. */
+/**
+ * Splits a table of /proc/net into rows of fields. Drops the header and an incomplete last line.
+ */
 function rowsOf(text: string): string[][] {
   const lines = text.split("\n").slice(1, -1);
   return lines.map((line) => line.trim().split(/\s+/));

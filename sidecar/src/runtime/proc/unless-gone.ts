@@ -1,12 +1,18 @@
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 
-/** This process lacks descriptors or memory, which says nothing about the one that it reads. */
+/**
+ * The errors that mean that we lack descriptors or memory. They say nothing about the process that
+ * is being inspected.
+ */
 const SHORTAGES: ReadonlySet<string | undefined> = new Set(["EMFILE", "ENFILE", "ENOMEM"]);
 
 /**
- * Undefined if the process has ended, has closed the file, or is hidden from this user. Throws if
- * this process can't read at all. Other errors concern one process or one of its files, and must
- * not keep a caller from finding and killing the rest. A hidden master still shows in /proc/locks.
+ * Runs a read of /proc and returns its result. Returns undefined if it fails, usually because the
+ * process has exited, has closed the file, or is hidden from this user.
+ *
+ * Throws only if we are out of descriptors or memory. Other errors concern one process or one of
+ * its files, and must not keep a caller from finding and killing the rest. A hidden master still
+ * shows in /proc/locks.
  */
 export function unlessGone<T>(read: () => T): T | undefined {
   try {
@@ -16,7 +22,10 @@ export function unlessGone<T>(read: () => T): T | undefined {
   }
 }
 
-/** Like `unlessGone`, for the `catch` of a promise. */
+/**
+ * Swallows the error of a read of /proc, but rethrows it if we are out of descriptors or memory.
+ * This is `unlessGone` for the `catch` of a promise.
+ */
 export function ignoreGone(error: unknown): undefined {
   if (SHORTAGES.has(errnoOf(error))) throw error;
   return undefined;

@@ -34,7 +34,8 @@ test.each([1, 2, 3])(
     const sizes = contents.map(() => 0);
     while (contents.some(({ length }, index) => sizes[index]! < length)) {
       const index = random.between(0, 19);
-      const [offset, length] = [sizes[index]!, random.between(1, 150)];
+      const offset = sizes[index]!;
+      const length = random.between(1, 150);
       const isDiscarded = random.float() < 0.3;
       const bytes = isDiscarded
         ? random.bytes(length)

@@ -1,3 +1,9 @@
+/**
+ * Backups are incremental: a run (one execution of `backup create`) reuses the objects of the
+ * newest backup. A damaged object would thus spoil every later backup, so reused objects are
+ * verified once a week. The digest of each object assigns it a moment in the week. A run reads the
+ * objects whose moment has passed since the last run, which are called due (docs/decisions/0045).
+ */
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Random } from "../../base/random.ts";
@@ -12,18 +18,23 @@ import { contentFault, listedFault } from "../../replica/verify/object-fault.ts"
 
 /** Each reused object is read once in this time. */
 const CHECK_PERIOD_MS = 7 * 86_400_000;
-/** A run reads a daily run's share, or these bytes if they are more. Later runs read the rest. */
+/**
+ * The span of the week that one run verifies at most, which suffices for daily runs. A run covers
+ * more if that means reading no more than `CHECK_BYTES`. Later runs verify the rest.
+ */
 const CHECK_SPAN_MS = 25 * 3_600_000;
 const CHECK_BYTES = 10e9;
 
+/** What `BackupObjects` needs to name, verify and repair objects. */
 export interface BackupObjectsDeps {
   readonly store: BackupStore;
   readonly random: Random;
   readonly logger: Logger;
 }
 
+/** Which objects a backup run may reuse, and which of them it verifies. */
 export interface BackupObjectsConfig {
-  /** The newest backup, if there is one. `image`: undefined if it can't be read. */
+  /** The newest backup, if there is one. `image` lists its files, or is undefined if unreadable. */
   readonly base:
     | {
         readonly position: BackupPosition;
@@ -33,57 +44,76 @@ export interface BackupObjectsConfig {
     | undefined;
   /** The run reads the reused objects whose moment of the week is in this span. */
   readonly due: { readonly afterMs: number; readonly untilMs: number };
-  /** Read every object that is reused. */
+  /** Whether to read and verify every reused object, not only those that are due. */
   readonly verify: boolean;
-  /** Use the tables that other runs have uploaded since `base`. */
+  /** Whether to reuse the tables that unfinished runs have uploaded since `base`. */
   readonly resumes: boolean;
 }
 
 type Content = Omit<StoredPart, "key">;
 
-/** Writes the content to this key of the backups. */
+/** Uploads an object's content to this key of the backup store. */
 type Upload = (key: string) => Promise<void>;
 
-/** The keys of the objects that runs upload while this backup is the newest one begin with this. */
-export function uploadsAfter(
+/**
+ * Returns the key prefix of the objects that are uploaded while the given backup is the newest one.
+ * Without an argument, returns the prefix for the uploads of the first backup.
+ */
+export function uploadPrefixAfter(
   { timeline, slot }: BackupPosition = { timeline: 0, slot: 0 },
 ): string {
   return `${TABLE_PREFIX}${timeline}/backup/${slot}-`;
 }
 
-/** Ends the key of a table. With the uid, a key of encrypted backups doesn't show the digest. */
+/**
+ * Returns the ID with which a table's key in the backup store ends. It hashes the table's digest
+ * together with the cluster's uid, so that the keys of encrypted backups don't reveal the digest.
+ */
 export function tableId({ cluster }: BackupStore, { sha256 }: Content): string {
   return sha256Hex(`${cluster.uid}\n${sha256}`);
 }
 
-/** The span that a run checks in a backup of `bytes`. A time in the future counts as now. */
-export function dueSince(
+/**
+ * Returns the time span of the weekly verification that this backup run covers. The run reads the
+ * reused objects whose moment of the week lies in that span.
+ *
+ * The span goes from `checkedMs`, where the last run stopped, to `nowMs`. If that is two weeks or
+ * more, it skips whole weeks at its start. It is limited to 25 hours, or to the time in which 10 GB
+ * of a backup of `bytes` become due if that is longer. It is empty if `checkedMs` is undefined or
+ * in the future.
+ */
+export function verificationSpan(
   checkedMs: number | undefined,
   nowMs: number,
   bytes: number,
 ): BackupObjectsConfig["due"] {
   const lagMs = checkedMs !== undefined && checkedMs < nowMs ? nowMs - checkedMs : 0;
-  // Further whole weeks would read the same objects again.
+  // Go back less than two weeks, because further whole weeks would read the same objects again.
   const afterMs = nowMs - Math.min(lagMs, CHECK_PERIOD_MS + (lagMs % CHECK_PERIOD_MS));
   const spanMs = Math.max(CHECK_SPAN_MS, (CHECK_PERIOD_MS * CHECK_BYTES) / bytes);
   return { afterMs, untilMs: Math.trunc(Math.min(nowMs, afterMs + spanMs)) };
 }
 
-/** The objects of one run: those of the newest backup, those of killed runs, and new ones. */
+/**
+ * Decides for one backup run which objects must be uploaded, and which can be reused from the
+ * newest backup or from killed runs. It also finds damaged objects, and has them uploaded again.
+ */
 export class BackupObjects {
   uploadedBytes = 0;
   /** The keys of damaged objects that were stored again. */
   readonly repaired: string[] = [];
   readonly #config: BackupObjectsConfig;
   readonly #deps: BackupObjectsDeps;
+  /** The object that this run has chosen for each content. Its upload may still be in progress. */
   readonly #placed = new Map<Digest, Promise<StoredPart>>();
   /** The stored objects that the run may use. */
   readonly #known: Map<Digest, StoredPart>;
   readonly #uploaded = new Set<string>();
   readonly #read = new Set<string>();
-  /** By key. Each text completes "the object ...". */
+  /** What is wrong with each damaged object, by key. Each text completes "the object ...". */
   readonly #faults = new Map<string, string>();
-  #left: ReadonlyMap<string, ListedObject> = new Map();
+  /** The objects that other runs have uploaded since the newest backup, by key. */
+  #earlierUploads: ReadonlyMap<string, ListedObject> = new Map();
 
   private constructor(config: BackupObjectsConfig, deps: BackupObjectsDeps) {
     this.#config = config;
@@ -92,41 +122,62 @@ export class BackupObjects {
     this.#known = new Map(parts.map((part) => [part.sha256, part]));
   }
 
+  /**
+   * Creates the object tracker for one backup run. With `config.resumes`, it lists what other runs
+   * have uploaded since the newest backup, so that their tables can be reused.
+   */
   static async open(
     config: BackupObjectsConfig,
     deps: BackupObjectsDeps,
     signal: AbortSignal,
   ): Promise<BackupObjects> {
     const objects = new BackupObjects(config, deps);
-    if (config.resumes)
-      objects.#left = await deps.store.listObjects(signal, uploadsAfter(config.base?.position));
+    if (config.resumes) {
+      objects.#earlierUploads = await deps.store.listObjects(
+        signal,
+        uploadPrefixAfter(config.base?.position),
+      );
+    }
     return objects;
   }
 
-  /** Returns the object with this content, and calls `upload` unless there is one. */
+  /**
+   * Returns the object in the backup store with this content of a table or chunk. Calls `upload`
+   * unless this run, the newest backup or a killed run has stored it and it is not known to be
+   * damaged.
+   */
   placeTable(content: Content, upload: Upload): Promise<StoredPart> {
     const id = this.#config.resumes ? tableId(this.#deps.store, content) : undefined;
-    return this.#once(content, upload, id);
+    return this.#placeOnce(content, upload, id);
   }
 
-  /** For a part of a WAL or MANIFEST. No other run uses it until a backup refers to it. */
+  /**
+   * Returns the object in the backup store with this part of a WAL or MANIFEST, and calls `upload`
+   * unless one can be reused. A new object gets a random key, so no other run uses it until a
+   * backup refers to it.
+   */
   placePart(content: Content, upload: Upload): Promise<StoredPart> {
-    return this.#once(content, upload, undefined);
+    return this.#placeOnce(content, upload, undefined);
   }
 
+  /** Returns whether the object was marked as damaged and has not been uploaded again since. */
   isDamaged({ key }: StoredPart): boolean {
     return this.#faults.has(key);
   }
 
-  /** The next copy stores the object again. */
+  /**
+   * Marks an object as damaged, so that the run's next attempt uploads it again. `text` completes
+   * "the object ...".
+   */
   setDamaged({ key, sha256 }: StoredPart, text: string): void {
     this.#faults.set(key, text);
     this.#placed.delete(sha256);
   }
 
   /**
-   * Compares the objects of a copy with a listing, and reads those that are due. Returns a fault,
-   * if there is any.
+   * Verifies the objects of the new backup `copy`. It compares all of them with a listing, and
+   * reads those that are due for a check of their content. Marks the faulty ones as damaged, and
+   * returns the description of one fault, or undefined if there is none.
    */
   async check(copy: ImageState, signal: AbortSignal): Promise<string | undefined> {
     const listed = await this.#deps.store.listObjects(signal);
@@ -145,12 +196,21 @@ export class BackupObjects {
     return found;
   }
 
+  /** Returns the total size of the objects in `copy` that this run did not upload. */
   reusedBytes(copy: ImageState): number {
     const reused = partsIn(copy).filter(({ key }) => !this.#uploaded.has(key));
     return reused.reduce((sum, { size }) => sum + size, 0);
   }
 
-  #once({ size, sha256 }: Content, upload: Upload, id: string | undefined): Promise<StoredPart> {
+  /**
+   * Uploads or reuses the object for this content through `#place`, once per digest. Later calls
+   * share the result, unless it was a failure.
+   */
+  #placeOnce(
+    { size, sha256 }: Content,
+    upload: Upload,
+    id: string | undefined,
+  ): Promise<StoredPart> {
     const known = this.#placed.get(sha256);
     if (known !== undefined) return known;
     const placed = this.#place({ size, sha256 }, upload, id);
@@ -159,22 +219,29 @@ export class BackupObjects {
     return placed;
   }
 
+  /**
+   * Chooses the key for this content, uploads it if it is missing or damaged, and returns the
+   * object. A new key ends in `id`, or else in a random ID. Counts the upload, and logs a repair.
+   */
   async #place(content: Content, upload: Upload, id: string | undefined): Promise<StoredPart> {
     const { store, random, logger } = this.#deps;
     const old = this.#known.get(content.sha256);
-    // Under its old key it also repairs the earlier backups.
+    // A damaged object keeps its key, so that uploading it again repairs earlier backups, too.
     const key =
       old?.key ??
-      uploadsAfter(this.#config.base?.position) +
+      uploadPrefixAfter(this.#config.base?.position) +
         (id ?? Buffer.from(random.bytes(32)).toString("hex"));
     const part = { ...content, key };
+
     const fault = this.#faults.get(key);
-    if (fault !== undefined || (old === undefined && !this.#left.has(key))) {
+    const isStored = old !== undefined || this.#earlierUploads.has(key);
+    if (fault !== undefined || !isStored) {
       await upload(key);
       this.#uploaded.add(key);
       this.uploadedBytes += content.size;
     }
     this.#known.set(content.sha256, part);
+
     if (this.#faults.delete(key)) {
       this.repaired.push(key);
       logger.warn({ key }, `The object ${key} in ${store.bucket.url} ${fault}. Stored it again.`);
@@ -182,14 +249,19 @@ export class BackupObjects {
     return part;
   }
 
-  /** Each object has its own moment in the week, so that every run reads its share. */
+  /**
+   * Returns whether this run must still read a reused object to verify it. That is so with
+   * `verify`, if the object was written after the newest backup, or if its moment in the weekly
+   * verification falls into this run's span. The first backup reads none without `verify`.
+   */
   #isDue({ key, sha256 }: StoredPart, { modifiedMs }: ListedObject): boolean {
     const { base, due, verify } = this.#config;
     if (this.#uploaded.has(key) || this.#read.has(key)) return false;
     if (verify) return true;
-    // A first backup that is killed again and again must get ahead.
+    // The first backup skips the check, so that it makes progress even if it is killed often.
     if (base === undefined) return false;
     if (modifiedMs > base.modifiedMs) return true;
+
     const momentMs = Number.parseInt(sha256.slice(0, 12), 16) % CHECK_PERIOD_MS;
     const week = (ms: number): number => Math.floor((ms - momentMs) / CHECK_PERIOD_MS);
     return week(due.untilMs) > week(due.afterMs);

@@ -87,7 +87,8 @@ test.each([
 test.each([{}, { daily: 1 }, { weekly: 2 }, { monthly: 1 }])(
   "keep %j of another timeline leaves all that any `keep` of this one does",
   async (keep) => {
-    const [own, other] = [await storeWith(TIMES), await storeWith(TIMES)];
+    const own = await storeWith(TIMES);
+    const other = await storeWith(TIMES);
     const most = await own.expire({ daily: 1000, weekly: 1000, monthly: 1000 });
     expect(await other.expire({ ...NOTHING, ...keep }, 2)).toEqual(most);
     expect(await other.objects()).toEqual(most);
@@ -145,8 +146,9 @@ test("a name keeps its backup until it is deleted, and foreign objects stay", as
   const remove = (selector: string) =>
     deleteBackup({ store, clock, logger: silent }, selector, never);
   await expect(remove("1-1")).rejects.toMatchObject({ code: "BackupInUse" });
-  for (const selector of ["1-2", "2-5", "y"])
+  for (const selector of ["1-2", "2-5", "y"]) {
     await expect(remove(selector)).rejects.toMatchObject({ code: "BackupMissing" });
+  }
   expect(await remove("x")).toEqual({ id: "1-1", freedBytes: 1 });
   bucket.poke(keyOf(7), Buffer.from("damaged"));
   expect(await remove("1-7")).toEqual({ id: "1-7", freedBytes: 1 });

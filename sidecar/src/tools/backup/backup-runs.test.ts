@@ -9,7 +9,7 @@ import { encodeSnapshot } from "../../log/format/snapshot.ts";
 import { backupKey } from "../../replica/restore/backup-id.ts";
 import { FaultyBucket } from "../../log/testing/log-harness.ts";
 import { deadline, differences } from "../../replica/testing/replica-world.ts";
-import { dueSince } from "./backup-objects.ts";
+import { verificationSpan } from "./backup-objects.ts";
 import { withRun, type Run } from "./backup-runs.ts";
 import { BackupWorld, DAY_MS, HOUR_MS, MINUTE_MS } from "./testing/backup-world.ts";
 
@@ -31,8 +31,9 @@ async function expectLatestIntact(): Promise<void> {
 /** The backups in a store that refuses what exceeds the quota. */
 function withQuota(bytesMax: number): Bucket {
   return new WrappedBucket(backups.target, async ({ operation, bytes }, call, work) => {
-    if (operation.startsWith("put") && storedBytes() + bytes > bytesMax)
+    if (operation.startsWith("put") && storedBytes() + bytes > bytesMax) {
       throw new MetaMasterError("BucketFull", "The quota is used up.");
+    }
     return await work(call);
   });
 }
@@ -48,7 +49,8 @@ async function pass(seconds: number, each: () => void = () => undefined): Promis
 
 /** A plain run that lasts until `end` is called. */
 async function startRun(clock = backups.clock) {
-  const [started, ended] = [Promise.withResolvers<Run>(), Promise.withResolvers<void>()];
+  const started = Promise.withResolvers<Run>();
+  const ended = Promise.withResolvers<void>();
   const deps = {
     bucket: backups.target,
     clock,
@@ -113,8 +115,9 @@ test("a damaged part of a WAL is repaired when it is joined with others", async 
     await backups.database.put(1, 100);
     await backups.primary.barrier();
     repaired.push(...(await backups.create({ partBytes: 1 << 20 })).repaired);
-    if (round === 3)
+    if (round === 3) {
       backups.rot((damaged = backups.keys("tables/").find((key) => !before.includes(key))!));
+    }
   }
   expect(repaired).toEqual([damaged]);
   await expectLatestIntact();
@@ -208,8 +211,9 @@ test("backups expire although the next run begins as soon as one ends", async ()
   const ids = await openWithBackups(2 * DAY_MS);
   const target = new WrappedBucket(backups.target, async ({ operation, key }, call, work) => {
     const result = await work(call);
-    if (operation === "delete" && key.startsWith("runs/"))
+    if (operation === "delete" && key.startsWith("runs/")) {
       backups.target.poke(`runs/plain-${"0".repeat(32)}`, Buffer.from("\n"));
+    }
     return result;
   });
   expect((await backups.create({ target })).expired).toContain(ids[0]);
@@ -237,10 +241,13 @@ test("an expiry deletes no table that a run has resumed after the newest backup 
   let resumed: Promise<unknown> | undefined;
   target.gate = async (call, key) => {
     // The expiry has found no other run, and hasn't read the backups yet.
-    if (call === "list" && key === "names/") await backups.delete(id);
+    if (call === "list" && key === "names/") {
+      await backups.delete(id);
+    }
     // It has read them, and has chosen the tables of the deleted one.
-    else if (target.calls.includes("list names/") && call !== "get")
+    else if (target.calls.includes("list names/") && call !== "get") {
       await (resumed ??= backups.create({ verify: true }));
+    }
   };
   await backups.create({ target });
   await expectLatestIntact();
@@ -260,7 +267,7 @@ test("after a long pause, several runs share the check of a large backup", async
   const nowMs = backups.clock.wallMs();
   const hours: number[] = [];
   for (let checkedMs = nowMs - 700 * DAY_MS; checkedMs < nowMs;) {
-    const { afterMs, untilMs } = dueSince(checkedMs, nowMs, 1e12);
+    const { afterMs, untilMs } = verificationSpan(checkedMs, nowMs, 1e12);
     hours.push((untilMs - afterMs) / HOUR_MS);
     checkedMs = untilMs;
   }
@@ -404,7 +411,8 @@ test("a cluster that is refused deletes nothing in a full store", async () => {
 
 test("a deletion frees a full store, but no object while a run is in progress", async () => {
   const ids = await openWithBackups(MINUTE_MS);
-  const [before, full] = [backups.keys("tables/"), withQuota(0)];
+  const before = backups.keys("tables/");
+  const full = withQuota(0);
   const { end, result } = await startRun();
   expect((await backups.delete(ids[0]!, full)).freedBytes).toBeUndefined();
   expect(backups.keys("tables/")).toEqual(before);

@@ -11,14 +11,18 @@ import { imageAt } from "../../replica/restore/image-at.ts";
 import type { RestoreTarget } from "../../replica/restore/restore-target.ts";
 import { freeingReader } from "./freeing-reader.ts";
 
-/** The cluster's bucket. */
+/** Read access to the cluster's bucket, from which a backup is copied. */
 export interface BackupSource {
-  /** No file is written. */
+  /** Reads the log and its objects. A backup writes no local file through it. */
   readonly replica: ReplicaDeps;
   readonly snapshots: SnapshotReader;
 }
 
-/** `slot`: undefined for the end of the log. Throws `HistoryMissing` if it lacks a database. */
+/**
+ * Reads the log, and returns the image (the state of all files) at `slot`, or at the end of the log
+ * if `slot` is undefined. Throws `HistoryMissing` if the image has no database, or if a configured
+ * database is missing at the end of the log.
+ */
 export async function imageToCopy(
   { replica, snapshots }: BackupSource,
   slot: number | undefined,
@@ -29,18 +33,25 @@ export async function imageToCopy(
   const image = await imageAt({ replica: freeing, snapshots }, target, signal, {
     needsEntries: true,
   });
+
   const names = databaseNames(image);
   const required = slot === undefined ? replica.layout.layout.databases : [];
   const missing = required.filter((path) => !names.includes(databaseName(path)));
   if (names.length > 0 && missing.length === 0) return image;
+
   const which = missing.length === 0 ? "" : ` ${missing.join(" or ")}`;
+  const where = slot === undefined ? "" : ` at slot ${slot}`;
   throw new MetaMasterError(
     "HistoryMissing",
-    `${replica.bucket.url} has no database${which}${slot === undefined ? "" : ` at slot ${slot}`}, so no backup was made.`,
+    `${replica.bucket.url} has no database${which}${where}, so no backup was made.`,
     { hint: "Check that `metamaster status` shows a primary and a checkpoint." },
   );
 }
 
+/**
+ * Returns when the log entry at the image's slot was written, in milliseconds since 1970. Throws
+ * `LogGap` if the bucket has neither that entry nor a snapshot of that slot.
+ */
 export async function timeOf(
   { replica, snapshots }: BackupSource,
   { position: { slot } }: ImageState,
@@ -60,15 +71,19 @@ export async function checkInLog(
   { store, newest, image }: { store: BackupStore; newest: Snapshot; image: ImageState },
   signal: AbortSignal,
 ): Promise<void> {
-  // A trimmed slot may hold a late entry of a member that slept.
+  // A slot that retention has deleted may since have got a late entry from a member that was
+  // suspended. So for such a slot we compare the claims up to it instead of the entry.
   const isTrimmed = newest.position.slot <= image.trimmedThrough;
   const isLost = isTrimmed
     ? image.claims.filter((claim) => claim <= newest.position.slot).join() !== newest.claims.join()
     : (await comparePosition(reader, newest.position, signal)) === "lost";
-  if (isLost) throw otherLog(store, newest, bucket.url);
+  if (isLost) throw backupNotInLog(store, newest, bucket.url);
 }
 
-export function otherLog(
+/**
+ * Builds the `BackupPrefixRefused` error for a backup whose entry the log at `url` no longer has.
+ */
+export function backupNotInLog(
   { bucket }: BackupStore,
   { position }: Snapshot,
   url: string,

@@ -78,7 +78,8 @@ test("the last backup of a day of an earlier timeline stays until it is deleted"
 
 test("of two recovered clusters only one continues, even if both run at once", async () => {
   await old.create();
-  const [one, two] = [await recover(), await recover()];
+  const one = await recover();
+  const two = await recover();
   const target = new FaultyBucket(old.target);
   let id: string | undefined;
   target.gate = (call, key) =>
@@ -105,7 +106,7 @@ test("the earlier cluster is refused, also in the middle of a run, until the cop
   await copy.write();
   const { id } = await copy.create();
   await old.target.delete(old.keys("snapshots/2-")[0]!, {});
-  await expect(old.delete(id)).rejects.toThrow("the last one of the timeline of x");
+  await expect(old.delete(id)).rejects.toThrow("left with only named backups, such as x");
   expect(await old.delete("x")).toMatchObject({ id: named });
   await old.delete(id);
   expect((await old.create()).id).toBe(await newestId());

@@ -6,18 +6,24 @@ import { TIMELINE_PREFIX, type BackupStore } from "../../replica/restore/backup-
 
 /** Decides whether a cluster may add backups to a prefix (docs/decisions/0066). */
 export class BackupTimeline {
+  /**
+   * The cluster's timeline in this prefix: 1 for the first cluster, and higher after a recovery.
+   */
   readonly number: number;
   readonly #store: BackupStore;
   readonly #cluster: ClusterIdentity;
 
-  /** `claimBackups` has checked that the cluster has a timeline. */
+  /** Looks up the cluster's timeline. `claimBackups` must have checked that it has one. */
   constructor(store: BackupStore, cluster: ClusterIdentity) {
     this.#store = store;
     this.#cluster = cluster;
     this.number = timelineIn(store.cluster, cluster.uid, cluster.continues) ?? 0;
   }
 
-  /** Throws `BackupTimelineRefused` unless this cluster may continue after the newest backup. */
+  /**
+   * Throws `BackupTimelineRefused` if the `newest` backup belongs to a later timeline, or if an
+   * earlier timeline has added it after this cluster was recovered.
+   */
   checkOrder(newest: BackupPosition | undefined): void {
     if (newest === undefined || newest.timeline === this.number) return;
     const id = backupId(newest);
@@ -27,17 +33,21 @@ export class BackupTimeline {
         `If that cluster has replaced this one, stop this one. If it is only a copy, give it another \`backup.bucket.url\`, and delete the backups of timeline ${newest.timeline} with \`metamaster backup delete\`.`,
       );
     }
+
     const { after } = this.#cluster.continues ?? {};
     if (compareBackups(newest, parseBackupId(after)) <= 0) return;
+
+    const which = after === undefined ? "the backups" : `the backups after ${after}`;
     throw this.#refused(
-      `has got the backup ${id} since this cluster was recovered from it. The earlier cluster may still run, and has writes that this one lacks`,
-      `To keep the backups of both, give this cluster a new prefix in \`backup.bucket.url\`. Or stop the earlier cluster and choose one: delete the backups${after === undefined ? "" : ` after ${after}`} with \`metamaster backup delete\`, which gives up their writes, or recover again, which discards all writes of this cluster.`,
+      `received the backup ${id} after this cluster was recovered from it. The earlier cluster may still run, and has writes that this one lacks`,
+      `To keep the backups of both, give this cluster a new prefix in \`backup.bucket.url\`. Or stop the earlier cluster and choose one: delete ${which} with \`metamaster backup delete\`, which gives up their writes, or recover again, which discards all writes of this cluster.`,
     );
   }
 
   /**
-   * Throws `BackupTimelineRefused` if another cluster has this timeline. `known`: the cluster of a
-   * backup in it, which saves a request.
+   * Throws `BackupTimelineRefused` if another cluster has taken this timeline. Does nothing for
+   * timeline 1. `known` is the cluster uid from a backup of this timeline. Without it, the owner is
+   * read from the backup store.
    */
   async checkOwner(known: string | undefined, signal: AbortSignal): Promise<void> {
     if (this.number === 1) return;
@@ -45,7 +55,11 @@ export class BackupTimeline {
     if (owner !== undefined && owner !== this.#cluster.uid) throw this.#taken();
   }
 
-  /** Comes just before the first snapshot, so that a cluster without a backup blocks no other. */
+  /**
+   * Records in the backup store that this cluster owns its timeline, unless that is timeline 1.
+   * Throws `BackupTimelineRefused` if another cluster was first. Call it just before storing the
+   * first backup, so that a cluster without a backup blocks no other.
+   */
   async take(signal: AbortSignal): Promise<void> {
     if (this.number === 1) return;
     const { uid } = this.#cluster;
@@ -53,17 +67,20 @@ export class BackupTimeline {
     if ((await this.#store.readLine(this.#key(), signal)) !== uid) throw this.#taken();
   }
 
+  /** Returns the key of the object that says which cluster owns this timeline. */
   #key(): string {
     return TIMELINE_PREFIX + this.number;
   }
 
+  /** Builds the error for a timeline that another recovered cluster owns. */
   #taken(): MetaMasterError {
     return this.#refused(
-      `is continued by another cluster that was recovered from it, as timeline ${this.number}`,
+      `is in use by another cluster that was recovered from it, and that cluster has already taken timeline ${this.number}`,
       "Give this cluster another `backup.bucket.url`, or stop it.",
     );
   }
 
+  /** Builds a `BackupTimelineRefused` error, whose message is the store's URL followed by `why`. */
   #refused(why: string, hint: string): MetaMasterError {
     const { url } = this.#store.bucket;
     return new MetaMasterError("BackupTimelineRefused", `${url} ${why}.`, {

@@ -11,10 +11,11 @@ import { basesOf } from "../../replica/restore/log-replay.ts";
 import { replayFrom } from "../../replica/restore/restore.ts";
 import { AppendParts, type PartStore } from "./append-parts.ts";
 import type { BackupObjects } from "./backup-objects.ts";
-import { earlierAppends } from "./earlier-appends.ts";
+import { prepareReusableParts } from "./earlier-appends.ts";
 import { freeingReader } from "./freeing-reader.ts";
 import { ObjectStreams } from "./object-streams.ts";
 
+/** The source of a copy (`replica`), and the backup store that receives it (`target`). */
 export interface CopyDeps {
   /** Reads the cluster's bucket. */
   readonly replica: ReplicaDeps;
@@ -22,17 +23,20 @@ export interface CopyDeps {
   readonly objects: BackupObjects;
 }
 
+/** The image (the state of all files at one slot) to copy, and the backup that it can build on. */
 export interface CopyImages {
   readonly image: ImageState;
   /** The newest backup, if it can be read. */
   readonly newest: ImageState | undefined;
-  /** Both are of the same cluster, so their slots can be compared. */
+  /** Whether both images are of the same cluster, so that their slots can be compared. */
   readonly isSameLog: boolean;
 }
 
 /**
- * Stores all that the image needs in the backups, and returns an image with the same files that
- * needs no log. `partBytes`: the size of a read, and of the parts of WALs and MANIFESTs.
+ * Copies the content of an image (the state of all files at one slot) from the cluster's bucket to
+ * the backup store, except what is already there. Returns an image of the same files that refers to
+ * the copies and needs no log. `partBytes` is the size of a read, and the largest size of a stored
+ * part of a WAL or MANIFEST.
  */
 export async function copyImage(
   deps: CopyDeps,
@@ -43,13 +47,20 @@ export async function copyImage(
   const { replica, target, objects } = deps;
   const { image, newest, isSameLog } = images;
   const streams = new ObjectStreams(replica.bucket, partBytes);
+
   const sources = [...image.files.values()].flatMap(trackedObjectsOf);
-  let totalBytes = sources.reduce((sum, { size }) => sum + size, 0);
-  for (const file of image.files.values()) if (file.kind === "append") totalBytes += file.size;
+  const tableBytes = sources.reduce((sum, { size }) => sum + size, 0);
+  let totalBytes = tableBytes;
+  for (const file of image.files.values()) {
+    if (file.kind === "append") totalBytes += file.size;
+  }
   let doneBytes = 0;
-  const onBytes = (bytes: number): void =>
-    replica.progress.report("backup", (doneBytes += bytes), totalBytes);
-  // The log comes first, because it is trimmed sooner than the tables.
+  const onBytes = (bytes: number): void => {
+    doneBytes += bytes;
+    replica.progress.report("backup", doneBytes, totalBytes);
+  };
+
+  // Copy from the log first, because its entries are deleted sooner than the tables.
   const copyLog = (mayHaveGrown: boolean): Promise<AppendParts> =>
     copyAppends({ ...deps, streams, onBytes, partBytes }, images, mayHaveGrown, signal);
   const isLater = isSameLog && (newest?.position.slot ?? Infinity) < image.position.slot;
@@ -58,7 +69,8 @@ export async function copyImage(
     if (!isLater || !hasCode(error, "ImageIncomplete")) throw error;
     return copyLog(false);
   });
-  doneBytes = totalBytes - sources.reduce((sum, { size }) => sum + size, 0);
+
+  doneBytes = totalBytes - tableBytes;
   const copies = new Map<string, StoredPart>();
   await eachParallel(sources, replica.fetch.parallelFiles, signal, async (part, inner) => {
     let counted = 0;
@@ -75,13 +87,15 @@ export async function copyImage(
     copies.set(part.key, await objects.placeTable(part, upload));
     count(part.size);
   });
+
   const { slot } = image.position;
   const files = new Map<ImagePath, ImageFile>();
-  for (const [path, file] of image.files)
+  for (const [path, file] of image.files) {
     files.set(
       path,
-      file.kind === "append" ? appends.finished(path, slot + 1) : moved(file, copies),
+      file.kind === "append" ? appends.finished(path, slot + 1) : withCopiedObjects(file, copies),
     );
+  }
   return {
     ...image,
     files,
@@ -98,7 +112,12 @@ interface AppendDeps extends CopyDeps {
   readonly partBytes: number;
 }
 
-/** Reads only the bytes that the newest backup lacks. Throws `ImageIncomplete` (corrupt). */
+/**
+ * Copies the WALs and MANIFESTs to the backup store by replaying the log, and returns their parts.
+ * Reads only the bytes that the newest backup lacks. With `mayHaveGrown`, a file that is longer
+ * than in that backup is assumed to begin with the same bytes. Throws `ImageIncomplete` (corrupt)
+ * if a file ends up with the wrong size or checksum.
+ */
 async function copyAppends(
   deps: AppendDeps,
   images: CopyImages,
@@ -117,9 +136,11 @@ async function copyAppends(
     },
     load: (part) => stored.use(part, signal, (read) => read(0, part.size)),
   };
-  const earlier = await earlierAppends({ objects, store, partBytes }, images, mayHaveGrown);
+  const earlier = await prepareReusableParts({ objects, store, partBytes }, images, mayHaveGrown);
   const parts = new AppendParts(image, partBytes, store, earlier);
-  // For the replay, the bytes of the newest backup are a base.
+
+  // Declare the bytes that the newest backup has as the file's base (its beginning that needs no
+  // log), so that the replay skips their entries.
   const files = new Map(image.files);
   for (const [path, file] of image.files) {
     const size = parts.sizeOf(path);
@@ -128,6 +149,8 @@ async function copyAppends(
     files.set(path, { ...file, firstSlot, base: { size, parts: [] } });
   }
   const start = { image: { ...image, files }, errorIfTrimmed: undefined };
+
+  // Copy the bases that are stored as objects in the cluster's bucket.
   const buffer = new Uint8Array(partBytes);
   for (const { path, base } of basesOf(start)) {
     let offset = 0;
@@ -141,6 +164,7 @@ async function copyAppends(
       offset += part.size;
     }
   }
+
   const quiet = {
     ...replica,
     reader: freeingReader(replica.reader),
@@ -148,12 +172,17 @@ async function copyAppends(
   };
   const { slot } = image.position;
   await replayFrom(quiet, parts, start, { kind: "slot", slot }, signal);
+
+  // Check every file now, while the caller can still try again without `mayHaveGrown`.
   for (const [path, { kind }] of files) if (kind === "append") parts.finished(path, slot + 1);
   return parts;
 }
 
-/** `copies`: by the key in the cluster's bucket. */
-function moved(file: ImageFile, copies: ReadonlyMap<string, StoredPart>): ImageFile {
+/**
+ * Returns the description of a file with its table or chunks pointing to their copies in the backup
+ * store. `copies` is indexed by the key in the cluster's bucket. Throws if a copy is missing.
+ */
+function withCopiedObjects(file: ImageFile, copies: ReadonlyMap<string, StoredPart>): ImageFile {
   const copyOf = ({ key }: StoredPart): StoredPart => {
     const copy = copies.get(key);
     if (copy === undefined) throw new Error(`${key} was not copied`);
@@ -162,7 +191,8 @@ function moved(file: ImageFile, copies: ReadonlyMap<string, StoredPart>): ImageF
   if (file.kind === "table") return { ...file, key: copyOf(file).key };
   if (file.kind !== "chunked") return file;
   const chunks = new Map(file.chunks);
-  for (const [index, chunk] of file.chunks)
+  for (const [index, chunk] of file.chunks) {
     if (chunk.object !== undefined) chunks.set(index, { ...chunk, object: copyOf(chunk.object) });
+  }
   return { ...file, chunks };
 }

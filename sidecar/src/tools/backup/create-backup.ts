@@ -6,28 +6,36 @@ import { claimBackups, type BackupPrefix } from "../../replica/restore/backup-pr
 import { BackupStore, NAME_PREFIX } from "../../replica/restore/backup-store.ts";
 import { tableId } from "./backup-objects.ts";
 import { DAY_MS, freeSpace, HOUR_MS, survey, sweep } from "./backup-retention.ts";
-import type { Freed, Keep, KeepConfig, Survey } from "./backup-retention.ts";
+import type { FreedSpace, Keep, KeepConfig, Survey } from "./backup-retention.ts";
 import { watchedBucket, withRun, type Run } from "./backup-runs.ts";
 import { imageToCopy, type BackupSource } from "./backup-source.ts";
 import { BackupTimeline } from "./backup-timeline.ts";
 import { findStart, nameTaken, storeBackup } from "./store-backup.ts";
 import type { StoredBackup, StoreDeps, StoreRequest } from "./store-backup.ts";
 
-/** Has the time at which a run has last expired backups. */
+/** The key of the object that records the hour in which expired backups were last deleted. */
 const EXPIRED_KEY = "expired";
 
+/** Which backup to make, and which older ones to keep. */
 export interface BackupRequest extends StoreRequest {
   readonly keep: KeepConfig;
 }
 
+/** The cluster's bucket, and the prefix that receives its backups. */
 export interface BackupDeps extends BackupSource {
   readonly prefix: BackupPrefix;
   readonly random: Random;
 }
 
-export type CreatedBackup = StoredBackup & Freed;
+/** The backup that `createBackup` has stored, and what it has deleted. */
+export type CreatedBackup = StoredBackup & FreedSpace;
 
-/** Stores a backup, and then deletes what has expired. In a full store it deletes that first. */
+/**
+ * Copies the cluster's data to a new backup, after initializing the backup prefix if it is new.
+ * Then it deletes expired backups and unused objects, unless that was done in this hour or another
+ * run is in progress. If the store is full, it deletes them at once and tries one more time. Throws
+ * `BackupNameTaken` if the requested name is in use.
+ */
 export async function createBackup(
   source: BackupDeps,
   request: BackupRequest,
@@ -36,51 +44,63 @@ export async function createBackup(
   const { replica, prefix, random } = source;
   const { clock, logger, reader } = replica;
   const { name, slot, verify = false } = request;
-  // A bad slot or an empty log must not mark a new prefix.
-  const beforeCreation = async (): Promise<void> => void (await imageToCopy(source, slot, signal));
+
+  // Read the log first, so that a bad slot or an empty log doesn't initialize a new prefix.
+  const beforeCreation = async (): Promise<void> => {
+    await imageToCopy(source, slot, signal);
+  };
   const store = await claimBackups({ ...prefix, beforeCreation }, reader.cluster, signal);
   const { bucket } = store;
   const deps = { ...source, store };
   const keep = { ...request.keep, timeline: new BackupTimeline(store, reader.cluster).number };
-  if (name !== undefined && (await bucket.head(NAME_PREFIX + name, { signal })) !== undefined)
+  if (name !== undefined && (await bucket.head(NAME_PREFIX + name, { signal })) !== undefined) {
     throw nameTaken(store, name);
+  }
+
   const kind = name === undefined && slot === undefined && !verify ? "plain" : "special";
-  const all: Freed[] = [];
+  const all: FreedSpace[] = [];
   let done: { stored: StoredBackup; found: Survey | undefined } | undefined;
   while (done === undefined) {
     try {
       done = await withRun({ bucket, clock, logger, random }, kind, signal, async (run, inner) => {
-        const inRun = watched(deps, run);
+        const inRun = withRunProgress(deps, run);
         const stored = await storeBackup(inRun, request, run, inner);
-        // A run that waits for this one creates its marker as soon as this one's is gone.
-        const found = await surveyHourly(inRun, run, inner).catch(notExpired(stored));
+        // Survey the store while we still have our marker. A waiting run creates its own as soon as
+        // ours is gone, which would prevent the cleanup.
+        const found = await surveyHourly(inRun, run, inner).catch(rethrowAsCleanupFailure(stored));
         return { stored, found };
       });
     } catch (error) {
       if (!hasCode(error, "BucketFull")) throw error;
       if (all.length > 0) throw stillFull(error);
-      all.push(await makeRoom(deps, keep, error, signal));
+      all.push(await freeSpaceInFullStore(deps, keep, error, signal));
     }
   }
+
   const { stored, found } = done;
-  if (found !== undefined)
-    all.push(await expire(deps, keep, found, signal).catch(notExpired(stored)));
+  if (found !== undefined) {
+    all.push(await expire(deps, keep, found, signal).catch(rethrowAsCleanupFailure(stored)));
+  }
   const expired = all.flatMap((each) => each.expired);
   const freedBytes = all.reduce((sum, each) => sum + each.freedBytes, 0);
   return { ...stored, expired, freedBytes };
 }
 
-/** Deletes what has expired. Throws `BucketFull` if there is nothing. */
-async function makeRoom(
+/**
+ * Frees space in a full backup store by deleting expired backups and unused objects, and returns
+ * what it deleted. Throws `BucketFull` if nothing can be deleted, another run is in progress, or a
+ * backup is unreadable.
+ */
+async function freeSpaceInFullStore(
   deps: StoreDeps,
   keep: Keep,
   error: MetaMasterError,
   signal: AbortSignal,
-): Promise<Freed> {
+): Promise<FreedSpace> {
   const { store } = deps;
   const { clock, logger } = deps.replica;
   const findWanted = async (inner: AbortSignal): Promise<(key: string) => boolean> => {
-    // It also refuses a cluster that may not use the prefix, before anything is deleted.
+    // `findStart` also refuses a cluster that may not use the prefix, before anything is deleted.
     const { image } = await findStart(deps, undefined, inner);
     const tables = [...image.files.values()].flatMap(trackedObjectsOf);
     const ids = new Set(tables.map((table) => tableId(store, table)));
@@ -88,8 +108,10 @@ async function makeRoom(
   };
   const expiry = { keep, findWanted, isFull: true };
   const freed = await freeSpace({ store, clock, logger }, expiry, signal);
-  if (freed === undefined)
+  if (freed === undefined) {
     throw stillFull(error, "another run is in progress, or for 5 minutes after one was killed");
+  }
+
   const { expired, freedBytes, unreadable } = freed;
   if (expired.length > 0 || freedBytes > 0) {
     const deleted = `Deleted ${expired.length} expired backups, and ${freedBytes} bytes.`;
@@ -103,6 +125,10 @@ async function makeRoom(
   return freed;
 }
 
+/**
+ * Builds the error that says that no backup was made because the store is full. `obstacle`
+ * completes the hint "No space can be freed while ...".
+ */
 function stillFull(error: MetaMasterError, obstacle?: string): MetaMasterError {
   const first = obstacle === undefined ? "" : `No space can be freed while ${obstacle}. `;
   return new MetaMasterError(error.code, `No backup was made. ${error.message}`, {
@@ -111,11 +137,17 @@ function stillFull(error: MetaMasterError, obstacle?: string): MetaMasterError {
   });
 }
 
+/** Returns the start of the hour that contains this time, as ISO 8601 text in UTC. */
 function hourOf(wallMs: number): string {
   return new Date(Math.floor(wallMs / HOUR_MS) * HOUR_MS).toISOString();
 }
 
-/** An expiry reads every backup, so only the first run of each hour does it. */
+/**
+ * Lists the backup store for a cleanup with `survey`, which also deletes the markers of stalled
+ * runs. Returns undefined if another run is in progress, or if this hour already had its cleanup,
+ * which is costly because it reads every backup. Warns if other runs have prevented it for over a
+ * day.
+ */
 async function surveyHourly(
   { store, replica: { clock, logger } }: StoreDeps,
   run: Run,
@@ -124,22 +156,27 @@ async function surveyHourly(
   const hour = hourOf(clock.wallMs());
   const last = await store.readLine(EXPIRED_KEY, signal);
   if (last === hour) return undefined;
+
   const found = await survey({ store, clock, logger }, { keep: undefined, own: run.key }, signal);
   if (found === undefined && Date.parse(hour) - Date.parse(last ?? "") > DAY_MS) {
     logger.warn(
       {},
-      `No backup in ${store.bucket.url} has expired since ${last}, because other runs were in progress. Check that runs with options don't overlap all the time.`,
+      `No backup in ${store.bucket.url} has expired since ${last}, because other runs were in progress. Check that runs with --name, --slot or --verify don't overlap all the time.`,
     );
   }
   return found;
 }
 
+/**
+ * Deletes expired backups and unused objects, and returns what it deleted. Then it records in the
+ * store, unless that is full, that this hour's cleanup is done.
+ */
 async function expire(
   { store, replica: { clock, logger } }: StoreDeps,
   keep: Keep,
   found: Survey,
   signal: AbortSignal,
-): Promise<Freed> {
+): Promise<FreedSpace> {
   const hour = hourOf(clock.wallMs());
   const freed = await sweep({ store, clock, logger }, { keep }, found, signal);
   try {
@@ -150,8 +187,11 @@ async function expire(
   return freed;
 }
 
-/** Reports each entry, each copied block and each answer of the backups' store to the run. */
-function watched(deps: StoreDeps, run: Run): StoreDeps {
+/**
+ * Returns a copy of `deps` that reports progress to `run` for each log entry that is read, each
+ * block that is copied, and each successful call to the backup store.
+ */
+function withRunProgress(deps: StoreDeps, run: Run): StoreDeps {
   const { replica, store } = deps;
   const { reader, progress } = replica;
   const seen = <T>(result: T): T => {
@@ -164,7 +204,12 @@ function watched(deps: StoreDeps, run: Run): StoreDeps {
     store: new BackupStore({ bucket, compression: store.compression, cluster: store.cluster }),
     replica: {
       ...replica,
-      progress: { report: (...args) => seen(progress.report(...args)) },
+      progress: {
+        report: (...args) => {
+          progress.report(...args);
+          run.onProgress();
+        },
+      },
       reader: {
         cluster: reader.cluster,
         next: (position, signal) => reader.next(position, signal).then(seen),
@@ -175,7 +220,11 @@ function watched(deps: StoreDeps, run: Run): StoreDeps {
   };
 }
 
-function notExpired({ id }: StoredBackup): (error: unknown) => never {
+/**
+ * Returns a `catch` handler that rethrows an error of the cleanup. To a MetaMasterError it adds
+ * that the backup itself is complete.
+ */
+function rethrowAsCleanupFailure({ id }: StoredBackup): (error: unknown) => never {
   return (error) => {
     if (!(error instanceof MetaMasterError)) throw error;
     const message = `The backup ${id} is complete, but the expired ones were not deleted. ${error.message}`;

@@ -6,9 +6,10 @@ import { isUnusableObject } from "../../log/strays.ts";
 import type { EarlierFile, PartStore } from "./append-parts.ts";
 import type { BackupObjects } from "./backup-objects.ts";
 
-/** Each run adds a part to a file that grows. So many short ones are joined. */
+/** The fewest short parts that are joined into one. Each backup adds a part to a growing file. */
 const JOINED_PARTS_MIN = 8;
 
+/** What `prepareReusableParts` needs to check and join the parts in the backup store. */
 export interface EarlierDeps {
   readonly objects: BackupObjects;
   readonly store: PartStore;
@@ -16,10 +17,14 @@ export interface EarlierDeps {
 }
 
 /**
- * What the newest backup has of the image's WALs and MANIFESTs. `mayHaveGrown`: assume that a
- * longer file begins with the same bytes. Its checksum shows in the end whether it does.
+ * Returns the parts that the `newest` backup has of each WAL and MANIFEST in `image`, with their
+ * checksum if the new backup can build on them. If a grown file has many short parts, it uploads
+ * them as one.
+ *
+ * With `mayHaveGrown`, a file that has become longer is assumed to begin with the same bytes. Its
+ * checksum shows at the end of the copy whether it does.
  */
-export async function earlierAppends(
+export async function prepareReusableParts(
   deps: EarlierDeps,
   { image, newest }: { readonly image: ImageState; readonly newest: ImageState | undefined },
   mayHaveGrown: boolean,
@@ -30,18 +35,23 @@ export async function earlierAppends(
     if (file.kind !== "append" || old?.kind !== "append") continue;
     const hasGrown = mayHaveGrown && old.size < file.size;
     const isSame = old.size === file.size && old.crc32c === file.crc32c;
-    const parts = hasGrown ? await joined(deps, partsOf(old)) : partsOf(old);
+    const parts = hasGrown ? await joinShortParts(deps, partsOf(old)) : partsOf(old);
     const isIntact = !parts.some((part) => deps.objects.isDamaged(part));
     earlier.set(path, { parts, crc32c: isIntact && (hasGrown || isSame) ? old.crc32c : undefined });
   }
   return earlier;
 }
 
-/** A part is copied again only when that doubles its size. */
-async function joined(
+/**
+ * Joins eight or more short parts at the end of a file into one new object in the backup store, and
+ * returns the new list of parts. Returns `parts` unchanged if there are too few or one is damaged.
+ * A part that can't be read is marked as damaged.
+ */
+async function joinShortParts(
   { objects, store, partBytes }: EarlierDeps,
   parts: readonly StoredPart[],
 ): Promise<readonly StoredPart[]> {
+  // Find the first part to join. A part is copied again only if that at least doubles its size.
   let from = parts.length;
   for (let at = parts.length - 1, bytes = 0; at >= 0; at--) {
     const { size } = parts[at]!;
@@ -50,8 +60,10 @@ async function joined(
     bytes += size;
   }
   const short = parts.slice(from);
-  if (short.length < JOINED_PARTS_MIN || parts.some((part) => objects.isDamaged(part)))
+  if (short.length < JOINED_PARTS_MIN || parts.some((part) => objects.isDamaged(part))) {
     return parts;
+  }
+
   const contents: Uint8Array[] = [];
   for (const part of short) {
     try {

@@ -3,9 +3,10 @@ import type { ReadEntry } from "../../log/format/entry.ts";
 import type { LogReader } from "../../log/log-types.ts";
 
 /**
- * Frees the WAL bytes of an entry when the next one is read, instead of leaving hundreds of
- * megabytes to the garbage collector. Only for a replay that doesn't use them again: one without a
- * sink, or one that ends at its first image.
+ * Wraps a log reader so that `next` frees the WAL bytes of the entry that it returned before,
+ * instead of leaving hundreds of megabytes to the garbage collector. An entry with a `write` or
+ * `patch` operation is not freed. Use it only for a replay that doesn't need those bytes again: one
+ * without a sink, or one whose target is the image that it starts from.
  */
 export function freeingReader(reader: LogReader): LogReader {
   let last: ReadEntry | undefined;
@@ -16,10 +17,14 @@ export function freeingReader(reader: LogReader): LogReader {
     next: async (position, signal) => {
       const operations = last?.operations ?? [];
       last = undefined;
-      // All operations share one buffer, and the image keeps the bytes of these two.
-      if (!operations.some(({ type }) => type === "write" || type === "patch"))
+      // All operations of an entry share one buffer, and the image keeps using the bytes of `write`
+      // and `patch`.
+      if (!operations.some(({ type }) => type === "write" || type === "patch")) {
         for (const each of operations) if (each.type === "append") freeMemory(each.bytes);
-      return (last = await reader.next(position, signal));
+      }
+
+      last = await reader.next(position, signal);
+      return last;
     },
   };
 }

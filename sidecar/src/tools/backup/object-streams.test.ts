@@ -41,7 +41,8 @@ test("four parts at a time, read in small pieces, download each block once", asy
     let next = 0;
     const uploader = async (): Promise<void> => {
       while (next < part.size) {
-        const [start, end] = [next, Math.min(part.size, (next += 2 * BLOCK - 100))];
+        const start = next;
+        const end = Math.min(part.size, (next += 2 * BLOCK - 100));
         for (let at = start; at < end; at += 1024) await read(at, Math.min(1024, part.size - at));
       }
     };

@@ -20,8 +20,9 @@ import { ObjectStreams } from "./object-streams.ts";
 const BLOCK_BYTES = 4 * MIB;
 const ID_BYTES = 32;
 
+/** The two buckets between which `stageBackup` copies. */
 export interface StageDeps {
-  /** Its bucket is the cluster's. No file is written. */
+  /** Access to the cluster's bucket, which receives the copy. No local file is written. */
   readonly replica: Pick<ReplicaDeps, "bucket" | "fetch" | "progress" | "clock" | "logger">;
   readonly backups: Bucket;
   readonly compression: Compression;
@@ -30,13 +31,17 @@ export interface StageDeps {
 
 interface StageInput {
   readonly backup: Snapshot;
+  /** The current state of the cluster's files. */
   readonly current: ImageState;
 }
 
 /**
- * Copies what the cluster's bucket lacks of a backup into it, so that a member can restore it
- * without access to the backups (docs/decisions/0067). It changes nothing that the log refers to.
- * Returns the key for `readStaged`. Throws `BackupDamaged`.
+ * Copies a backup into the cluster's bucket, except the objects that are already there, so that a
+ * member can restore it without access to the backup store (docs/decisions/0067). It changes
+ * nothing that the log refers to. If possible, a marker in the backup store keeps the backup from
+ * expiring meanwhile.
+ *
+ * Returns the key of the copied snapshot, for `readStaged`. Throws `BackupDamaged`.
  */
 export async function stageBackup(
   deps: StageDeps,
@@ -54,7 +59,7 @@ export async function stageBackup(
       signal,
       (run, inner) => {
         hasMarker = true;
-        return stage(watched(deps, run), input, inner);
+        return stage(withRunProgress(deps, run), input, inner);
       },
     );
   } catch (error) {
@@ -68,12 +73,20 @@ export async function stageBackup(
   }
 }
 
-/** Only a run that makes progress keeps its marker. */
-function watched(deps: StageDeps, run: Run): StageDeps {
+/**
+ * Returns a copy of `deps` whose buckets report each successful call as progress of `run`, because
+ * only a run that makes progress keeps its marker.
+ */
+function withRunProgress(deps: StageDeps, run: Run): StageDeps {
   const replica = { ...deps.replica, bucket: watchedBucket(deps.replica.bucket, run) };
   return { ...deps, replica, backups: watchedBucket(deps.backups, run) };
 }
 
+/**
+ * Copies the backup's objects to a folder of the cluster's bucket, unless the cluster uses the same
+ * content or an earlier attempt left an intact copy. Then it stores a snapshot that refers to these
+ * objects, and returns its key. Throws `BackupDamaged`.
+ */
 async function stage(
   deps: StageDeps,
   { backup, current }: StageInput,
@@ -81,11 +94,12 @@ async function stage(
 ): Promise<string> {
   const { bucket, fetch, progress } = deps.replica;
   const folder = `${STAGED_PREFIX}${backup.position.chain.slice(0, 32)}/`;
-  // A trim may have named a key that an earlier run wrote, so no run writes it again.
+  // Every key is new, because one that an earlier run wrote may already be scheduled for deletion.
   const newKey = (name: string): string =>
     `${name}${Buffer.from(deps.random.bytes(ID_BYTES)).toString("hex")}`;
-  // Otherwise the folder could expire while this run reads what an earlier one has copied.
+  // A new object keeps the folder from expiring while we read what an earlier run has copied.
   await bucket.put(newKey(`${folder}begun-`), bytesSource(Buffer.from("\n")), { signal });
+
   const listed = await listUsable(bucket, current, signal);
   const used = intactByDigest(current, listed);
   const earlier = Map.groupBy(
@@ -93,6 +107,7 @@ async function stage(
     (key) => key.slice(0, -2 * ID_BYTES),
   );
   const missing = partsIn(backup).filter(({ sha256 }) => !used.has(sha256));
+
   const totalBytes = missing.reduce((sum, { size }) => sum + size, 0);
   let doneBytes = 0;
   const streams = new ObjectStreams(deps.backups, BLOCK_BYTES);
@@ -100,19 +115,24 @@ async function stage(
   await eachParallel(missing, fetch.parallelFiles, signal, async (part, inner) => {
     let counted = 0;
     const count = (upTo: number): void => {
-      progress.report("copy", (doneBytes += Math.max(0, upTo - counted)), totalBytes);
+      doneBytes += Math.max(0, upTo - counted);
+      progress.report("copy", doneBytes, totalBytes);
       counted = Math.max(counted, upTo);
     };
-    // Like the key in the backups, it reveals nothing about the content.
+
+    // Like the key in the backup store, this name reveals nothing about the content.
     const name = `${folder}${sha256Hex(part.key).slice(0, 32)}-`;
     let key = await firstIntact(bucket, part, earlier.get(name) ?? [], listed, inner);
-    if (key === undefined)
-      await copy(bucket, streams, { part, key: (key = newKey(name)), count }, inner);
+    if (key === undefined) {
+      key = newKey(name);
+      await copy(bucket, streams, { part, key, count }, inner);
+    }
     copies.set(part.sha256, key);
     count(part.size);
   }).catch((error: unknown) => {
     throw asBackupError(deps.backups, error);
   });
+
   const keyOf = ({ key, sha256 }: StoredPart): string => copies.get(sha256) ?? key;
   const files = new Map([...backup.files].map(([path, file]) => [path, withObjects(file, keyOf)]));
   const key = newKey(`${folder}image-`);
@@ -121,7 +141,9 @@ async function stage(
   return key;
 }
 
-/** The objects that no pending trim names. */
+/**
+ * Lists the objects under `tables/` by key, except those that the log has scheduled for deletion.
+ */
 async function listUsable(
   bucket: Bucket,
   { trims }: ImageState,
@@ -133,7 +155,11 @@ async function listUsable(
   return listed;
 }
 
-/** The keys of the cluster's tables and chunks. File names prove nothing: RocksDB repeats numbers. */
+/**
+ * Maps the digest of each of the cluster's tables and chunks to its key, if the listing shows no
+ * fault of the object. File names can't identify the content, because RocksDB repeats file
+ * numbers.
+ */
 function intactByDigest(
   { files }: ImageState,
   listed: ReadonlyMap<string, ListedObject>,
@@ -144,7 +170,10 @@ function intactByDigest(
   return new Map(intact.map(({ sha256, key }) => [sha256, key]));
 }
 
-/** It reads them, or a damaged copy would fail every later run. */
+/**
+ * Returns the first of `keys` whose object has the content of `part`, or undefined if none does. It
+ * downloads the objects to check that, because reusing a damaged copy would fail every later run.
+ */
 async function firstIntact(
   bucket: Bucket,
   part: StoredPart,
@@ -160,6 +189,10 @@ async function firstIntact(
   return undefined;
 }
 
+/**
+ * Copies the object `part` from `streams` to `key` in `bucket`, and verifies its digest on the way.
+ * Calls `count` with the end offset of each read.
+ */
 function copy(
   bucket: Bucket,
   streams: ObjectStreams,
@@ -173,15 +206,17 @@ function copy(
   });
 }
 
-/** The same file, with other keys for all of its objects. */
+/** Returns the description of a file with the key of each of its objects replaced by `keyOf`. */
 function withObjects(file: ImageFile, keyOf: (part: StoredPart) => string): ImageFile {
   const moved = (part: StoredPart): StoredPart => ({ ...part, key: keyOf(part) });
   if (file.kind === "table") return { ...file, key: keyOf(file) };
-  if (file.kind === "append" && file.base !== undefined)
+  if (file.kind === "append" && file.base !== undefined) {
     return { ...file, base: { ...file.base, parts: file.base.parts.map(moved) } };
+  }
   if (file.kind !== "chunked") return file;
   const chunks = new Map(file.chunks);
-  for (const [index, chunk] of file.chunks)
+  for (const [index, chunk] of file.chunks) {
     if (chunk.object !== undefined) chunks.set(index, { ...chunk, object: moved(chunk.object) });
+  }
   return { ...file, chunks };
 }

@@ -12,31 +12,43 @@ import { isReadable, LAST_RUN_KEY, NAME_PREFIX } from "../../replica/restore/bac
 import { bytesIn, partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
 import type { BackupSummary, ListedSnapshot } from "../../replica/restore/backup-store.ts";
 import { contentFault } from "../../replica/verify/object-fault.ts";
-import { BackupObjects, dueSince } from "./backup-objects.ts";
+import { BackupObjects, verificationSpan } from "./backup-objects.ts";
 import { isComplete } from "./backup-retention.ts";
 import type { Run } from "./backup-runs.ts";
-import { checkInLog, imageToCopy, otherLog, timeOf, type BackupSource } from "./backup-source.ts";
+import {
+  checkInLog,
+  imageToCopy,
+  backupNotInLog,
+  timeOf,
+  type BackupSource,
+} from "./backup-source.ts";
 import { BackupTimeline } from "./backup-timeline.ts";
 import { copyImage } from "./copy-image.ts";
 
-/** The collector may delete what a long run needs. The next attempt keeps what was copied. */
+/**
+ * How often a run tries to copy the data, because the cluster's garbage collection may delete what
+ * a long run needs. Each attempt keeps what the earlier ones have copied.
+ */
 const ATTEMPTS_MAX = 4;
 const PART_BYTES = 4 * MIB;
 
+/** Which backup to make. */
 export interface StoreRequest {
   readonly name?: string | undefined;
-  /** Undefined: the end of the log. */
+  /** The slot to back up, or undefined for the end of the log. */
   readonly slot?: number | undefined;
-  /** Read every object that is reused. */
+  /** Whether to read and verify every object that is reused from an earlier backup. */
   readonly verify?: boolean | undefined;
   readonly partBytes?: number;
 }
 
+/** The cluster's bucket, and the backup store. */
 export interface StoreDeps extends BackupSource {
   readonly store: BackupStore;
   readonly random: Random;
 }
 
+/** The summary of a new backup, and of what was uploaded for it. */
 export interface StoredBackup extends BackupSummary {
   readonly id: string;
   readonly slot: number;
@@ -46,17 +58,22 @@ export interface StoredBackup extends BackupSummary {
   readonly repaired: readonly string[];
 }
 
-/** What a run begins with. */
+/** What a backup run reads before it copies anything. */
 interface Start {
   readonly timeline: BackupTimeline;
-  /** The newest backup. `image`: undefined if it can't be read. */
+  /** The newest backup. `image` lists its files, or is undefined if the backup can't be read. */
   readonly base: (ListedSnapshot & { readonly image: Snapshot | undefined }) | undefined;
-  /** `base`, if it is a backup of this cluster. */
+  /** The snapshot of `base`, if that is a backup of this cluster. */
   readonly own: Snapshot | undefined;
+  /** The state of the cluster's files that is to be copied. */
   readonly image: ImageState;
 }
 
-/** Only reads. Throws if the cluster may not add a backup to the prefix. */
+/**
+ * Reads what a new backup starts from: the cluster's timeline, the newest backup, and the state of
+ * the cluster's files at `slot` (or else at the end of the log). Writes nothing. Throws if the
+ * cluster may not add a backup to this prefix.
+ */
 export async function findStart(
   deps: StoreDeps,
   slot: number | undefined,
@@ -68,14 +85,22 @@ export async function findStart(
   const found = last && (await store.read(last.key, signal));
   const base = last && { ...last, image: isReadable(found) ? found : undefined };
   const own = base?.position.timeline === timeline.number ? base.image : undefined;
+
   timeline.checkOrder(base?.position);
   await timeline.checkOwner(own?.cluster, signal);
+
   const image = await imageToCopy(deps, slot, signal);
   if (own !== undefined) await checkInLog(deps, { store, newest: own, image }, signal);
   return { timeline, base, own, image };
 }
 
-/** Copies the image at a slot to the backups: the objects, the snapshot, and then the name. */
+/**
+ * Makes a backup of the requested slot, and returns its summary. It copies the objects, and then
+ * writes the snapshot, and the name if one is requested. A recovered cluster's first backup also
+ * takes its timeline. The record of the last run is updated only if no slot was requested and no
+ * later backup exists. Throws `BackupTooSlow` if another run has meanwhile deleted the marker that
+ * protects the objects of `run`.
+ */
 export async function storeBackup(
   deps: StoreDeps,
   request: StoreRequest,
@@ -85,6 +110,7 @@ export async function storeBackup(
   const { replica, store, random } = deps;
   const { clock, logger, reader } = replica;
   const { name, slot, verify = false } = request;
+
   const lastRun = await store.lastRun(signal);
   const start = await findStart(deps, slot, signal);
   const { timeline, base } = start;
@@ -92,28 +118,33 @@ export async function storeBackup(
     const lost = `The backup ${backupId(lastRun.newest)} in ${store.bucket.url} is lost.`;
     logger.warn({}, `${lost} Check that no lifecycle rule or other program changes the prefix.`);
   }
+
   const baseBytes = base?.image === undefined ? 0 : bytesIn(base.image);
-  const due = dueSince(lastRun?.checkedMs ?? base?.modifiedMs, clock.wallMs(), baseBytes);
+  const due = verificationSpan(lastRun?.checkedMs ?? base?.modifiedMs, clock.wallMs(), baseBytes);
   const config = { base, due, verify, resumes: slot === undefined };
   const objects = await BackupObjects.open(config, { store, random, logger }, signal);
   const snapshot = await copy({ ...deps, objects }, request, start, signal);
   const position = store.positionOf(snapshot);
+
   // A log that is being deleted may seem to end early.
   await checkNotDeleted(replica.bucket, reader.cluster, signal);
   const newest = (await store.listSnapshots(signal)).at(-1)?.position;
   timeline.checkOrder(newest);
   await run.checkMarker(signal);
+
   if (start.own === undefined) await timeline.take(signal);
   await putSnapshot(store, snapshot, signal);
-  // An earlier slot may lack objects that are due.
+  // Only a backup of the newest data advances the weekly verification, because one of an earlier
+  // slot may lack objects that are due.
   if (slot === undefined && compareBackups(position, newest) >= 0) {
     const line = `${backupId(position)} ${new Date(due.untilMs).toISOString()}\n`;
     await store.bucket.put(LAST_RUN_KEY, bytesSource(Buffer.from(line)), { signal });
   }
   if (name !== undefined) await putName(store, snapshot, name, signal);
-  // With the marker still there, all who delete objects later will see this backup.
+
+  // If the marker is still there, every later cleanup will see this backup and keep its objects.
   await run.checkMarker(signal).catch(async (error: unknown) => {
-    if (hasCode(error, "BackupTooSlow")) await withdraw(store, position, name, signal);
+    if (hasCode(error, "BackupTooSlow")) await removeIfIncomplete(store, position, name, signal);
     throw error;
   });
   return {
@@ -126,6 +157,12 @@ export async function storeBackup(
   };
 }
 
+/**
+ * Copies the cluster's files to the backup store, verifies the objects, and returns the backup's
+ * snapshot without storing it. Makes up to four attempts if data disappears from the cluster's
+ * bucket, or if an object in the backup store is damaged. Throws `BackupDamaged` if the damage
+ * persists.
+ */
 async function copy(
   deps: StoreDeps & { readonly objects: BackupObjects },
   { slot, partBytes = PART_BYTES }: StoreRequest,
@@ -149,6 +186,7 @@ async function copy(
       image = await imageToCopy(deps, slot, signal);
       continue;
     }
+
     const fault = await objects.check(snapshot, signal);
     if (fault === undefined) return snapshot;
     if (attempt < ATTEMPTS_MAX) continue;
@@ -159,7 +197,11 @@ async function copy(
   }
 }
 
-/** An intact snapshot of the same slot stays, because another run may be reusing its objects. */
+/**
+ * Stores the snapshot of a backup under its ID. An existing one is replaced only if it or its
+ * objects are damaged, because another run may be reusing those objects. Throws
+ * `BackupPrefixRefused` if the existing one was made from a different log entry.
+ */
 async function putSnapshot(
   store: BackupStore,
   snapshot: Snapshot,
@@ -169,13 +211,20 @@ async function putSnapshot(
   const bytes = await encodeSnapshot(snapshot, compression);
   const key = backupKey(store.positionOf(snapshot));
   if ((await bucket.putIfAbsent(key, bytes, { signal })) === "created") return;
+
   const found = await store.read(key, signal);
-  if (isReadable(found) && found.position.chain !== snapshot.position.chain)
-    throw otherLog(store, found, "the bucket");
-  if (!isReadable(found) || !(await isIntact(store, found, snapshot, signal)))
+  if (isReadable(found) && found.position.chain !== snapshot.position.chain) {
+    throw backupNotInLog(store, found, "the bucket");
+  }
+  if (!isReadable(found) || !(await isIntact(store, found, snapshot, signal))) {
     await bucket.put(key, bytesSource(bytes), { signal });
+  }
 }
 
+/**
+ * Stores a copy of the snapshot as the named backup `name`. Throws `BackupNameTaken` if the name
+ * exists, unless it is a backup of the same log entry.
+ */
 async function putName(
   store: BackupStore,
   snapshot: Snapshot,
@@ -184,28 +233,37 @@ async function putName(
 ): Promise<void> {
   const bytes = await encodeSnapshot({ ...snapshot, name }, store.compression);
   if ((await store.bucket.putIfAbsent(NAME_PREFIX + name, bytes, { signal })) === "created") return;
-  // It may be an earlier attempt of the same request.
+  // An earlier attempt of our own request may have created the object.
   const named = await store.read(NAME_PREFIX + name, signal);
-  if (!isReadable(named) || named.position.chain !== snapshot.position.chain)
+  if (!isReadable(named) || named.position.chain !== snapshot.position.chain) {
     throw nameTaken(store, name);
+  }
 }
 
-/** A run that was stopped just before its last puts may have stored a backup without objects. */
-async function withdraw(
+/**
+ * Deletes the backup at `position` and its named copy, if they lack objects. That can happen if a
+ * run was suspended just before its last writes, and a cleanup deleted its objects meanwhile.
+ */
+async function removeIfIncomplete(
   store: BackupStore,
   position: BackupPosition,
   name: string | undefined,
   signal: AbortSignal,
 ): Promise<void> {
-  for (const key of [...(name === undefined ? [] : [NAME_PREFIX + name]), backupKey(position)]) {
+  const nameKeys = name === undefined ? [] : [NAME_PREFIX + name];
+  for (const key of [...nameKeys, backupKey(position)]) {
     const found = await store.read(key, signal);
     const isOurs = isReadable(found) && compareBackups(store.positionOf(found), position) === 0;
-    if (isOurs && !isComplete(found, await store.listObjects(signal)))
+    if (isOurs && !isComplete(found, await store.listObjects(signal))) {
       await removeBackup(store, key, position, signal);
+    }
   }
 }
 
-/** Reads the objects of `found` that this run has not `placed`. */
+/**
+ * Returns whether the objects of the existing backup `found` are intact, by downloading them. Skips
+ * those that it shares with `placed`, the backup that this run has just checked.
+ */
 async function isIntact(
   store: BackupStore,
   found: Snapshot,
@@ -213,11 +271,16 @@ async function isIntact(
   signal: AbortSignal,
 ): Promise<boolean> {
   const known = new Set(partsIn(placed).map(({ key }) => key));
-  for (const part of partsIn(found).filter(({ key }) => !known.has(key)))
+  for (const part of partsIn(found).filter(({ key }) => !known.has(key))) {
     if ((await contentFault(store.bucket, part, signal)) !== undefined) return false;
+  }
   return true;
 }
 
+/** Builds the `BackupNameTaken` error for a name that another backup already has. */
 export function nameTaken({ bucket }: BackupStore, name: string): MetaMasterError {
-  return new MetaMasterError("BackupNameTaken", `${bucket.url} already has a backup ${name}.`);
+  return new MetaMasterError(
+    "BackupNameTaken",
+    `${bucket.url} already has a backup named ${name}.`,
+  );
 }

@@ -6,7 +6,7 @@ const digitPairs = Uint16Array.from(
   { length: 4096 },
   (_, bits) => DIGITS[bits >> 6]! | (DIGITS[bits & 63]! << 8),
 );
-/** For more bytes the call of Node's encoder is worth its cost. */
+/** From this size on, calling Node's base64 encoder is worth its overhead. */
 const NATIVE_BYTES_MIN = 384;
 
 /** Builds ASCII text in one buffer. Joining a few short strings for each row takes twice as long. */
@@ -15,18 +15,23 @@ export class AsciiWriter {
   #view = new DataView(this.#bytes.buffer);
   #length = 0;
 
+  /** Returns the number of bytes written since the last `take`. */
   get length(): number {
     return this.#length;
   }
 
-  /** Returns the text so far, and starts again. The next text overwrites it. */
+  /**
+   * Returns the text so far and empties the writer. The result is a view, which later writes
+   * overwrite.
+   */
   take(): Buffer {
     const text = this.#bytes.subarray(0, this.#length);
     this.#length = 0;
     return text;
   }
 
-  text(text: string): void {
+  /** Appends a string, which must be ASCII. */
+  writeText(text: string): void {
     this.#reserve(text.length);
     const bytes = this.#bytes;
     let at = this.#length;
@@ -34,13 +39,15 @@ export class AsciiWriter {
     this.#length = at;
   }
 
-  raw(bytes: Uint8Array): void {
+  /** Appends bytes as they are. */
+  writeBytes(bytes: Uint8Array): void {
     this.#reserve(bytes.length);
     this.#bytes.set(bytes, this.#length);
     this.#length += bytes.length;
   }
 
-  wholeNumber(value: number): void {
+  /** Appends the decimal digits of a non-negative integer. */
+  writeInteger(value: number): void {
     let digits = 1;
     for (let limit = 10; limit <= value; limit *= 10) digits++;
     this.#reserve(digits);
@@ -52,13 +59,15 @@ export class AsciiWriter {
     }
   }
 
-  base64(source: Buffer): void {
+  /** Appends bytes in base64, with padding. */
+  writeBase64(source: Buffer): void {
     const { length } = source;
     this.#reserve(length * 2 + 4);
     if (length >= NATIVE_BYTES_MIN) {
       this.#length += this.#bytes.write(source.toString("base64"), this.#length, "latin1");
       return;
     }
+
     const view = this.#view;
     let at = this.#length;
     let from = 0;
@@ -66,6 +75,7 @@ export class AsciiWriter {
       const bits = (source[from]! << 16) | (source[from + 1]! << 8) | source[from + 2]!;
       view.setInt32(at, digitPairs[bits >> 12]! | (digitPairs[bits & 0xfff]! << 16), true);
     }
+
     if (from < length) {
       const hasTwo = from + 1 < length;
       const bits = (source[from]! << 16) | (hasTwo ? source[from + 1]! << 8 : 0);
@@ -77,6 +87,7 @@ export class AsciiWriter {
     this.#length = at;
   }
 
+  /** Grows the buffer, if needed, so that `more` further bytes fit. */
   #reserve(more: number): void {
     if (this.#length + more <= this.#bytes.length) return;
     const grown = Buffer.allocUnsafeSlow(2 * (this.#length + more));

@@ -13,10 +13,13 @@ import { jsonLines, type LineFrame } from "./change-lines.ts";
 import { requestInvalid, toProblem } from "../../runtime/http/problem.ts";
 import { checkRequest } from "../../runtime/http/request-guard.ts";
 
-/** Each stream reads the bucket by itself, into its own memory. */
+/** The most consumers at once. Each stream reads the bucket by itself, into its own memory. */
 const STREAMS_MAX = 4;
 const CONNECTIONS_MAX = 64;
-/** Clients give up a silent connection, `fetch` in Node.js after five minutes. */
+/**
+ * The time between keep-alive comments. Clients close a silent connection, as `fetch` in Node.js
+ * does after five minutes.
+ */
 const KEEP_ALIVE_MS = 15_000;
 
 const EVENT: LineFrame = {
@@ -32,7 +35,7 @@ export interface ChangeEventsDeps {
     cursor: string | undefined,
     signal: AbortSignal,
   ) => AsyncIterable<readonly Change[]>;
-  /** No stream can succeed any more. Called when a consumer has got this error. */
+  /** Called after a consumer was sent `HistoryReplaced`. From then on no stream can succeed. */
   readonly onReplaced: (error: MetaMasterError) => void;
 }
 
@@ -45,10 +48,15 @@ export class ChangeEvents {
   constructor(deps: ChangeEventsDeps) {
     this.#deps = deps;
     this.#server.maxConnections = CONNECTIONS_MAX;
-    this.#server.on("request", (request, response) => void this.#serve(request, response));
+    this.#server.on("request", (request, response) => {
+      void this.#serve(request, response);
+    });
   }
 
-  /** Resolves with the address it listens on; throws `AddressInUse` or `UsageInvalid`. */
+  /**
+   * Starts the HTTP server, and returns its address with the actual port. Throws `AddressInUse` or
+   * `UsageInvalid`.
+   */
   async listen(address: Address): Promise<Address> {
     await listen(this.#server, address, {
       inUse: "Stop that process, or choose another port with --listen.",
@@ -60,31 +68,40 @@ export class ChangeEvents {
     return typeof bound === "object" && bound !== null ? { ...address, port: bound.port } : address;
   }
 
+  /** Stops the server, disconnects all consumers, and waits for their streams to end. */
   async close(): Promise<void> {
     const closed = new Promise((resolve) => this.#server.close(resolve));
     this.#server.closeAllConnections();
     await Promise.allSettled([closed, ...this.#streams]);
   }
 
+  /**
+   * Handles one HTTP request: checks it, and streams changes until the stream ends or the consumer
+   * disconnects. Errors are sent to the consumer, and `HistoryReplaced` also goes to `onReplaced`.
+   */
   async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const scope = new Scope();
     const disconnect = (): void =>
       scope.abort(new MetaMasterError("DeadlineExceeded", "the consumer disconnected"));
-    // A response that waits behind another one of its connection is never closed.
+    // Watch the socket, because a response that is queued behind another one on its connection
+    // never emits `close`.
     const { socket } = request;
     socket.once("close", disconnect);
+
     let stream: Promise<void> | undefined;
     try {
       this.#check(request);
-      // An empty header is no cursor. To ignore it would silently start somewhere else.
+      // An empty header is rejected as an invalid cursor. Ignoring it would silently start the
+      // stream somewhere else.
       stream = this.#stream(request.headers["last-event-id"]?.toString(), response, scope.signal);
       this.#streams.add(stream);
       await stream;
     } catch (error) {
       if (scope.signal.aborted) return;
       this.#fail(response, error);
-      if (hasCode(error, "HistoryReplaced"))
+      if (hasCode(error, "HistoryReplaced")) {
         response.once("close", () => this.#deps.onReplaced(error));
+      }
     } finally {
       if (stream !== undefined) this.#streams.delete(stream);
       socket.off("close", disconnect);
@@ -93,23 +110,36 @@ export class ChangeEvents {
     }
   }
 
+  /**
+   * Throws unless the request is a local `GET /` that doesn't come from a web page, and fewer than
+   * `STREAMS_MAX` consumers are connected.
+   */
   #check(request: IncomingMessage): void {
     checkRequest(request, { needs: "SameMachine" }, { from: "SameMachine", token: "" });
     // A web page sends no Origin for an image. It couldn't read the stream, but it would occupy one.
-    if (
-      request.headers["sec-fetch-site"] !== undefined &&
-      request.headers["sec-fetch-site"] !== "none"
-    )
+    const site = request.headers["sec-fetch-site"];
+    if (site !== undefined && site !== "none") {
       throw new MetaMasterError(
         "HttpForbidden",
         "Refused: this call is not accepted from web pages.",
       );
-    if (request.method !== "GET" || request.url !== "/")
+    }
+    if (request.method !== "GET" || request.url !== "/") {
       throw requestInvalid("The stream is at `GET /`. Its filters are options of the command.");
-    if (this.#streams.size >= STREAMS_MAX)
-      throw new MetaMasterError("TooManyConsumers", `${STREAMS_MAX} consumers are connected.`);
+    }
+    if (this.#streams.size >= STREAMS_MAX) {
+      throw new MetaMasterError(
+        "TooManyConsumers",
+        `${STREAMS_MAX} consumers are connected already, which is the limit.`,
+      );
+    }
   }
 
+  /**
+   * Writes the changes after `cursor` to the response as Server-Sent Events, as fast as the
+   * consumer reads them. With the first batch it sends the status 200 and starts the keep-alive
+   * comments.
+   */
   async #stream(
     cursor: string | undefined,
     response: ServerResponse,
@@ -125,25 +155,34 @@ export class ChangeEvents {
         response.flushHeaders();
         void this.#keepAlive(response, signal);
       }
-      for (const text of jsonLines(changes, EVENT))
+      for (const text of jsonLines(changes, EVENT)) {
         if (!response.write(text)) await once(response, "drain", { signal });
+      }
     }
   }
 
+  /** Writes an empty comment to the event stream every 15 s, until `signal` aborts. */
   async #keepAlive(response: ServerResponse, signal: AbortSignal): Promise<void> {
-    // The stream waits inside a line only for a drain.
-    while (await pause(this.#deps.clock, KEEP_ALIVE_MS, signal))
+    // Write nothing while the response needs a drain. Only then can the stream be in the middle of
+    // a line.
+    while (await pause(this.#deps.clock, KEEP_ALIVE_MS, signal)) {
       if (!response.writableNeedDrain) response.write(":\n\n");
+    }
   }
 
+  /**
+   * Logs an error and sends it to the consumer: as a `failure` event if the stream has begun, and
+   * otherwise as a JSON response. The status is 410 if the log doesn't have the requested start.
+   */
   #fail(response: ServerResponse, error: unknown): void {
-    this.#deps.logger.warn({ err: error }, `A consumer gets an error: ${messageOf(error)}`);
+    this.#deps.logger.warn({ err: error }, `A consumer's request failed: ${messageOf(error)}`);
     const { status, body } = toProblem(error);
     const text = JSON.stringify(body);
     if (response.headersSent) {
       response.write(`event: failure\ndata: ${text}\n\n`);
       return;
     }
+
     const isGone = hasCode(
       error,
       "CursorInvalid",

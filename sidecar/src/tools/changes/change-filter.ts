@@ -1,6 +1,9 @@
 import type { ChangeOp } from "./change.ts";
 
-/** A change must match every field that is given. `resolved` and a database's gaps always pass. */
+/**
+ * Selects the changes that match every given field. `resolved` lines always pass, and only
+ * `databases` applies to gaps.
+ */
 export interface ChangeFilter {
   /** Paths, as in `Change.database`. */
   readonly databases?: readonly string[] | undefined;
@@ -10,11 +13,15 @@ export interface ChangeFilter {
   readonly prefix?: Uint8Array | undefined;
 }
 
+/** Whether `selection` includes the value. An undefined selection includes everything. */
 export function isSelected<T>(selection: readonly T[] | undefined, value: T): boolean {
   return selection === undefined || selection.includes(value);
 }
 
-/** For the key from `start` to `end` of `bytes`, so that other rows need no objects. */
+/**
+ * Whether the key from `start` to `end` of `bytes` matches the filter's `key` and `prefix`. It
+ * takes offsets, so that a rejected row needs no allocation.
+ */
 export function matchesKey(
   { key, prefix }: ChangeFilter,
   bytes: Uint8Array,
@@ -25,13 +32,18 @@ export function matchesKey(
   return prefix === undefined || (end - start >= prefix.length && hasAt(bytes, start, prefix));
 }
 
+/** Whether `bytes` contains `wanted` at the offset `start`. */
 function hasAt(bytes: Uint8Array, start: number, wanted: Uint8Array): boolean {
-  for (let at = wanted.length - 1; at >= 0; at--)
+  for (let at = wanted.length - 1; at >= 0; at--) {
     if (bytes[start + at] !== wanted[at]) return false;
+  }
   return true;
 }
 
-/** Whether a range in bytewise order may contain a key that matches. */
+/**
+ * Whether the range from `begin` up to, but not including, `end` may contain a key that matches the
+ * filter. It assumes bytewise order.
+ */
 export function matchesRange({ key, prefix }: ChangeFilter, begin: Buffer, end: Buffer): boolean {
   if (key !== undefined && (begin.compare(key) > 0 || end.compare(key) <= 0)) return false;
   if (prefix === undefined) return true;

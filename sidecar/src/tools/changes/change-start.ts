@@ -10,7 +10,7 @@ import type { ChangeFilter } from "./change-filter.ts";
 import { ImageChanges } from "./image-changes.ts";
 import { ImageLoader } from "./load-image.ts";
 
-/** The stream only reads the bucket, and uses no disk. */
+/** What the change stream needs. It only reads the bucket, and uses no disk. */
 export interface ChangesDeps {
   readonly replica: Pick<ReplicaDeps, "reader" | "layout" | "logger" | "progress"> & {
     readonly bucket: Pick<Bucket, "get">;
@@ -20,8 +20,9 @@ export interface ChangesDeps {
 }
 
 /**
- * The stream has the changes after this point, which are those that a restore to it lacks. A cursor
- * or a slot must still be restorable. For an older time the stream begins with a `trimmed` gap.
+ * Where a stream starts. It has the changes after this point, which are those that a restore to the
+ * point lacks. A cursor or a slot must still be restorable. If a time is too old, the stream begins
+ * with a `trimmed` gap.
  */
 export type ChangeStart =
   | { readonly kind: "cursor"; readonly cursor: string }
@@ -30,22 +31,30 @@ export type ChangeStart =
   /** As far back as the bucket has the log. */
   | { readonly kind: "oldest" };
 
+/** The loaded snapshot (`image`) from which a stream reads the log. */
 export interface OpenedStart extends ReplayStart {
-  /** It has read the files of `image`. */
+  /** The decoder, which has already read the WALs and MANIFESTs of `image`. */
   readonly changes: ImageChanges;
-  /** The bucket has lost the changes between the start and `image`. */
+  /** `image` is later than the requested start, because the changes in between are trimmed. */
   readonly isLate: boolean;
-  /** Of the newest snapshot, or -1. */
+  /** The slot of the newest snapshot, or -1 if there is none. */
   readonly newestSlot: number;
 }
 
-/** The last slot that is not shown, if the start names one. Throws `CursorInvalid`. */
+/**
+ * Returns the slot after which the stream starts, or undefined if `start` is neither a cursor nor a
+ * slot. Throws `CursorInvalid`.
+ */
 export function slotOfStart(start: ChangeStart): number | undefined {
   if (start.kind === "cursor") return slotOfCursor(start.cursor);
   return start.kind === "slot" ? start.slot : undefined;
 }
 
-/** Loads the newest snapshot before the start that can be read. */
+/**
+ * Prepares a change stream: chooses the snapshot to start from (see `findStart`), and reads its
+ * WALs and MANIFESTs into a decoder. If that data is damaged, it logs a warning and tries another
+ * snapshot.
+ */
 export async function openStart(
   deps: ChangesDeps,
   start: ChangeStart,
@@ -59,6 +68,7 @@ export async function openStart(
     list: async () => slots.filter((slot) => !unusable.has(slot)),
     read: (slot, inner) => deps.snapshots.read(slot, inner),
   };
+
   for (;;) {
     const found = await findStart({ ...deps, snapshots }, start, signal);
     const changes = new ImageChanges(filter, found.image);
@@ -70,7 +80,8 @@ export async function openStart(
       if (!isKind(error, "corrupt")) throw error;
       const { slot } = found.image.position;
       unusable.add(slot);
-      // A trim deletes a snapshot together with what it needs.
+      // If the snapshot is gone too, this is no damage: a trim has deleted it together with its
+      // data.
       slots = await deps.snapshots.list(signal);
       if (!slots.includes(slot)) continue;
       damage ??= error;
@@ -79,6 +90,11 @@ export async function openStart(
   }
 }
 
+/**
+ * Reads the newest snapshot at or before `start`, or returns the empty image to read the log from
+ * its beginning. If `start` is a time or `oldest`, and that beginning is trimmed, it returns the
+ * oldest readable snapshot with `isLate`.
+ */
 async function findStart(
   deps: ChangesDeps,
   start: ChangeStart,
@@ -93,6 +109,7 @@ async function findStart(
     const found = await findReplayStart(replica, snapshots, start, signal);
     if (found.image !== EMPTY_IMAGE) return { ...found, isLate: false };
   }
+
   if (await isTrimmed(deps, signal)) {
     for (const oldest of await snapshots.list(signal)) {
       const found = await upTo(oldest);
@@ -102,11 +119,15 @@ async function findStart(
   return { image: EMPTY_IMAGE, errorIfTrimmed: undefined, isLate: false };
 }
 
-/** A trim deletes the oldest entries first, except claims. */
+/**
+ * Reads the first slots to tell whether the beginning of the log was deleted. A trim deletes the
+ * oldest entries first, but leaves claims and the entries that a successor wrote before its claim.
+ * So the first other slot decides.
+ */
 async function isTrimmed({ replica }: ChangesDeps, signal: AbortSignal): Promise<boolean> {
   for (let slot = 0; ; slot++) {
     const entry = await replica.reader.read(slot, signal);
     if (entry === undefined) return (await replica.reader.findGap(slot, signal)) === "trimmed";
-    if (entry.header.kind !== "claim") return false;
+    if (entry.header.kind !== "claim" && entry.header.by === undefined) return false;
   }
 }

@@ -2,17 +2,17 @@ import type { Change } from "./change.ts";
 
 /** The changes of one interval of time. */
 export interface IntervalSummary {
-  /** A multiple of the interval's length since 1970. */
+  /** The start of the interval in ms since 1970, which is a multiple of its length. */
   readonly wallTimeMs: number;
   /** The first and the last slot with changes. */
   readonly firstSlot: number;
   readonly lastSlot: number;
-  /** Of the last slot. */
+  /** The epoch and the cursor of `lastSlot`. */
   readonly epoch: number;
   readonly cursor: string;
-  /** With merges. */
+  /** The number of puts and merges. */
   readonly puts: number;
-  /** A range or a column family counts as one. */
+  /** The number of deletes. A deleted range or a dropped column family counts as one. */
   readonly deletes: number;
   readonly gaps: number;
 }
@@ -27,8 +27,9 @@ const counters = {
 } as const;
 
 /**
- * Counts the changes of `readChanges`, and leaves out intervals without any. If a primary's clock
- * was behind, its slots count for the interval that has begun, so intervals and slots ascend.
+ * Counts the changes from `readChanges` per interval of time, and yields a summary for each
+ * interval that has any. If a primary's clock was behind, its slots count for the current interval,
+ * so that both intervals and slots ascend.
  */
 export async function* summarizeChanges(
   batches: AsyncIterable<readonly Change[]>,
@@ -44,12 +45,14 @@ export async function* summarizeChanges(
         slot[counters[change.op]]++;
         continue;
       }
+
       const ownStartMs = change.wallTimeMs - (change.wallTimeMs % intervalMs);
       if (open !== undefined && ownStartMs > open.wallTimeMs) {
         yield open;
         open = undefined;
         startMs = ownStartMs;
       }
+
       if (slot.puts + slot.deletes + slot.gaps === 0) continue;
       startMs = Math.max(startMs, ownStartMs);
       open = {

@@ -1,7 +1,10 @@
 /** The lines of the change stream. docs/reference/changes.md describes each field. */
 
 interface InSlot {
-  /** The slot in which the change took effect: the last one of its group. */
+  /**
+   * The slot in which the change took effect. If several entries took effect together, it is the
+   * last one's.
+   */
   readonly slot: number;
   /** When the primary wrote that slot, by its own clock. */
   readonly wallTimeMs: number;
@@ -17,16 +20,19 @@ export interface WideColumn {
   readonly value: Buffer;
 }
 
-/** Its buffers are views of a log entry. Copy those that you keep, or the entry stays in memory. */
+/**
+ * A write to a key or a range of keys. Its buffers are views of a log entry. Copy those that you
+ * keep, or the whole entry stays in memory.
+ */
 export interface RowChange extends InDatabase {
   readonly op: "put" | "delete" | "merge" | "deleteRange";
   readonly columnFamily: string;
   readonly sequence: number;
-  /** Without the user timestamp. */
+  /** The key without its user timestamp. */
   readonly key: Buffer;
-  /** Of a `merge`, and of a `put` without `columns`. */
+  /** The operand of a `merge`, or the value of a `put` without `columns`. */
   readonly value: Buffer | undefined;
-  /** Of a `deleteRange`. Exclusive. */
+  /** The exclusive end of a `deleteRange`. */
   readonly end: Buffer | undefined;
   readonly columns: readonly WideColumn[] | undefined;
   readonly timestamp: Buffer | undefined;
@@ -50,7 +56,7 @@ interface Gap extends InDatabase {
   readonly reason: GapReason;
 }
 
-/** All changes up to this slot were passed on. */
+/** Marks that all changes up to this slot were passed on. A consumer can resume at its `cursor`. */
 export interface Resolved extends InSlot {
   readonly op: "resolved";
   readonly epoch: number;

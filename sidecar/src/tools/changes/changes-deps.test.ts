@@ -12,8 +12,9 @@ import { brief, put, WrittenLog } from "./testing/written-log.ts";
 
 test("the change stream reads a segment instead of its entries, and has the same changes", async () => {
   const log = await WrittenLog.create();
-  for (let slot = 2; slot < 2 * SEGMENT_SLOTS + 5; slot++)
+  for (let slot = 2; slot < 2 * SEGMENT_SLOTS + 5; slot++) {
     await log.write(log.batch(2, slot - 1, [put(`k${slot}`)]));
+  }
   const expected = brief(await log.read());
   const keys = Array.from({ length: SEGMENT_SLOTS }, (_, index) => logKey(SEGMENT_SLOTS + index));
   const entries = await Promise.all(keys.map((key) => log.store.get(key, { maxBytes: MIB })));
@@ -26,8 +27,9 @@ test("the change stream reads a segment instead of its entries, and has the same
   const history = historyOf(store as Store, reader.cluster, system, logger);
   const deps = changesDeps(history, { system, logger, progress });
   const changes: Change[] = [];
-  for await (const batch of readChanges(deps, { start: { kind: "oldest" } }, never))
+  for await (const batch of readChanges(deps, { start: { kind: "oldest" } }, never)) {
     changes.push(...batch);
+  }
   expect(brief(changes)).toEqual(expected);
   expect(log.bucket.calls).not.toContain(`get ${logKey(2 * SEGMENT_SLOTS - 2)}`);
 });

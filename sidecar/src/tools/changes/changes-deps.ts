@@ -12,17 +12,20 @@ import type { History } from "../../runtime/app/open-history.ts";
 import type { System } from "../../runtime/app/system.ts";
 import type { ChangesDeps } from "./change-start.ts";
 
-/** A search reads many small entries. */
+/** Prefetches further than the default, because a search reads many small entries. */
 const changesReadAhead: LogReaderConfig = { readAhead: 64, readAheadBytes: 12 * MIB };
 
-/** For one call of `readChanges`: its reader prefetches from one position. */
+/**
+ * Creates the log and snapshot readers for one call of `readChanges`. They throw if the log is
+ * replaced. Calls should not share them, because the log reader prefetches from one position.
+ */
 export function changesDeps(
   { store, cluster, strays, snapshots }: History,
   more: { readonly system: System; readonly logger: Logger; readonly progress: Progress },
 ): ChangesDeps {
   const { system, logger, progress } = more;
   const { clock } = system;
-  const compression = collecting(system.compression);
+  const compression = withGarbageCollection(system.compression);
   const bucket = store.retrying;
   const plain = new BucketLogReader(
     { cluster, bucket, clock, compression, strays },
@@ -30,19 +33,25 @@ export function changesDeps(
   );
   const segments = new SegmentReader({ reader: plain, bucket, clock, compression, logger });
   const reader = new HistoryCheck({ reader: segments, bucket, clock });
-  // A server starts streams long after it has opened the history. It must not report the snapshots
-  // of a new cluster as strays.
+
+  // Check the log before each listing. A server starts streams long after it has opened the bucket,
+  // and must not report the snapshots of a new cluster as strays.
   const checked: SnapshotReader = {
     list: (signal, known) => reader.check(signal).then(() => snapshots.list(signal, known)),
     read: (slot, signal) => snapshots.read(slot, signal),
   };
-  // It only checks the names of files.
+
+  // The directory is never accessed, because the layout is only used to check the names of files.
   const layout = new ImageLayout({ dataDirectory: "/data", exclude: [], databases: [] });
   return { replica: { bucket, reader, layout, clock, logger, progress }, snapshots: checked };
 }
 
-/** Changes are views of an entry's body, so only the garbage collector can free it. */
-function collecting(compression: Compression): Compression {
+/**
+ * Wraps `compression` so that decompressing more than 4 MiB first forces a garbage collection if
+ * memory use is high. Changes are views of an entry's body, so only the garbage collector can free
+ * that body.
+ */
+function withGarbageCollection(compression: Compression): Compression {
   return {
     compress: (bytes) => compression.compress(bytes),
     compressInto: (parts, target) => compression.compressInto(parts, target),

@@ -3,57 +3,64 @@ import type { ImagePath, Operation } from "../../log/format/entry.ts";
 import type { ImageFile } from "../../log/format/image-state.ts";
 import { parseCurrent } from "../../rocksdb/file-names.ts";
 import type { ColumnFamilyState } from "../../rocksdb/manifest-state.ts";
-import { SlotOutput, type Prepared } from "./batch-decoder.ts";
+import { SlotOutput, type PreparedTransaction } from "./batch-decoder.ts";
 import type { Change, GapReason } from "./change.ts";
 import { isSelected, type ChangeFilter } from "./change-filter.ts";
-import { ManifestChanges, type Arrivals } from "./manifest-changes.ts";
-import { SlotRows, type Origin } from "./slot-rows.ts";
+import { ManifestChanges, type NewTableFindings } from "./manifest-changes.ts";
+import { SlotRows, type ChangeOrigin } from "./slot-rows.ts";
 import { WalChanges } from "./wal-changes.ts";
 import { isCovered } from "./wal-coverage.ts";
 
 export type FileOperation = Extract<Operation, { readonly file: ImagePath }>;
 
-/** A group of entries, as it concerns one database. */
+/** One database's part of a group: one or more log entries that take effect together. */
 export interface DatabaseGroup {
   readonly slot: number;
   readonly wallTimeMs: number;
-  /** Without the bytes of appends. */
+  /** The operations on the database's files, without the bytes of appends. */
   readonly operations: readonly FileOperation[];
-  /** The image after the group. */
+  /** All files after the group. */
   readonly files: ReadonlyMap<ImagePath, ImageFile>;
   /** The group replaces some database, as a restore in place does. */
   readonly isReplacing: boolean;
-  /** False before the start of the stream. */
+  /** Whether the stream shows the group's changes. False before the start of the stream. */
   readonly isShown: boolean;
 }
 
 /** What is known while a group is read. */
 interface OpenGroup {
-  readonly origin: Origin;
+  readonly origin: ChangeOrigin;
   readonly removed: readonly ImagePath[];
   readonly familiesBefore: readonly ColumnFamilyState[];
   readonly gap: GapReason | undefined;
-  /** Undefined if the group's rows are not shown. */
-  readonly arrivals: Arrivals | undefined;
+  /**
+   * What the group's new tables mean for the stream. Undefined if the group's rows are not shown.
+   */
+  readonly arrivals: NewTableFindings | undefined;
   output?: SlotOutput;
 }
 
+/**
+ * Turns a database's name in the log into its path in the data directory, or "." for that directory
+ * itself.
+ */
 export function pathOfDatabase(name: string): string {
   return databasePath(name) || ".";
 }
 
 /**
- * Follows the WALs and MANIFESTs of one database. All of its state belongs to a file of the image
- * and ends with that file. So a reader that starts at a cursor decides like one that passes it.
+ * Turns the WALs and MANIFESTs of one database into changes. All of its state belongs to some file,
+ * and is dropped when that file is removed. So a reader that starts at a cursor produces the same
+ * changes as one that started earlier.
  *
- * For each group call `begin`, `readManifest`, `drops`, `readWal` and `end`, in this order.
+ * For each group call `begin`, `readManifest`, `beginOutput`, `readWal` and `end`, in this order.
  */
 export class DatabaseChanges {
   readonly #name: string;
   readonly #filter: ChangeFilter;
   readonly #wals = new Map<ImagePath, WalChanges>();
   readonly #manifests = new Map<ImagePath, ManifestChanges>();
-  readonly #prepared = new Map<string, Prepared>();
+  readonly #prepared = new Map<string, PreparedTransaction>();
   /** The MANIFEST that CURRENT names. */
   #current: ImagePath | undefined;
   #group: OpenGroup | undefined;
@@ -64,24 +71,33 @@ export class DatabaseChanges {
     this.#current = this.#currentIn(files);
   }
 
+  /** Returns the column families in the current MANIFEST, or [] if there is none. */
   get columnFamilies(): readonly ColumnFamilyState[] {
     return [...(this.#manifest?.state.columnFamilies.values() ?? [])];
   }
 
+  /** Whether no WAL and no MANIFEST of the database is tracked. */
   get isEmpty(): boolean {
     return this.#wals.size === 0 && this.#manifests.size === 0;
   }
 
+  /** Returns the reader of the MANIFEST that CURRENT points to, if any of that file was read. */
   get #manifest(): ManifestChanges | undefined {
     return this.#manifests.get(this.#current ?? "");
   }
 
+  /**
+   * Starts to process a group of entries, and switches to the MANIFEST that is current after it. If
+   * the group replaces or removes the database, this forgets the removed files, and the stream will
+   * show a gap instead of rows.
+   */
   begin({ slot, wallTimeMs, operations, files, isReplacing, isShown }: DatabaseGroup): void {
     const removed = operations.flatMap(({ type, file }) => (type === "remove" ? [file] : []));
     const before = this.#manifest;
     const touchesManifest = operations.some(({ file }) => !this.#wals.has(file));
     const familiesBefore = touchesManifest ? this.columnFamilies : [];
     const current = touchesManifest ? this.#currentIn(files) : this.#current;
+
     const isNew = current !== this.#current;
     const isRecreated = (file: ImagePath): boolean =>
       file === `${this.#name}/CURRENT` || files.get(file)?.kind === "append";
@@ -89,8 +105,10 @@ export class DatabaseChanges {
       removed.some(isRecreated) ||
       (isNew && this.#manifests.has(current ?? "")) ||
       (isNew && before === undefined && (isReplacing || !this.isEmpty));
-    const gap = isReplaced ? (current === undefined ? "removed" : "replaced") : undefined;
+    const reasonIfReplaced = current === undefined ? "removed" : "replaced";
+    const gap = isReplaced ? reasonIfReplaced : undefined;
     const former = isNew ? (before ?? new ManifestChanges("")) : undefined;
+
     if (isReplaced) this.#forget(removed);
     this.#current = current;
     this.#group = {
@@ -102,14 +120,22 @@ export class DatabaseChanges {
     };
   }
 
+  /**
+   * Applies the next bytes of a MANIFEST. For the current one, it also notes the new tables that
+   * may cause a gap in the open group.
+   */
   readManifest(file: ImagePath, bytes: Uint8Array): void {
     const manifest = this.#manifests.get(file) ?? new ManifestChanges(file);
     this.#manifests.set(file, manifest);
     manifest.read(bytes, file === this.#current ? this.#group?.arrivals : undefined);
   }
 
-  /** They come before the rows, because a new column family may have the name of a dropped one. */
-  drops(): Change[] {
+  /**
+   * Sets up the output for the open group's rows, and returns a change for each selected column
+   * family that the group has dropped. These come before the rows, because a new column family may
+   * have the name of a dropped one. Does nothing and returns [] if the group's rows are not shown.
+   */
+  beginOutput(): Change[] {
     const group = this.#group;
     const families = this.#manifest?.state.columnFamilies;
     if (group?.arrivals === undefined || families === undefined) return [];
@@ -120,24 +146,37 @@ export class DatabaseChanges {
       .map(({ name }) => ({ op: "dropColumnFamily", ...group.origin, columnFamily: name }));
   }
 
+  /**
+   * Decodes the next bytes of a WAL, and yields their changes in batches. If no rows are being
+   * shown, it yields nothing, but must still be iterated to update the WAL's state.
+   */
   readWal(file: ImagePath, bytes: Uint8Array): AsyncGenerator<Change[], void, void> {
     const wal = this.#wals.get(file) ?? new WalChanges(file, walNumberOf(file)!, this.#prepared);
     this.#wals.set(file, wal);
     return wal.read(bytes, this.#group?.output);
   }
 
-  /** Returns the group's gap, if it has one. */
+  /**
+   * Finishes the open group, and forgets the files that it removed. Returns a `gap` if the database
+   * may have changed in a way that no row shows, and otherwise []. `lastInLog` returns the
+   * database's last sequence number in the log.
+   */
   end(lastInLog: () => number): Change[] {
     const group = this.#group!;
     this.#group = undefined;
-    const reason = group.gap ?? group.arrivals?.gap ?? this.#unloggedRows(group, lastInLog);
+    const reason = group.gap ?? group.arrivals?.gap ?? this.#findWalGap(group, lastInLog);
     this.#forget(group.removed);
     return reason === undefined ? [] : [{ op: "gap", ...group.origin, reason }];
   }
 
-  #unloggedRows({ arrivals, output }: OpenGroup, lastInLog: () => number): GapReason | undefined {
+  /**
+   * Returns `notInWal` if the group commits an unknown transaction, or adds tables with sequence
+   * numbers that the WALs don't cover. Otherwise returns undefined.
+   */
+  #findWalGap({ arrivals, output }: OpenGroup, lastInLog: () => number): GapReason | undefined {
     if (output?.hasUnknownCommit === true) return "notInWal";
     if (arrivals === undefined || arrivals.sequences.length === 0) return undefined;
+
     const known = {
       wals: [...this.#wals.values()]
         .map(({ coverage }) => coverage)
@@ -148,6 +187,10 @@ export class DatabaseChanges {
     return arrivals.sequences.every((each) => isCovered(each, known)) ? undefined : "notInWal";
   }
 
+  /**
+   * Drops the state of these WALs and MANIFESTs, and the transactions that were prepared in those
+   * WALs.
+   */
   #forget(files: readonly ImagePath[]): void {
     for (const file of files) {
       const number = this.#wals.get(file)?.coverage.number;
@@ -158,6 +201,10 @@ export class DatabaseChanges {
     }
   }
 
+  /**
+   * Returns the path of the MANIFEST that the database's CURRENT file points to, or undefined
+   * without that file.
+   */
   #currentIn(files: DatabaseGroup["files"]): ImagePath | undefined {
     const path = `${this.#name}/CURRENT`;
     const file = files.get(path);

@@ -1,23 +1,31 @@
 import { databaseOf, walNumberOf } from "../../log/format/database-name.ts";
 import type { EntryHeader, ImagePath } from "../../log/format/entry.ts";
-import { databaseNames, databaseWith, type ImageState } from "../../log/format/image-state.ts";
+import {
+  databaseNames,
+  databaseOfCurrentFile,
+  type ImageState,
+} from "../../log/format/image-state.ts";
 import type { Image } from "../../log/format/image.ts";
 import type { EffectiveEntry } from "../../replica/disk/image-builder.ts";
 import type { Change } from "./change.ts";
 import { isSelected, type ChangeFilter } from "./change-filter.ts";
 import { DatabaseChanges, pathOfDatabase, type FileOperation } from "./database-changes.ts";
 
-/** A group of entries that has taken effect. */
+/** One or more log entries that have taken effect together. */
 export interface Group {
   readonly entries: readonly EffectiveEntry[];
-  /** Of its last entry. */
+  /** The header of the last entry. */
   readonly header: EntryHeader;
-  /** After the group. */
+  /** The state of all files after the group. */
   readonly image: Image;
+  /** Whether the stream shows the group's changes. False before the start of the stream. */
   readonly isShown: boolean;
 }
 
-/** Follows all databases that the filter selects. */
+/**
+ * Turns log entries into changes, with one `DatabaseChanges` for each database that the filter
+ * selects.
+ */
 export class ImageChanges {
   readonly #filter: ChangeFilter;
   readonly #databases = new Map<string, DatabaseChanges>();
@@ -30,42 +38,59 @@ export class ImageChanges {
       databases: new Set(filter.databases),
       columnFamilies: new Set(filter.columnFamilies),
     };
-    for (const name of databaseNames(image).filter((each) => this.#selects(each)))
+    for (const name of databaseNames(image).filter((each) => this.#selects(each))) {
       this.#databases.set(name, new DatabaseChanges(name, filter, image.files));
+    }
   }
 
+  /** Returns the paths of the current databases that the filter selects. */
   get databases(): string[] {
     return [...this.#databases.keys()].map(pathOfDatabase);
   }
 
-  /** Such as `database meta`: probably a mistake in the filter. */
+  /**
+   * Returns the names in the filter that nothing has matched so far, like `database meta`. They are
+   * probably mistakes. It first marks the current databases and column families as seen.
+   */
   get unknownNames(): string[] {
-    for (const [name, database] of this.#databases) this.#see(name, database);
+    for (const [name, database] of this.#databases) this.#markSeen(name, database);
     return [
       ...[...this.#unseen.databases].map((name) => `database ${name}`),
       ...[...this.#unseen.columnFamilies].map((name) => `column family ${name}`),
     ];
   }
 
+  /** Whether the file belongs to a database that the filter selects. */
   needs(file: ImagePath): boolean {
     return this.#selects(databaseOf(file));
   }
 
-  /** Takes the next bytes of a file of the first image. A database's WALs must come in order. */
+  /**
+   * Reads the next bytes of a WAL or MANIFEST from the starting snapshot. This builds up state, and
+   * produces no changes. A database's WALs must come in order.
+   */
   async load(file: ImagePath, bytes: Uint8Array): Promise<void> {
-    const database = this.#database(databaseOf(file));
+    const database = this.#getOrAddDatabase(databaseOf(file));
     if (walNumberOf(file) === undefined) database.readManifest(file, bytes);
     else await database.readWal(file, bytes).next();
   }
 
+  /**
+   * Applies a group of entries to the selected databases, and yields its changes in batches: first
+   * dropped column families, then rows, then gaps. Yields nothing unless `group.isShown`.
+   */
   async *read(group: Group, signal: AbortSignal): AsyncGenerator<Change[], void, void> {
     const databases = this.#begin(group);
-    for await (const { file, bytes } of this.#appends(group, "manifest", signal))
-      this.#database(databaseOf(file)).readManifest(file, bytes);
-    const drops = [...databases.values()].flatMap((database) => database.drops());
+    for await (const { file, bytes } of this.#appends(group, "manifest", signal)) {
+      this.#getOrAddDatabase(databaseOf(file)).readManifest(file, bytes);
+    }
+    const drops = [...databases.values()].flatMap((database) => database.beginOutput());
     if (drops.length > 0) yield drops;
-    for await (const { file, bytes } of this.#appends(group, "wal", signal))
-      yield* this.#database(databaseOf(file)).readWal(file, bytes);
+
+    for await (const { file, bytes } of this.#appends(group, "wal", signal)) {
+      yield* this.#getOrAddDatabase(databaseOf(file)).readWal(file, bytes);
+    }
+
     const gaps: Change[] = [];
     for (const [name, database] of databases) {
       gaps.push(...database.end(() => Number(group.image.state().sequences.get(name) ?? 0)));
@@ -74,26 +99,35 @@ export class ImageChanges {
     if (gaps.length > 0) yield gaps;
   }
 
+  /**
+   * Starts the group in each selected database whose files it changes, and returns these databases
+   * by name.
+   */
   #begin({ entries, header, image, isShown }: Group): Map<string, DatabaseChanges> {
     const all = entries.flatMap(({ entry }) =>
       entry.operations.filter((each): each is FileOperation => "file" in each),
     );
     const isReplacing = all.some(
       ({ type, file }) =>
-        type === "remove" && databaseWith(file) !== undefined && image.files.has(file),
+        type === "remove" && databaseOfCurrentFile(file) !== undefined && image.files.has(file),
     );
+
     const { slot, wallTimeMs } = header;
     const databases = new Map<string, DatabaseChanges>();
     for (const [name, operations] of Map.groupBy(all, ({ file }) => databaseOf(file))) {
       if (!this.#selects(name)) continue;
-      const database = this.#database(name);
-      this.#see(name, database);
+      const database = this.#getOrAddDatabase(name);
+      this.#markSeen(name, database);
       database.begin({ slot, wallTimeMs, operations, files: image.files, isReplacing, isShown });
       databases.set(name, database);
     }
     return databases;
   }
 
+  /**
+   * Yields the group's appends to the MANIFESTs, or to the WALs, of the selected databases. For a
+   * large group this may read entries from the bucket again.
+   */
   async *#appends(
     { entries }: Group,
     type: "manifest" | "wal",
@@ -102,25 +136,37 @@ export class ImageChanges {
     const isWanted = (file: ImagePath): boolean =>
       this.needs(file) && (walNumberOf(file) !== undefined) === (type === "wal");
     for (const effective of entries) {
-      if (!effective.entry.operations.some((each) => each.type === "append" && isWanted(each.file)))
+      if (
+        !effective.entry.operations.some((each) => each.type === "append" && isWanted(each.file))
+      ) {
         continue;
-      for (const operation of (await effective.load(signal)).operations)
+      }
+      for (const operation of (await effective.load(signal)).operations) {
         if (operation.type === "append" && isWanted(operation.file)) yield operation;
+      }
     }
   }
 
-  #see(name: string, database: DatabaseChanges): void {
+  /**
+   * Removes a database and its column families from the filter's names that are still unmatched.
+   */
+  #markSeen(name: string, database: DatabaseChanges): void {
     this.#unseen.databases.delete(pathOfDatabase(name));
     if (this.#unseen.columnFamilies.size === 0) return;
     for (const family of database.columnFamilies) this.#unseen.columnFamilies.delete(family.name);
   }
 
+  /**
+   * Whether the filter selects the database with this name. False for "", which stands for extra
+   * files.
+   */
   #selects(name: string): boolean {
     const { databases } = this.#filter;
     return name !== "" && (databases === undefined || isSelected(databases, pathOfDatabase(name)));
   }
 
-  #database(name: string): DatabaseChanges {
+  /** Returns the decoder of a database, and creates and registers it if there is none yet. */
+  #getOrAddDatabase(name: string): DatabaseChanges {
     const database =
       this.#databases.get(name) ?? new DatabaseChanges(name, this.#filter, new Map());
     this.#databases.set(name, database);

@@ -1,3 +1,10 @@
+/**
+ * Finds the tables that may bring rows into a database without a WAL, as an ingestion or a write
+ * with `disableWAL` does. The change stream can't show such rows, so it must report a gap.
+ *
+ * Each MANIFEST begins with one edit per column family that lists all its existing tables. This
+ * file calls that edit the "copy".
+ */
 import { comesFrom, dependentFiles } from "../../rocksdb/classify-edit.ts";
 import { ManifestCursor } from "../../rocksdb/manifest-cursor.ts";
 import { ManifestState } from "../../rocksdb/manifest-state.ts";
@@ -5,12 +12,16 @@ import type { AddedTable, VersionEdit } from "../../rocksdb/version-edit.ts";
 import type { GapReason } from "./change.ts";
 import type { NewSequences, SequenceRange } from "./wal-coverage.ts";
 
-/** What the tables of one group mean for the stream. */
-export interface Arrivals {
+/** Collects what the tables that one group of entries adds mean for the stream. */
+export interface NewTableFindings {
+  /** The reason for a gap that is already certain. */
   gap: GapReason | undefined;
-  /** Each is a gap too, unless the WALs cover it at the end of the group. */
+  /**
+   * The sequence numbers of the new tables. They cause a gap too, unless the WALs cover them at the
+   * end of the group.
+   */
   readonly sequences: NewSequences[];
-  /** The MANIFEST before, if the group begins a new one. */
+  /** The previous MANIFEST, if the group begins a new one. */
   readonly former: ManifestChanges | undefined;
 }
 
@@ -19,7 +30,10 @@ export class ManifestChanges {
   readonly state: ManifestState;
   /** The sequence numbers of ingested tables. No WAL has them, but each was a gap already. */
   readonly ingested: SequenceRange[] = [];
-  /** Those of the first copy, and of each flush and ingestion since. */
+  /**
+   * The sequence numbers that are in tables: those of the initial copy, and of each flush and
+   * ingestion since.
+   */
   readonly flushed: SequenceRange[] = [];
   readonly #cursor: ManifestCursor;
   /** The column families whose first edit with a log number was read. */
@@ -30,53 +44,82 @@ export class ManifestChanges {
     this.#cursor = new ManifestCursor(file);
   }
 
-  /** Reads the next bytes of the file. */
-  read(bytes: Uint8Array, arrivals: Arrivals | undefined): void {
+  /**
+   * Applies the next bytes of the MANIFEST to `state`. If `arrivals` is given, it records there the
+   * new tables that may cause a gap in the stream. Throws if the file is damaged.
+   */
+  read(bytes: Uint8Array, arrivals: NewTableFindings | undefined): void {
     for (const unit of this.#cursor.feed(bytes)) {
       for (const edit of unit.edits) {
         // A MANIFEST begins with a copy of each column family's files, which sets its log number.
         const isCopy = edit.logNumber !== undefined && !this.#begun.has(edit.columnFamily);
         if (isCopy) this.#begun.add(edit.columnFamily);
-        if (isCopy && arrivals?.former !== undefined) checkCopy(edit, arrivals.former, arrivals);
-        else if (edit.addedTables.length > 0) this.#checkEdit(edit, arrivals);
+        if (isCopy && arrivals?.former !== undefined) {
+          recordManifestDifferences(edit, arrivals.former, arrivals);
+        } else if (edit.addedTables.length > 0) {
+          this.#recordAddedTables(edit, arrivals);
+        }
         this.#noteFlushed(edit, isCopy);
         this.state.apply({ ...unit, edits: [edit] });
       }
     }
+
     const problem = this.#cursor.problem();
     if (problem !== undefined) throw problem;
   }
 
+  /**
+   * Adds to `flushed` the sequence numbers that an edit puts into tables. For the MANIFEST's
+   * initial list of tables (`isCopy`) the range begins at 0. A compaction adds nothing.
+   */
   #noteFlushed(edit: VersionEdit, isCopy: boolean): void {
     const { addedTables, deletedTables, addedColumnFamily, lastSequence = 0n } = edit;
     if (isCopy) {
       const last = addedColumnFamily === undefined ? Number(lastSequence) : 0;
       this.flushed.push({ first: 0, last: Math.max(last, lastSequenceOf(addedTables)) });
     } else if (deletedTables.length === 0) {
-      for (const { smallestSequence: first, largestSequence: last } of addedTables)
+      for (const { smallestSequence: first, largestSequence: last } of addedTables) {
         this.flushed.push({ first: Number(first), last: Number(last) });
+      }
     }
   }
 
-  #checkEdit(edit: VersionEdit, arrivals: Arrivals | undefined): void {
+  /**
+   * Examines an edit that adds tables, and remembers the sequence numbers of ingested ones. In
+   * `arrivals` it records the flushed ranges that the WALs must cover, or a gap if the rows can't
+   * have come from a WAL.
+   */
+  #recordAddedTables(edit: VersionEdit, arrivals: NewTableFindings | undefined): void {
     const { state, flushed } = this;
     if (edit.logNumber === undefined && edit.deletedTables.length === 0) {
-      for (const { smallestSequence: first, largestSequence: last } of edit.addedTables)
+      for (const { smallestSequence: first, largestSequence: last } of edit.addedTables) {
         if (first === last) this.ingested.push({ first: Number(first), last: Number(last) });
+      }
     }
+
     if (arrivals === undefined) return;
+    // Answer yes for now. The group's WALs are not read yet, so the range is checked at its end.
     const walCovers = (oldestWal: number, first: bigint, last: bigint): true => {
       const range = { first: Number(first), last: Number(last) };
       arrivals.sequences.push({ of: "flush", oldestWal, ...range, flushed });
       return true;
     };
-    if (dependentFiles(edit, { state, walCovers }) !== undefined)
+    if (dependentFiles(edit, { state, walCovers }) !== undefined) {
       arrivals.gap ??= edit.logNumber === undefined ? "ingested" : "notInWal";
+    }
   }
 }
 
-/** The log may lack the last edits of the former MANIFEST. Then the copy has other tables. */
-function checkCopy(edit: VersionEdit, former: ManifestChanges, arrivals: Arrivals): void {
+/**
+ * Compares a column family's tables at the start of a new MANIFEST with those in the `former` one.
+ * They differ if the log lacks the last edits of the former MANIFEST. Each difference that may hide
+ * rows is recorded in `arrivals`, as a gap or as sequence numbers that the WALs must cover.
+ */
+function recordManifestDifferences(
+  edit: VersionEdit,
+  former: ManifestChanges,
+  arrivals: NewTableFindings,
+): void {
   const { state, flushed } = former;
   const family = state.columnFamilies.get(edit.columnFamily);
   const known: readonly AddedTable[] = [...(family?.tables.values() ?? [])];
@@ -84,6 +127,7 @@ function checkCopy(edit: VersionEdit, former: ManifestChanges, arrivals: Arrival
   const removed = known.filter(({ number }) => !numbers.has(number));
   const added = edit.addedTables.filter(({ number }) => family?.tables.has(number) !== true);
   if (removed.length === 0 && added.length === 0) return;
+
   const oldestWal = family?.logNumber ?? 0;
   if ((edit.logNumber ?? 0) < oldestWal) arrivals.gap ??= "replaced";
   const flushedBefore = Number(state.lastSequence);
@@ -93,22 +137,29 @@ function checkCopy(edit: VersionEdit, former: ManifestChanges, arrivals: Arrival
     arrivals.sequences.push({ of: "manifest", oldestWal: 0, ...range, flushed });
   }
   if ((edit.logNumber ?? 0) > oldestWal) {
-    // It was flushed, and a compaction may have set the sequence numbers of those rows to 0.
+    // The column family was flushed, and a compaction may have set the sequence numbers of those
+    // rows to 0.
     const last = Math.max(newest, flushedBefore);
     arrivals.sequences.push({ of: "compaction", oldestWal, first: last + 1, last, flushed });
   }
+
   const newestKnown = lastSequenceOf(known);
   for (const table of added) {
     if (comesFrom(table, removed)) continue;
-    const [first, last] = [Number(table.smallestSequence), Number(table.largestSequence)];
+    const first = Number(table.smallestSequence);
+    const last = Number(table.largestSequence);
     // An ingested table that overlaps with no other has the sequence number 0.
-    if (last === 0) arrivals.gap ??= "ingested";
-    else if (first > newestKnown)
+    if (last === 0) {
+      arrivals.gap ??= "ingested";
+    } else if (first > newestKnown) {
       arrivals.sequences.push({ of: "flush", oldestWal, first, last, flushed });
-    else arrivals.sequences.push({ of: "compaction", oldestWal, first: last, last, flushed });
+    } else {
+      arrivals.sequences.push({ of: "compaction", oldestWal, first: last, last, flushed });
+    }
   }
 }
 
+/** Returns the largest sequence number in the tables, or 0 if there are none. */
 function lastSequenceOf(tables: readonly AddedTable[]): number {
   return tables.reduce((last, table) => Math.max(last, Number(table.largestSequence)), 0);
 }

@@ -1,6 +1,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { batchLayouts, type BatchLayout } from "../../rocksdb/batch-layouts.ts";
 
+/** Returned instead of an offset if the bytes end inside an operation. */
 export const INCOMPLETE = -1;
 
 const layouts = Array.from({ length: 256 }, (_, tag) => batchLayouts.get(tag));
@@ -13,7 +14,10 @@ export class OperationReader {
   readonly #file: string;
   layout: BatchLayout = layouts[0]!;
   columnFamily = 0;
-  /** Where its first and its second string are. */
+  /**
+   * The offsets of the operation's first string (key) and last string (value), which may be the
+   * same.
+   */
   keyStart = 0;
   keyEnd = 0;
   valueStart = 0;
@@ -26,24 +30,30 @@ export class OperationReader {
     this.#file = file;
   }
 
-  /** Returns the end of the operation at `start`, or `INCOMPLETE`. */
+  /**
+   * Parses the operation at `start` into this reader's fields, and returns the offset after it. If
+   * it continues beyond `end`, this sets `wantedBytes` and returns `INCOMPLETE`. Throws
+   * `WriteBatchUnsupported` for an unknown tag.
+   */
   read(bytes: Uint8Array, start: number, end: number): number {
     const layout = layouts[bytes[start]!];
     if (layout === undefined) {
       const message = `${this.#file} has a batch with the unknown tag ${bytes[start]}.`;
       throw new MetaMasterError("WriteBatchUnsupported", message);
     }
+
     this.layout = layout;
     this.wantedBytes = end - start + 1;
     let at = start + 1;
     this.columnFamily = 0;
     if (layout.family) {
-      at = this.#varint(bytes, at, end);
+      at = this.#readVarint(bytes, at, end);
       if (at === INCOMPLETE) return at;
       this.columnFamily = this.#number;
     }
+
     for (let index = 0; index < layout.strings; index++) {
-      const from = this.#varint(bytes, at, end);
+      const from = this.#readVarint(bytes, at, end);
       if (from === INCOMPLETE) return from;
       at = from + this.#number;
       if (at > end) {
@@ -59,11 +69,16 @@ export class OperationReader {
     return at;
   }
 
+  /** Builds the error `WriteBatchCorrupt` for this WAL. `what` completes "has a batch with". */
   corrupt(what: string): MetaMasterError {
     return new MetaMasterError("WriteBatchCorrupt", `${this.#file} has a batch with ${what}.`);
   }
 
-  #varint(bytes: Uint8Array, start: number, end: number): number {
+  /**
+   * Reads a varint32 into `#number`, and returns the offset after it, or `INCOMPLETE`. Throws if it
+   * exceeds 32 bits.
+   */
+  #readVarint(bytes: Uint8Array, start: number, end: number): number {
     let value = 0;
     for (let at = start, factor = 1; at < end; at++, factor *= 128) {
       const byte = bytes[at]!;

@@ -13,8 +13,9 @@ import { brief, FIRST_MS, put, WrittenLog } from "./testing/written-log.ts";
 /** Each of the slots 2 to `last` puts the key `k<slot>`. */
 async function logUpTo(last: number): Promise<WrittenLog> {
   const log = await WrittenLog.create();
-  for (let slot = 2; slot <= last; slot++)
+  for (let slot = 2; slot <= last; slot++) {
     await log.write(log.batch(2, slot - 1, [put(`k${slot}`)]));
+  }
   return log;
 }
 
@@ -35,9 +36,11 @@ describe("start and end", () => {
   test("a start is exclusive and an end inclusive, like the target of a restore", async () => {
     const log = await logUpTo(8);
     await log.snapshot(3);
-    for (const start of [timeOf(4), { kind: "slot", slot: 4 }, cursorAt(log, 4)] as const)
-      for (const until of [timeOf(6), { kind: "slot", slot: 6 }] as const)
+    for (const start of [timeOf(4), { kind: "slot", slot: 4 }, cursorAt(log, 4)] as const) {
+      for (const until of [timeOf(6), { kind: "slot", slot: 6 }] as const) {
         expect(slotsOf(await log.read({ start, until }), "put")).toEqual([5, 6]);
+      }
+    }
     expect(slotsOf(await log.read({ start: timeOf(-9) }), "put")).toHaveLength(7);
     expect(await log.read({ start: timeOf(99) })).toMatchObject([{ op: "resolved", slot: 8 }]);
   });
@@ -108,8 +111,9 @@ describe("start and end", () => {
   test("a damaged base is reported, and replaced by the log", async () => {
     const log = await logUpTo(6);
     await log.snapshot(5, 1);
-    for (const [key, bytes] of log.store.entries())
+    for (const [key, bytes] of log.store.entries()) {
       if (key.startsWith("tables/")) log.store.poke(key, new Uint8Array(bytes.length));
+    }
     expect(slotsOf(await log.read({ start: cursorAt(log, 5) }), "put")).toEqual([6]);
     expect(log.logger.has("warn", "Using another snapshot")).toBe(true);
   });

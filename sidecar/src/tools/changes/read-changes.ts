@@ -5,7 +5,7 @@ import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { ImageBuilder } from "../../replica/disk/image-builder.ts";
 import { isBeyond, isReached, type RestoreTarget } from "../../replica/restore/restore-target.ts";
 import type { Change, Resolved } from "./change.ts";
-import { checkCursor, cursorOf, ofAnotherLog } from "./change-cursor.ts";
+import { checkCursor, cursorOf, foreignCursorError } from "./change-cursor.ts";
 import type { ChangeFilter } from "./change-filter.ts";
 import {
   openStart,
@@ -15,7 +15,7 @@ import {
   type OpenedStart,
 } from "./change-start.ts";
 
-/** Each poll is a request to the store. */
+/** The pause at the end of the log. Each poll is a request to the store. */
 const POLL_MS = 500;
 /** While the log grows, a consumer gets a new cursor at least this often. */
 const RESOLVED_MS = 5000;
@@ -30,8 +30,12 @@ export interface ChangesRequest {
   readonly observer?: ChangesObserver | undefined;
 }
 
-/** What a timeline needs in addition to the changes. `at` is the last slot outside a group. */
+/**
+ * Lets a caller follow the reader's progress in addition to the changes. `at` is the last slot that
+ * has taken effect.
+ */
 interface ChangesObserver {
+  /** Called when the reader has reached the requested start. */
   started?(at: Resolved): void;
   /** Called once the caller has taken the entry's changes. Also for entries before the start. */
   read?(entry: ReadEntry, at: Resolved): void;
@@ -40,13 +44,14 @@ interface ChangesObserver {
 }
 
 /**
- * The durable, committed changes in the order of the log, in batches of limited size. It reads only
- * as fast as the caller takes them. The first batch is empty, and tells that the start is valid.
- * The last change is a `resolved`, unless the log is empty.
+ * Reads the log in the bucket, and yields its committed changes in order, in batches of limited
+ * size. It reads only as fast as the caller takes them. The first batch is empty, and shows that
+ * the start is valid. The last change is a `resolved`, unless the log is empty. It throws:
  *
- * Throws `CursorInvalid`, `TargetNotReached` if the start's slot is after the end of the log,
- * `TargetTooOld`, also if a trim overtakes the reader, `HistoryReplaced` and
- * `WritePolicyUnsupported`.
+ * - `TargetNotReached` if the start's slot is after the end of the log.
+ * - `TargetTooOld` if the start's cursor or slot is trimmed, or a trim overtakes the reader. A start
+ *   time that is too old gives `trimmed` gaps instead.
+ * - `CursorInvalid`, `HistoryReplaced` and `WritePolicyUnsupported`.
  */
 export async function* readChanges(
   deps: ChangesDeps,
@@ -69,6 +74,7 @@ export async function* readChanges(
   }
 }
 
+/** Makes one pass over the log for `readChanges`, beginning at a loaded snapshot. */
 class ChangeReader {
   readonly #deps: ChangesDeps;
   readonly #request: ChangesRequest;
@@ -78,7 +84,7 @@ class ChangeReader {
   readonly #builder: ImageBuilder;
   #hasStarted = false;
   #hasReachedEnd = false;
-  /** Of the image's position. */
+  /** When the last slot that took effect was written. */
   #wallTimeMs = 0;
   #resolvedSlot = -1;
   #resolvedMs: number;
@@ -94,10 +100,16 @@ class ChangeReader {
     this.#resolvedMs = replica.clock.monotonicMs();
   }
 
+  /** Whether the reader has reached the requested start, and so has begun to yield batches. */
   get hasStarted(): boolean {
     return this.#hasStarted;
   }
 
+  /**
+   * Replays the log silently from the snapshot to the requested start, and from there yields
+   * batches of changes. It stops at `until`, or at the end of the log unless `follow` is set. The
+   * last change is a `resolved`.
+   */
   async *run(signal: AbortSignal): AsyncGenerator<readonly Change[], void, void> {
     const { until = { kind: "end" }, follow = false } = this.#request;
     try {
@@ -105,23 +117,32 @@ class ChangeReader {
       for (;;) {
         if (!this.#hasStarted && this.#isAtStart()) yield* this.#start();
         if (this.#hasStarted && isReached(until, this.#entries.position)) break;
+
         const entry = await this.#entries.next(signal);
         if (!this.#hasStarted && this.#startsBefore(entry)) yield* this.#start();
-        if (entry === undefined ? !follow : this.#hasStarted && isBeyond(until, entry)) break;
-        if (entry === undefined) yield* this.#wait(signal);
-        else {
+
+        if (entry === undefined) {
+          if (!follow) break;
+          yield* this.#wait(signal);
+        } else {
+          if (this.#hasStarted && isBeyond(until, entry)) break;
           yield* this.#read(entry, signal);
           this.#request.observer?.read?.(entry, this.#position());
         }
       }
     } catch (error) {
-      throw await this.#explain(error, signal);
+      throw await this.#translateError(error, signal);
     }
+
     this.#warnOfUnknownNames();
-    if (this.#builder.image.position.slot > this.#resolvedSlot) yield [this.#resolved()];
+    if (this.#builder.image.position.slot > this.#resolvedSlot) yield [this.#markResolved()];
   }
 
-  /** The entry at a snapshot's slot may be trimmed. */
+  /**
+   * Returns the time of the starting snapshot in ms since 1970, or 0 if there is none. If the
+   * stream starts exactly there, it reads the time of the entry in that slot instead, unless the
+   * entry is trimmed or damaged.
+   */
   async #timeOfImage(signal: AbortSignal): Promise<number> {
     const { image, isLate } = this.#opened;
     const { slot } = image.position;
@@ -132,6 +153,10 @@ class ChangeReader {
     return typeof entry === "object" ? entry.header.wallTimeMs : snapshotMs;
   }
 
+  /**
+   * Whether the entries read so far reach the requested start. A start at a time is usually found
+   * by `#startsBefore` instead. Throws `CursorInvalid` if the cursor's slot has another entry.
+   */
   #isAtStart(): boolean {
     const { start } = this.#request;
     const { position } = this.#entries;
@@ -141,13 +166,18 @@ class ChangeReader {
     return true;
   }
 
+  /**
+   * Whether a stream that starts at a time begins before `entry`, which is undefined at the end of
+   * the log. For a cursor or a slot this returns false, or throws if the log has ended before that
+   * slot.
+   */
   #startsBefore(entry: ReadEntry | undefined): boolean {
     const { start } = this.#request;
     if (start.kind === "time") return entry === undefined || isBeyond(start, entry);
     if (entry !== undefined) return false;
     const { slot } = this.#entries.position;
-    // Its entry was durable, so no wait helps.
-    if (start.kind === "cursor") throw ofAnotherLog(start.cursor, `ends at slot ${slot}`);
+    // A cursor's entry was durable once, so waiting for it would not help.
+    if (start.kind === "cursor") throw foreignCursorError(start.cursor, `ends at slot ${slot}`);
     throw new MetaMasterError(
       "TargetNotReached",
       `The log ends at slot ${slot}, before slot ${this.#startSlot}.`,
@@ -155,10 +185,15 @@ class ChangeReader {
     );
   }
 
+  /**
+   * Marks the stream as started, tells the observer, and yields the empty first batch. If the
+   * requested start is trimmed, it also yields a gap for each database and a `resolved`.
+   */
   *#start(): Generator<readonly Change[], void, void> {
     this.#hasStarted = true;
     this.#request.observer?.started?.(this.#position());
     yield [];
+
     const { isLate, changes, image } = this.#opened;
     if (!isLate) return;
     const origin = { slot: image.position.slot, wallTimeMs: this.#wallTimeMs };
@@ -168,9 +203,14 @@ class ChangeReader {
       database,
       reason: "trimmed",
     }));
-    yield [...gaps, this.#resolved()];
+    yield [...gaps, this.#markResolved()];
   }
 
+  /**
+   * Applies one entry, and yields the changes that take effect with it, followed by a `resolved`.
+   * Without changes it yields a `resolved` only if one is due. It yields nothing before the start,
+   * or inside an unfinished group of entries.
+   */
   async *#read(entry: ReadEntry, signal: AbortSignal): AsyncGenerator<Change[], void, void> {
     const { header } = entry;
     const entries = this.#builder.push(entry);
@@ -178,24 +218,33 @@ class ChangeReader {
     this.#reportProgress(header.slot);
     if (image.position.slot !== header.slot) return;
     this.#wallTimeMs = header.wallTimeMs;
-    // Held back, so that a small slot and its `resolved` are one batch.
+
+    // The last batch is held back, so that a small slot and its `resolved` form one batch.
     let last: Change[] | undefined;
     const group = { entries, header, image, isShown: this.#hasStarted };
     for await (const batch of this.#opened.changes.read(group, signal)) {
       if (last !== undefined) yield last;
       last = batch;
     }
-    if (last !== undefined || this.#isResolvedDue()) yield [...(last ?? []), this.#resolved()];
+    if (last !== undefined || this.#isResolvedDue()) yield [...(last ?? []), this.#markResolved()];
   }
 
+  /**
+   * Sleeps until the next poll at the end of the log. Before that it warns once of unmatched names
+   * in the filter, tells the observer, and yields a `resolved` if one is due.
+   */
   async *#wait(signal: AbortSignal): AsyncGenerator<Change[], void, void> {
     this.#warnOfUnknownNames();
     this.#request.observer?.caughtUp();
-    if (this.#isResolvedDue()) yield [this.#resolved()];
+    if (this.#isResolvedDue()) yield [this.#markResolved()];
     await this.#deps.replica.clock.sleep(POLL_MS, signal);
   }
 
-  /** Only up to the newest snapshot is the length of the log known without more requests. */
+  /**
+   * Reports how many slots were read, until the end of the log is first reached. Unless `until` is
+   * a slot, the total is estimated from the newest snapshot, because finding the real end would
+   * take more requests.
+   */
   #reportProgress(slot: number): void {
     if (this.#hasReachedEnd) return;
     const { image, newestSlot } = this.#opened;
@@ -205,6 +254,10 @@ class ChangeReader {
     this.#deps.replica.progress.report("log", slot - first, last - first);
   }
 
+  /**
+   * Whether the started stream has advanced since its last `resolved`, and that is at least 5 s
+   * old.
+   */
   #isResolvedDue(): boolean {
     return (
       this.#hasStarted &&
@@ -213,12 +266,20 @@ class ChangeReader {
     );
   }
 
-  #resolved(): Change {
+  /**
+   * Returns a `resolved` for the current position, and records its slot and time as the last one
+   * sent.
+   */
+  #markResolved(): Change {
     this.#resolvedSlot = this.#builder.image.position.slot;
     this.#resolvedMs = this.#deps.replica.clock.monotonicMs();
     return this.#position();
   }
 
+  /**
+   * Returns the last slot that took effect in the form of a `resolved`, without recording it as
+   * sent.
+   */
   #position(): Resolved {
     const { position, epoch } = this.#builder.image;
     const { slot } = position;
@@ -231,22 +292,32 @@ class ChangeReader {
     };
   }
 
+  /**
+   * Records that the reader has reached the end. The first time, it logs a warning for each
+   * database or column family in the filter that never appeared.
+   */
   #warnOfUnknownNames(): void {
     if (this.#hasReachedEnd) return;
     this.#hasReachedEnd = true;
-    for (const name of this.#opened.changes.unknownNames)
+    for (const name of this.#opened.changes.unknownNames) {
       this.#deps.replica.logger.warn({}, `This part of the log has no ${name}. Check the filter.`);
+    }
   }
 
-  /** Tells a trim from other errors. */
-  async #explain(error: unknown, signal: AbortSignal): Promise<unknown> {
+  /**
+   * Returns the error that the stream should throw. One that a trim has caused becomes
+   * `TargetTooOld`, or before the start the error that made a newer snapshot unusable. Others stay
+   * as they are. Telling them apart may take requests to the bucket.
+   */
+  async #translateError(error: unknown, signal: AbortSignal): Promise<unknown> {
     if (!hasCode(error, "TrimmedAway", "HistoryChanged")) return error;
-    // An entry of a large group is read twice.
+    // An entry of a large group is read twice, and a trim in between causes `HistoryChanged`.
     const isTrimmed =
       error.code === "TrimmedAway" ||
       (await this.#deps.replica.reader.findGap(Number(error.details["slot"]), signal)) ===
         "trimmed";
     if (!isTrimmed) return error;
+
     const { errorIfTrimmed } = this.#opened;
     if (!this.#hasStarted && errorIfTrimmed !== undefined) return errorIfTrimmed;
     const { slot } = this.#builder.image.position;

@@ -19,13 +19,18 @@ export class RecordInflater {
     this.#file = file;
   }
 
-  /** Returns the whole record, or "large" if the caller must `drain` it, or "incomplete". */
+  /**
+   * Adds a compressed fragment of a record, and returns the decompressed record after its last
+   * fragment. Returns "incomplete" before that, or "large" if the record exceeds 1 MiB and the
+   * caller must now `drain` it. Throws `WalRecordCorrupt`.
+   */
   push(fragment: Uint8Array, isLast: boolean): Uint8Array | "large" | "incomplete" {
     this.#fragments.push(fragment);
     this.#fragmentBytes += fragment.length;
     if (this.#fragmentBytes > WHOLE_BYTES_MAX) return "large";
     if (!isLast) return "incomplete";
     if (this.#stream !== undefined) return "large";
+
     try {
       const frame = this.#fragments.length === 1 ? fragment : Buffer.concat(this.#fragments);
       const record = zstdDecompressSync(frame, { maxOutputLength: WHOLE_BYTES_MAX });
@@ -34,13 +39,18 @@ export class RecordInflater {
       return record;
     } catch (error) {
       if (errnoOf(error) === "ERR_BUFFER_TOO_LARGE") return "large";
-      throw this.#corrupt(error);
+      throw this.#corruptError(error);
     }
   }
 
-  /** The content of the fragments that were pushed since the last call. */
+  /**
+   * Decompresses the pending fragments of a large record as a stream, and yields their content in
+   * chunks. `isLast` says that the record ends with them, and closes the stream. Throws
+   * `WalRecordCorrupt`.
+   */
   async *drain(isLast: boolean): AsyncGenerator<Uint8Array, void, void> {
-    const stream = (this.#stream ??= this.#open());
+    this.#stream ??= this.#open();
+    const stream = this.#stream;
     let isWritten = false;
     stream.write(Buffer.concat(this.#fragments), () => {
       isWritten = true;
@@ -48,24 +58,33 @@ export class RecordInflater {
     });
     this.#fragments = [];
     this.#fragmentBytes = 0;
+
     for (;;) {
-      if (stream.errored !== null) throw this.#corrupt(stream.errored);
+      if (stream.errored !== null) throw this.#corruptError(stream.errored);
       const chunk: unknown = stream.read();
-      if (chunk instanceof Uint8Array) yield chunk;
-      else if (isWritten) break;
-      else await new Promise<void>((resolve) => (this.#wake = resolve));
+      if (chunk instanceof Uint8Array) {
+        yield chunk;
+      } else if (isWritten) {
+        break;
+      } else {
+        await new Promise<void>((resolve) => {
+          this.#wake = resolve;
+        });
+      }
     }
+
     if (!isLast) return;
     stream.destroy();
     this.#stream = undefined;
   }
 
+  /** Creates a zstd stream that wakes `drain` when it has output or an error. */
   #open(): ZstdDecompress {
     const wake = (): void => this.#wake();
     return createZstdDecompress({ chunkSize: CHUNK_BYTES }).on("readable", wake).on("error", wake);
   }
 
-  #corrupt(cause: unknown): MetaMasterError {
+  #corruptError(cause: unknown): MetaMasterError {
     const message = `${this.#file} has a record that can't be decompressed: ${messageOf(cause)}`;
     return new MetaMasterError("WalRecordCorrupt", message, { cause });
   }

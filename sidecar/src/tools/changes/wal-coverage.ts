@@ -1,6 +1,16 @@
-/** With more separate ranges in a WAL the oldest are forgotten, which can only cause gaps. */
+/**
+ * Detects writes that bypassed the WAL, which the change stream can't show. Such writes still use
+ * sequence numbers. So if a new table spans numbers that no batch in a WAL has used, the stream may
+ * have missed rows, and reports a gap.
+ */
+
+/**
+ * How many separate ranges a WAL keeps at least. Forgetting older ones can only cause needless
+ * gaps.
+ */
 const RANGES_MAX = 10_000;
 
+/** An inclusive range of RocksDB's sequence numbers. */
 export interface SequenceRange {
   readonly first: number;
   last: number;
@@ -28,6 +38,11 @@ export class WalCoverage {
     this.number = number;
   }
 
+  /**
+   * Records the sequence numbers of a batch. An empty range is ignored and an adjacent one is
+   * merged, except for a batch that commits a transaction of an older WAL (`commit`). With too many
+   * ranges the oldest are dropped.
+   */
   add(first: number, last: number, commit: LateCommit | undefined): void {
     if (commit === undefined) {
       if (last < first) return;
@@ -37,6 +52,7 @@ export class WalCoverage {
         return;
       }
     }
+
     this.ranges.push({ first, last, commit });
     if (this.ranges.length > 2 * RANGES_MAX) this.ranges.splice(0, RANGES_MAX);
   }
@@ -44,34 +60,49 @@ export class WalCoverage {
 
 /** Sequence numbers in new tables. The stream has shown their rows only if WALs have them. */
 export interface NewSequences extends SequenceRange {
-  /** The rows are in no older WAL. */
+  /** The number of the oldest WAL that can have the rows. */
   readonly oldestWal: number;
-  /** `flush`: a table begins and ends with them. `compaction`: it may have any older rows too. */
+  /**
+   * Where the numbers come from:
+   *
+   * - `flush`: they are the first and the last one of a table.
+   * - `compaction`: the table may have any older rows too.
+   * - `manifest`: they were used between the end of one MANIFEST and the start of the next.
+   */
   readonly of: "flush" | "compaction" | "manifest";
-  /** Those that the MANIFEST has in tables. They tell where the deleted WALs ended. */
+  /**
+   * The sequence numbers that the MANIFEST has in tables. They tell where the deleted WALs ended.
+   */
   readonly flushed: readonly SequenceRange[];
 }
 
+/** The sequence numbers that the stream has accounted for. */
 export interface KnownSequences {
   /** The WALs of the image, oldest first. */
   readonly wals: readonly WalCoverage[];
-  /** Those of ingestions that are reported as gaps. */
+  /** The sequence numbers of ingested tables, which are reported as gaps anyway. */
   readonly ingested: readonly SequenceRange[];
-  /** The last one of the database in the log's headers. */
+  /** The database's last sequence number according to the log's headers. */
   readonly lastInLog: number;
 }
 
 /**
- * The answer depends only on the files of the image, so it is the same for a reader that has just
- * started. That is why `SequenceCoverage`, which remembers deleted WALs, can't be used here.
+ * Whether WALs or known ingestions account for all the `wanted` sequence numbers of new tables. If
+ * not, the stream may have missed writes.
+ *
+ * The answer depends only on the files that currently exist, so it is the same for a reader that
+ * has just started. That is why `SequenceCoverage`, which remembers deleted WALs, can't be used
+ * here.
  */
 export function isCovered(wanted: NewSequences, known: KnownSequences): boolean {
   const wals = known.wals.filter(({ number }) => number >= wanted.oldestWal);
   const ranges = rangesOf(wals, known);
   const isInFlushed = (sequence: number): boolean =>
     ranges.some(({ first, last, isFlushed }) => isFlushed && first <= sequence && sequence <= last);
-  if (wanted.of === "flush" && (isInFlushed(wanted.first) || isInFlushed(wanted.last)))
+  if (wanted.of === "flush" && (isInFlushed(wanted.first) || isInFlushed(wanted.last))) {
     return false;
+  }
+
   let next = wanted.first;
   // A flush merges operands into the newest one, so a table may have rows before its first number.
   if (wanted.of === "compaction" || wals.some(({ hasMerges }) => hasMerges)) {
@@ -79,14 +110,19 @@ export function isCovered(wanted: NewSequences, known: KnownSequences): boolean 
     const before = rangesOf(older, known).at(-1)?.last ?? flushedBefore(ranges[0], wanted);
     next = Math.min(next, before + 1);
   }
-  for (const { first, last } of [...ranges, ...known.ingested].toSorted(byFirst))
+
+  for (const { first, last } of [...ranges, ...known.ingested].toSorted(byFirst)) {
     if (first <= next && next <= last) next = last + 1;
+  }
   return next > wanted.last;
 }
 
 /**
- * The number of rows of a commit is unknown once the WAL of its prepare record is deleted. It then
- * covers all numbers up to the next batch. RocksDB has flushed those rows before the deletion.
+ * Returns the ranges of sequence numbers that the batches of `wals` use.
+ *
+ * The number of rows of a commit is unknown once the WAL with its prepare record is deleted. Its
+ * range then extends to the next batch. RocksDB has flushed those rows before the deletion, so the
+ * range has `isFlushed` if the batch has no other rows.
  */
 function rangesOf(
   wals: readonly WalCoverage[],
@@ -97,13 +133,18 @@ function rangesOf(
   return all.flatMap((range, index) => {
     if (!wanted.has(range)) return [];
     const { first, last, commit } = range;
-    if (commit === undefined || known.wals.some(({ number }) => number === commit.preparedIn))
+    if (commit === undefined || known.wals.some(({ number }) => number === commit.preparedIn)) {
       return { first, last, isFlushed: false };
+    }
     const next = all[index + 1]?.first ?? known.lastInLog + 1;
     return { first, last: next - 1, isFlushed: commit.isAlone };
   });
 }
 
+/**
+ * Returns the highest flushed sequence number before `firstInWal`, or of all if that is undefined.
+ * Returns 0 if there is none.
+ */
 function flushedBefore(firstInWal: SequenceRange | undefined, { flushed }: NewSequences): number {
   const limit = (firstInWal?.first ?? Infinity) - 1;
   return flushed.reduce(

@@ -9,7 +9,7 @@ import type { ChangesDeps, ChangeStart } from "./change-start.ts";
 import { readChanges } from "./read-changes.ts";
 
 export interface WriteCounts {
-  /** With merges. */
+  /** The number of puts and merges. */
   puts: number;
   deletes: number;
   /** Range deletions and dropped column families. Each may delete any number of rows. */
@@ -17,16 +17,22 @@ export interface WriteCounts {
   gaps: number;
 }
 
+/** Returns new counters that are all 0. */
 export function noWrites(): WriteCounts {
   return { puts: 0, deletes: 0, ranges: 0, gaps: 0 };
 }
 
-/** The page and the plan of an undo both count here. False: it is no write. */
+/**
+ * Increments the counter in `counts` for a write or a gap, and returns true. Returns false for log
+ * data, a `resolved` and a `trimmed` gap. Both the web page and the plan of an undo count with this
+ * function.
+ */
 export function countChange(counts: WriteCounts, change: Change): boolean {
   const { op } = change;
-  // A count begins after a trim.
-  if (op === "logData" || op === "resolved" || (op === "gap" && change.reason === "trimmed"))
+  // A `trimmed` gap only marks where the count begins.
+  if (op === "logData" || op === "resolved" || (op === "gap" && change.reason === "trimmed")) {
     return false;
+  }
   counts[COUNTERS[op]]++;
   return true;
 }
@@ -40,24 +46,28 @@ const COUNTERS = {
   gap: "gaps",
 } as const;
 
+/** The writes after the target of an undo. */
 export interface LaterWrites extends WriteCounts {
   /** The log doesn't have the target, so the count begins with its oldest write. */
   isLate: boolean;
   /** Some of the counted writes are undone already. */
   hasUndo: boolean;
-  /** Set if the count has ended before the log. Without `error`, its time was over. */
+  /** Set if counting stopped early. Without `error`, it ran out of time. */
   stopped?: { readonly error?: string };
 }
 
 export interface CountDeps {
   readonly clock: Clock;
-  /** Called for each pass over the log. */
+  /** Creates the readers for one pass over the log. */
   readonly open: () => ChangesDeps;
 }
 
 /**
- * Counts the writes after a position, which may be one of another log, for at most `msMax`. It
- * rejects only if `signal` aborts, because no undo may depend on a count.
+ * Reads the log and counts the writes after `range.after`, up to `throughSlot`. If that position is
+ * trimmed or belongs to another log, it counts from the oldest write and sets `isLate`.
+ *
+ * After `msMax` or an error it returns the partial count with `stopped`. It rejects only if
+ * `signal` aborts, because a failed count must not prevent an undo.
  */
 export async function countLaterWrites(
   { clock, open }: CountDeps,
@@ -69,14 +79,19 @@ export async function countLaterWrites(
   let hasStarted = false;
   const count = async (start: ChangeStart, inner: AbortSignal): Promise<void> => {
     const observer = {
-      started: () => void (hasStarted = true),
-      read: (entry: Parameters<typeof undoIn>[0]) =>
-        void (writes.hasUndo ||= hasStarted && undoIn(entry) !== undefined),
+      started: () => {
+        hasStarted = true;
+      },
+      read: (entry: Parameters<typeof undoIn>[0]) => {
+        writes.hasUndo ||= hasStarted && undoIn(entry) !== undefined;
+      },
       caughtUp: () => undefined,
     };
-    for await (const batch of readChanges(open(), { start, until, observer }, inner))
+    for await (const batch of readChanges(open(), { start, until, observer }, inner)) {
       for (const change of batch) countChange(writes, change);
+    }
   };
+
   const late = new Error("The time for the count is over.");
   try {
     await withDeadline({ clock, signal, ms: range.msMax, timeoutError: () => late }, (inner) =>

@@ -37,8 +37,9 @@ const histories: Readonly<Record<string, () => Objects>> = {
 };
 
 function store(objects: Objects): void {
-  for (const name of readdirSync(cluster.fileOf("")))
+  for (const name of readdirSync(cluster.fileOf(""))) {
     rmSync(cluster.fileOf(name), { recursive: true });
+  }
   for (const [key, bytes] of objects) cluster.poke(key, bytes);
 }
 
@@ -49,7 +50,8 @@ function reset(): void {
 }
 
 beforeAll(async () => {
-  [cluster, other] = [await StoredCluster.create(), await StoredCluster.create("decade")];
+  cluster = await StoredCluster.create();
+  other = await StoredCluster.create("decade");
   end = Math.min(cluster.end.slot, other.end.slot) - 1;
   reset();
   cursor = /--after (\S+)/.exec((await cluster.cli("changes")).text)![1]!;
@@ -182,8 +184,9 @@ describe.each(Object.entries(histories))("after a change to %s", (name, history)
       const changedMs = clock.skippedMs;
       expect(await told()).toContain("HistoryReplaced");
       // The keep-alive of the server sleeps on the same clock.
-      if (!command.text.includes("http://"))
+      if (!command.text.includes("http://")) {
         expect(clock.skippedMs - changedMs).toBeLessThanOrEqual(10_500);
+      }
     });
   });
 
@@ -245,7 +248,8 @@ test("at the end of a silent log the checks add less than an eighth to the reque
   const bucket = history.store.retrying;
   const clock = new FastClock();
   let requests = 0;
-  const [read, head] = [bucket.get.bind(bucket), bucket.head.bind(bucket)];
+  const read = bucket.get.bind(bucket);
+  const head = bucket.head.bind(bucket);
   bucket.get = (key, call) => (requests++, read(key, call));
   bucket.head = (key, call) => (requests++, head(key, call));
   const more = {
@@ -261,8 +265,9 @@ test("at the end of a silent log the checks add less than an eighth to the reque
   const observer = { started: () => undefined, read: () => undefined, caughtUp };
   const request = { start: { kind: "cursor", cursor } as const, follow: true, observer };
   const follow = async (): Promise<void> => {
-    for await (const batch of readChanges(changesDeps(history, more), request, stop.signal))
+    for await (const batch of readChanges(changesDeps(history, more), request, stop.signal)) {
       expect(batch.filter(({ op }) => op !== "resolved")).toEqual([]);
+    }
   };
   await expect(follow()).rejects.toThrow("enough");
   expect(requests).toBeLessThan(600 * 1.125);

@@ -9,24 +9,30 @@ type Invoke = (
   work: (context: CommandContext) => Promise<number>,
 ) => Promise<void>;
 
+/** Loads the code of the backup commands on demand. */
 const commands = () => import("./commands/backup-command.ts");
 
+/** Declares `metamaster backup` with its subcommands `create`, `list`, `delete` and `verify`. */
 export function addBackup(program: Command, invoke: Invoke): void {
   const backup = program
     .command("backup")
-    .summary("keep copies in a second bucket")
+    .summary("manage backups in a second bucket")
     .description(
-      "Manages the backups in `backup.bucket`. Only `create` needs the cluster's bucket. `metamaster restore --backup` restores a backup, and `metamaster drill --backup` starts the master on it.",
+      "Manages the backups in `backup.bucket`. Only `create` needs access to the cluster's own bucket. To restore a backup, use `metamaster restore --backup`. To test that the master starts on one, use `metamaster drill --backup`.",
     );
   backup
     .command("create")
     .summary("back up the newest state")
     .description(
-      "Copies the state at one slot from the cluster's bucket. The first run of each hour then deletes the backups that have expired, and so does a run that finds the store full. It uploads only what the newest backup and killed runs lack, and reads each object that it reuses once a week. It contacts no member. Several runs at once are safe: one without options waits up to a minute for the one before it.",
+      "Copies the newest state from the cluster's bucket to `backup.bucket`, without contacting any member. Backups are incremental: the command reuses the objects of the newest backup and of interrupted runs, and uploads only the rest. It reads each reused object once a week to check it.\n\nThe first run of each hour also deletes expired backups, and so does a run that finds the backup store full.\n\nIt is safe to start several runs at once. A run without --name, --slot or --verify waits up to a minute for the previous such run to finish.",
     )
-    .option("--name <name>", "keep the backup under this name until it is deleted", backupName)
+    .option(
+      "--name <name>",
+      "give the backup a name; a named backup doesn't expire until you remove its name with `backup delete`",
+      backupName,
+    )
     .option("--slot <slot>", "back up this earlier slot of the log; needs --name", wholeNumber)
-    .option("--verify", "read all objects that it reuses, and repair the damaged ones")
+    .option("--verify", "check all reused objects now, and repair the damaged ones")
     .action((options: CommonOptions & BackupCreateOptions) =>
       invoke(options, async (context) => (await commands()).backupCreateCommand(context, options)),
     );
@@ -34,7 +40,7 @@ export function addBackup(program: Command, invoke: Invoke): void {
     .command("list")
     .summary("list the backups")
     .description(
-      "Lists the backups, oldest first. An ID is the timeline and the slot. Each recovery from these backups begins a timeline. The time is that of the slot.",
+      "Lists the backups, oldest first. An ID such as 2-1034 consists of a timeline and a slot. Each recovery from these backups starts a new timeline. The time shows when the slot was written, not when the backup was made.",
     )
     .action((options: CommonOptions) =>
       invoke(options, async (context) => (await commands()).backupListCommand(context)),
@@ -43,28 +49,35 @@ export function addBackup(program: Command, invoke: Invoke): void {
     .command("delete")
     .summary("delete a backup")
     .description(
-      "Deletes a name, so that only `backup.keep` keeps its slot. With an ID it deletes a backup without a name. Then it deletes the objects that no backup needs, unless a run is in progress. It refuses to delete the last complete backup.",
+      "Given an ID, deletes that backup, which must not have a name. Given a name, deletes only the name, so that the backup expires according to `backup.keep`. The command refuses to delete the last complete backup.\n\nIt then deletes the objects that no remaining backup needs. If a `backup create` is in progress, those objects stay until a later run.",
     )
-    .argument("<backup>", "a name or an ID", backupSelector)
+    .argument("<backup>", "the backup's name or ID", backupSelector)
     .action((selector: string, options: CommonOptions) =>
       invoke(options, async (context) => (await commands()).backupDeleteCommand(context, selector)),
     );
   backup
     .command("verify")
-    .summary("read the backups and compare their digests")
-    .description("Reads every object of all backups, or of one. It changes nothing.")
-    .argument("[backup]", "a name, an ID or latest", backupSelector)
+    .summary("check the backups for damage")
+    .description(
+      "Reads every object of all backups, or of the given backup, and checks its digest. The command changes nothing, and fails if a backup can't be restored.",
+    )
+    .argument(
+      "[backup]",
+      "the backup's name, its ID or latest; default: all backups",
+      backupSelector,
+    )
     .action((selector: string | undefined, options: CommonOptions) =>
       invoke(options, async (context) => (await commands()).backupVerifyCommand(context, selector)),
     );
 }
 
+/** Declares `metamaster bootstrap`. */
 export function addBootstrap(program: Command, invoke: Invoke): void {
   program
     .command("bootstrap")
-    .summary("found the cluster from a backup or from another cluster")
+    .summary("initialize the cluster from a backup or from another cluster")
     .description(
-      "Founds the cluster in an empty prefix, and restores its first state into `dataDirectory`: a backup, or without --backup the source in `bootstrap.from`. The first `metamaster run` on this machine uploads it. Backups then continue in the same prefix.\n\nIt never replaces a file or a cluster. After an interruption, run it again to continue. See docs/operations/recovery.md.",
+      "Initializes the cluster in an empty prefix, and restores its initial data into `dataDirectory`. The data comes from the backup given with --backup, or otherwise from the source in `bootstrap.from`. Afterward, start `metamaster run` on this machine to upload the data. New backups can go to the same prefix as the old ones.\n\nThe command never overwrites a file or an existing cluster. If it is interrupted, run it again to continue. See docs/operations/recovery.md.",
     )
     .option("--backup <backup>", "restore a backup: its name, its ID or latest", backupSelector)
     .action((options: CommonOptions & BootstrapOptions) =>

@@ -5,23 +5,30 @@ import { openBackupPrefix } from "../../runtime/app/open-backups.ts";
 import type { LoadedConfig } from "../../runtime/config/load-config.ts";
 import type { CommandContext } from "./command-context.ts";
 
-/** A person waits for the status, so each request gives up early. */
+/** The time limit for each request. It is short, because a person is waiting for the status. */
 const REQUEST_MS_MAX = 5000;
 const READ_MS_MAX = 30_000;
 
-/** The field `backup` of `metamaster status`. Empty: the store was read, and has no backup. */
+/**
+ * The field `backup` of `metamaster status`, which describes the newest backup. It is empty if the
+ * backup store was read and has no backup.
+ */
 export interface BackupStatus {
   readonly id?: string | undefined;
   /** The time of the newest backup's state, ISO 8601. */
   readonly time?: string;
   readonly ageSeconds?: number;
-  /** Of the cluster that has made it. */
+  /** The UID of the cluster that made the backup. */
   readonly clusterUid?: string | undefined;
+  /** Why the store or its newest backup can't be read. */
   readonly error?: string;
 }
 
-/** Reads the newest backup from its store. Never rejects. */
-export async function backupStatus(
+/**
+ * Reads the ID and the age of the newest backup from the backup store. Never rejects: a failure, or
+ * a timeout after 30 s, is returned in `error`.
+ */
+export async function readBackupStatus(
   config: LoadedConfig["config"],
   context: CommandContext,
 ): Promise<BackupStatus> {
@@ -43,6 +50,7 @@ export async function backupStatus(
       await store.once.close();
     }
   };
+
   const deadline = { clock, ms: READ_MS_MAX, signal: context.signal, what: "the read" };
   return await withDeadline(deadline, read).catch((error: unknown) => ({
     error: `Can't read the backups' store: ${messageOf(error)} Check \`backup.bucket\`, and this command's credentials.`,

@@ -5,7 +5,10 @@ import { exitCodeOf, exitCodes } from "./exit-codes.ts";
 import { buildProgram } from "./program.ts";
 import type { RunSignals } from "./commands/run-command.ts";
 
-/** Runs a command and returns its exit code. `args` does not include the program's name. */
+/**
+ * Parses the command line, runs the command and returns its exit code. Errors are printed instead
+ * of thrown. `args` does not include the program's name.
+ */
 export async function runCli(
   args: readonly string[],
   environment: CliEnvironment,
@@ -21,22 +24,28 @@ export async function runCli(
       code = exitCodeOf(error);
     }
   }, signals);
-  redirect(program, environment);
+  redirectOutputAndExit(program, environment);
+
   try {
     await program.parseAsync([...args], { from: "user" });
   } catch (error) {
-    // Commander has already printed it. It also throws for --help and --version, with code 0.
-    if (error instanceof CommanderError)
+    // Commander has already printed its error. It also throws for --help and --version, with code
+    // 0.
+    if (error instanceof CommanderError) {
       return error.exitCode === 0 ? exitCodes.ok.code : exitCodes.usage.code;
+    }
     new Console(environment.streams, { format: "text", verbose: true }).error(error);
     return exitCodes.defect.code;
   }
   return code;
 }
 
-/** Commander would otherwise exit the process and print to its streams. */
-function redirect(command: Command, environment: CliEnvironment): void {
+/**
+ * Makes a command and all its subcommands print to the environment's streams, and throw instead of
+ * exiting the process.
+ */
+function redirectOutputAndExit(command: Command, environment: CliEnvironment): void {
   const { out, err } = environment.streams;
   command.exitOverride().configureOutput({ writeOut: out, writeErr: err });
-  for (const each of command.commands) redirect(each, environment);
+  for (const each of command.commands) redirectOutputAndExit(each, environment);
 }

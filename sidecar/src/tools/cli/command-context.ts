@@ -13,15 +13,16 @@ export interface CommonOptions {
   readonly verbose?: boolean;
 }
 
+/** What the command line gets from its process. Tests pass their own. */
 export interface CliEnvironment {
   readonly streams: Streams;
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly system: System;
-  /** Aborted by SIGINT or SIGTERM. */
+  /** Aborted by SIGINT, SIGTERM or SIGHUP, unless the command handles these signals itself. */
   readonly signal: AbortSignal;
 }
 
-/** What every command works with. */
+/** Gives a command its output, its logger, its configuration and its abort signal. */
 export class CommandContext {
   readonly console: Console;
   readonly system: System;
@@ -42,6 +43,11 @@ export class CommandContext {
     this.logger = consoleLogger(this.console, options.verbose ?? false);
   }
 
+  /**
+   * Returns where the configuration comes from: the file's path, the values of `--set`, and the
+   * environment variables. The path is that of `--config`, else `$METAMASTER_CONFIG`, else the
+   * default.
+   */
   get configSource(): ConfigSource {
     return {
       file: this.#options.config ?? this.#environment["METAMASTER_CONFIG"] ?? DEFAULT_CONFIG_FILE,
@@ -50,18 +56,23 @@ export class CommandContext {
     };
   }
 
+  /** Reads and validates the configuration. Each call reads the file again. */
   async config(): Promise<LoadedConfig> {
     return await loadConfig(this.configSource);
   }
 
+  /** Creates a progress display on standard error: a bar on a terminal, and lines elsewhere. */
   progress(): ProgressView {
     const line = (text: string): void => this.console.note(text);
-    const draw = (text: string): void => this.console.raw(text);
+    const draw = (text: string): void => this.console.writeRaw(text);
     return new ProgressView(this.system.clock, this.console.isTerminal ? { line, draw } : { line });
   }
 }
 
-/** Only warnings and errors, because a user is waiting for the result. */
+/**
+ * Creates a logger that prints messages to standard error, without their fields. Unless `verbose`
+ * is set it prints only warnings and errors, because a user is waiting for the result.
+ */
 function consoleLogger(console: Console, verbose: boolean): Logger {
   return {
     debug: (_fields, message) => {

@@ -35,19 +35,22 @@ export const exitCodes = {
   unprotected: {
     code: 11,
     meaning:
-      "`status`: writes are not protected, a write has no proof of it, the first upload still runs, or the master has opened no database yet or may be ignoring one. `init`: it has finished, but printed `NOT PROTECTED` or `UNPROVEN`.",
+      "`status`: writes are not protected or their protection is unconfirmed, the first upload is still running, the master has opened no database yet, or the master may have opened a new database instead of a replicated one (`DatabaseIgnored`). `init`: the command finished, but printed `NOT PROTECTED` or `UNPROVEN`.",
   },
   notWorking: {
     code: 12,
     meaning:
-      "`status`: the member shows an error, starts its master, waits for tails, or is neither a serving primary nor a standby with data. `restore --in-place`: restored, but no master serves. `accept-loss`: accepted, but no member takes over.",
+      "`status`: the member reports an error, is starting its master, is waiting for a member with a tail, or is neither a serving primary nor a standby with data. `restore --in-place`: the data was restored, but no master is serving. `accept-loss`: the loss was accepted, but no member has taken over.",
   },
   noStandby: {
     code: 13,
     meaning:
       "`status` without Kubernetes: this member works, but the cluster has no standby that could take over, or no primary that serves, or its backups can't be read.",
   },
-  defect: { code: 70, meaning: "An unexpected error: please report it with the log." },
+  defect: {
+    code: 70,
+    meaning: "An unexpected error: please report it with MetaMaster's log output.",
+  },
   hungUp: { code: 129, meaning: "`run` stopped, because its terminal was closed (SIGHUP)." },
   interrupted: {
     code: 130,
@@ -71,6 +74,7 @@ const byCode: Readonly<Partial<Record<ErrorCode, ExitCode>>> = {
   UsageInvalid: exitCodes.usage,
 };
 
+/** Returns the exit code for an error. Anything but a `MetaMasterError` counts as a bug. */
 export function exitCodeOf(error: unknown): number {
   if (!(error instanceof MetaMasterError)) return exitCodes.defect.code;
   const own = byCode[error.code];

@@ -3,34 +3,36 @@ import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import type { LossAccepted, LossPlan } from "../../member/standby/accept-loss.ts";
 import { timeoutOption, wholeNumber } from "./option-parsers.ts";
 
-// The options and texts of `accept-loss`, which the kubectl plugin has too.
+// The options and the output of `accept-loss`. The kubectl plugin uses them too.
 
+/** The parsed options of `accept-loss`. */
 export interface AcceptLossOptions {
   readonly slot?: number;
   readonly yes?: boolean;
-  /** Seconds. */
+  /** How long to wait, in seconds. */
   readonly timeout: number;
 }
 
-export interface Accepted extends LossPlan, LossAccepted {
+/** The result of `accept-loss --yes`. */
+export interface AcceptLossResult extends LossPlan, LossAccepted {
   /** The member that has claimed the next epoch. */
   readonly primary?: string | undefined;
 }
 
-/** Declares the command `accept-loss`, without its action. `note` ends its description. */
+/** Declares `accept-loss`, without its action. `note` is the last paragraph of its help. */
 export function addAcceptLoss(program: Command, note: string): Command {
   return program
     .command("accept-loss")
-    .summary("continue without a primary and a successor that are lost")
+    .summary("continue after losing both the primary and its successor")
     .description(
-      `With \`barrier.waitFor: Standby\`, a cluster waits while its primary and its successor are both gone. This lets another member take over without their last acknowledged writes. It shows what may be lost, and changes nothing without --yes.\n\n${note}`,
+      `With \`barrier.waitFor: Standby\`, the last acknowledged writes may exist only on the primary and its successor. If both are gone, the cluster waits for one of them to return. This command gives up those writes, so that another member can take over. It shows what may be lost, and changes nothing without --yes.\n\n${note}`,
     )
     .option("--slot <slot>", "refuse unless the log ends at this slot", wholeNumber)
-    .option("--yes", "carry out the plan")
+    .option("--yes", "accept the loss instead of only showing it")
     .addOption(timeoutOption(120));
 }
 
-/** Tells the user which writes `accept-loss` may lose, and how to lose none instead. */
+/** Returns the text that says which writes `accept-loss` may lose, and how to avoid the loss. */
 export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {
   const lost = "That is usually less than a second of writes, and at most 10 s of them.";
   if (time === undefined) {
@@ -51,15 +53,15 @@ export function lossText({ slot, time, waitsFor, tailOf }: LossPlan): string {
 }
 
 /**
- * The output of `accept-loss` without `--yes`: the plan, and how to confirm it. `command`: without
- * the options of the plan.
+ * Returns the output of `accept-loss` without `--yes`: the plan, and the command that confirms it.
+ * `command` is that command line without `--slot` and `--yes`.
  */
 export function dryRunText(command: string, plan: LossPlan): string {
   return `${lossText(plan)}\n${GOING_BACK_WARNING}\nNothing was changed. To accept the loss: ${command} --slot ${plan.slot} --yes`;
 }
 
-/** Tells the user that the loss was accepted, and which member takes over. */
-export function acceptedText({ slot, primary }: Accepted): string {
+/** Returns the text that says that the loss was accepted, and which member takes over. */
+export function acceptedText({ slot, primary }: AcceptLossResult): string {
   const next =
     primary === undefined
       ? "No member has taken over yet. Check the status."

@@ -1,3 +1,7 @@
+/**
+ * The entry point of `metamaster`. It connects the command line to the process's signals, streams
+ * and exit code.
+ */
 import { constants, getPriority, setPriority } from "node:os";
 import { openSystem } from "../../runtime/app/system.ts";
 import { ATTACHED, watchAttached } from "./attached.ts";
@@ -10,9 +14,7 @@ import { errorText } from "./console.ts";
 import { exitCodeOf, exitCodes } from "./exit-codes.ts";
 import type { RunSignals } from "./commands/run-command.ts";
 
-/** Only this file uses the process's signals, streams and exit code. */
-
-/** Time limit for a command to end after a signal. */
+/** How long a command may take to finish after a signal. */
 const INTERRUPT_MS = 10_000;
 
 const STOP_SIGNALS = ["SIGTERM", "SIGINT", "SIGHUP"] as const;
@@ -31,15 +33,15 @@ for (const name of STOP_SIGNALS) {
 // The reader may exit first, as in `metamaster log list | head`.
 for (const stream of [process.stdout, process.stderr]) stream.on("error", () => undefined);
 
+/** Passes an uncaught error to the command's listener. Without one, prints the error and exits. */
 function onDefect(error: unknown): void {
   if (defectListener !== undefined) {
     defectListener(error);
     return;
   }
-  process.stderr.write(
-    `metamaster: unexpected error: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n`,
-  );
-  exit(70);
+  const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
+  process.stderr.write(`metamaster: unexpected error: ${details}\n`);
+  exit(exitCodes.defect.code);
 }
 process.on("uncaughtException", onDefect);
 process.on("unhandledRejection", onDefect);
@@ -50,10 +52,11 @@ function interrupt(name: string): void {
   void exitLater(name);
 }
 
+/** Waits for `INTERRUPT_MS`, reports that the signal `name` didn't stop the command, and exits. */
 async function exitLater(name: string): Promise<void> {
   await new SystemClock().sleep(INTERRUPT_MS);
   process.stderr.write(
-    `metamaster: the command did not end within ${INTERRUPT_MS / 1000} s after ${name}.\n`,
+    `metamaster: the command did not exit within ${INTERRUPT_MS / 1000} s after ${name}.\n`,
   );
   exit(exitCodes.interrupted.code);
 }
@@ -63,6 +66,10 @@ function exit(code: number): void {
   process.exit(code);
 }
 
+/**
+ * Writes to standard output, and resolves once the text is written. Returns false if the reader is
+ * gone, and throws `OutputFailed` for any other failure.
+ */
 function write(text: string | Buffer): Promise<boolean> {
   return new Promise((resolve, reject) => {
     process.stdout.write(text, (error) => {
@@ -74,15 +81,19 @@ function write(text: string | Buffer): Promise<boolean> {
 }
 
 const signals: RunSignals = {
-  onStop: (listener) => (stopListener = listener),
-  onDefect: (listener) => (defectListener = listener),
+  onStop: (listener) => {
+    stopListener = listener;
+  },
+  onDefect: (listener) => {
+    defectListener = listener;
+  },
   exit,
 };
 
 const args = process.argv.slice(2);
 if (args[0] === ATTACHED) {
   args.shift();
-  // The member comes first.
+  // Lower the CPU priority, so that the member in the same container comes first.
   setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL));
   watchAttached(args[0], {
     clock: new SystemClock(),
@@ -99,11 +110,17 @@ const code = await runCli(
   args,
   {
     streams: {
-      out: (text) => void process.stdout.write(text),
+      out: (text) => {
+        process.stdout.write(text);
+      },
       write,
-      err: (text) => void process.stderr.write(text),
+      err: (text) => {
+        process.stderr.write(text);
+      },
       isTerminal: process.stderr.isTTY,
-      onEnter: (listener) => void process.stdin.once("data", listener),
+      onEnter: (listener) => {
+        process.stdin.once("data", listener);
+      },
     },
     environment: process.env,
     system: openSystem(),
@@ -111,5 +128,6 @@ const code = await runCli(
   },
   signals,
 );
-// An open socket to a store that does not answer would keep the process alive.
+// Exit explicitly, because an open socket to a store that doesn't answer would keep the process
+// alive.
 exit(code);

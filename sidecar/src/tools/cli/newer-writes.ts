@@ -2,7 +2,11 @@ import { readUnlessDamaged } from "../../log/log-positions.ts";
 import type { LogReader } from "../../log/log-types.ts";
 import { tailOwners } from "../../member/successor/named-tails.ts";
 
-/** For a command that has read the log to its end. Undefined: it has all durable writes. */
+/**
+ * Reads the last entry of the log, at `endSlot`, and returns a warning if newer acknowledged writes
+ * may exist only in the members' tails. Returns undefined if the entry lists no tails, so that the
+ * log has all durable writes, and also if the entry is missing or damaged.
+ */
 export async function newerWritesText(
   reader: LogReader,
   endSlot: number,

@@ -1,3 +1,8 @@
+/**
+ * The parsers for the values of options, one for each kind of value. `metamaster` and the kubectl
+ * plugin share them. A parser throws `InvalidArgumentError`, whose message Commander prints.
+ * kubectl/src/option-kinds.test.ts checks every option of both programs.
+ */
 import { InvalidArgumentError, Option } from "commander";
 import { parseDuration } from "../../../../api/src/duration.ts";
 import { MetaMasterError } from "../../base/errors.ts";
@@ -6,12 +11,7 @@ import { parseAddress, type Address } from "../../runtime/config/address.ts";
 import { formatDuration, parseTime } from "../../runtime/config/units.ts";
 import { START_WAIT_SECONDS_MAX } from "../../runtime/http/wait-limits.ts";
 
-/**
- * One parser for each kind of value, in `metamaster` and in the kubectl plugin. Commander prints
- * the message of what they throw. kubectl/src/option-kinds.test.ts checks every option of both.
- */
-
-/** For the description of an option that takes a `Moment`. */
+/** Describes the accepted values in the help of an option that takes a `Moment`. */
 export const TIME_TEXT = "a time like 2026-05-04T12:00:00Z, or a duration ago like 2h";
 
 /** Collects the values of an option that can be repeated. */
@@ -54,16 +54,22 @@ export function duration(text: string): number {
   return ms;
 }
 
-/** Declares `--timeout`, which limits how long a command waits. Its value is in whole seconds. */
+/**
+ * Creates the option `--timeout`, which limits how long a command waits. The user gives a duration,
+ * and the command gets it in whole seconds.
+ */
 export function timeoutOption(
   defaultSeconds: number,
-  description = "stop waiting after this time; it may still complete",
+  description = "stop waiting after this time; the operation may still complete",
 ): Option {
   return new Option("--timeout <duration>", description)
     .argParser(waitSeconds)
     .default(defaultSeconds, formatDuration(defaultSeconds * 1000));
 }
 
+/**
+ * Parses a duration and rounds it up to whole seconds. Rejects more than `START_WAIT_SECONDS_MAX`.
+ */
 function waitSeconds(text: string): number {
   const seconds = Math.ceil(duration(text) / 1000);
   if (seconds <= START_WAIT_SECONDS_MAX) return seconds;
@@ -81,6 +87,7 @@ export function sinceOption(): Option {
     .default({ agoMs: 3_600_000 }, "1h");
 }
 
+/** A point in time as the user gave it: milliseconds since 1970, or milliseconds before now. */
 export type Moment = { readonly wallMs: number } | { readonly agoMs: number };
 
 /** Parses an option's value as a time, or a duration that counts back from now. */
@@ -113,6 +120,7 @@ export function pastWallMs(option: string, given: Moment, nowMs: number): number
 function time(text: string): number {
   const wallMs = parseTime(text);
   if (wallMs !== undefined) return wallMs;
+  // If the text parses with a date that is known to exist, only its date was wrong.
   throw new InvalidArgumentError(
     parseTime(`2000-01-01${text.slice(10)}`) === undefined
       ? "It must be a time with its zone, like 2026-05-04T12:00:00Z."
@@ -120,7 +128,7 @@ function time(text: string): number {
   );
 }
 
-/** Checks that an argument is allowed as a backup's name. */
+/** Returns an argument if it is allowed as a backup's name, and throws otherwise. */
 export function backupName(text: string): string {
   if (isBackupName(text)) return text;
   throw new InvalidArgumentError(
@@ -128,7 +136,9 @@ export function backupName(text: string): string {
   );
 }
 
-/** Checks that an argument can select a backup: it is a name, an ID or `latest`. */
+/**
+ * Returns an argument if it has the form of a backup's name, an ID or `latest`. Throws otherwise.
+ */
 export function backupSelector(text: string): string {
   if (isBackupSelector(text)) return text;
   throw new InvalidArgumentError(
@@ -136,6 +146,9 @@ export function backupSelector(text: string): string {
   );
 }
 
-/** A repeated command would select a newer backup, and so undo a second time. */
+/**
+ * The error for `--backup latest --yes`. If that command were repeated, it could select a newer
+ * backup, and so undo a second time.
+ */
 export const LATEST_WITH_YES =
   "error: --yes needs the name or ID of a backup, because `latest` changes. Run the command without --yes to see the ID.";

@@ -28,13 +28,16 @@ import {
 import { addAcceptLoss, type AcceptLossOptions } from "./loss-plan.ts";
 import { addLocalUi } from "./ui-options.ts";
 
-/** Runs a command's work; the generator of the reference passes a function that does nothing. */
+/**
+ * Runs a command's work with a context made from its options. The generator of the reference page
+ * passes a function that does nothing.
+ */
 export type Invoke = (
   options: CommonOptions,
   work: (context: CommandContext) => Promise<number>,
 ) => Promise<void>;
 
-/** Loaded on demand, so that a command starts fast and a member needs less memory. */
+/** Loads each command's code on demand, so that it starts fast and a member needs less memory. */
 const commands = {
   changes: () => import("./commands/changes-command.ts"),
   config: () => import("./commands/config-command.ts"),
@@ -53,15 +56,19 @@ const commands = {
   verify: () => import("./commands/verify-command.ts"),
 } as const;
 
-/** The whole command line. `make docs` writes docs/reference/cli.md from it. */
+/**
+ * Builds the `metamaster` command with all its subcommands, options and help texts. `make docs`
+ * generates docs/reference/cli.md from it.
+ */
 export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   const program = new Command("metamaster")
     .description(
-      "Replicates a RocksDB-backed master to a bucket and starts it on another machine when it fails.",
+      "Replicates a RocksDB-backed master to a bucket, and starts the master on another machine after a failure.",
     )
     .version(productVersion(), "-V, --version", "print the version")
     .showSuggestionAfterError();
   const action = actionOf(invoke);
+
   program.commandsGroup("Daily use:");
   addInit(program, invoke, signals);
   addRun(program, invoke, signals);
@@ -83,6 +90,7 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addBackup(program, invoke);
   addDrill(program, invoke);
   addVerify(program, invoke);
+
   program.commandsGroup("When the cluster waits for you:");
   addResume(program, invoke);
   addBootstrap(program, invoke);
@@ -91,42 +99,50 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
       (await commands.acceptLoss()).acceptLossCommand(context, options),
     ),
   );
+
   program.commandsGroup("Other commands:").helpCommand("help [command]", "show help for a command");
   addConfig(program, invoke);
   addProbe(program, invoke);
   addCheckpoint(program, invoke);
   addLog(program, invoke);
   addSnapshot(program, invoke);
+
   // Only a pod calls these, so the help leaves them out.
   addSidecar(program, invoke, signals);
   addWatchdog(program);
-  complete(program, "metamaster");
+
+  addCommonParts(program, "metamaster");
   return program;
 }
 
-/** Adds what all commands have in common; their own options come first in the help. */
-function complete(command: Command, name: string): void {
+/**
+ * Adds a pointer to `--help` to the usage errors of a command and all its subcommands, and the
+ * common options to those that take them. Call it last, so that a command's own options come first
+ * in its help. `name` is the full name, such as `metamaster log`.
+ */
+function addCommonParts(command: Command, name: string): void {
   command.showHelpAfterError(`(see: ${name} --help)`);
   if (command.commands.length === 0 && command.name() !== "watchdog") addCommonOptions(command);
-  for (const each of command.commands) complete(each, `${name} ${each.name()}`);
+  for (const each of command.commands) addCommonParts(each, `${name} ${each.name()}`);
 }
 
 type InitFlags = Omit<InitOptions, "printsResource"> &
   Omit<CommonOptions, "output"> & { readonly output: CommonOptions["output"] | "yaml" };
 
+/** Declares `metamaster init`. */
 function addInit(program: Command, invoke: Invoke, signals: RunSignals): void {
   program
     .command("init")
-    .summary("watch the master, write a configuration and found the cluster")
+    .summary("watch the master, write a configuration and initialize the cluster")
     .description(
-      "Checks the bucket, and runs COMMAND once while you send it typical writes. After Enter or Ctrl-C it stops the master, prints what it has seen, writes the configuration file and founds the cluster. The first `metamaster run` on this machine uploads the data.\n\nIt never replaces a file or a cluster. The master's output goes to a temporary file. Values of --set go into the configuration. The cluster is named after the master's program or the data directory, unless you give `--set cluster=NAME`. With `-o yaml` it prints a MetaMasterCluster instead, and doesn't use the bucket.",
+      "Sets up a new cluster for your master. It checks the bucket, and then runs COMMAND once while you send the master typical writes. When you press Enter or Ctrl-C, it stops the master, prints what it observed, writes the configuration file and initializes the cluster. Afterward, start `metamaster run` on this machine to upload the data.\n\nIt never overwrites a file or an existing cluster. The master's output goes to a temporary file. Settings given with --set are saved in the configuration file. The cluster is named after the master's program or the data directory, unless you pass `--set cluster=NAME`.\n\nWith `-o yaml`, it prints a MetaMasterCluster for Kubernetes instead of writing the file, and doesn't access the bucket.",
     )
     .argument("[command...]", "the master's command line, after --")
     .requiredOption("--data <directory>", "the directory with all of the master's state")
     .requiredOption("--bucket <url>", "an empty prefix, e.g. s3://my-bucket/meta")
     .option(
       "--duration <duration>",
-      "stop the master after this time, which includes its start",
+      "stop the master after this time, including its startup, instead of waiting for Enter",
       duration,
     )
     .action((command: string[], { output, ...flags }: InitFlags) =>
@@ -137,12 +153,13 @@ function addInit(program: Command, invoke: Invoke, signals: RunSignals): void {
     );
 }
 
+/** Declares `metamaster run`. */
 function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
   program
     .command("run")
     .summary("run a member and its master")
     .description(
-      "Runs one member of the cluster. While it is primary, COMMAND runs as its child process and is replicated; otherwise the member follows the primary. COMMAND finds METAMASTER_URL, METAMASTER_EPOCH, METAMASTER_MEMBER and METAMASTER_CLUSTER in its environment.\n\nSIGTERM and SIGINT stop the member without losing anything; a second signal stops it at once. SIGHUP stops it only if it logs to a terminal, and is otherwise ignored. The exit code is the master's if the master exited by itself.",
+      "Runs one member of the cluster. While the member is primary, it runs COMMAND as a child process and replicates its data. Otherwise it follows the primary as a standby. COMMAND gets the environment variables METAMASTER_URL, METAMASTER_EPOCH, METAMASTER_MEMBER and METAMASTER_CLUSTER.\n\nSIGTERM or SIGINT stops the member gracefully, without losing a write. A second signal stops it at once. SIGHUP is ignored, unless the member logs to a terminal, where SIGHUP stops it too. If the master exited by itself, the command exits with the master's exit code.",
     )
     .argument("[command...]", "the master's command line, after --")
     .action((command: string[], options: CommonOptions) =>
@@ -152,53 +169,60 @@ function addRun(program: Command, invoke: Invoke, signals: RunSignals): void {
     );
 }
 
+/** Declares the hidden command `metamaster sidecar`. */
 function addSidecar(program: Command, invoke: Invoke, signals: RunSignals): void {
   program
     .command("sidecar", { hidden: true })
     .summary("run a member next to a master in another container")
     .description(
-      "Runs one member in a pod whose containers share a process namespace. The master runs in another container of the pod, and can open its databases only while this member is primary. The sidecar's startup probe calls `GET /v1/gate`, which waits until the master's container may start. Outside a pod it refuses to start.",
+      "Runs one member in a pod whose containers share a process namespace. The master runs in another container of the pod, and can open its databases only while this member is primary. The sidecar's startup probe calls `GET /v1/gate`, which waits until the master's container may start. The command refuses to run outside a pod.",
     )
     .action((options: CommonOptions) =>
       invoke(options, async (context) => (await commands.run()).sidecarCommand(context, signals)),
     );
 }
 
-/** bin/metamaster.js starts the watchdog without this file, which would double its memory. */
+/**
+ * Declares the hidden command `metamaster watchdog`. bin/metamaster.js starts the watchdog without
+ * loading this file, which would double its memory.
+ */
 function addWatchdog(program: Command): void {
   program
     .command("watchdog", { hidden: true })
     .summary("stop the master if the sidecar can't")
     .description(
-      'Runs next to `metamaster sidecar` in a container of its own, with the same user and the same data directory, so that it survives when the sidecar is killed. It kills the master when the sidecar is gone or has not renewed its leadership in time. The sidecar connects to the socket that its setting `watchdogSocket` names. Outside a pod it refuses to start. To save memory, the watchdog reads no configuration; run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
+      'Kills the master if the sidecar is gone or has not renewed its lease in time. The watchdog runs next to `metamaster sidecar` in a container of its own, so that it survives if the sidecar is killed. It needs the same user and the same data directory as the sidecar, and refuses to run outside a pod.\n\nThe sidecar\'s setting `watchdogSocket` must point to the socket given with --socket. To save memory, the watchdog reads no configuration. Run it with NODE_OPTIONS="--max-old-space-size=16 --max-semi-space-size=1".',
     )
     .requiredOption("--socket <path>", "socket to listen on, on a volume shared with the sidecar")
     .requiredOption("--data <directory>", "absolute path of the data directory")
-    .option("--exclude <glob...>", "each glob of the setting `exclude`")
+    .option("--exclude <glob...>", "the same globs as in the sidecar's setting `exclude`")
     .action(async () => {
       await import("../../runtime/pod/watchdog-main.ts");
+      // Never resolve, because the process exits when the action returns.
       await new Promise(() => undefined);
     });
 }
 
+/** Declares `metamaster status`. */
 function addStatus(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   program
     .command("status")
     .summary("show this member, its errors, and the other members")
     .description(
-      "Shows the role, position and errors of the member on this machine. A primary also shows its lag and durability. Without Kubernetes it lists all members and the age of the newest backup, which costs a few requests.",
+      "Shows the role, the position in the log and the errors of the member on this machine. For a primary, it also shows the upload lag and whether writes are protected. Without Kubernetes, it also lists all members and the age of the newest backup, which takes a few requests to the object store.",
     )
     .action(action<object>(async (context) => (await commands.member()).statusCommand(context)));
 }
 
+/** Declares `metamaster checkpoint`. */
 function addCheckpoint(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   program
     .command("checkpoint")
     .summary("write a checkpoint now")
     .description(
-      "Writes a checkpoint and a snapshot, and returns once they are in the bucket. The member must be primary.",
+      "Writes a checkpoint and a snapshot, and returns once they are in the bucket. Run it on the primary's machine.",
     )
     .addOption(timeoutOption(300))
     .action(
@@ -208,13 +232,14 @@ function addCheckpoint(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster switchover`. */
 function addSwitchover(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   program
     .command("switchover")
     .summary("make another member primary without losing a write")
     .description(
-      "Stops the master, uploads the rest of its WAL and hands over to a standby. Succeeds once writes can become durable and the new master passes its health check, or without one has run for `health.interval`. If it doesn't start, this member takes over again and the command fails. The member must be primary.",
+      "Stops the master, uploads the rest of its WAL and hands over to a standby. Run it on the primary's machine.\n\nThe command succeeds once writes can become durable again and the new master passes its health check. Without a health check, the new master must have run for `health.interval`. If the new master doesn't start, this member takes over again and the command fails.",
     )
     .option("--to <member>", "the standby to hand over to; default: the first one that is ready")
     .addOption(timeoutOption(START_WAIT_SECONDS))
@@ -225,13 +250,14 @@ function addSwitchover(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster resume`. */
 function addResume(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   program
     .command("resume")
     .summary("continue after a halt")
     .description("Lets a halted member continue once you have removed the cause.")
-    .requiredOption("--reason <name>", "the reason of the halt, as `metamaster status` shows it")
+    .requiredOption("--reason <name>", "the reason for the halt, as `metamaster status` shows it")
     .action(
       action<{ reason: string }>(async (context, options) =>
         (await commands.member()).resumeCommand(context, options),
@@ -239,18 +265,20 @@ function addResume(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster probe`. */
 function addProbe(program: Command, invoke: Invoke): void {
   program
     .command("probe")
     .summary("check that the bucket is safe to use")
     .description(
-      "Runs the conformance check that `metamaster run` also makes: of several concurrent creates of one key exactly one succeeds, and every write is visible at once.",
+      "Checks that the bucket gives the guarantees that MetaMaster relies on: if several requests create the same key concurrently, exactly one succeeds, and every write is visible at once. `metamaster run` makes the same check.",
     )
     .action(
       actionOf(invoke)<object>(async (context) => (await commands.probe()).probeCommand(context)),
     );
 }
 
+/** Declares `metamaster log list` and `metamaster log show`. */
 function addLog(program: Command, invoke: Invoke): void {
   const log = program
     .command("log")
@@ -258,10 +286,12 @@ function addLog(program: Command, invoke: Invoke): void {
     .description("Shows the entries of the log in the bucket.");
   log
     .command("list")
-    .summary("list entries")
-    .description("Lists the newest entries, or those from a slot on.")
+    .summary("list log entries")
+    .description(
+      "Lists the newest entries of the log. With --from, the list starts at that slot instead.",
+    )
     .option("--from <slot>", "first slot to list", wholeNumber)
-    .option("--limit <count>", "number of entries", count, 20)
+    .option("--limit <count>", "maximum number of entries to list", count, 20)
     .action(
       actionOf(invoke)<LogListOptions>(async (context, options) =>
         (await commands.log()).logListCommand(context, options),
@@ -269,9 +299,9 @@ function addLog(program: Command, invoke: Invoke): void {
     );
   log
     .command("show")
-    .summary("show one entry")
+    .summary("show one log entry")
     .description(
-      "Shows the operations of an entry. For WAL it also shows the number of write batches, their sequence numbers, and the operations in each column family.",
+      "Shows the header and the operations of a log entry. For WAL data, it also shows the number of write batches, their sequence numbers, and the operations in each column family.",
     )
     .argument("<slot>", "slot of the entry", wholeNumber)
     .action((slot: number, options: CommonOptions) =>
@@ -279,6 +309,7 @@ function addLog(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster snapshot list` and `metamaster snapshot show`. */
 function addSnapshot(program: Command, invoke: Invoke): void {
   const snapshot = program
     .command("snapshot")
@@ -305,15 +336,21 @@ function addSnapshot(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster restore`, which restores to a directory, or undoes with `--in-place`. */
 function addRestore(program: Command, invoke: Invoke): void {
   program
     .command("restore")
     .summary("restore the databases, as of any point in time")
     .description(
-      "Restores the databases to a new directory: the newest state, or that at a slot or a time. After an interruption, run the same command again to continue.\n\nWith --in-place the running cluster goes back to a slot, a time or a backup instead. Run it on the primary's machine, or on any member's while the master fails everywhere. It shows its plan, and changes nothing without --yes.",
+      "With --to, restores the databases into a new directory. It restores the newest state, unless you select a slot, a time or a backup. If it is interrupted, run the same command again to continue.\n\nWith --in-place, rolls the running cluster back to a slot, a time or a backup. It shows its plan, and changes nothing without --yes. Run it on the primary's machine. If the master fails on every member, you can run it on any member's machine.",
     )
-    .option("--to <directory>", "an empty or new directory")
-    .addOption(new Option("--in-place", "undo all later writes in the cluster").conflicts("to"))
+    .option("--to <directory>", "restore into this directory, which must be empty or new")
+    .addOption(
+      new Option(
+        "--in-place",
+        "roll back the running cluster, which undoes all later writes",
+      ).conflicts("to"),
+    )
     .option("--slot <slot>", "restore up to this slot of the log, inclusive", wholeNumber)
     .option("--time <time>", `restore up to ${TIME_TEXT}`, moment)
     .addOption(
@@ -321,7 +358,7 @@ function addRestore(program: Command, invoke: Invoke): void {
         backupSelector,
       ),
     )
-    // For the kubectl plugin.
+    // Only the kubectl plugin passes these two options. See `UndoOptions`.
     .addOption(new Option("--stage").hideHelp().conflicts(["to", "slot", "time"]))
     .addOption(new Option("--staged <name>").hideHelp().conflicts(["to", "slot", "time", "backup"]))
     .addOption(new Option("--yes", "with --in-place: carry out the plan").conflicts("to"))
@@ -332,8 +369,9 @@ function addRestore(program: Command, invoke: Invoke): void {
       ).conflicts("to"),
     )
     .action(({ to, ...options }: RestoreFlags, restore: Command) => {
-      if (to === undefined && options.inPlace !== true)
+      if (to === undefined && options.inPlace !== true) {
         restore.error("error: give --to <directory> or --in-place");
+      }
       if (options.backup === "latest" && options.yes === true) restore.error(LATEST_WITH_YES);
       return invoke(options, async (context) =>
         to === undefined
@@ -347,14 +385,15 @@ type RestoreFlags = CommonOptions &
   Partial<RestoreOptions> &
   UndoOptions & { readonly inPlace?: boolean };
 
+/** Declares `metamaster verify`. */
 function addVerify(program: Command, invoke: Invoke): void {
   program
     .command("verify")
     .summary("check that the bucket holds everything a restore needs")
     .description(
-      "Reads the whole log and every snapshot, and checks that every object they refer to exists. With --local it compares the data directory with the log instead; while a member uses it, only the tables.",
+      "Reads the whole log and every snapshot, and checks that every object they refer to exists. With --local, it compares the data directory with the log instead. While a member is running on that directory, only the tables (SST files) are compared.",
     )
-    .option("--deep", "also read every object and compare its digest")
+    .option("--deep", "also read every object and check its digest")
     .option("--local", "check the data directory instead of the bucket")
     .action(
       actionOf(invoke)<VerifyOptions>(async (context, options) =>
@@ -363,12 +402,13 @@ function addVerify(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster drill`, and the hidden command `metamaster drill-databases`. */
 function addDrill(program: Command, invoke: Invoke): void {
   program
     .command("drill")
     .summary("check that the master starts on a copy from the bucket")
     .description(
-      "Restores the newest state or a backup into a scratch directory, starts COMMAND on it, and runs the health check and then your own check. On the primary's machine it also lists the files that the copy lacks. It changes nothing in the cluster.\n\nGive the same COMMAND as to `metamaster run`. It runs in Linux namespaces of its own: it finds the copy at the path of the data directory, has no network, and can't change a file of this machine.",
+      "Restores the newest state or a backup into a scratch directory, and starts COMMAND on that copy. It then runs the health check, followed by your --check. A drill of the newest state on the primary's machine also lists the primary's files that are missing from the copy. A drill changes nothing in the cluster.\n\nPass the same COMMAND as to `metamaster run`. The master runs isolated in its own Linux namespaces. It sees the copy at the path of the data directory, has no network access, and can't change this machine's files.",
     )
     .argument("[command...]", "the master's command line, after --")
     .option("--backup <backup>", "restore a backup: its name, its ID or latest", backupSelector)
@@ -376,7 +416,7 @@ function addDrill(program: Command, invoke: Invoke): void {
       "--check <command>",
       "a shell command that tests the running master, and must exit with 0",
     )
-    .option("--scratch <directory>", "where to keep the copy until the command ends", "/var/tmp")
+    .option("--scratch <directory>", "where to keep the copy during the drill", "/var/tmp")
     .action((command: string[], options: CommonOptions & DrillOptions) =>
       invoke(options, async (context) =>
         (await commands.drill()).drillCommand(context, command, options),
@@ -395,6 +435,7 @@ function addDrill(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster config explain`. */
 function addConfig(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
   const config = program
@@ -410,6 +451,10 @@ function addConfig(program: Command, invoke: Invoke): void {
     .action(action<object>(async (context) => (await commands.config()).explainCommand(context)));
 }
 
+/**
+ * Returns a function that turns a command's work into a Commander action, which runs it through
+ * `invoke`. It suits commands that have options but no arguments.
+ */
 function actionOf(
   invoke: Invoke,
 ): <T>(
@@ -418,7 +463,7 @@ function actionOf(
   return (work) => (options) => invoke(options, (context) => work(context, options));
 }
 
-/** Options of every command except `watchdog`. */
+/** Adds `--config`, `--set`, `--output` and `--verbose`, which all commands but `watchdog` take. */
 export function addCommonOptions(command: Command): Command {
   return command
     .option(

@@ -6,13 +6,14 @@ const USD_PER_MILLION = { puts: 5, gets: 0.4 };
 /** How to lower the number of requests, by `cause`. */
 const ADVICE: Readonly<Record<string, string>> = {
   Barriers:
-    "Barriers wait for uploads. With `barrier.waitFor: Standby`, one upload for each `wal.maxDelay` is enough.",
-  NoTails: "Barriers wait for uploads. They need far fewer once there is a successor with a tail.",
-  Wal: "A longer `wal.maxDelay` lowers them, and keeps new writes out of the bucket for longer.",
-  Idle: "A longer `failover.leaseDuration` lowers them, and delays a failover without a successor.",
+    "Barriers wait for uploads. With `barrier.waitFor: Standby`, one upload per `wal.maxDelay` is enough.",
+  NoTails:
+    "Barriers wait for uploads. Far fewer uploads are needed once there is a successor with a tail.",
+  Wal: "A longer `wal.maxDelay` means fewer requests, but keeps new writes out of the bucket for longer.",
+  Idle: "A longer `failover.leaseDuration` means fewer requests, but delays a failover without a successor.",
 };
 
-/** The requests of the members that have reported any. */
+/** The requests to the bucket per month, summed over the `members` that have reported any. */
 export interface ClusterRequests extends Requests {
   readonly members: number;
 }
@@ -33,7 +34,7 @@ export function sumRequests(all: readonly (Requests | undefined)[]): ClusterRequ
 }
 
 /** Estimates what the requests cost in US dollars, at S3's list prices. */
-export function usdOf({ puts, gets }: Requests): number {
+export function estimatedCostUsd({ puts, gets }: Requests): number {
   return (puts * USD_PER_MILLION.puts + gets * USD_PER_MILLION.gets) / 1e6;
 }
 
@@ -45,12 +46,17 @@ export function requestsRows<Label extends string>(
   if (requests === undefined) return [];
   const { members, puts, gets, cause = "" } = requests;
   const counts = `${rounded(puts / 1e6)} million write and ${rounded(gets / 1e6)} million read requests`;
-  const from = `${members} ${members === 1 ? "member" : "members"}`;
-  const text = `${counts} a month from ${from} at the present rate, about ${rounded(usdOf(requests))} USD on S3`;
+  const from = members === 1 ? "1 member" : `${members} members`;
+  const text = `${counts} a month from ${from} at the present rate, about ${rounded(estimatedCostUsd(requests))} USD on S3`;
   const advice = ADVICE[cause];
-  return [[label, text], ...(advice === undefined ? [] : [["", advice] satisfies ["", string]])];
+  if (advice === undefined) return [[label, text]];
+  return [
+    [label, text],
+    ["", advice],
+  ];
 }
 
+/** Formats a number with one decimal if it is below 10, and otherwise with none. */
 function rounded(value: number): string {
   return value.toFixed(value < 10 ? 1 : 0);
 }

@@ -164,7 +164,7 @@ async function lead({ history, logger }: OpenedMember): Promise<void> {
       pinnedKeys: () => [],
     },
   );
-  expect(await collector.round(deadline())).toMatchObject({ trimmed: true });
+  expect(await collector.runRound(deadline())).toMatchObject({ trimmed: true });
   const answers = new BucketStandbyAnswers(bucket);
   await answers.clearBefore(writer.position.slot, deadline());
   expect(await answers.present(writer.position.slot, deadline())).toEqual([]);
@@ -173,11 +173,12 @@ async function lead({ history, logger }: OpenedMember): Promise<void> {
 /** "ok", or the error of each that reads the history. */
 async function outcomes(): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
-  for (const name of ["new", "standby", "stale"] as const)
+  for (const name of ["new", "standby", "stale"] as const) {
     found[name] = await cluster
       .open(name)
       .then(follow)
       .then(() => "ok", messageOf);
+  }
   const { code, text } = await cluster.cli("restore", "--to", cluster.path("case/restored"));
   found["restore"] = code === 0 && text.includes(`to slot ${cluster.end.slot} `) ? "ok" : text;
   return found;
@@ -194,7 +195,8 @@ const cells = Object.keys(contents).flatMap((what) =>
 );
 
 test.each(cells)("%s %s is ignored or refused by name", async (what, where) => {
-  const [content, { stops, isInHistory, isSilent, ...at }] = [contents[what]!, places[where]!];
+  const content = contents[what]!;
+  const { stops, isInHistory, isSilent, ...at } = places[where]!;
   const key = at.key();
   await place(key, content);
   const isStopped = stops === "all" || (stops === "unreadable" && !content.isReadable);
@@ -266,24 +268,29 @@ test("a damaged last entry after a lost one is not the end of the log", async ()
 
 test("a trimmed log that continues far ahead with another key is not taken for strays", async () => {
   cluster.reset(true);
-  for (const key of cluster.objects.keys())
+  for (const key of cluster.objects.keys()) {
     if (key !== CLUSTER_KEY && key !== logKey(0)) rmSync(cluster.fileOf(key));
-  for (const key of [snapshotKey(FAR - 1), logKey(FAR)])
+  }
+  for (const key of [snapshotKey(FAR - 1), logKey(FAR)]) {
     cluster.poke(key, await cluster.encrypt(key, await intact(key, ours()), "other-keys"));
+  }
   const needsKey = expect.stringMatching(/is encrypted with the key \w+, which is not in/);
   expect(await outcomes()).toMatchObject({ new: needsKey, stale: needsKey, restore: needsKey });
 });
 
 test("a whole log of another cluster far ahead is ignored, and a claim reads none of it again", async () => {
   cluster.reset(false);
-  for (let slot = 5000; slot < 5200; slot++)
-    for (const key of [logKey(slot), ...(slot % 10 === 0 ? [snapshotKey(slot)] : [])])
+  for (let slot = 5000; slot < 5200; slot++) {
+    for (const key of [logKey(slot), ...(slot % 10 === 0 ? [snapshotKey(slot)] : [])]) {
       cluster.poke(key, await foreign(key));
+    }
+  }
   expect(await outcomes()).toEqual(forAll("ok"));
   const member = await cluster.open("standby");
   await follow(member);
   const { retrying } = member.history.store;
-  const [get, read] = [retrying.get.bind(retrying), [] as string[]];
+  const get = retrying.get.bind(retrying);
+  const read = [] as string[];
   retrying.get = (key, call) => (read.push(key), get(key, call));
   expect(await member.disk.findEnd(cluster.end, deadline())).toBe("in");
   expect(read.filter((key) => /0005[0-9]{3}\b/.test(key))).toEqual([]);

@@ -1,4 +1,7 @@
-/** The phases of a takeover in order, in the words of both `status` commands. */
+/**
+ * The phases of a takeover in order, each with the label that `metamaster status` and `kubectl
+ * metamaster status` print for it.
+ */
 export const TAKEOVER_PHASES = [
   ["detect", "detect"],
   ["lease", "wait for the lease"],

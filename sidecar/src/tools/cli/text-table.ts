@@ -1,6 +1,9 @@
 import { getBorderCharacters, table as render } from "table";
 
-/** Aligns rows of equal length in columns. A control character appears as in a URL: `%09`. */
+/**
+ * Formats rows as text with aligned columns. All rows must have the same number of cells. A control
+ * character is escaped as in a URL, such as `%09`.
+ */
 export function table(rows: readonly (readonly string[])[]): string {
   const cells = rows.map((row) => row.map((cell) => cell.replaceAll(/\p{Cc}/gu, encodeURI)));
   return render(cells, {

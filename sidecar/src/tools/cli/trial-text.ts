@@ -1,13 +1,14 @@
+/** The output of `metamaster init` and `metamaster drill`, which both run the master as a trial. */
 import { MetaMasterError } from "../../base/errors.ts";
 import { ownNameIn } from "../../replica/disk/database/substitute-rule.ts";
 import { formatAddress } from "../../runtime/config/address.ts";
 import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";
-import { hiddenTexts, withoutWalText } from "../../runtime/durability/protection.ts";
+import { hiddenProcessWarnings, noWalWarning } from "../../runtime/durability/protection.ts";
 import type { Port } from "../trial/listeners.ts";
 import {
   callsBarrier,
   changedWithoutWal,
-  isOfThisMachine,
+  isMachineSpecific,
   risksOf,
 } from "../trial/recommendation.ts";
 import type { Durability, ProxiedPort, Recommendation } from "../trial/recommendation.ts";
@@ -16,17 +17,20 @@ import type { Observation } from "../trial/watch.ts";
 import { exitCodes } from "./exit-codes.ts";
 
 const LINES_MAX = 20;
-/** For a list that only informs. It gets one line. */
+/** How many items `oneLine` shows of a list that is only for information. */
 const ITEMS_MAX = 4;
 
-/** What no observation can show. */
+/** What each `durability` requires of the master, and `init` can't observe. */
 const ASSUMPTIONS: Readonly<Record<Durability, string>> = {
   Async: "the master answers only after its barrier has returned",
   OnSync: "the master answers only after its sync has returned",
   OnReply: "the master answers only after it has written to a file",
 };
 
-/** The words after `--`. `usage`: what comes before them. */
+/**
+ * Returns the master's command line, given as the `words` after `--`. If it is empty, throws
+ * `UsageInvalid` with an example that begins with `usage`.
+ */
 export function masterCommand(words: readonly string[], usage: string): [string, ...string[]] {
   const [program, ...args] = words;
   if (program !== undefined) return [program, ...args];
@@ -35,7 +39,10 @@ export function masterCommand(words: readonly string[], usage: string): [string,
   });
 }
 
-/** Each label with its lines next to it. A label without lines is left out. */
+/**
+ * Formats sections in two columns, with each label to the left of its lines. It leaves out a
+ * section without lines, shortens a long one, and replaces unprintable characters with `?`.
+ */
 export function labelled(
   sections: readonly (readonly [label: string, lines: readonly string[]])[],
 ): string {
@@ -43,32 +50,37 @@ export function labelled(
     .flatMap(([label, lines]) => {
       const more = lines.length - LINES_MAX;
       const shown = more > 1 ? [...lines.slice(0, LINES_MAX), `and ${more} more`] : lines;
-      return shown.map((line, index) => `${(index === 0 ? label : "").padEnd(13)} ${line}`);
+      return shown.map((line, index) => {
+        const heading = index === 0 ? label : "";
+        return `${heading.padEnd(13)} ${line}`;
+      });
     })
     .map((line) => line.replaceAll(/\p{C}/gu, "?"))
     .join("\n");
 }
 
+/** Joins the first few items into one line, with a count of the rest. No items give no line. */
 function oneLine(items: readonly string[]): string[] {
   const more = items.length > ITEMS_MAX ? ` and ${items.length - ITEMS_MAX} more` : "";
   return items.length === 0 ? [] : [items.slice(0, ITEMS_MAX).join(", ") + more];
 }
 
-/** What `metamaster init` has seen, and what follows from it. */
+/** Formats what `metamaster init` has observed of the master, and the recommended `durability`. */
 export function observationText(seen: Observation, recommendation?: Recommendation): string {
   const portText = (port: Port): string =>
     [
       formatAddress(port),
       port.hasClients ? "used by clients" : "no client",
       ...(seen.randomPorts.includes(port.port) ? ["may change at each start"] : []),
-      ...(isOfThisMachine(port) ? ["an address that other members don't have"] : []),
+      ...(isMachineSpecific(port) ? ["an address that other members don't have"] : []),
     ].join(", ");
-  const changed = seen.files.map(
-    ({ path, changes }) => `${path}: ${changes} ${changes === 1 ? "time" : "times"}`,
+  const changed = seen.files.map(({ path, changes }) =>
+    changes === 1 ? `${path}: 1 time` : `${path}: ${changes} times`,
   );
   const wantedSyncs =
     recommendation && recommendation.durability !== "OnSync" && !callsBarrier(seen);
   const verdict = recommendation && `${recommendation.durability}. ${recommendation.reason}`;
+
   return labelled([
     ["databases", seen.databases.length === 0 ? ["none"] : oneLine(seen.databases)],
     ["other files", oneLine(seen.otherFiles)],
@@ -81,7 +93,7 @@ export function observationText(seen: Observation, recommendation?: Recommendati
       ),
     ],
     ["outside", seen.writtenOutside.map((path) => `${path}: written, but not replicated`)],
-    ["hidden", hiddenTexts(seen.inspection.hidden)],
+    ["hidden", hiddenProcessWarnings(seen.inspection.hidden)],
     ["changed", seen.files.length === 0 ? ["no file"] : oneLine(changed)],
     ["with OnSync", wantedSyncs ? risksOf("OnSync", seen).slice(0, 1) : []],
     ["barriers", seen.barriers === 0 ? [] : [`${seen.barriers} calls`]],
@@ -91,7 +103,9 @@ export function observationText(seen: Observation, recommendation?: Recommendati
   ]);
 }
 
-/** Warns if the path of a database has this machine's name or address. Otherwise undefined. */
+/**
+ * Returns a warning if a database's path contains this machine's name or address, else undefined.
+ */
 export function ownNameWarning(
   databases: readonly string[],
   ownNames: readonly string[],
@@ -105,9 +119,9 @@ export function ownNameWarning(
 }
 
 /**
- * Says whether an acknowledged write will survive the loss of a machine, as text and as exit code.
- * A chosen `Async` is no exception: a user also chooses it for a master that should call the
- * barrier.
+ * Returns the verdict of `metamaster init` as text and as exit code: whether an acknowledged write
+ * will survive the loss of a machine. Risks count even if the user chose `Async`, because that is
+ * also the choice for a master that is meant to call the barrier itself.
  */
 export function verdictOf(
   proposal: Proposal,
@@ -117,7 +131,7 @@ export function verdictOf(
   const { durability, risks } = recommendation;
   const files = changedWithoutWal(observation);
   const doubts = [
-    risks.length === 0 && files.length > 0 ? withoutWalText(files) : undefined,
+    risks.length === 0 && files.length > 0 ? noWalWarning(files) : undefined,
     ownNameWarning(observation.databases, ownNames),
   ].filter((doubt) => doubt !== undefined);
   if (risks.length > 0 || doubts.length > 0) {
@@ -128,22 +142,30 @@ export function verdictOf(
     return { text, code: exitCodes.unprotected.code };
   }
 
-  const outside = observation.writtenOutside.length > 0 ? ', and needs no file "outside"' : "";
+  const outside =
+    observation.writtenOutside.length > 0
+      ? ', and needs none of the files listed as "outside"'
+      : "";
   const text = `Writes will be protected, if ${ASSUMPTIONS[durability]}${outside}.`;
   return { text, code: exitCodes.ok.code };
 }
 
+/**
+ * The configuration file that `init` wrote, the master's command line, and the proposed proxies.
+ */
 export interface NextSteps {
   readonly file: string;
   readonly command: readonly string[];
   readonly proxies: readonly ProxiedPort[];
 }
 
+/**
+ * Returns the closing text of `metamaster init`: where clients must connect, and the `metamaster
+ * run` command to run on each machine.
+ */
 export function nextStepsText({ file, command, proxies }: NextSteps): string {
   const config = file === DEFAULT_CONFIG_FILE ? [] : ["--config", file];
-  const words = ["metamaster", "run", ...config, "--", ...command].map((word) =>
-    /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`,
-  );
+  const words = ["metamaster", "run", ...config, "--", ...command].map(quoteForShell);
   return [
     ...proxies.map(
       ({ listen, master }) =>
@@ -153,4 +175,11 @@ export function nextStepsText({ file, command, proxies }: NextSteps): string {
     `Then copy ${file} to the other machines, and run the same there:`,
     `\n  ${words.join(" ")}`,
   ].join("\n");
+}
+
+/** Returns a word as a shell needs it: in single quotes if it has any special character. */
+function quoteForShell(word: string): string {
+  if (/^[\w@%+=:,./-]+$/.test(word)) return word;
+  const escaped = word.replaceAll("'", String.raw`'\''`);
+  return `'${escaped}'`;
 }

@@ -23,7 +23,8 @@ const listed = (name: string, role: string, more: object = {}) => ({
   isSilent: false,
   ...more,
 });
-const [a, b] = [listed("a", "Primary"), listed("b", "Standby")];
+const a = listed("a", "Primary");
+const b = listed("b", "Standby");
 const own = { member: "a", clusterUid: "uid", role: "Primary", masterRunning: true };
 const view = (status: object, log?: { quietMs: number }) =>
   membersView({ ...own, members: [a, b], ...status }, "uid", timeline, log);
@@ -74,4 +75,11 @@ test("the primary's successor is marked, and a standby that waits for tails says
   expect(rows.map(({ note }) => note)).toEqual(["", expect.stringMatching(/^successor, reported/)]);
   const successor = { waitsFor: ["a"], problem: { message: "Start one." } };
   expect(view({ member: "b", role: "Standby", successor }).problems).toEqual(["b: Start one."]);
+});
+
+test("a failing primary doesn't count itself as ready, and reports its problem only once", () => {
+  expect(view({ problems: [denied], members: [{ ...a, isFailing: true }, b] })).toMatchObject({
+    summary: "a is primary. 1 of 2 members are ready.",
+    problems: [`a: ${denied.message}`],
+  });
 });

@@ -2,13 +2,13 @@ import { Option, type Command } from "commander";
 import type { FeedRequest } from "../ui/ui-types.ts";
 import { port, sinceOption } from "./option-parsers.ts";
 
-/** Declares what `ui` has in common with that of the kubectl plugin. */
+/** Declares the command `ui` with the options that `metamaster` and the kubectl plugin share. */
 export function addUi(program: Command): Command {
   return program
     .command("ui")
     .summary("show the members and the history in a browser")
     .description(
-      "Serves one read-only page on 127.0.0.1 until Ctrl-C, and prints its address with a token. The page shows the members and a timeline of puts and deletes. A click on a deletion shows its keys and the command that plans an undo.",
+      "Serves a read-only web page on 127.0.0.1 until you press Ctrl-C, and prints its URL, which includes an access token. The page shows the members and a timeline of puts and deletes. Click a deletion to see its keys and the command that plans an undo.",
     )
     .addOption(sinceOption())
     .option("--port <port>", "the port on 127.0.0.1; default: a free one", port);

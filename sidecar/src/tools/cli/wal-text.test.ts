@@ -2,7 +2,7 @@ import { expect, test } from "@jest/globals";
 import type { Operation } from "../../log/format/entry.ts";
 import { buildBatch, type BatchOperation } from "../../rocksdb/testing/batch-builder.ts";
 import { WalWriter } from "../../rocksdb/testing/wal-writer.ts";
-import { plainWal, walOf, walText } from "./wal-text.ts";
+import { walSummaryJson, walSummaryOf, walText } from "./wal-text.ts";
 
 function append(file: string, ...batches: BatchOperation[][]): Operation {
   const writer = new WalWriter(12);
@@ -30,7 +30,7 @@ const remove = (columnFamily: number): BatchOperation => ({
 });
 
 function textOf(operation: Operation): string[] {
-  return walText(walOf(operation)!).map((line) => line.trim());
+  return walText(walSummaryOf(operation)!).map((line) => line.trim());
 }
 
 test("shows the number of batches and operations, the sequences and the kinds", () => {
@@ -63,13 +63,13 @@ test("shortens a long list of column families, and names damage", () => {
 });
 
 test("JSON has every field", () => {
-  const nothing = walOf({
+  const nothing = walSummaryOf({
     type: "append",
     file: "meta/000012.log",
     offset: 0,
     bytes: new Uint8Array(0),
   })!;
-  expect(JSON.parse(JSON.stringify(plainWal(nothing)))).toEqual({
+  expect(JSON.parse(JSON.stringify(walSummaryJson(nothing)))).toEqual({
     batches: 0,
     operations: 0,
     sequences: null,
@@ -82,6 +82,6 @@ test("JSON has every field", () => {
 });
 
 test("ignores operations that do not append to a WAL", () => {
-  expect(walOf(append("meta/MANIFEST-000005"))).toBeUndefined();
-  expect(walOf({ type: "remove", file: "meta/000012.log" })).toBeUndefined();
+  expect(walSummaryOf(append("meta/MANIFEST-000005"))).toBeUndefined();
+  expect(walSummaryOf({ type: "remove", file: "meta/000012.log" })).toBeUndefined();
 });

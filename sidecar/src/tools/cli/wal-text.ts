@@ -6,8 +6,11 @@ import { counted } from "../../runtime/config/units.ts";
 const FAMILIES_SHOWN = 16;
 const INDENT = " ".repeat(12);
 
-/** The write batches in an operation that appends to a WAL; undefined for other operations. */
-export function walOf(operation: Operation): WalSummary | undefined {
+/**
+ * Summarizes the write batches in a log operation that appends to a WAL. Returns undefined for any
+ * other operation.
+ */
+export function walSummaryOf(operation: Operation): WalSummary | undefined {
   if (operation.type !== "append") return undefined;
   const { file, offset, bytes } = operation;
   const parsed = parseFileName(file.slice(file.lastIndexOf("/") + 1));
@@ -16,11 +19,17 @@ export function walOf(operation: Operation): WalSummary | undefined {
     : undefined;
 }
 
-/** With null for missing values, so that every field is always there. */
-export function plainWal({ sequences, incomplete, ...rest }: WalSummary): object {
+/**
+ * Converts a WAL summary for JSON output. Missing values become null, so that every field appears.
+ */
+export function walSummaryJson({ sequences, incomplete, ...rest }: WalSummary): object {
   return { ...rest, sequences: sequences ?? null, incomplete: incomplete ?? null };
 }
 
+/**
+ * Formats a WAL summary as indented lines for `log show`: batches, sequence numbers, and the
+ * operations by kind and by column family.
+ */
 export function walText(summary: WalSummary): string[] {
   const {
     batches,
@@ -33,8 +42,9 @@ export function walText(summary: WalSummary): string[] {
     incomplete,
   } = summary;
   const range = sequences === undefined ? "" : `, sequences ${sequences.first}-${sequences.last}`;
+  const compression = compressed ? ", compressed" : "";
   const lines = [
-    `${counted(batches, "batch", "batches")}${compressed ? ", compressed" : ""}, ${counted(operations, "operation")}${range}`,
+    `${counted(batches, "batch", "batches")}${compression}, ${counted(operations, "operation")}${range}`,
   ];
   if (Object.keys(kinds).length > 0) lines.push(kindsText(kinds));
   // The default column family alone would only repeat the line above.
@@ -50,6 +60,7 @@ export function walText(summary: WalSummary): string[] {
   return lines.map((line) => `${INDENT}${line}`);
 }
 
+/** Lists each kind of WAL operation with its count, separated by commas. */
 function kindsText(kinds: WalSummary["kinds"]): string {
   return Object.entries(kinds)
     .map(([kind, count]) => `${kind} ${count}`)

@@ -1,16 +1,16 @@
 import { basename } from "node:path";
 
-/** They only start another program. */
+/** Interpreters and wrappers, which only start another program. */
 const LAUNCHER =
   /^(node(js)?|deno|bun|python[\d.]*|java|ruby|perl|(ba|da|z)?sh|env|sudo|nice|exec|taskset|numactl|setpriv|runuser|uv|npm|npx|go|cargo|dotnet)$/;
 const SCRIPT = /^[^\s=]+\.([cm]?[jt]s|py|jar|rb|pl|sh|dll)$/;
-/** "The cluster data" or "the cluster server" would name nothing. */
+/** Names that are too common to identify a cluster, such as "data" or "server". */
 const GENERIC =
   /^(main|index|app|server|service|master|start|run|entrypoint|s?bin|src|dist|build|target|release|debug|lib|data|db|rocksdb|state|storage|usr|local|opt|var|srv|mnt|tmp|home|root)\d*$/;
 
 /**
- * The default name of a new cluster: that of the master's program, or else of the data directory.
- * Kubernetes accepts it, too. `dataDirectory` is absolute.
+ * Derives a default cluster name from the path of the master's program or script, or else from the
+ * absolute `dataDirectory`. Falls back to "meta". The name is also valid in Kubernetes.
  */
 export function clusterName(
   [program, ...args]: readonly [string, ...string[]],
@@ -21,7 +21,10 @@ export function clusterName(
   return parts.map(nameOf).find((name) => name !== "" && !GENERIC.test(name)) ?? "meta";
 }
 
-/** Without a version and an extension. The cluster outlives the version. */
+/**
+ * Turns a file name into at most 32 lowercase letters, digits and hyphens, or "". It drops the
+ * extension, and also a version number, because the cluster outlives the version.
+ */
 function nameOf(file: string): string {
   const stem = file.toLowerCase().replace(/[-_]v?\d+\.\d.*|\.[a-z]+$/, "");
   return /[a-z](.{0,30}[a-z0-9])?/.exec(stem.replaceAll(/[^a-z0-9]+/g, "-"))?.[0] ?? "";

@@ -1,3 +1,8 @@
+/**
+ * The program that `runDrill` starts as process 1 of new namespaces. It receives one request, runs
+ * the master on the copy, and sends back the result. When it exits, the kernel kills all other
+ * processes in the namespace.
+ */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { join, relative, dirname } from "node:path";
@@ -13,18 +18,17 @@ import type { Master } from "../../member/master.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
 import type { DrillAnswer, DrillRequest, DrillResult } from "./drill.ts";
-import { lastingSubstitute } from "./lasting-substitute.ts";
+import { findLastingSubstitute } from "./lasting-substitute.ts";
 import { exitText, TrialMaster } from "./trial-master.ts";
-
-/** Process 1 in the namespaces of drill.ts. When it exits, the kernel ends all others. */
 
 const CHECK_MS_MAX = 1000;
 const NOTE_EVERY_MS = 10_000;
-/** A master may open its port first, and fail on its data a moment later. */
+/** How long the master must stay healthy. It may open its port first, and then fail on its data. */
 const STEADY_MS = 2000;
 
 const system = openSystem();
 const { clock } = system;
+/** Writes a log line's message to stderr, without its fields. */
 const report = (_fields: object, message: string): void => standardError.write(`${message}\n`);
 const logger: Logger = { debug: () => undefined, info: report, warn: report, error: report };
 
@@ -33,24 +37,33 @@ type Outcome = Pick<
   "failure" | "checkFailure" | "doubt" | "opened" | "health" | "seconds"
 >;
 
+/**
+ * Polls until the master has been healthy with a restored database open for two seconds, and logs
+ * the progress. The outcome has a `failure` if the master exits, fails for good, takes too long to
+ * start, or uses a new database instead.
+ */
 async function untilServing(master: Master, request: DrillRequest): Promise<Outcome> {
   const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
   const startMs = clock.monotonicMs();
   const limit = new StartLimit(() => master.usage(), startMs);
   let servingMs: number | undefined;
   let notedMs = startMs;
+
   for (;;) {
     const { ok, reason, isFinal } = await withDeadline(
       { clock, ms: healthTimeoutMs, what: "the health check" },
       (signal) => master.healthy(signal),
     ).catch((error: unknown): Health => ({ ok: false, reason: messageOf(error) }));
+
     // /proc/locks has only the locks of this PID namespace.
     const holders = lockHolders(databases.map((path) => join(dataDirectory, path)));
     const paths = holders.map(({ path }) => relative(dataDirectory, dirname(path)) || ".");
     const opened = [...new Set(paths)];
+
     const nowMs = clock.monotonicMs();
     servingMs = ok && opened.length > 0 ? (servingMs ?? nowMs) : undefined;
     const seen = { opened, health: reason, seconds: ((servingMs ?? nowMs) - startMs) / 1000 };
+
     if (!master.running) return { ...seen, failure: `it ${exitText(await master.exited())}` };
     if (isFinal === true) return { ...seen, failure: reason };
     const isSteady = servingMs !== undefined && nowMs - servingMs >= STEADY_MS;
@@ -59,37 +72,47 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
       const { failure } = await checkDatabases(request);
       if (failure !== undefined) return { ...seen, failure };
     }
+
     if (servingMs === undefined) {
       const lacks =
         opened.length === 0
           ? `it has opened no database in ${dataDirectory}`
           : `its health check fails: ${reason}`;
-      const why = limit.exceeded(nowMs, startupTimeoutMs);
+      const why = limit.checkTimeout(nowMs, startupTimeoutMs);
       if (why !== undefined) return { ...seen, failure: `it ${why}, and ${lacks}` };
       if (nowMs - notedMs >= NOTE_EVERY_MS) {
         notedMs = nowMs;
         logger.info({}, `Waiting for the master. After ${Math.round(seen.seconds)} s ${lacks}`);
       }
     }
+
     await clock.sleep(limit.pauseMs(nowMs, CHECK_MS_MAX));
   }
 }
 
-/** Says whether the master uses a new database instead of a restored one. */
+/**
+ * Checks whether the master uses a new database instead of a restored one. Returns a `failure` if
+ * so, a `doubt` if the evidence is unclear, and otherwise an empty object.
+ */
 async function checkDatabases(request: DrillRequest): Promise<Pick<Outcome, "failure" | "doubt">> {
   const { dataDirectory, layout, ownNames } = request;
-  const substitute = await lastingSubstitute(system, { ...layout, dataDirectory }, ownNames);
+  const substitute = await findLastingSubstitute(system, { ...layout, dataDirectory }, ownNames);
   if (substitute === undefined) return {};
   const text = messageWithHint(databaseIgnored(dataDirectory, substitute));
   return substitute.evidence === "Unclear" ? { doubt: text } : { failure: text };
 }
 
+/**
+ * Runs the user's shell command, if there is one and the master serves. Returns `serving`, with a
+ * failure added if the command fails or the master exits meanwhile.
+ */
 async function runCheck(
   master: Master,
   { check }: DrillRequest,
   serving: Outcome,
 ): Promise<Outcome> {
   if (check === undefined || serving.failure !== undefined) return serving;
+
   // Standard output is for the report.
   const child = spawn("/bin/sh", ["-c", check], { stdio: ["ignore", 2, 2] });
   const failure = await Promise.race([
@@ -102,7 +125,11 @@ async function runCheck(
   return { ...serving, ...failure };
 }
 
-async function answer(request: DrillRequest): Promise<DrillAnswer> {
+/**
+ * Performs the drill: moves this process into a private root file system, starts and checks the
+ * master, and kills it. Returns a refusal, without starting the master, if the isolation fails.
+ */
+async function performDrill(request: DrillRequest): Promise<DrillAnswer> {
   if (process.pid !== 1) return { refusal: "it has no PID namespace of its own" };
   const root = new PrivateRoot(request.stage);
   try {
@@ -111,6 +138,7 @@ async function answer(request: DrillRequest): Promise<DrillAnswer> {
     return { refusal: messageOf(error) };
   }
   addToLoopback(request.addresses);
+
   const { command, member, cluster, dataDirectory, health } = request;
   const config = { command, member, cluster, dataDirectory, health, env: process.env };
   const trial = new TrialMaster(config, { clock, logger });
@@ -119,14 +147,17 @@ async function answer(request: DrillRequest): Promise<DrillAnswer> {
     .then(() => untilServing(trial.master, request))
     .then((serving) => runCheck(trial.master, request, serving))
     .catch((error: unknown) => ({ failure: messageOf(error), opened: [], health: "", seconds: 0 }));
+
   await trial.stop(0, AbortSignal.abort());
-  return { result: { ...outcome, writtenOutside: root.written(), hidden: root.hidden } };
+  return { result: { ...outcome, writtenOutside: root.writtenFiles(), hidden: root.hidden } };
 }
 
 // oxlint-disable-next-line no-restricted-properties -- this is main
 const exit = (): never => process.exit(0);
 process.on("disconnect", exit);
-process.on("message", (message) => message === "stop" && exit());
+process.on("message", (message) => {
+  if (message === "stop") exit();
+});
 // oxlint-disable-next-line typescript/no-unsafe-type-assertion -- drill.ts sends it
 const [request] = (await once(process, "message")) as [DrillRequest];
-process.send?.(await answer(request), undefined, undefined, exit);
+process.send?.(await performDrill(request), undefined, undefined, exit);

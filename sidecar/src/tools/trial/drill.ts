@@ -6,6 +6,7 @@ import { machineAddresses } from "./private-root.ts";
 
 const PROGRAM = join(import.meta.dirname, `drill-main${extname(import.meta.filename)}`);
 
+/** Which master a drill runs, on which copy of the data, and how it is checked. */
 export interface DrillConfig {
   readonly command: readonly [string, ...string[]];
   readonly member: string;
@@ -13,9 +14,9 @@ export interface DrillConfig {
   /** The master finds `copy` at this path. */
   readonly dataDirectory: string;
   readonly copy: string;
-  /** An empty directory. */
+  /** An empty directory, in which the drill builds its private root file system. */
   readonly stage: string;
-  /** Relative to the data directory. */
+  /** The directories of the copy's databases, relative to the data directory. */
   readonly databases: readonly string[];
   /** The settings of the same names. */
   readonly layout: { readonly exclude: readonly string[]; readonly databases: readonly string[] };
@@ -28,27 +29,30 @@ export interface DrillConfig {
   readonly startupTimeoutMs: number;
 }
 
+/** The message to drill-main.ts. It adds the machine's IP addresses, which are hidden there. */
 export interface DrillRequest extends DrillConfig {
   readonly addresses: readonly string[];
 }
 
 export interface DrillResult {
-  /** Undefined: the master had a database of the copy open while its health check succeeded. */
+  /** Why the master failed. Undefined if it was healthy with a database of the copy open. */
   readonly failure?: string | undefined;
   /** How the user's check has failed while the master was serving. */
   readonly checkFailure?: string | undefined;
-  /** Says which database the master may be ignoring, if a correct master could do the same. */
+  /** A warning that the master may be ignoring a database, where the evidence is unclear. */
   readonly doubt?: string | undefined;
   /** The databases whose `LOCK` the master held. */
   readonly opened: readonly string[];
   /** The last answer of the health check. */
   readonly health: string;
+  /** How long the master took to serve, or to fail. */
   readonly seconds: number;
   readonly writtenOutside: readonly string[];
   /** Files and directories of the machine that the master could not see. */
   readonly hidden: readonly string[];
 }
 
+/** The message from drill-main.ts: the result, or why it could not isolate the master. */
 export type DrillAnswer = { readonly result: DrillResult } | { readonly refusal: string };
 
 /**
@@ -72,19 +76,27 @@ export async function runDrill(config: DrillConfig, signal: AbortSignal): Promis
     detached: true,
     stdio: ["ignore", "inherit", "inherit", "ipc"],
   });
+
   let answer: DrillAnswer | undefined;
-  // oxlint-disable-next-line typescript/no-unsafe-type-assertion -- drill-main.ts sends it
-  child.on("message", (message) => (answer = message as DrillAnswer));
+  child.on("message", (message) => {
+    // oxlint-disable-next-line typescript/no-unsafe-type-assertion -- drill-main.ts sends it
+    answer = message as DrillAnswer;
+  });
+
   const request: DrillRequest = { ...config, addresses: machineAddresses() };
-  const stop = (): void => void (child.connected && child.send("stop", () => undefined));
+  const stop = (): void => {
+    if (child.connected) child.send("stop", () => undefined);
+  };
   child.once("spawn", () => child.send(request, () => undefined));
   signal.addEventListener("abort", stop, { once: true });
+
   const end = await new Promise<string>((resolve) => {
     child.once("error", (error) => resolve(error.message));
     child.once("close", (code) => resolve(`unshare exited with code ${code}`));
   });
   signal.removeEventListener("abort", stop);
   signal.throwIfAborted();
+
   if (answer !== undefined && "result" in answer) return answer.result;
   throw new MetaMasterError(
     "IsolationUnavailable",

@@ -38,8 +38,8 @@ function write(path: string): void {
 }
 
 function report(sync: Sync | undefined): void {
-  activity.synced(sync);
-  evidence.began(sync)();
+  activity.recordSync(sync);
+  evidence.recordSync(sync)();
 }
 
 function commit(path: string): void {
@@ -94,8 +94,9 @@ test.each<readonly [string, Habit, string, string]>([
   for (let ms = 0; ms <= 20_000; ms += SAMPLE_MS) {
     act(ms);
     await activity.sample(SERVING, ms);
-    if (ms % TICK_MS === 0)
-      evidence.tick({ changes: await changes.next(), isServing: true, isOpening: false });
+    if (ms % TICK_MS === 0) {
+      evidence.tick({ changes: await changes.scan(), isServing: true, isOpening: false });
+    }
   }
   const status = protectionOf(evidence.verdict, inspection());
   const behavior = {
@@ -109,8 +110,9 @@ test.each<readonly [string, Habit, string, string]>([
   expect(status.reason).toBe(reason);
   expect(behavior.syncs).toEqual(evidence.verdict);
   expect(recommend(behavior)).toMatchObject({ durability, risks: [] });
-  if (status.state !== "Protected")
+  if (status.state !== "Protected") {
     expect(recommend(behavior, "OnSync")?.risks).toEqual([status.message]);
+  }
 });
 
 test("changes count from the first client on, and lapses from when the master listens", async () => {

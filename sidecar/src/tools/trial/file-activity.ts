@@ -4,6 +4,7 @@ import { SyncEvidence, TICK_MS, type SyncVerdict } from "../../runtime/durabilit
 import type { Sync } from "../../runtime/durability/sync-listener.ts";
 import type { SyncedFilesDeps } from "../../runtime/durability/synced-files.ts";
 
+/** How often `metamaster init` looks at the master's files and sockets. */
 export const SAMPLE_MS = 200;
 /** The name that stands for the WALs of a directory. */
 export const ALL_WALS = "*.log";
@@ -11,22 +12,24 @@ export const ALL_WALS = "*.log";
 interface ChangedFile {
   /** Relative to the data directory. */
   readonly path: string;
-  /** Samples that found the file changed. */
+  /** The number of samples that found the file changed. */
   readonly changes: number;
 }
 
+/** Which files the master wrote during `metamaster init`, and whether it synced them. */
 export interface Writes {
   /** Replicated files that changed while clients used the master. */
   readonly files: readonly ChangedFile[];
   /** What the status would find with `OnSync`. */
   readonly syncs: SyncVerdict;
   /**
-   * Files with repeated lapses if each sample is a tick. A master that syncs them on a timer of a
-   * second passes in the status, which assumes that it syncs before it answers.
+   * Files that repeatedly had no sync within a sample of their change. This reveals a master that
+   * syncs on a one-second timer, which the status would call protected.
    */
   readonly syncedLate: readonly string[];
 }
 
+/** Whether the master has listened on a TCP port so far, and whether a client has connected. */
 export interface Traffic {
   readonly isListening: boolean;
   readonly hasClients: boolean;
@@ -37,7 +40,11 @@ interface Judge {
   readonly evidence: SyncEvidence;
 }
 
-/** Gives the master's changes and syncs to `SyncEvidence`, as a primary does. */
+/**
+ * Observes for `metamaster init` which files the master writes, and whether it syncs them. It
+ * judges the syncs twice: once per second, as a primary does, and at every sample, to find late
+ * syncs.
+ */
 export class FileActivity {
   /** How often the evidence for `syncs` was judged. */
   ticks = 0;
@@ -54,6 +61,7 @@ export class FileActivity {
     this.#bySample = this.#newJudge(false);
   }
 
+  /** Returns the files that have changed so far, and the verdict on their syncs. */
   get writes(): Writes {
     const { hasSynced, verdict } = this.#byTick.evidence;
     const late = this.#bySample.evidence.verdict;
@@ -65,26 +73,34 @@ export class FileActivity {
     };
   }
 
-  synced(sync: Sync | undefined): void {
-    for (const { evidence } of [this.#byTick, this.#bySample]) evidence.began(sync)();
+  /** Records a sync of the master. Undefined means a sync of all files. */
+  recordSync(sync: Sync | undefined): void {
+    for (const { evidence } of [this.#byTick, this.#bySample]) evidence.recordSync(sync)();
   }
 
-  /** Call it every `SAMPLE_MS`. A master that never listens counts as serving from its start. */
+  /**
+   * Scans for changed files, and updates `writes`. Call it every `SAMPLE_MS`. Changes from before
+   * the master listens are discarded, unless it never listens. Once it listens, `writes.files`
+   * counts changes only if a client has connected.
+   */
   async sample({ isListening, hasClients }: Traffic, nowMs: number): Promise<void> {
     if (!this.#hasServed && (isListening || hasClients)) this.#forgetStart();
+
     const changes = await tick(this.#bySample);
     const names = changes.map(({ path, isWal }) =>
       isWal ? posix.join(posix.dirname(path), ALL_WALS) : path,
     );
-    if (hasClients || !this.#hasServed)
+    if (hasClients || !this.#hasServed) {
       for (const name of new Set(names)) this.#counts.set(name, (this.#counts.get(name) ?? 0) + 1);
+    }
+
     if (nowMs - this.#tickMs < TICK_MS) return;
     this.#tickMs = nowMs;
     await tick(this.#byTick);
     this.ticks++;
   }
 
-  /** No client depends on what the master does before it listens. */
+  /** Discards the changes from before the master listened, because no client depends on them. */
   #forgetStart(): void {
     const { hasSynced } = this.#byTick.evidence;
     this.#byTick = this.#newJudge(hasSynced);
@@ -94,13 +110,18 @@ export class FileActivity {
     this.#hasServed = true;
   }
 
+  /** Creates a scanner for changed files, and empty evidence about their syncs. */
   #newJudge(hasSynced: boolean): Judge {
     return { changes: new FileChanges(this.#deps), evidence: new SyncEvidence(hasSynced) };
   }
 }
 
-async function tick(judge: Judge): ReturnType<FileChanges["next"]> {
-  const changes = await judge.changes.next();
+/**
+ * Scans for changed files and returns them. Also passes them to `judge.evidence`, which checks
+ * whether the master syncs them.
+ */
+async function tick(judge: Judge): ReturnType<FileChanges["scan"]> {
+  const changes = await judge.changes.scan();
   judge.evidence.tick({ changes, isServing: true, isOpening: false });
   return changes;
 }

@@ -6,10 +6,11 @@ import {
 import type { System } from "../../runtime/app/system.ts";
 
 /**
- * Returns the new database that a serving master uses instead of one in a restored directory. If
- * there is one, the master first gets as long to open the restored one as it would on a member.
+ * Returns the new database that a serving master uses instead of a restored one, or undefined. If
+ * it finds one, it waits for the same grace period as a member does, and looks again, because the
+ * master may still open the restored database.
  */
-export async function lastingSubstitute(
+export async function findLastingSubstitute(
   system: System,
   layout: Parameters<typeof inspectCopy>[1],
   ownNames: readonly string[],

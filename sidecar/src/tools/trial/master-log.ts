@@ -17,6 +17,7 @@ export class MasterLog {
   readonly #folder: string;
   readonly #descriptor: number;
 
+  /** Creates and opens the file in a new temporary folder, which stays until `remove` is called. */
   constructor() {
     try {
       // Only this user can enter the folder. A master may print secrets.
@@ -28,7 +29,9 @@ export class MasterLog {
     }
   }
 
-  /** Safe to print on a terminal. */
+  /**
+   * Reads the last ten non-empty lines, truncated and without control characters or known secrets.
+   */
   lastLines(): string[] {
     const end = Buffer.alloc(END_BYTES);
     const from = Math.max(0, fstatSync(this.#descriptor).size - END_BYTES);
@@ -41,7 +44,10 @@ export class MasterLog {
       .map((line) => redact(line).slice(0, COLUMNS_MAX));
   }
 
-  /** The file stays open, because a process that has outlived the master may still write. */
+  /**
+   * Deletes the file and its folder. The descriptor stays open, because a process that has outlived
+   * the master may still write.
+   */
   remove(): void {
     rmSync(this.#folder, { recursive: true, force: true });
   }

@@ -2,6 +2,7 @@ import { dirname } from "node:path";
 import { excludedBy } from "../../base/glob.ts";
 import { databasesIn, isDatabaseFile, type EntryKind, type Survey } from "./survey.ts";
 
+/** A file that the primary has and a restored copy lacks, with the reason to show the user. */
 export interface MissingFile {
   /** Relative to the data directory. A directory stands for all that is below it. */
   readonly path: string;
@@ -25,22 +26,26 @@ export interface Comparison {
 }
 
 /**
- * What the primary has and the copy lacks. A database in the copy counts as complete, because the
- * same rows can be in different WALs and tables.
+ * Returns the files that the primary has and the restored copy lacks, each with a reason. It
+ * ignores files that the primary created or deleted during the restore. A database in the copy
+ * counts as complete, because the same rows can be in different WALs and tables.
  */
 export function missingFiles({ before, after, copy, exclude }: Comparison): MissingFile[] {
   const excludes = excludedBy(exclude);
   const databases = databasesIn(copy);
   const absent = new Set<string>();
   const missing: MissingFile[] = [];
+
   for (const [path, { kind }] of after) {
     if (!before.has(path) || copy.has(path) || isDatabaseFile(path, databases)) continue;
     const isExcluded = excludes(path);
-    // Its files say more: all of them may be excluded.
+    // Report the directory's files instead, because all of them may be excluded.
     if (kind === "directory" && !isExcluded && hasEntries(after, path)) continue;
+
     absent.add(path);
-    if (!absent.has(dirname(path)))
+    if (!absent.has(dirname(path))) {
       missing.push({ path, reason: isExcluded ? "excluded" : REASONS[kind] });
+    }
   }
   return missing;
 }

@@ -7,14 +7,14 @@ import { mounts } from "../../runtime/proc/mounts.ts";
 import { survey } from "./survey.ts";
 import { isWithin } from "../../base/glob.ts";
 
-/** They get new file systems, which show only the new namespaces. */
+/** The directories that get new file systems, which show only the new namespaces. */
 const OWN = ["/proc", "/sys", "/dev"];
 const DEVICES = ["null", "zero", "full", "random", "urandom"];
 const COPIED_BYTES_MAX = 1 << 20;
 /** IFF_UP and IFF_LOOPBACK. */
 const LOOPBACK_UP = "0x9";
 
-/** A directory of the machine, and the one that takes its changes. */
+/** A directory of the machine, and a descriptor of the upper layer that receives its changes. */
 interface Overlay {
   readonly directory: string;
   readonly upper: number;
@@ -28,36 +28,43 @@ interface Overlay {
  * Use it only in new mount, network and PID namespaces (docs/decisions/0034).
  */
 export class PrivateRoot {
-  /** Directories that stay empty. */
+  /** The files and directories that could not be mirrored, and so are missing or empty. */
   readonly hidden: string[] = [];
   readonly #stage: string;
   readonly #root: string;
   readonly #mounts = [...new Set(mounts().map(({ point }) => point))];
-  /** Only there may an overlay hide the mounts below its directory. */
+  /** True in the initial user namespace. Only there may an overlay hide mounts below it. */
   readonly #isPrivileged = /^\s*0\s+0\s+4294967295\s*$/.test(readProcFile("/proc/self/uid_map"));
   readonly #overlays: Overlay[] = [];
   /** The versions of the files that `enter` itself has copied into an overlay. */
   #mirrored: ReadonlyMap<string, string> = new Map();
 
-  /** `stage`: an empty directory. */
+  /** Prepares a root that `enter` will build in `stage`, which must be an empty directory. */
   constructor(stage: string) {
     this.#stage = stage;
     this.#root = join(stage, "root");
   }
 
-  /** Moves this process into it, with `copy` in the place of `dataDirectory`. */
+  /**
+   * Builds the private root and moves this process into it, with `copy` mounted at `dataDirectory`.
+   * Also brings the loopback interface up. Throws if a step fails.
+   */
   enter(copy: string, dataDirectory: string): void {
-    const [cwd, root] = [process.cwd(), this.#root];
+    const cwd = process.cwd();
+    const root = this.#root;
     run("mount", ["-t", "tmpfs", "tmpfs", this.#stage]);
     fs.mkdirSync(root);
     run("mount", ["-t", "tmpfs", "-o", "mode=755", "tmpfs", root]);
+
     this.#mirror("/");
     this.#mountOwn();
     fs.mkdirSync(join(root, dataDirectory), { recursive: true });
     run("mount", ["--bind", copy, join(root, dataDirectory)]);
+
     // Small images have no `ip`, and only root may write to this file.
     if (this.#isPrivileged) fs.writeFileSync(join(root, "sys/class/net/lo/flags"), LOOPBACK_UP);
     else run("ip", ["link", "set", "lo", "up"]);
+
     fs.mkdirSync(join(root, "dev/.old"));
     run("pivot_root", [root, join(root, "dev/.old")]);
     process.chdir("/");
@@ -66,13 +73,14 @@ export class PrivateRoot {
     this.#mirrored = new Map(this.#upperFiles());
   }
 
-  /** The files that were created or changed since `enter`, except in the data directory. */
-  written(): string[] {
+  /** Returns the files that were created or changed since `enter`, except in the data directory. */
+  writtenFiles(): string[] {
     return this.#upperFiles().flatMap(([path, version]) =>
       this.#mirrored.get(path) === version ? [] : [path],
     );
   }
 
+  /** Lists the regular files in the upper layers of all overlays, where their writes end up. */
   #upperFiles(): (readonly [path: string, version: string])[] {
     return this.#overlays.flatMap(({ directory, upper }) =>
       [...survey(`/proc/self/fd/${upper}`)]
@@ -81,6 +89,10 @@ export class PrivateRoot {
     );
   }
 
+  /**
+   * Makes a path of the machine and the mounts below it appear in the private root, using overlays
+   * for directories. Adds a path to `hidden` if that fails.
+   */
   #mirror(path: string): void {
     if (OWN.some((own) => isWithin(own, path))) return;
     const target = join(this.#root, path);
@@ -99,16 +111,22 @@ export class PrivateRoot {
     } catch {
       this.hidden.push(path);
     }
-    for (const mount of below)
+
+    for (const mount of below) {
       if (!below.some((each) => each !== mount && isWithin(each, mount))) this.#mirror(mount);
+    }
   }
 
+  /**
+   * Mounts an overlay of `directory` at `target` that keeps its writes in memory, and records it.
+   */
   #overlay(directory: string, target: string, { mode, uid, gid }: fs.Stats): void {
     const layer = fs.mkdtempSync(join(this.#stage, "layer"));
     for (const name of ["upper", "work"]) fs.mkdirSync(join(layer, name));
     const upper = fs.openSync(join(layer, "upper"), "r");
     fs.fchmodSync(upper, mode);
     if (this.#isPrivileged) fs.fchownSync(upper, uid, gid);
+
     // No path is part of the options, because it may have a comma or a colon.
     const lower = fs.openSync(directory, "r");
     const layers = "lowerdir=/proc/self/fd/3,upperdir=upper,workdir=work";
@@ -121,50 +139,66 @@ export class PrivateRoot {
     this.#overlays.push({ directory, upper });
   }
 
+  /** Mounts a new /proc, a new /sys and a minimal /dev in the private root. */
   #mountOwn(): void {
     const at = (path: string): string => join(this.#root, path);
     for (const [type, path] of Object.entries({ proc: "proc", sysfs: "sys", tmpfs: "dev" })) {
       fs.mkdirSync(at(path), { recursive: true });
       run("mount", ["-t", type, type, at(path)]);
     }
-    // The kernel protects the devices of other users in a sticky directory.
+
+    // Clear the sticky bit, with which the kernel would protect the devices of other users.
     fs.chmodSync(at("dev"), 0o755);
     for (const name of DEVICES) {
       fs.writeFileSync(at(`dev/${name}`), "");
       run("mount", ["--bind", `/dev/${name}`, at(`dev/${name}`)]);
     }
+
     fs.mkdirSync(at("dev/shm"));
     fs.chmodSync(at("dev/shm"), 0o1777);
     fs.symlinkSync("/proc/self/fd", at("dev/fd"));
-    for (const [number, name] of ["stdin", "stdout", "stderr"].entries())
+    for (const [number, name] of ["stdin", "stdout", "stderr"].entries()) {
       fs.symlinkSync(`/proc/self/fd/${number}`, at(`dev/${name}`));
+    }
   }
 }
 
-/** A small file may be a pid file, which the master must be able to write. */
+/**
+ * Copies a file of up to 1 MiB to `target`, and mounts a larger one there read-only. A small file
+ * may be a pid file, which the master must be able to write.
+ */
 function mirrorFile(path: string, target: string, bytes: number): void {
   if (bytes <= COPIED_BYTES_MAX) return fs.copyFileSync(path, target);
   fs.writeFileSync(target, "");
   run("mount", ["--bind", "-o", "ro", path, target]);
 }
 
-/** The addresses of this machine, except those of the loopback interface. */
+/** Returns the IP addresses of this machine, except those of the loopback interface. */
 export function machineAddresses(): string[] {
   return Object.values(networkInterfaces())
     .flatMap((each) => each ?? [])
     .flatMap(({ address, internal }) => (internal ? [] : [address]));
 }
 
-/** For a master that listens on the machine's address. Without `ip` such a master fails visibly. */
+/**
+ * Adds IP addresses to the loopback interface, so that an isolated master can listen on the
+ * machine's address. Ignores errors such as a missing `ip`, because that master then fails
+ * visibly.
+ */
 export function addToLoopback(addresses: readonly string[]): void {
   const input = addresses.map((address) => `address add ${address} dev lo\n`).join("");
   spawnSync("ip", ["-force", "-batch", "-"], { input, env: toolEnvironment() });
 }
 
+/** Returns an environment that has only PATH, extended by the `sbin` directories. */
 function toolEnvironment(): NodeJS.ProcessEnv {
   return { PATH: `${process.env["PATH"] ?? "/usr/bin:/bin"}:/usr/sbin:/sbin` };
 }
 
+/**
+ * Runs a system tool synchronously, and throws its stderr if it fails. The tool inherits `lower` as
+ * file descriptor 3.
+ */
 function run(
   tool: string,
   args: readonly string[],

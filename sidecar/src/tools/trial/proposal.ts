@@ -1,13 +1,12 @@
+/** Builds the YAML that `metamaster init` writes: a configuration file, or a MetaMasterCluster. */
 import { Document, isMap, isScalar, isSeq } from "yaml";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
 import { itemsOf, fieldsOf, isObject } from "../../base/text/json.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
 import { configSchema } from "../../runtime/config/config-schema.ts";
 import { formatDuration } from "../../runtime/config/units.ts";
-import { isOfThisMachine, type ProxiedPort, type Recommendation } from "./recommendation.ts";
+import { isMachineSpecific, type ProxiedPort, type Recommendation } from "./recommendation.ts";
 import type { Observation } from "./watch.ts";
-
-/** The texts that `metamaster init` writes: a configuration, or a MetaMasterCluster. */
 
 type Settings = Readonly<Record<string, unknown>>;
 
@@ -16,6 +15,7 @@ const COMMENT_COLUMNS = 94;
 const IN_SPEC = ["durability", "exclude", "health"];
 const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
 
+/** Everything from which `metamaster init` builds its output. */
 export interface Proposal {
   /** What the user has given. It wins over what was observed. */
   readonly given: Settings;
@@ -24,6 +24,9 @@ export interface Proposal {
   readonly proxies: readonly ProxiedPort[];
 }
 
+/**
+ * Returns the user's settings, completed with durability, proxies, exclusions and a health check.
+ */
 function settingsOf({ given, observation, recommendation, proxies }: Proposal): Settings {
   const { health, exclude } = given;
   const hasCheck = isObject(health) && ["exec", "http", "tcp"].some((key) => key in health);
@@ -41,6 +44,7 @@ function settingsOf({ given, observation, recommendation, proxies }: Proposal): 
   };
 }
 
+/** Returns the paragraphs of the YAML comment above each setting, by the setting's name. */
 function commentsOf({ recommendation: { reason, risks } }: Proposal): Record<string, string[]> {
   return {
     member: ["Each member needs a name of its own. Without this line it is the host name."],
@@ -54,12 +58,14 @@ function commentsOf({ recommendation: { reason, risks } }: Proposal): Record<str
   };
 }
 
+/** Returns the proposed configuration file as YAML with comments. */
 export function configText(proposal: Proposal): string {
   const document = new Document(settingsOf(proposal));
   document.commentBefore = comment([
     "Written by `metamaster init`. Copy it to each machine, and run `metamaster run -- COMMAND`.",
     "`metamaster config explain` shows all other settings.",
   ]);
+
   const { detection, leaseDuration } = configSchema.shape.failover.parse(
     proposal.given["failover"],
   );
@@ -67,10 +73,12 @@ export function configText(proposal: Proposal): string {
     const hint = `To notice a lost primary after ${formatDuration(detection)} instead of ${formatDuration(leaseDuration)}, give each member the address at which the others reach it:`;
     document.comment = `${comment([hint])}\n${PEER_EXAMPLE}`;
   }
+
   annotate(document.contents, commentsOf(proposal), proposal);
   return document.toString({ lineWidth: 0 });
 }
 
+/** How the master ran on this machine, which the proposed pod template repeats. */
 export interface Container {
   readonly command: readonly string[];
   readonly workingDir: string;
@@ -78,7 +86,10 @@ export interface Container {
   readonly dataDirectory: string;
 }
 
-/** The container has the paths of this machine, because its command may name them. */
+/**
+ * Returns the proposed MetaMasterCluster as YAML with comments. Its container uses the paths of
+ * this machine, because the master's command may contain them.
+ */
 export function resourceText(proposal: Proposal, container: Container): string {
   const settings = settingsOf(proposal);
   const { command, workingDir, dataDirectory } = container;
@@ -86,6 +97,7 @@ export function resourceText(proposal: Proposal, container: Container): string {
   const used = proposal.observation.ports.filter(({ hasClients }) => hasClients);
   const ports = used.map(({ port }) => ({ name: `tcp-${port}`, containerPort: port }));
   const master = { name: "master", image: "YOUR-IMAGE", command, workingDir, ports };
+
   const spec = {
     replicas: 3,
     bucket: { url, region, endpoint },
@@ -100,7 +112,8 @@ export function resourceText(proposal: Proposal, container: Container): string {
     metadata: { name: settings["cluster"] },
     spec,
   });
-  const local = used.filter((port) => isLoopback(port.host) || isOfThisMachine(port));
+
+  const local = used.filter((port) => isLoopback(port.host) || isMachineSpecific(port));
   const comments = {
     ...commentsOf(proposal),
     bucket: ["Add `credentials`, unless the pods have a workload identity."],
@@ -113,12 +126,14 @@ export function resourceText(proposal: Proposal, container: Container): string {
   return document.toString({ lineWidth: 0 });
 }
 
+/** Attaches `comments` to the keys of a YAML map node, and a reason to each suggested exclusion. */
 function annotate(map: unknown, comments: Record<string, string[]>, proposal: Proposal): void {
   const reasons = new Map(proposal.observation.exclusions.map((each) => [each.glob, each.reason]));
   for (const { key, value } of isMap(map) ? map.items : []) {
     if (!isScalar(key)) continue;
     const lines = comments[String(key.value)];
     if (lines !== undefined) key.commentBefore = comment(lines);
+
     if (key.value !== "exclude" || !isSeq(value)) continue;
     for (const item of value.items.filter(isScalar)) {
       const reason = reasons.get(String(item.value));
@@ -127,6 +142,7 @@ function annotate(map: unknown, comments: Record<string, string[]>, proposal: Pr
   }
 }
 
+/** Wraps paragraphs into the lines of a YAML comment. The YAML library adds the `#`. */
 function comment(paragraphs: readonly string[]): string {
   const line = new RegExp(`\\S.{0,${COMMENT_COLUMNS}}(?=\\s|$)|\\S+`, "g");
   return paragraphs

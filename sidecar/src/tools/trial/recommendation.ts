@@ -9,17 +9,20 @@ import type { Port } from "./listeners.ts";
 
 export type Durability = Config["durability"];
 
-/** One change may be housekeeping. */
+/** How often a file must change to count as written by clients. One change may be housekeeping. */
 const CHANGES_MIN = 3;
 const PROXY_PORT_OFFSET = 10_000;
 
-/** Explains clients without writes. No file shows whether they have only read. */
+/**
+ * The text for clients that have caused no writes. Files don't show whether they have only read.
+ */
 export const IN_MEMORY = {
   message:
     "Clients have connected, but too few writes have reached a file. If they have sent writes, the master keeps them in memory, as with RocksDB's `disableWAL`, and no setting protects them.",
   hint: "Turn the master's WAL on, and send it writes for a few seconds.",
 };
 
+/** The master's TCP ports, and the paths of its Unix sockets that had a client. */
 export interface Clients {
   readonly ports: readonly Port[];
   readonly unixClients: readonly string[];
@@ -32,6 +35,7 @@ export interface Behavior extends Writes, Clients {
   readonly barriers: number;
 }
 
+/** The value that `metamaster init` proposes for `durability`, and why. */
 export interface Recommendation {
   readonly durability: Durability;
   readonly reason: string;
@@ -39,10 +43,15 @@ export interface Recommendation {
   readonly risks: readonly string[];
 }
 
+/** Returns whether a client has connected over TCP or a Unix socket. */
 export function hasAnyClient(clients: Clients): boolean {
   return hasTcpClients(clients) || clients.unixClients.length > 0;
 }
 
+/**
+ * Returns whether enough was seen for a recommendation: a file has changed at least three times,
+ * and a client has connected. A master without TCP ports needs no client.
+ */
 export function hasTraffic(seen: Writes & Clients): boolean {
   const { files, ports } = seen;
   return (
@@ -51,7 +60,11 @@ export function hasTraffic(seen: Writes & Clients): boolean {
   );
 }
 
-/** `chosen`: by the user. Undefined if there is neither a choice nor evidence. */
+/**
+ * Recommends a `durability` for the observed master, and lists the remaining risks. The user's
+ * choice, `chosen`, wins. Returns undefined if there is no such choice and too few writes were
+ * seen.
+ */
 export function recommend(behavior: Behavior, chosen?: Durability): Recommendation | undefined {
   if (!hasTraffic(behavior)) {
     const risks = hasAnyClient(behavior)
@@ -59,45 +72,60 @@ export function recommend(behavior: Behavior, chosen?: Durability): Recommendati
       : ["No client has written, so it is unknown whether this setting protects writes."];
     return chosen && { durability: chosen, reason: "You have set it.", risks };
   }
+
   const [durability, reason] = chosen ? [chosen, "You have set it."] : choose(behavior);
   return { durability, reason, risks: risksOf(durability, behavior) };
 }
 
-/** `OnSync` needs proof: without it, the status would call the writes unprotected. */
+/**
+ * Returns the best `durability` and the reason for it. It prefers the master's own barriers, then
+ * `OnSync`, then `OnReply`. `OnSync` needs observed syncs, or the status would call the writes
+ * unprotected. If no setting protects every write, it returns `OnReply` for a master with TCP
+ * clients, and otherwise `Async`.
+ */
 function choose(behavior: Behavior): readonly [Durability, string] {
   const fits = (durability: Durability): boolean => risksOf(durability, behavior).length === 0;
-  if (callsBarrier(behavior))
-    return ["Async", "The master calls the barrier, so nothing else must wait."];
+  if (callsBarrier(behavior)) {
+    return ["Async", "The master calls the barrier, so its syncs and replies need not be held."];
+  }
   if (fits("OnSync")) return ["OnSync", "The master syncs what it writes."];
-  const replies = "Not every write has a sync that can wait for the bucket, so replies wait.";
+  const replies =
+    "Holding syncs would not protect every write, so the proxy holds replies instead.";
   if (fits("OnReply")) return ["OnReply", replies];
-  if (hasTcpClients(behavior))
+  if (hasTcpClients(behavior)) {
     return ["OnReply", "No setting protects every write. This one protects some."];
+  }
   return ["Async", "No setting protects every write, and the master has no TCP clients."];
 }
 
-/** The status's own verdict on this mode, and what only `init` can see. */
+/**
+ * Returns a message for each way in which this master could lose acknowledged writes with
+ * `durability`. It combines what the status would report with what only `init` can see.
+ */
 export function risksOf(durability: Durability, behavior: Behavior): string[] {
   const { inspection, unprotected, syncs, syncedLate, unixClients } = behavior;
   const inStatus = (mechanism: Verdict): string[] => {
     const { state, message } = protectionOf(mechanism, inspection, unprotected);
     return state === "Protected" ? [] : [message];
   };
+
   if (durability === "Async") {
     const outside = inspection.outsideDatabases.map(
       (path) => `${path} is lost in a failover. Move it into the data directory.`,
     );
     const lost =
-      "The last writes are lost with a machine. Turn on the master's synchronous writes.";
+      "The last writes are lost if the primary's machine is lost. Turn on the master's synchronous writes.";
     const { reason, message } = protectionOf({ reason: "Barrier" }, inspection);
     const risks = reason === "NotInspected" ? [message] : outside;
     return callsBarrier(behavior) ? risks : [...risks, lost];
   }
+
   if (durability === "OnSync") {
     const risks = inStatus(syncs);
     if (risks.length > 0) return risks;
     return syncedLate.map((path) => `${path} is synced late. Sync it before each answer.`);
   }
+
   return [
     ...inStatus({ reason: "OnReply" }),
     ...(hasTcpClients(behavior) ? [] : ["No client has used a TCP port."]),
@@ -105,13 +133,16 @@ export function risksOf(durability: Durability, behavior: Behavior): string[] {
   ];
 }
 
-/** The files that clients have changed, if no WAL is among them. */
+/** Returns the files that changed repeatedly, or an empty list if a WAL is among them. */
 export function changedWithoutWal({ files }: Writes): string[] {
   const changed = files.filter(({ changes }) => changes >= CHANGES_MIN).map(({ path }) => path);
   return changed.some((path) => posix.basename(path) === ALL_WALS) ? [] : changed;
 }
 
-/** A master that calls it only at its start protects no write. */
+/**
+ * Returns whether the master calls the barrier regularly: at least three times, and half as often
+ * as its busiest file changed. A master that calls it only at its start protects no write.
+ */
 export function callsBarrier({ files, barriers }: Behavior): boolean {
   return barriers >= Math.max(CHANGES_MIN, ...files.map(({ changes }) => changes / 2));
 }
@@ -120,14 +151,16 @@ function hasTcpClients({ ports }: Clients): boolean {
   return ports.some(({ hasClients }) => hasClients);
 }
 
+/** One entry of the setting `proxy`: where clients connect, and where the master listens. */
 export interface ProxiedPort {
   readonly listen: string;
   readonly master: string;
 }
 
 /**
- * The master keeps its ports, so that its command stays the same. A port that only this machine can
- * reach gets such a proxy. `isFree`: whether the proxy may take a port.
+ * Proposes a proxy for each port that had clients, at that port plus 10,000 or the next one that
+ * `isFree`. The master keeps its ports, so that its command stays the same. The proxy listens on
+ * the same host as the master, so a local port stays local.
  */
 export function proxiesFor(
   ports: readonly Port[],
@@ -138,24 +171,28 @@ export function proxiesFor(
     .filter(({ hasClients }) => hasClients)
     .map((master) => {
       let port = master.port + PROXY_PORT_OFFSET;
-      while (port > 65_535 || given.has(port) || !isFree(port))
+      while (port > 65_535 || given.has(port) || !isFree(port)) {
         port = port >= 65_535 ? PROXY_PORT_OFFSET : port + 1;
+      }
       given.add(port);
-      const host = isEverywhere(master.host) ? "*" : master.host;
+      const host = isWildcardHost(master.host) ? "*" : master.host;
       return { listen: formatAddress({ host, port }), master: localAddress(master) };
     });
 }
 
-/** Where a process of this machine reaches the port. */
+/** Returns the `host:port` at which a process of this machine reaches the port. */
 export function localAddress({ host, port }: Port): string {
-  return formatAddress({ host: isEverywhere(host) ? "127.0.0.1" : host, port });
+  return formatAddress({ host: isWildcardHost(host) ? "127.0.0.1" : host, port });
 }
 
-function isEverywhere(host: string): boolean {
+function isWildcardHost(host: string): boolean {
   return host === "0.0.0.0" || host === "::";
 }
 
-/** Another machine has another address. */
-export function isOfThisMachine({ host }: Port): boolean {
-  return !isEverywhere(host) && !isLoopback(host);
+/**
+ * Returns whether the port is bound to an address that other machines don't have, and not to
+ * loopback or a wildcard.
+ */
+export function isMachineSpecific({ host }: Port): boolean {
+  return !isWildcardHost(host) && !isLoopback(host);
 }

@@ -7,9 +7,9 @@ export type EntryKind = "file" | "directory" | "link" | "socket" | "special";
 
 interface SurveyEntry {
   readonly kind: EntryKind;
-  /** Less than its size if the file has holes. */
+  /** The disk space in use, which is less than the size if the file has holes. */
   readonly allocatedBytes: number;
-  /** Differs after a write. */
+  /** The inode, size and modification time, to compare for changes. */
   readonly version: string;
 }
 
@@ -18,7 +18,11 @@ export type Survey = ReadonlyMap<string, SurveyEntry>;
 
 const NOT_THE_MASTERS: ReadonlySet<string> = new Set([".metamaster", "lost+found"]);
 
-/** Follows no link. A directory that doesn't exist is empty. `isWanted` selects regular files. */
+/**
+ * Lists everything below `root` recursively, except `.metamaster` and `lost+found` at the top
+ * level. It follows no symbolic link, and treats a missing or forbidden directory as empty.
+ * `isWanted` filters only regular files.
+ */
 export function survey(root: string, isWanted = (_path: string): boolean => true): Survey {
   const entries = new Map<string, SurveyEntry>();
   const visit = (directory: string): void => {
@@ -26,6 +30,7 @@ export function survey(root: string, isWanted = (_path: string): boolean => true
     const names = (ifReadable(join(root, directory), list) ?? [])
       .filter((entry) => !entry.isFile() || isWanted(prefix + entry.name))
       .map(({ name }) => name);
+
     for (const name of names.toSorted()) {
       const path = prefix + name;
       if (NOT_THE_MASTERS.has(path)) continue;
@@ -39,6 +44,7 @@ export function survey(root: string, isWanted = (_path: string): boolean => true
       if (stat.isDirectory()) visit(path);
     }
   };
+
   visit(".");
   return entries;
 }
@@ -47,10 +53,12 @@ function list(path: string): Dirent[] {
   return readdirSync(path, { withFileTypes: true });
 }
 
+/** Returns a string that changes when the file is written or replaced. */
 function versionOf({ ino, size, mtimeNs }: BigIntStats): string {
   return `${ino} ${size} ${mtimeNs}`;
 }
 
+/** Returns `read(path)`, or undefined if the path is missing or forbidden. Throws other errors. */
 function ifReadable<T>(path: string, read: (path: string) => T): T | undefined {
   try {
     return read(path);
@@ -68,7 +76,7 @@ function kindOf(stat: BigIntStats): EntryKind {
   return stat.isSocket() ? "socket" : "special";
 }
 
-/** The directories that have a `CURRENT` and a MANIFEST. */
+/** Returns the directories that have a `CURRENT` and a MANIFEST. */
 export function databasesIn(entries: Survey): string[] {
   const withManifest = [...entries.keys()]
     .filter((path) => parseFileName(basename(path))?.type === "manifest")
@@ -76,7 +84,9 @@ export function databasesIn(entries: Survey): string[] {
   return [...new Set(withManifest)].filter((path) => entries.has(join(path, "CURRENT")));
 }
 
-/** Whether RocksDB has named this file of one of the databases. */
+/**
+ * Returns whether the file has one of RocksDB's names, and is in a database or in its `archive`.
+ */
 export function isDatabaseFile(path: string, databases: readonly string[]): boolean {
   const directory = basename(dirname(path)) === "archive" ? dirname(dirname(path)) : dirname(path);
   return databases.includes(directory) && parseFileName(basename(path)) !== undefined;

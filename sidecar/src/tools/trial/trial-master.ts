@@ -30,6 +30,7 @@ export interface TrialConfig {
  */
 export class TrialMaster {
   readonly master: ChildMaster;
+  /** How often the master has called the barrier. */
   barriers = 0;
   readonly #server: Server;
   readonly #output: Output;
@@ -42,6 +43,7 @@ export class TrialMaster {
       request.resume();
       response.writeHead(isBarrier ? 200 : 404, { "content-type": "application/json" }).end("{}");
     });
+
     const url = (): string => this.#url;
     const cwd = process.cwd();
     const find = findLockDirectories(config.dataDirectory, []);
@@ -52,18 +54,24 @@ export class TrialMaster {
     );
   }
 
+  /** Returns the URL of the stub server for barriers, which the master gets as METAMASTER_URL. */
   get #url(): string {
     const address = this.#server.address();
-    return `http://127.0.0.1:${typeof address === "object" ? address?.port : address}`;
+    const port = typeof address === "object" ? address?.port : address;
+    return `http://127.0.0.1:${port}`;
   }
 
-  /** `prepare` gets the master's METAMASTER_URL before the master starts. */
+  /** Starts the stub server for barriers, awaits `prepare` with its URL, and starts the master. */
   async start(prepare?: (url: string) => Promise<void>): Promise<void> {
     await once(this.#server.listen(0, "127.0.0.1").unref(), "listening");
     await prepare?.(this.#url);
     await this.master.start(1, Infinity);
   }
 
+  /**
+   * Stops the master, closes the stub server, and flushes the output. The master is killed after
+   * `graceMs`, or as soon as `forceStop` aborts.
+   */
   async stop(graceMs: number, forceStop: AbortSignal): Promise<void> {
     await this.master.stop({ graceMs, killWithinMs: KILL_MS, forceStop });
     this.#server.close().closeAllConnections();
@@ -76,6 +84,9 @@ export interface TrialDeps {
   readonly logger: Logger;
 }
 
+/**
+ * Describes how the master exited, like `exited with code 1`, followed by its last output if any.
+ */
 export function exitText({ code, signal, output }: MasterExit): string {
   const how = signal === undefined ? `exited with code ${code}` : `was ended by ${signal}`;
   return output === undefined ? how : `${how}: ${output}`;

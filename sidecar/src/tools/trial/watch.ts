@@ -13,7 +13,7 @@ import {
   syncLibraryFault,
   withSyncLibrary,
 } from "../../runtime/durability/preload.ts";
-import { syncListener, type Sync } from "../../runtime/durability/sync-listener.ts";
+import { createSyncListener, type Sync } from "../../runtime/durability/sync-listener.ts";
 import { replicatedPaths } from "../../runtime/durability/synced-files.ts";
 import { healthProbe } from "../../runtime/master/health-probes.ts";
 import { livingMembers } from "../../runtime/proc/processes.ts";
@@ -26,12 +26,15 @@ import { DiagnosticFiles, type Exclusion } from "./diagnostic-files.ts";
 import { FileActivity, SAMPLE_MS } from "./file-activity.ts";
 import { LargeFiles } from "./large-files.ts";
 import { Listeners, type Port } from "./listeners.ts";
-import { hasTraffic, isOfThisMachine, localAddress } from "./recommendation.ts";
+import { hasTraffic, isMachineSpecific, localAddress } from "./recommendation.ts";
 import type { Behavior, Clients } from "./recommendation.ts";
 import { exitText, TrialMaster, type TrialConfig, type TrialDeps } from "./trial-master.ts";
 import { isWithin } from "../../base/glob.ts";
 
-/** A change is judged one tick after it is seen, and the next tick may restore the proof. */
+/**
+ * For how many ticks of a second sampling continues at the end. A change is judged one tick after
+ * it is seen, and the next tick may still show that the master syncs its writes.
+ */
 const TICKS_AFTER_END = 3;
 const HEALTH_PATHS = ["/healthz", "/health"];
 const HEALTH_MS = 1000;
@@ -41,7 +44,7 @@ export interface WatchConfig extends Pick<
   "command" | "member" | "cluster" | "output"
 > {
   readonly dataDirectory: string;
-  /** The user's. */
+  /** The globs that the user has excluded. */
   readonly exclude: readonly string[];
   readonly stopGraceMs: number;
   /** The user ends the watch, not a timer. */
@@ -54,11 +57,12 @@ export interface WatchDeps extends TrialDeps {
   readonly note: (text: string) => void;
 }
 
+/** Everything that `metamaster init` has learned about the master. */
 export interface Observation extends Behavior {
-  /** These and the next two are relative to the data directory. */
+  /** The databases' directories. Like the next two lists, relative to the data directory. */
   readonly databases: readonly string[];
   readonly otherFiles: readonly string[];
-  /** Links, and names that a copy can't have. */
+  /** Files that are not replicated, such as symbolic links and files with unsupported names. */
   readonly skipped: readonly string[];
   readonly exclusions: readonly Exclusion[];
   readonly writtenOutside: readonly string[];
@@ -68,13 +72,17 @@ export interface Observation extends Behavior {
 }
 
 export interface EndOfWatch {
-  /** Enough was seen. */
+  /** Aborts when enough was seen, which ends the watch normally. */
   readonly done: AbortSignal;
-  /** Kills the master, and the watch rejects. */
+  /** Aborts to cancel the watch, which then kills the master and rejects. */
   readonly signal: AbortSignal;
 }
 
-/** Runs the master and stops it. Throws `MasterStartFailed` if it ends by itself. */
+/**
+ * Runs the master without replication, and observes its files, syncs and ports until `done` aborts.
+ * Then stops the master and returns the observations. Throws `MasterStartFailed` if the master
+ * exits by itself.
+ */
 export async function watchMaster(
   config: WatchConfig,
   deps: WatchDeps,
@@ -84,23 +92,28 @@ export async function watchMaster(
   // The master may change its user.
   chmodSync(folder, 0o755);
   const socket = join(folder, "sync.sock");
+
   const fault = syncLibraryFault(SYNC_LIBRARY);
-  if (fault)
+  if (fault) {
     deps.note(
       `Syncs are not watched, so the master must call the barrier. ${SYNC_LIBRARY} ${fault}.`,
     );
+  }
   const env = fault ? process.env : withSyncLibrary(process.env, { library: SYNC_LIBRARY, socket });
+
   const trial = new TrialMaster({ ...config, env, health: { type: "None" } }, deps);
   const watch = new Watch(config, deps, trial, socket);
-  const server = syncListener(socket, {
+  const server = createSyncListener(socket, {
     ...deps,
     dataDirectory: config.dataDirectory,
     isReplicated: replicatedPaths(config.exclude),
-    onSync: (sync) => watch.synced(sync),
+    onSync: (sync) => watch.recordSync(sync),
   });
+
   await server.listen();
   const ended = new AbortController();
   const serving = server.run(ended.signal);
+
   try {
     await trial.start((url) => server.listenAbstract(url));
     await watch.sampleUntil(AbortSignal.any([done, signal]));
@@ -120,6 +133,7 @@ export async function watchMaster(
   }
 }
 
+/** Collects samples of a running master, and turns them into an `Observation`. */
 class Watch {
   readonly #config: WatchConfig;
   readonly #deps: WatchDeps;
@@ -129,7 +143,7 @@ class Watch {
   readonly #largeFiles: LargeFiles;
   readonly #listeners = new Listeners();
   readonly #outside = new Set<string>();
-  /** Files with a sync are never suggested for `exclude`. */
+  /** The files that the master has synced. Of these, only pid files are suggested for `exclude`. */
   readonly #synced = new Set<string>();
   readonly #notes = new Set<string>();
   #exclusions: readonly Exclusion[] = [];
@@ -149,26 +163,34 @@ class Watch {
     });
   }
 
+  /** Returns whether enough writes were seen to recommend a `durability`. */
   get hasTraffic(): boolean {
     return hasTraffic({ ...this.#activity.writes, ...this.#clients });
   }
 
+  /** Returns the master's TCP ports, and its Unix sockets that had a client. */
   get #clients(): Clients {
     return { ports: this.#listeners.ports, unixClients: [...this.#listeners.unixClients] };
   }
 
+  /** Returns the user's `exclude` globs together with the suggested ones. */
   get #exclude(): string[] {
     return [...this.#config.exclude, ...this.#exclusions.map(({ glob }) => glob)];
   }
 
-  synced(sync: Sync | undefined): void {
-    this.#activity.synced(sync);
+  /**
+   * Records a sync of the master, and the path of its file. Undefined means a sync of all files.
+   */
+  recordSync(sync: Sync | undefined): void {
+    this.#activity.recordSync(sync);
     if (sync === undefined || sync.kind === "Directory") return;
     if (sync.place === "Outside") this.#outside.add(sync.path);
     if (sync.place === "Replicated") this.#synced.add(sync.path);
   }
 
-  /** Also ends with the master. */
+  /**
+   * Takes samples until `signal` aborts, the master exits, or the tick count reaches `lastTick`.
+   */
   async sampleUntil(signal: AbortSignal, lastTick = Infinity): Promise<void> {
     while (this.#activity.ticks < lastTick && (await pause(this.#deps.clock, SAMPLE_MS, signal))) {
       if (!this.#trial.master.running) return;
@@ -176,43 +198,60 @@ class Watch {
     }
   }
 
+  /** Tells the user to wait, and samples for a few more seconds to see the last writes' syncs. */
   async finish(signal: AbortSignal): Promise<void> {
     this.#note("Waiting a few seconds for the syncs of the last writes.");
     await this.sampleUntil(signal, this.#activity.ticks + TICKS_AFTER_END);
   }
 
+  /**
+   * Records the master's sockets, open files and changes once, and tells the user of any progress.
+   * It also updates the suggested exclusions, whose files are no longer watched, and creates write
+   * lists for large files.
+   */
   async #sample(): Promise<void> {
     const pids = livingMembers(this.#trial.master.pid ?? -1);
     this.#listeners.sample(new Set(pids.flatMap(socketsOf)));
     for (const pid of pids) await this.#sampleOpenFiles(pid);
+
     const exclusions = this.#diagnostics.find(this.#synced);
     if (!isDeepStrictEqual(exclusions, this.#exclusions)) {
       this.#exclusions = exclusions;
       this.#isReplicated = replicatedPaths(this.#exclude);
     }
+
     const { ports, hasClients } = this.#listeners;
     const traffic = { isListening: ports.length > 0, hasClients };
     await this.#activity.sample(traffic, this.#deps.clock.monotonicMs());
-    await this.#largeFiles.unlisted(this.#activity.writes.files.map(({ path }) => path));
+    await this.#largeFiles.checkWriteLists(this.#activity.writes.files.map(({ path }) => path));
+
     for (const port of ports) this.#note(`The master listens on ${localAddress(port)}.`);
-    if (this.hasTraffic && this.#activity.writes.syncs.reason !== "NoSyncYet")
-      this.#note(
-        `Writes are arriving. Send each kind of write${this.#config.endsWithEnter ? ", then press Enter" : ""}.`,
-      );
+    if (this.hasTraffic && this.#activity.writes.syncs.reason !== "NoSyncYet") {
+      const nextStep = this.#config.endsWithEnter ? ", then press Enter" : "";
+      this.#note(`Writes are arriving. Send each kind of write${nextStep}.`);
+    }
   }
 
+  /**
+   * Inspects the running master, tries health checks on it, and returns these findings together
+   * with those of the samples. Throws if the data directory can't be replicated.
+   */
   async result(): Promise<Observation> {
     const { dataDirectory, command } = this.#config;
     const { fs, clock } = this.#deps;
-    const [{ writes }, clients] = [this.#activity, this.#clients];
-    // A member's view, with its errors for a directory that can't be replicated.
+    const { writes } = this.#activity;
+    const clients = this.#clients;
+
+    // List the directory as a member would, to get the same errors.
     const layout = { dataDirectory, exclude: this.#exclude, databases: [] };
     const listing = await new DataDirectory(fs, new Listings(fs, clock), layout).list([]);
     if (listing.problem !== undefined) throw listing.problem;
+
     const { min, max } = ephemeralPorts();
     const words = new Set(command.join(" ").split(/\D+/));
     const isRandom = ({ port }: Port): boolean =>
       port >= min && port <= max && !words.has(`${port}`);
+
     const directories = listing.found.map(({ path }) => path);
     const inspection = await new MasterInspector({
       ...this.#deps,
@@ -221,10 +260,12 @@ class Watch {
       directories: () => directories,
       isServing: () => true,
     }).inspect();
+
     const written = new Set(writes.files.map(({ path }) => path));
-    const tooLarge = await this.#largeFiles.unlisted(
+    const tooLarge = await this.#largeFiles.checkWriteLists(
       listing.extraFiles.map(({ path }) => path).filter((path) => written.has(path)),
     );
+
     return {
       ...writes,
       ...clients,
@@ -242,25 +283,33 @@ class Watch {
       exclusions: this.#exclusions,
       writtenOutside: [...this.#outside].filter((path) => existsSync(path)).toSorted(),
       randomPorts: clients.ports.filter(isRandom).map(({ port }) => port),
-      health: await this.#health(clients.ports.filter((port) => !isRandom(port))),
+      health: await this.#findHealthCheck(clients.ports.filter((port) => !isRandom(port))),
     };
   }
 
+  /** Shows `text` to the user, unless it was shown before. */
   #note(text: string): void {
     if (!this.#notes.has(text)) this.#deps.note(text);
     this.#notes.add(text);
   }
 
+  /** Records the files outside the data directory that the process has open for writing. */
   async #sampleOpenFiles(pid: number): Promise<void> {
-    for (const { path } of (await openFilesOf(pid))?.written ?? [])
+    for (const { path } of (await openFilesOf(pid))?.written ?? []) {
       if (!isWithin(this.#config.dataDirectory, path)) this.#outside.add(path);
+    }
   }
 
-  /** A check that succeeds now, on a port that clients use if there is one. */
-  async #health(ports: readonly Port[]): Promise<Observation["health"]> {
-    const usable = ports.filter((port) => !isOfThisMachine(port));
+  /**
+   * Tries HTTP and then TCP health checks on one port, preferably one with clients, and never one
+   * on an address that only this machine has. Returns the setting for the first check that passes,
+   * or undefined. Tells the user if the TCP check fails.
+   */
+  async #findHealthCheck(ports: readonly Port[]): Promise<Observation["health"]> {
+    const usable = ports.filter((port) => !isMachineSpecific(port));
     const port = usable.find(({ hasClients }) => hasClients) ?? usable[0];
     if (port === undefined) return undefined;
+
     const address = localAddress(port);
     const deadline = { clock: this.#deps.clock, ms: HEALTH_MS, what: "the health check" };
     const environment = { env: {}, cwd: undefined };
@@ -268,6 +317,7 @@ class Watch {
       const probe = healthProbe({ type: "Http", url }, environment);
       if ((await withDeadline(deadline, probe).catch(() => undefined))?.ok) return { http: url };
     }
+
     const host = address.replace(/:\d+$/, "").replaceAll(/[[\]]/g, "");
     const check = { type: "Tcp", host, port: port.port, reactionMs: HEALTH_MS } as const;
     const probe = healthProbe(check, environment);

@@ -75,7 +75,8 @@ describe.each(Object.keys(backgrounds))("next to %s", (background) => {
   )("the target is the last slot before %s, with bars of %d s", async (mistake, barSeconds) => {
     const wrong = mistakes[mistake]!.map((write) => ({ ...write, isMistake: true }));
     const log = logOf([...backgrounds[background]!, ...wrong]);
-    const [first, last] = [log.mistakes[0]!, log.mistakes.at(-1)!];
+    const first = log.mistakes[0]!;
+    const last = log.mistakes.at(-1)!;
     const found = await click(log.spans, wrong[wrong.length >> 1]!.timeMs, barSeconds * 1000);
     expect(found).toMatchObject({ isExact: true, isAtStart: false, last: last.last });
     expect(found?.steps[0]).toMatchObject({
@@ -156,10 +157,8 @@ test("a full timeline gets coarser, and keeps its sums and exact targets", async
 });
 
 test("a spike counts both its deletes and its range deletions, and normal deletes are none", () => {
-  const [deletes, ranges] = [
-    [0, 0, 0, 0, 0, 9, 9, 160, 0, 9, 30, 9],
-    [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0],
-  ];
+  const deletes = [0, 0, 0, 0, 0, 9, 9, 160, 0, 9, 30, 9];
+  const ranges = [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0];
   const bars = { fromMs: 0, widthMs: 1000, deletes, ranges, puts: [], gaps: [] };
   expect(findSpikes(bars, 5000)).toEqual([
     { timeMs: 7000, deletes: 160, ranges: 1, peak: { fromMs: 7000, toMs: 8000 } },

@@ -1,11 +1,13 @@
 import type { Span, TimelineEvent } from "./ui-types.ts";
 
-/** Five hours of a busy log. With more, the older part gets coarser. */
+/** How many spans are kept: five hours of a busy log. Beyond that, older spans are merged. */
 const SPANS_MAX = 20_000;
-/** For each kind, so that frequent gaps don't displace a failover. */
+/** How many events are kept. It applies per kind, so that frequent gaps displace no failover. */
 const EVENTS_MAX = 500;
+/** The finest resolution of the timeline. */
 export const SPAN_MS = 1000;
 
+/** The data of the bar chart. Element `i` of each list counts from `fromMs + i * widthMs` on. */
 export interface Bars {
   readonly fromMs: number;
   readonly widthMs: number;
@@ -15,6 +17,7 @@ export interface Bars {
   readonly gaps: number[];
 }
 
+/** Returns one span that covers two consecutive spans, with their counts added and no keys. */
 function joined(first: Span, second: Span): Span {
   return {
     before: first.before,
@@ -27,7 +30,7 @@ function joined(first: Span, second: Span): Span {
   };
 }
 
-/** Appends `span`, or joins it with the last one if both begin in the same interval. */
+/** Appends `span` to `spans`, or merges it into the last one if both begin in the same interval. */
 export function appendSpan(spans: Span[], span: Span, intervalMs = SPAN_MS): void {
   const last = spans.at(-1);
   const interval = Math.floor(span.fromMs / intervalMs);
@@ -35,15 +38,20 @@ export function appendSpan(spans: Span[], span: Span, intervalMs = SPAN_MS): voi
   else spans[spans.length - 1] = joined(last, span);
 }
 
+/** Returns the total number of puts, deletes and range deletions in a span. */
 export function writesOf({ puts, deletes, ranges }: Span): number {
   return puts + deletes + ranges;
 }
 
-/** What was read of the log, in bounded memory. Times may step back at a failover. */
+/**
+ * Holds the counts of writes and the events that were read from the log, in bounded memory.
+ * Timestamps may jump backward at a failover.
+ */
 export class Timeline {
   /** In the order of the log. */
   spans: Span[] = [];
   readonly events: TimelineEvent[] = [];
+  /** The total number of writes in all spans. */
   writes = 0;
   readonly #spansMax: number;
 
@@ -51,21 +59,27 @@ export class Timeline {
     this.#spansMax = spansMax;
   }
 
+  /** Appends spans and events. At the limits, merges old spans and drops the oldest events. */
   add(spans: readonly Span[], events: readonly TimelineEvent[]): void {
     for (const span of spans) {
       appendSpan(this.spans, span);
       this.writes += writesOf(span);
     }
     if (this.spans.length > this.#spansMax) this.#coarsen();
+
     for (const event of events) {
       const same = this.events.filter(({ kind }) => kind === event.kind);
-      if (same[0] !== undefined && same.length >= EVENTS_MAX)
+      if (same[0] !== undefined && same.length >= EVENTS_MAX) {
         this.events.splice(this.events.indexOf(same[0]), 1);
+      }
       this.events.push(event);
     }
   }
 
-  /** The newest quarter keeps its precision. */
+  /**
+   * Merges older spans into longer intervals until they take at most half of the limit. The newest
+   * quarter keeps its precision.
+   */
   #coarsen(): void {
     const newest = this.spans.splice(-Math.floor(this.#spansMax / 4));
     for (let intervalMs = 2 * SPAN_MS; this.spans.length > this.#spansMax / 2; intervalMs *= 2) {
@@ -76,14 +90,16 @@ export class Timeline {
     this.spans = [...this.spans, ...newest];
   }
 
+  /** Returns the spans' counts summed into `count` bars of `widthMs` each, starting at `fromMs`. */
   bars(fromMs: number, widthMs: number, count: number): Bars {
     const zeros = (): number[] => Array.from({ length: count }, () => 0);
     const sums = { puts: zeros(), deletes: zeros(), ranges: zeros(), gaps: zeros() };
     for (const span of this.spans) {
       const bar = Math.floor((span.fromMs - fromMs) / widthMs);
       if (bar < 0 || bar >= count) continue;
-      for (const name of ["puts", "deletes", "ranges", "gaps"] as const)
+      for (const name of ["puts", "deletes", "ranges", "gaps"] as const) {
         sums[name][bar] = (sums[name][bar] ?? 0) + span[name];
+      }
     }
     return { fromMs, widthMs, ...sums };
   }

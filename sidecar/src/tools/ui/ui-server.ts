@@ -8,45 +8,55 @@ import type { UiSession } from "./ui-session.ts";
 const HOST = "127.0.0.1";
 const BARS_MAX = 500;
 
+/** The running HTTP server of the web UI. */
 export interface UiServer {
   /**
-   * The token is in the fragment, which a browser sends to no server. A cookie would go to all
-   * ports.
+   * The address to open. The access token is in its fragment, which a browser sends to no server. A
+   * cookie would be sent to every port of this machine.
    */
   readonly url: string;
+  /** Stops listening, and closes all connections. */
   close(): void;
 }
 
 interface Site {
   readonly session: Pick<UiSession, "state" | "deletion">;
-  /** It has no data, so it needs no token. */
+  /** The HTML. It contains no data of the cluster, so it is served without a token. */
   readonly page: string;
 }
 
 /**
- * Serves the page of `metamaster ui` on loopback, and returns its URL with a new token. Throws
- * `AddressInUse`. Port 0 is a free port.
+ * Starts the HTTP server of the web UI on the loopback address, and returns its URL with a new
+ * access token. Port 0 chooses a free port. Throws `AddressInUse` if it can't listen.
  */
 export async function serveUi(site: Site, port: number): Promise<UiServer> {
   const token = randomBytes(24).toString("base64url");
   const headers = securityHeaders(site.page);
   const server = createServer((request, response) => {
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value);
-    answer(site, token, request, response).catch((error: unknown) => refuse(response, error));
+    handleRequest(site, token, request, response).catch((error: unknown) =>
+      sendError(response, error),
+    );
   });
+
   await once(server.listen(port, HOST), "listening").catch((error: unknown) => {
     const message = `Can't listen on ${HOST}:${port}: ${messageOf(error)}.`;
     const hint = "Choose another port with --port, or leave it out.";
     throw new MetaMasterError("AddressInUse", message, { cause: error, hint });
   });
+
   const address = server.address();
+  const actualPort = typeof address === "object" ? address?.port : port;
   return {
-    url: `http://${HOST}:${typeof address === "object" ? address?.port : port}/#${token}`,
+    url: `http://${HOST}:${actualPort}/#${token}`,
     close: () => server.close().closeAllConnections(),
   };
 }
 
-/** Only the page's own scripts and styles apply, and they reach only this server. */
+/**
+ * Returns the security headers for all responses. Their Content Security Policy allows only the
+ * page's own inline scripts and styles, and connections only to this server.
+ */
 function securityHeaders(page: string): Record<string, string> {
   const hashes = (tag: string): string =>
     [...page.matchAll(new RegExp(`<${tag}[^>]*>(.*?)</${tag}>`, "gs"))]
@@ -74,7 +84,11 @@ function securityHeaders(page: string): Record<string, string> {
   };
 }
 
-async function answer(
+/**
+ * Responds to one HTTP request for the page, `/api/state` or `/api/deletion`. Throws
+ * `HttpForbidden` if the request is not allowed. Everything except the page needs the token.
+ */
+async function handleRequest(
   { session, page }: Site,
   token: string,
   request: IncomingMessage,
@@ -83,8 +97,11 @@ async function answer(
   const [path, query] = (request.url ?? "").split("?");
   checkRequest(request, path === "/" ? {} : { needs: "Token" }, { from: "SameMachine", token });
   if (request.method !== "GET") return send(response, 405, { error: "This server only reads." });
-  if (path === "/")
-    return void response.writeHead(200, { "content-type": "text/html; charset=utf-8" }).end(page);
+  if (path === "/") {
+    response.writeHead(200, { "content-type": "text/html; charset=utf-8" }).end(page);
+    return;
+  }
+
   const parameters = new URLSearchParams(query);
   const [fromMs, toMs, bars = 0] = ["from", "to", "bars"].map((name) => {
     const text = parameters.get(name) ?? "";
@@ -94,21 +111,27 @@ async function answer(
     const barsMax = Math.min(BARS_MAX, bars || BARS_MAX);
     return send(response, 200, session.state({ fromMs, toMs, barsMax }));
   }
-  if (path !== "/api/deletion" || fromMs === undefined || toMs === undefined)
+  if (path !== "/api/deletion" || fromMs === undefined || toMs === undefined) {
     return send(response, 404, { error: "There is no such call." });
+  }
+
   const closed = new AbortController();
   response.once("close", () => closed.abort());
   send(response, 200, await session.deletion({ fromMs, toMs }, closed.signal));
 }
 
-function refuse(response: ServerResponse, error: unknown): void {
-  if (hasCode(error, "HttpForbidden"))
+/** Responds with an error as JSON: status 403 for `HttpForbidden`, and 500 for anything else. */
+function sendError(response: ServerResponse, error: unknown): void {
+  if (hasCode(error, "HttpForbidden")) {
     send(response, 403, {
       error: "Open the address that the command has printed, with its token.",
     });
-  else send(response, 500, { error: messageWithHint(error) });
+  } else {
+    send(response, 500, { error: messageWithHint(error) });
+  }
 }
 
+/** Sends a complete JSON response. */
 function send(response: ServerResponse, status: number, body: object): void {
   response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
 }

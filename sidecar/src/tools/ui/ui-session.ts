@@ -7,44 +7,54 @@ import { findDeletion, findSpikes, type Period, type Step } from "./deletion.ts"
 import { Timeline } from "./timeline.ts";
 import type { BackupsView, Feed, FeedMessage, MembersView } from "./ui-types.ts";
 
-/** The data of the page. `metamaster ui` and the kubectl plugin differ only in their `UiSource`. */
-
+/** Supplies the web UI's data. `metamaster ui` and the kubectl plugin each have their own source. */
 export interface UiSource {
   readonly name: string;
   /** The bucket or the namespace. */
   readonly place: string;
   readonly feed: Feed;
-  /** `log` is undefined while its end is unknown. */
+  /** Fetches the members' state. `log` is undefined while the end of the log is unknown. */
   members(timeline: Timeline, log: LogEnd | undefined): Promise<MembersView>;
+  /** Fetches the list of backups to show. */
   backups(): Promise<BackupsView>;
-  /** Why the cluster can't be restored in place. Undefined: it can. */
+  /**
+   * Returns an error that says why the cluster can't be restored in place, or undefined if it can.
+   */
   undoRefusal(): Promise<Error | undefined>;
-  /** The words of the command line that runs `restore --in-place` or `changes`. */
+  /** Returns the words of the command line with which the user can run `restore` or `changes`. */
   command(name: "restore" | "changes", options: readonly string[]): readonly string[];
 }
 
+/** What is known about the end of the log. */
 export interface LogEnd {
   /** How long ago its last entry arrived. */
   readonly quietMs: number;
 }
 
+/** The period that the chart should show, and roughly how many bars fit. */
 export interface View {
-  /** Undefined: the start of the timeline. */
+  /** Defaults to the start of the timeline. */
   readonly fromMs: number | undefined;
-  /** Undefined: now. */
+  /** Defaults to now. */
   readonly toMs: number | undefined;
   readonly barsMax: number;
 }
 
-/** Without a sign of the log's end for this long, the timeline is not current. */
+/** The timeline counts as current for this long after the feed last reached the end of the log. */
 const LIVE_MS = 10_000;
-/** A feed reports at least once in a few seconds. A lost connection to a pod closes nothing. */
+/**
+ * A feed is aborted after this long without a message. A working feed reports every few seconds,
+ * and a lost connection to a pod causes no error by itself.
+ */
 const SILENT_MS_MAX = 60_000;
 const MEMBERS_MS = 2000;
-/** The list costs a request for each backup. */
+/**
+ * The time between two listings of the backups. It is long, because each backup costs a request.
+ */
 const BACKUPS_MS = 300_000;
-/** An answer that is overdue by this long is unknown. */
+/** A polled answer is no longer shown once its refresh is overdue by this long. */
 const OVERDUE_MS = 15_000;
+/** The preferred widths of a bar. */
 const BAR_SECONDS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 10_800, 21_600];
 
 /**
@@ -55,13 +65,15 @@ export class UiSession {
   readonly #source: UiSource;
   readonly #clock: Clock;
   readonly #timeline = new Timeline();
+  /** Is notified whenever an open page asks for the state. */
   readonly #viewed = new Notify();
   readonly #members: Polled<MembersView>;
   readonly #backups: Polled<BackupsView>;
   #entries = 0;
   #oldest: FeedMessage["oldest"];
-  /** The time of the log's reader, and the monotonic time here. */
+  /** When the feed last reached the log's end, by its wall clock and by our monotonic clock. */
   #endSeen: { readonly wallMs: number; readonly atMs: number } | undefined;
+  /** The monotonic time at which the last span arrived. */
   #grownAtMs = 0;
   #error: string | undefined;
   #search: AbortController | undefined;
@@ -77,7 +89,11 @@ export class UiSession {
     this.#backups = new Polled(clock, BACKUPS_MS, () => source.backups());
   }
 
-  /** Reads each entry once, until `signal` aborts. After an error it continues where it was. */
+  /**
+   * Reads the log from `sinceWallMs` on into the timeline, and rejects only when `signal` aborts.
+   * After an error, it keeps the message for the page, backs off, waits until a page is open, and
+   * continues where it stopped.
+   */
   async follow(sinceWallMs: number, signal: AbortSignal): Promise<never> {
     const backoff = new Backoff({ minMs: 1000, maxMs: 60_000 });
     for (;;) {
@@ -95,12 +111,14 @@ export class UiSession {
         signal.throwIfAborted();
         this.#error = messageWithHint(error);
       }
+
       await this.#clock.sleep(backoff.nextMs(), signal);
       // Each attempt reads a WAL again, which is wasted while no page is open.
       await this.#viewed.wait(signal);
     }
   }
 
+  /** Runs the source's feed, and aborts it if it sends no message for a minute. */
   readonly #feed: Feed = async (request, onMessage, signal) => {
     const silent = new AbortController();
     const giveUp = (): void => silent.abort(new Error("The reader of the log doesn't answer."));
@@ -110,6 +128,7 @@ export class UiSession {
       timer = this.#clock.after(SILENT_MS_MAX, giveUp);
       onMessage(message);
     };
+
     try {
       await this.#source.feed(request, receive, AbortSignal.any([signal, silent.signal]));
     } finally {
@@ -117,6 +136,7 @@ export class UiSession {
     }
   };
 
+  /** Adds a feed message to the timeline, and updates the progress and the error that are shown. */
   #receive({ spans, events, entries, endSeenMs, oldest, error }: FeedMessage): void {
     const atMs = this.#clock.monotonicMs();
     this.#timeline.add(spans, events);
@@ -128,11 +148,17 @@ export class UiSession {
     this.#error = error ?? this.#error;
   }
 
+  /** Returns whether the feed has no error, and has reached the log's end in the last 10 s. */
   get #isLive(): boolean {
     const sinceMs = this.#clock.monotonicMs() - (this.#endSeen?.atMs ?? -Infinity);
     return this.#error === undefined && sinceMs < LIVE_MS;
   }
 
+  /**
+   * Returns the response of `/api/state`: the chart's bars for `view`, the events, the members, the
+   * backups and the progress of reading the log. The call also shows that a page is open, so it
+   * starts polls that are due and lets a failed feed retry.
+   */
   state(view: View): object {
     this.#viewed.notify();
     const { spans, events, writes } = this.#timeline;
@@ -140,6 +166,7 @@ export class UiSession {
     const readToMs = Math.max(spans.at(-1)?.last.timeMs ?? 0, this.#endSeen?.wallMs ?? 0);
     const nowMs = Math.max(this.#clock.wallMs(), readToMs);
     const readFromMs = spans[0]?.fromMs ?? nowMs;
+
     const { toMs = nowMs, fromMs = Math.min(readFromMs, toMs - 30_000), barsMax } = view;
     const wantedSeconds = (toMs - fromMs) / barsMax / 1000;
     const seconds = BAR_SECONDS.find((each) => each >= wantedSeconds) ?? Math.ceil(wantedSeconds);
@@ -147,6 +174,7 @@ export class UiSession {
     const firstMs = Math.floor(fromMs / widthMs) * widthMs;
     const count = Math.max(1, Math.ceil((toMs + 1 - firstMs) / widthMs));
     const bars = this.#timeline.bars(firstMs, widthMs, count);
+
     return {
       name,
       place,
@@ -169,13 +197,18 @@ export class UiSession {
     };
   }
 
-  /** A new search ends the one before, so that only one reads the bucket. */
+  /**
+   * Returns the response of `/api/deletion`: the deletion behind a bar, with the commands that undo
+   * it and list its keys. `steps` is empty if nothing was deleted. It aborts the previous search,
+   * so that only one search reads the bucket at a time.
+   */
   async deletion(bar: Period, signal: AbortSignal): Promise<object> {
     this.#search?.abort(new Error("Another search has started."));
     this.#search = new AbortController();
     const either = AbortSignal.any([signal, this.#search.signal]);
     const found = await findDeletion(this.#timeline, bar, this.#feed, either);
     if (found === undefined) return { steps: [] };
+
     const filter = ["--until", String(found.last.slot), "--op", "delete"];
     const refusal = await this.#source.undoRefusal();
     const withCommands = (step: Step): object => {
@@ -187,6 +220,7 @@ export class UiSession {
         list: shellText(this.#source.command("changes", ["--after", cursor, ...filter])),
       };
     };
+
     const { earlier, steps } = found;
     const warning = refusal === undefined ? GOING_BACK_WARNING : messageWithHint(refusal);
     return {
@@ -198,6 +232,7 @@ export class UiSession {
   }
 }
 
+/** Joins words into a shell command line, and quotes those with special characters. */
 function shellText(words: readonly string[]): string {
   return words
     .map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`))
@@ -206,7 +241,10 @@ function shellText(words: readonly string[]): string {
 
 type Answer<T> = { readonly value: T } | { readonly error: string };
 
-/** Asks only while a page is open. An old answer is never shown as the current one. */
+/**
+ * Caches the result of a request, and repeats the request only when the result is read, which means
+ * that a page is open. An old result is never returned as the current one.
+ */
 class Polled<T> {
   readonly #clock: Clock;
   readonly #everyMs: number;
@@ -221,12 +259,17 @@ class Polled<T> {
     this.#ask = ask;
   }
 
+  /**
+   * Returns the cached value or error, and starts a refresh in the background if one is due.
+   * Returns undefined if there is no result yet, or if it is too old.
+   */
   read(): Answer<T> | undefined {
     const ageMs = this.#clock.monotonicMs() - this.#answeredMs;
     if (ageMs >= this.#everyMs && !this.#isAsking) void this.#refresh();
     return ageMs < this.#everyMs + OVERDUE_MS ? this.#answer : undefined;
   }
 
+  /** Makes the request, and caches its value or error with the time. Never rejects. */
   async #refresh(): Promise<void> {
     this.#isAsking = true;
     try {

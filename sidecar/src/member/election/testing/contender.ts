@@ -57,7 +57,7 @@ export class LogContender {
   async release(to: string): Promise<void> {
     void this.#epochWriter
       ?.release(to, this.#life.reservedMs, this.#stop.signal)
-      .then(() => this.election.released());
+      .then(() => this.election.giveUpLease());
     await this.#life.until(
       () => this.#life.log.last?.header.kind === "release" && this.#epochWriter?.released === true,
     );
@@ -74,14 +74,14 @@ export class LogContender {
     if (!(this.#writer instanceof MemoryWriter)) throw new Error("it doesn't lead");
     const sentMs = this.#life.clock.monotonicMs() - agoMs;
     this.#writer.lastSentMs = sentMs;
-    this.election.durable();
+    this.election.updateDeadlines();
   }
 
   /** Simulates a successor's answer to a ping of this moment. Undefined: it was dropped. */
   granted(detectionMs: number | undefined): void {
     const sentMs = this.#life.clock.monotonicMs();
     this.#grant = detectionMs === undefined ? undefined : { sentMs, detectionMs };
-    this.election.durable();
+    this.election.updateDeadlines();
   }
 
   /** Our own release entry is the last one and was acknowledged. */
@@ -106,13 +106,15 @@ export class LogContender {
       if (entry !== undefined) {
         end = entry.position;
         epoch = entry.header.epoch;
-        if (begun) election.observed(entry, clock.monotonicMs());
+        if (begun) election.recordEntry(entry, clock.monotonicMs());
         continue;
       }
       const last = log.entries[end.slot];
-      if (begun) election.observedEnd(sentMs);
-      else
+      if (begun) {
+        election.recordEmptyPoll(sentMs);
+      } else {
         election.startStandby({ slot: end.slot, last, ownEpoch: false, atMs: clock.monotonicMs() });
+      }
       begun = true;
       election.wantToLead(clock.monotonicMs());
       if (election.candidacy(clock.monotonicMs()) !== undefined) {
@@ -136,13 +138,13 @@ export class LogContender {
     this.wins += 1;
     this.leads = true;
     this.#writer = writer;
-    this.#epochWriter = new EpochWriter(writer, () => this.election.durable());
+    this.#epochWriter = new EpochWriter(writer, () => this.election.updateDeadlines());
     this.ended = await this.election.lead(
       {
         writer: this.#epochWriter,
         mayRenew: () => this.mayRenew,
         grant: () => this.#grant,
-        extended: (_fromMs, untilMs, deadMs) => {
+        onDeadlines: (_fromMs, untilMs, deadMs) => {
           this.provenUntilMs = untilMs - this.#life.bootMs;
           this.deadMs = deadMs - this.#life.bootMs;
         },

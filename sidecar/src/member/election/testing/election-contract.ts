@@ -52,7 +52,9 @@ export function electionContract(name: string, make: () => ElectionWorld): void 
 
     beforeEach(() => {
       world = make();
-      [a, b, c] = [world.contender("a"), world.contender("b"), world.contender("c")];
+      a = world.contender("a");
+      b = world.contender("b");
+      c = world.contender("c");
     });
 
     afterEach(() => world.close());

@@ -23,21 +23,25 @@ export interface ConsistencyDeps extends DatabaseDeps {
 }
 
 /**
- * Checks that the disk holds exactly the files of the image, and that they are consistent. RocksDB
- * itself opens a database without an error if a WAL is missing. Throws `ImageIncomplete` (corrupt),
- * which names the file.
+ * Checks that the disk has every file of the image (the log's state of all files) with the right
+ * size, and that each database is consistent and has no other RocksDB files. RocksDB itself would
+ * open a database without an error if a WAL is missing. Throws `ImageIncomplete` (corrupt) for the
+ * first problem.
  */
 export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState): Promise<void> {
   await checkFiles(deps, all);
+
   const byDatabase = Map.groupBy(all.files, ([path]) => databaseOf(path));
   for (const location of deps.layout.databasesOf(all.files)) {
     const image = { files: new Map(byDatabase.get(location.name)) };
     await checkNoUnknownFiles(deps, location, image);
+
     const database = await readLocalDatabase(deps, location);
     if (database === undefined) {
       const left = [...image.files.keys()].find(isData);
-      if (left !== undefined)
+      if (left !== undefined) {
         throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`);
+      }
       continue;
     }
     if (database.manifestEnd !== database.manifestSize) {
@@ -46,6 +50,7 @@ export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState):
         `${database.manifest} ends at ${database.manifestSize}, in the middle of an edit or atomic group`,
       );
     }
+
     // The checks above have shown that the disk has exactly these files.
     checkLiveFiles(database, tableSizes(image));
     await checkWals(deps, database, image);
@@ -53,8 +58,10 @@ export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState):
 }
 
 /**
- * Checks a database by its own files, without an image. The end of a WAL or MANIFEST may be torn,
- * because RocksDB handles that. Undefined if there is none. Throws `ImageIncomplete` (corrupt).
+ * Reads a database, checks that it has all tables and blob files of its MANIFEST, and returns it.
+ * The end of a WAL or MANIFEST may be torn, because RocksDB handles that. Returns undefined if
+ * there is no database. Throws `ImageIncomplete` (corrupt), also if CURRENT is missing although
+ * there is a table, a blob file, or both a WAL and a MANIFEST.
  */
 export async function checkDatabase(
   deps: DatabaseDeps,
@@ -66,10 +73,14 @@ export async function checkDatabase(
     checkLiveFiles(database, await measureTables(fs, location));
     return database;
   }
+
   const names: string[] = [];
-  for (const directory of new Set([location.path, location.walPath ?? location.path]))
-    if ((await fs.stat(directory)) !== undefined)
+  for (const directory of new Set([location.path, location.walPath ?? location.path])) {
+    if ((await fs.stat(directory)) !== undefined) {
       names.push(...(await fs.list(directory)).map(({ name }) => name));
+    }
+  }
+
   const first = (...types: string[]): string | undefined =>
     names.find((name) => types.includes(parseFileName(name)?.type ?? ""));
   // A master that is killed while it creates a database leaves a MANIFEST and nothing else.
@@ -78,18 +89,25 @@ export async function checkDatabase(
   throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`, { file: left });
 }
 
+/** Returns the sizes of the table and blob files in the image of one database, by file name. */
 function tableSizes({ files }: Pick<ImageState, "files">): Map<string, number> {
   const sizes = new Map<string, number>();
-  for (const [path, file] of files)
+  for (const [path, file] of files) {
     if (file.kind === "table") sizes.set(path.slice(path.indexOf("/") + 1), file.size);
+  }
   return sizes;
 }
 
+/** Returns whether the path is that of a WAL, MANIFEST, table or blob file. */
 function isData(path: ImagePath): boolean {
   const kind = databaseFileKind(path.slice(path.indexOf("/") + 1));
   return kind === "append" || kind === "immutable";
 }
 
+/**
+ * Throws `ImageIncomplete` unless every file and directory of the image is on the disk, with the
+ * right type and size. Reads no content.
+ */
 async function checkFiles({ fs, layout }: ConsistencyDeps, image: ImageState): Promise<void> {
   await eachParallel(
     image.files,
@@ -99,22 +117,27 @@ async function checkFiles({ fs, layout }: ConsistencyDeps, image: ImageState): P
       const local = layout.toLocal(path);
       const stat = await fs.stat(local);
       const wanted = file.kind === "directory" ? "directory" : "file";
-      if (stat?.kind !== wanted)
+      if (stat?.kind !== wanted) {
         throw fileMismatch(path, local, stat === undefined ? "is missing" : `is not a ${wanted}`);
+      }
       const size = sizeOf(file);
-      if (size !== undefined && stat.size !== size)
+      if (size !== undefined && stat.size !== size) {
         throw fileMismatch(path, local, `has ${stat.size} bytes instead of ${size}`);
+      }
     },
   );
 }
 
-/** In bytes; undefined for a directory. */
+/** Returns the size of a file in bytes, or undefined for a directory. */
 export function sizeOf(file: ImageFile): number | undefined {
   if (file.kind === "directory") return undefined;
   return file.kind === "small" ? file.bytes.length : file.size;
 }
 
-/** RocksDB would read, or refuse, a file with a higher number than it expects. */
+/**
+ * Throws `ImageIncomplete` if the database's directories have a RocksDB file that the image lacks.
+ * RocksDB would read, or refuse, a file with a higher number than it expects.
+ */
 async function checkNoUnknownFiles(
   { fs, layout }: ConsistencyDeps,
   location: DatabaseLocation,
@@ -136,6 +159,9 @@ async function checkNoUnknownFiles(
   }
 }
 
+/**
+ * Throws `ImageIncomplete` unless each WAL that RocksDB would replay ends with a complete record.
+ */
 async function checkWals(
   { fs, layout }: ConsistencyDeps,
   database: LocalDatabase,
@@ -146,6 +172,7 @@ async function checkWals(
     const parsed = layout.nameOf(path);
     if (parsed?.type !== "wal" || parsed.archived) continue;
     if (file.kind !== "append" || parsed.number < floor || file.size === 0) continue;
+
     const local = layout.toLocal(path);
     const handle = await fs.open(local, "read");
     try {
@@ -167,6 +194,9 @@ async function checkWals(
   }
 }
 
+/**
+ * Builds the error `ImageIncomplete` for a file. `what` ends the sentence, such as "is missing".
+ */
 function fileMismatch(path: ImagePath, local: string, what: string): MetaMasterError {
   return new MetaMasterError("ImageIncomplete", `${local} (${path}) ${what}.`, {
     details: { file: path, path: local },

@@ -1,3 +1,8 @@
+/**
+ * Reads and writes `.metamaster/covered`. A primary's MANIFESTs can be ahead of the log by flushes
+ * and compactions whose rows the log already has. The file records up to where that holds, so that
+ * a former primary need not treat these edits as writes that the log lacks.
+ */
 import * as z from "zod";
 import { hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
@@ -12,7 +17,10 @@ const BYTES_MAX = 16 * 1024 * 1024;
 /** The end of an edit in a MANIFEST on this disk. */
 const positionSchema = z.object({
   name: z.string(),
-  /** In decimal digits, like `lastSequence`. Another database may use the same name. */
+  /**
+   * The MANIFEST's inode, because another database may use the same file name. In decimal digits,
+   * like `lastSequence`.
+   */
   inode: z.string(),
   end: z.number(),
   lastSequence: z.string(),
@@ -27,9 +35,10 @@ const fileSchema = z.object({
   manifests: z.array(z.tuple([z.string(), positionSchema])),
 });
 
+/** The end of an edit in a MANIFEST on this disk. */
 export type ManifestPosition = z.output<typeof positionSchema>;
 
-/** By the database's name. */
+/** A position in the MANIFEST of each database, by the database's name. */
 export type ManifestPositions = ReadonlyMap<string, ManifestPosition>;
 
 interface Disk {
@@ -38,8 +47,9 @@ interface Disk {
 }
 
 /**
- * Records that the image at `slot` has all rows of the MANIFESTs up to these positions: it lacks
- * only flushes and compactions. It is no part of the state, which takes longer to save.
+ * Atomically writes `.metamaster/covered`. It records that the log at `slot` has all rows of the
+ * MANIFESTs up to these positions, and lacks only flushes and compactions. The file is separate
+ * from the state, which takes longer to save.
  */
 export async function saveCoveredManifests(
   { fs, folders }: Disk,
@@ -52,8 +62,10 @@ export async function saveCoveredManifests(
 }
 
 /**
- * Empty unless the file is intact, is of the epoch that began with `claim`, and the log has its
- * entry at or before `slot`. Without it a member only does more work.
+ * Returns the MANIFEST positions in `.metamaster/covered`. They count only if the file is intact,
+ * belongs to the epoch of `claim`, and refers to an entry that the bucket has at or before `slot`.
+ * Otherwise it returns an empty map, which only costs the member more work. A file of version 0.1.0
+ * has no chain digest, so its entry is not looked up in the bucket.
  */
 export async function readCoveredManifests(
   { fs, folders, reader }: Disk & { readonly reader: LogReader },
@@ -66,10 +78,13 @@ export async function readCoveredManifests(
   });
   const [text = "", digest] = Buffer.from(bytes).toString().split("\n");
   if (digest !== sha256Hex(Buffer.from(text))) return new Map();
+
   const { data } = fileSchema.safeParse(JSON.parse(text));
   if (data === undefined || data.claim !== claim?.chain || data.slot > slot) return new Map();
   if (data.chain === undefined) return new Map(data.manifests);
+
   // If the bucket has lost the entry, a release or a claim may have its slot.
   const entry = await readUnlessDamaged(reader, data.slot, signal);
-  return new Map(entry !== "damaged" && entry?.position.chain === data.chain ? data.manifests : []);
+  const isInLog = entry !== "damaged" && entry?.position.chain === data.chain;
+  return new Map(isInLog ? data.manifests : []);
 }

@@ -26,7 +26,8 @@ export interface LocalDatabase {
 }
 
 /**
- * Undefined if there is no CURRENT. Throws `ImageIncomplete` (corrupt) if RocksDB could not open
+ * Reads a database's CURRENT and MANIFEST, and returns what they describe, or undefined if there is
+ * no CURRENT. Throws `ImageIncomplete` (corrupt) if they are so damaged that RocksDB could not open
  * the database either.
  */
 export async function readLocalDatabase(
@@ -35,6 +36,7 @@ export async function readLocalDatabase(
 ): Promise<LocalDatabase | undefined> {
   const current = await readCurrent(fs, location);
   if (current === undefined) return undefined;
+
   const path = `${location.path}/${current.name}`;
   let file;
   try {
@@ -45,11 +47,13 @@ export async function readLocalDatabase(
       file: path,
     });
   }
+
   try {
     const { size, inode } = await file.stat();
     const { state, end, problem } = await manifests.read({ path, file, size, inode });
-    if (problem !== undefined)
+    if (problem !== undefined) {
       throw databaseIncomplete(location, messageOf(problem), { file: path }, problem);
+    }
     return {
       location,
       manifest: current.name,
@@ -59,15 +63,16 @@ export async function readLocalDatabase(
       state,
     };
   } catch (error) {
-    if (hasCode(error, "ManifestCorrupt"))
+    if (hasCode(error, "ManifestCorrupt")) {
       throw databaseIncomplete(location, error.message, { file: path }, error);
+    }
     throw error;
   } finally {
     await file.close();
   }
 }
 
-/** The sizes of the table and blob files in a database's directory, by name. */
+/** Returns the sizes in bytes of the table and blob files in a database's directory, by name. */
 export async function measureTables(
   fs: FileSystem,
   location: DatabaseLocation,
@@ -84,29 +89,32 @@ export async function measureTables(
 
 /**
  * Checks that every table and blob file in the MANIFEST is in `sizes` with the right size. Throws
- * `ImageIncomplete`.
+ * `ImageIncomplete` if not, and `FilesElsewhere` if the MANIFEST has a table in another directory.
  */
 export function checkLiveFiles(
   { location, state }: LocalDatabase,
   sizes: ReadonlyMap<string, number>,
 ): void {
-  // It throws for tables in other directories.
+  // Called only because it throws if a table is in another directory.
   state.liveFiles();
+
   for (const { number, size } of state.tables()) {
     const name = sizes.has(tableFileName(number))
       ? tableFileName(number)
       : oldTableFileName(number);
     const found = sizes.get(name);
-    if (found === undefined)
+    if (found === undefined) {
       throw databaseIncomplete(location, `table ${tableFileName(number)} is missing`, {
         file: tableFileName(number),
       });
+    }
     if (found !== size) {
       throw databaseIncomplete(location, `table ${name} has ${found} bytes instead of ${size}`, {
         file: name,
       });
     }
   }
+
   for (const { number, size } of state.blobFiles()) {
     const name = blobFileName(number);
     const found = sizes.get(name);
@@ -116,6 +124,9 @@ export function checkLiveFiles(
   }
 }
 
+/**
+ * Builds the error `ImageIncomplete` for a database. `reason` is a clause that says what is wrong.
+ */
 export function databaseIncomplete(
   location: DatabaseLocation,
   reason: string,
@@ -132,6 +143,10 @@ export function databaseIncomplete(
   );
 }
 
+/**
+ * Returns the name and number of the MANIFEST that CURRENT points to, or undefined if there is no
+ * CURRENT. Throws `ImageIncomplete` if its content is invalid.
+ */
 async function readCurrent(
   fs: FileSystem,
   location: DatabaseLocation,
@@ -141,8 +156,9 @@ async function readCurrent(
     return parseCurrent(await fs.readFile(path, CURRENT_BYTES_MAX), path);
   } catch (error) {
     if (hasCode(error, "FileNotFound")) return undefined;
-    if (hasCode(error, "CurrentFileInvalid") || hasCode(error, "FileTooLarge"))
+    if (hasCode(error, "CurrentFileInvalid") || hasCode(error, "FileTooLarge")) {
       throw databaseIncomplete(location, messageOf(error), { file: path }, error);
+    }
     throw error;
   }
 }

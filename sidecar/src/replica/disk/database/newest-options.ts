@@ -7,7 +7,10 @@ import {
 import { newestOptions } from "../../../rocksdb/file-names.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 
-/** The newest OPTIONS file in a database's directory, or undefined if there is none. */
+/**
+ * Returns the content of the newest OPTIONS file in a database's directory, or undefined if there
+ * is none.
+ */
 export async function readNewestOptions(
   fs: FileSystem,
   directory: string,
@@ -18,19 +21,25 @@ export async function readNewestOptions(
     try {
       return await fs.readFile(`${directory}/${name}`, OPTIONS_BYTES_MAX);
     } catch (error) {
-      // RocksDB has written a newer one.
+      // If the file is gone, RocksDB has written a newer one, so look again.
       if (!hasCode(error, "FileNotFound")) throw error;
     }
   }
 }
 
-/** See `usesOnlyBlockBasedTables`. False without OPTIONS. */
+/**
+ * Returns whether the database's newest OPTIONS file specifies only block-based tables. False if it
+ * has no OPTIONS file.
+ */
 export async function hasOnlyBlockBasedTables(fs: FileSystem, directory: string): Promise<boolean> {
   const options = await readNewestOptions(fs, directory);
   return options !== undefined && usesOnlyBlockBasedTables(options);
 }
 
-/** See `allowsTwoPhaseCommit`. False without OPTIONS. */
+/**
+ * Returns whether the database's newest OPTIONS file allows two-phase commit (`allow_2pc`). False
+ * if it has no OPTIONS file.
+ */
 export async function hasTwoPhaseCommit(fs: FileSystem, directory: string): Promise<boolean> {
   const options = await readNewestOptions(fs, directory);
   return options !== undefined && allowsTwoPhaseCommit(options);

@@ -14,12 +14,16 @@ export interface OpenTransactionsDeps {
 }
 
 /**
- * With two-phase commit, passes the WALs from `oldestWal` to `newestWal` to the counter, so that it
- * knows the transactions that an earlier primary has left open. Otherwise their commits would have
- * unknown counts, and WAL would wait for the next flush to be uploaded. The master may replay the
- * same WALs in the meantime, which takes much longer. Never rejects.
+ * Feeds the WALs from `oldestWal` to `newestWal` into `sequenceCounter`, so that it knows the
+ * prepared transactions that an earlier primary has left open. Does nothing without two-phase
+ * commit. Never rejects: after an error it clears the counter, and logs that unless it was
+ * aborted.
+ *
+ * Otherwise the counter could not tell how many sequence numbers their commits use, and new WAL
+ * would wait for the upload of the next flush. The master may replay the same WALs in the meantime,
+ * which takes much longer.
  */
-export async function findOpenTransactions(
+export async function loadOpenTransactions(
   { name, path, walPath = path }: DatabaseLocation,
   { oldestWal, newestWal }: { readonly oldestWal: number; readonly newestWal: number },
   { fs, logger, sequenceCounter }: OpenTransactionsDeps,
@@ -33,8 +37,9 @@ export async function findOpenTransactions(
         ? [{ fileNumber: parsed.number, file: `${walPath}/${entry.name}`, sequenceCounter }]
         : [];
     });
-    for (const wal of wals.toSorted((left, right) => left.fileNumber - right.fileNumber))
+    for (const wal of wals.toSorted((left, right) => left.fileNumber - right.fileNumber)) {
       for await (const _ of readWal(fs, new WalCursor(wal))) signal.throwIfAborted();
+    }
   } catch (error) {
     sequenceCounter.clear();
     if (signal.aborted) return;

@@ -48,7 +48,7 @@ async function read(size?: number): Promise<ParsedManifest & { tables: number[];
 }
 
 function parseInBackground(): Promise<void> {
-  manifests.hasGrown(path);
+  manifests.markGrown(path);
   return manifests.parseGrown(signal);
 }
 

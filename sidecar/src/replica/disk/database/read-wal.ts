@@ -6,8 +6,9 @@ import type { WalRecords } from "../../../rocksdb/wal-records.ts";
 const STEP_BYTES = 1024 * 1024;
 
 /**
- * Feeds the cursor's file to it, piece by piece, and yields the records of each piece. Ends at the
- * end of the file or at damage. Throws the errors of the file system.
+ * Reads the WAL at `cursor.file` from its start, feeds it to the cursor in slices, and yields the
+ * records of each slice. Stops at the end of the file or at damage. Throws the errors of the file
+ * system.
  */
 export async function* readWal(fs: FileSystem, cursor: WalCursor): AsyncGenerator<WalRecords> {
   const file = await fs.open(cursor.file, "read");
@@ -25,7 +26,7 @@ export async function* readWal(fs: FileSystem, cursor: WalCursor): AsyncGenerato
   }
 }
 
-/** Lists the WALs in a directory whose numbers are at least `floor`, in ascending order. */
+/** Returns the numbers of the WALs in a directory that are at least `floor`, in ascending order. */
 export async function walNumbersFrom(
   fs: FileSystem,
   directory: string,
@@ -34,8 +35,9 @@ export async function walNumbersFrom(
   const numbers: number[] = [];
   for (const { name } of await fs.list(directory)) {
     const parsed = parseFileName(name);
-    if (parsed?.type === "wal" && !parsed.archived && parsed.number >= floor)
+    if (parsed?.type === "wal" && !parsed.archived && parsed.number >= floor) {
       numbers.push(parsed.number);
+    }
   }
   return numbers.toSorted((left, right) => left - right);
 }

@@ -15,8 +15,9 @@ export interface UseOfCopy {
 }
 
 /**
- * Finds out whether the master of a drill uses the restored databases. It looks only at files, so
- * it works from another container. Throws like `DataDirectory.list`.
+ * Returns whether the master of a drill has opened any database, and whether it has created a new
+ * one in place of a restored one. `ownNames` are the names and addresses of the member and its
+ * host. It only reads files, so it works from another container. Throws like `DataDirectory.list`.
  */
 export async function inspectCopy(
   { fs, clock }: { readonly fs: FileSystem; readonly clock: Clock },

@@ -34,17 +34,23 @@ export interface RunFacts {
 /** A database that the master has created in this run. */
 export interface CreatedDatabase {
   readonly path: string;
-  /** The master was not seen to serve without it, so no client has asked for it. */
+  /**
+   * The database counts as created at the master's start: the master was never seen to serve
+   * without it, so no client has asked for it.
+   */
   readonly isFromStart: boolean;
 }
 
 /** A new database that the master may be using instead of an older one. */
 export interface Substitute {
   readonly path: string;
+  /** The older database, which has the replicated data. */
   readonly ignoredPath: string;
   /** The master has opened `ignoredPath` too, so only the names are suspicious. */
   readonly isOlderOpen?: boolean;
   /**
+   * Why the new database looks like a substitute:
+   *
    * - `OwnName`: the paths differ only where the new one has this machine's name or address.
    * - `FreshStart`: the master has created it at its start, and has opened no older database.
    * - `Unclear`: a correct master could do the same, so this one may serve.
@@ -52,7 +58,10 @@ export interface Substitute {
   readonly evidence: "OwnName" | "FreshStart" | "Unclear";
 }
 
-/** Returns the evidence that a new database replaces an older one, or undefined if there is none. */
+/**
+ * Decides whether the master may be using a database that it has created instead of an older one.
+ * Returns both paths and the kind of evidence, or undefined if nothing suggests that.
+ */
 export function findSubstitute(created: CreatedDatabase, run: RunFacts): Substitute | undefined {
   const { path, isFromStart } = created;
   const { inherited, ownNames } = run;
@@ -63,11 +72,12 @@ export function findSubstitute(created: CreatedDatabase, run: RunFacts): Substit
     paths.filter((each) => differOnlyInNumbers(each, path));
 
   // A master that opens `shards/1` may well add `shards/2`, unless that is named after the machine.
-  if (similar(unused).length < similar(inherited).length) {
+  const hasOpenedSimilar = similar(unused).length < similar(inherited).length;
+  if (hasOpenedSimilar) {
     const [named] = pathsOfOtherMachines(path, similar(inherited).filter(mayBeReplaced), ownNames);
     const ofOtherOrdinal = similar(ignored).find((each) => !hasOrdinal(each, run));
     const numbered = isFromStart && hasOrdinal(path, run) ? ofOtherOrdinal : undefined;
-    return unclear(path, named ?? numbered);
+    return unclearSubstitute(path, named ?? numbered);
   }
 
   const ofOtherMachine = mostSimilar(path, pathsOfOtherMachines(path, unused, ownNames));
@@ -84,18 +94,20 @@ export function findSubstitute(created: CreatedDatabase, run: RunFacts): Substit
   }
 
   // The master uses a part of its data, but it may still have a substitute for another part.
-  if (similar(ignored).length > 0 || isFromStart) return unclear(path, ignoredPath);
+  if (similar(ignored).length > 0 || isFromStart) return unclearSubstitute(path, ignoredPath);
   const isSibling = (each: string): boolean => onlyDifference(each, path) !== undefined;
   const siblings = ignored.filter(isSibling);
   const ignoresAllSiblings = siblings.length === inherited.filter(isSibling).length;
-  return ignoresAllSiblings ? unclear(path, siblings[0]) : undefined;
+  return ignoresAllSiblings ? unclearSubstitute(path, siblings[0]) : undefined;
 }
 
 /**
- * Finds a substitute that is in the log already, because its evidence was unclear or an earlier
- * version has let it in. Of several numbered databases, the master has then opened one with this
- * machine's name, or only those with its ordinal. All may have acknowledged writes by now, so a
- * person must choose.
+ * Looks among the databases from before this run for one that the master uses instead of another.
+ * Returns it with the evidence `Unclear`, or undefined. The sign is that of several numbered
+ * databases, the master has opened one with this machine's name, or only those with its ordinal.
+ *
+ * Such a database is in the log because its evidence was unclear, or because an earlier version
+ * accepted it. All of them may have acknowledged writes by now, so a person must choose.
  */
 export function findEarlierSubstitute(run: RunFacts): Substitute | undefined {
   const ignored = new Set(run.ignored);
@@ -109,15 +121,16 @@ export function findEarlierSubstitute(run: RunFacts): Substitute | undefined {
     const [named] = pathsOfOtherMachines(path, others, run.ownNames);
     const opensOnlyOwn = opened.every((each) => hasOrdinal(each, run));
     const numbered = opensOnlyOwn ? others.find((each) => !hasOrdinal(each, run)) : undefined;
-    const found = unclear(path, named ?? numbered);
+    const found = unclearSubstitute(path, named ?? numbered);
     if (found !== undefined) return found;
   }
   return undefined;
 }
 
 /**
- * Whether a master that has deleted this database may be about to start over: it has opened no
- * older database, or the path has a name like this member's, with another number.
+ * Returns whether a master that has deleted this database may be about to start over with an empty
+ * one: it has opened no older database, or the path contains this member's name with another
+ * number.
  */
 export function mayGetSubstitute(path: string, run: RunFacts): boolean {
   const { inherited, ignored, removed = [], ownNames } = run;
@@ -127,7 +140,11 @@ export function mayGetSubstitute(path: string, run: RunFacts): boolean {
   return hasMemberName && ownNameIn(path, ownNames) === undefined;
 }
 
-/** Returns the part of a path that is one of these names or addresses, if there is one. */
+/**
+ * Returns the part of a path that is one of these names or addresses, if there is one. It matches
+ * whole words with any case and punctuation, and ignores names that are a plain number or a single
+ * character.
+ */
 export function ownNameIn(path: string, ownNames: readonly string[]): string | undefined {
   return namePattern(ownNames)?.exec(path)?.[0];
 }
@@ -165,7 +182,10 @@ export function databaseDeleted(dataDirectory: string, substitute: Substitute): 
   );
 }
 
-/** Selects the candidates that equal `path`, except where that has a name of this machine. */
+/**
+ * Returns the candidates that equal `path`, except where `path` has a name or address of this
+ * machine. Returns none if `path` has no such name.
+ */
 function pathsOfOtherMachines(
   path: string,
   candidates: readonly string[],
@@ -178,7 +198,11 @@ function pathsOfOtherMachines(
   return candidates.filter((each) => withAnyName.test(each));
 }
 
-/** Matches any of the names as whole words. Programs often write 10.0.0.7 as 10-0-0-7 or 10_0_0_7. */
+/**
+ * Builds a pattern that matches any of the names as whole words, with any punctuation, because
+ * programs often write 10.0.0.7 as 10-0-0-7 or 10_0_0_7. Leaves out plain numbers and single
+ * characters, and returns undefined if no name remains.
+ */
 function namePattern(ownNames: readonly string[]): RegExp | undefined {
   // A shard could be named by a number or a single letter just as well.
   const distinctive = ownNames.filter((name) => !/^(\d*|.)$/.test(name));
@@ -204,8 +228,9 @@ function extendsShards(path: string, inherited: readonly string[]): boolean {
 }
 
 /**
- * Whether these names share a number or a word that `newName` replaces. `meta-0` and `journal-0`
- * are no shards of which `meta-1` is the next, and neither are `meta-east` and `journal-east`.
+ * Returns whether these names look like the databases of one machine instead of shards, because
+ * they share a number or a word that `newName` replaces. For example, `meta-1` is not the next
+ * shard after `meta-0` and `journal-0`. The same holds for `meta-east` and `journal-east`.
  */
 function areOfOneMachine(names: readonly string[], newName: string): boolean {
   const numbers = new Set(names.map((name) => /\d+/.exec(name)?.[0]));
@@ -235,16 +260,26 @@ function hasOrdinal(path: string, { ownNames }: RunFacts): boolean {
   return ordinal !== undefined && path.split(/\D+/).includes(ordinal);
 }
 
-/** A user who lists both databases says that the master needs both. */
+/**
+ * Returns whether the setting `databases` lists both paths, by which the user says that the master
+ * needs both.
+ */
 function areBothListed({ listed }: RunFacts, path: string, other: string): boolean {
   return listed.includes(path) && listed.includes(other);
 }
 
-function unclear(path: string, ignoredPath: string | undefined): Substitute | undefined {
+/**
+ * Builds a `Substitute` with the evidence `Unclear`, or returns undefined if there is no
+ * `ignoredPath`.
+ */
+function unclearSubstitute(path: string, ignoredPath: string | undefined): Substitute | undefined {
   return ignoredPath === undefined ? undefined : { path, ignoredPath, evidence: "Unclear" };
 }
 
-/** Picks the candidate that `path` most likely stands in for. */
+/**
+ * Returns the first candidate that differs from `path` only in numbers, or else the first
+ * candidate, if any.
+ */
 function mostSimilar(path: string, candidates: readonly string[]): string | undefined {
   return candidates.find((each) => differOnlyInNumbers(each, path)) ?? candidates[0];
 }
@@ -253,6 +288,7 @@ function differOnlyInNumbers(left: string, right: string): boolean {
   return withoutNumbers(left) === withoutNumbers(right);
 }
 
+/** Returns the path with each number replaced by 0. */
 function withoutNumbers(path: string): string {
   return path.replaceAll(/\d+/g, "0");
 }

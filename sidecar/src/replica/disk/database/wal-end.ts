@@ -8,10 +8,11 @@ import {
 } from "../../../rocksdb/record-framing.ts";
 import { WalCursor, type LastBatch } from "../../../rocksdb/wal-cursor.ts";
 
-/** Enough for the first records, which describe the file. */
+/** How much of a WAL's start is read to get its first records, which describe the file. */
 const HEAD_BYTES = 4096;
 const STEP_BYTES = 1024 * 1024;
 
+/** The types of the fragments that begin a record. */
 const beginnings: ReadonlySet<number> = new Set([
   recordType.full,
   recordType.first,
@@ -19,11 +20,12 @@ const beginnings: ReadonlySet<number> = new Set([
   recordType.recyclableFirst,
 ]);
 
+/** Where the reading of a WAL stopped, and what it found there. */
 export interface WalEnd {
   /** Offset after the last complete record. */
   readonly wholeEnd: number;
   readonly state: RecordState;
-  /** Of the part that was read. */
+  /** The last complete write batch in the part that was read, if any. */
   readonly last: LastBatch | undefined;
 }
 
@@ -53,7 +55,10 @@ export async function readWalEnd(
   return await readOn(file, cursor, size, () => false);
 }
 
-/** Reads from the beginning until a batch is complete, or the records end. */
+/**
+ * Reads a WAL from its start until it has seen a complete write batch or the records end, and
+ * returns where it stopped. `last` is undefined if there is no such batch.
+ */
 export async function readWalHead(
   file: FileHandle,
   name: string,
@@ -64,6 +69,10 @@ export async function readWalHead(
   return await readOn(file, cursor, size, () => cursor.lastBatch !== undefined);
 }
 
+/**
+ * Feeds the file to the cursor from the cursor's offset on, and returns where it stopped: at
+ * `size`, when the cursor can't advance, or when `isEnough` returns true.
+ */
 async function readOn(
   file: FileHandle,
   cursor: WalCursor,
@@ -79,21 +88,20 @@ async function readOn(
   return { wholeEnd: cursor.wholeEnd, state: cursor.state, last: cursor.lastBatch };
 }
 
-/** The offset of the last block that begins with a new record, or 0. */
+/** Returns the offset of the WAL's last block that begins with a new record, or 0. */
 async function lastBeginning(file: FileHandle, size: number): Promise<number> {
   for (let block = Math.floor(Math.max(0, size - 1) / BLOCK_BYTES); block > 0; block--) {
     const header = await read(file, block * BLOCK_BYTES, HEADER_BYTES);
-    // A torn header or zeros. Check the block before.
-    if (
-      header.length < HEADER_BYTES ||
-      (readUint32(header, 0) === 0 && header[6] === recordType.zero)
-    )
-      continue;
-    if (header[6] !== undefined && beginnings.has(header[6])) return block * BLOCK_BYTES;
+    const type = header[6];
+    // After a torn header or zeros, check the block before.
+    if (header.length < HEADER_BYTES) continue;
+    if (readUint32(header, 0) === 0 && type === recordType.zero) continue;
+    if (type !== undefined && beginnings.has(type)) return block * BLOCK_BYTES;
   }
   return 0;
 }
 
+/** Returns `length` bytes from `offset` on, or fewer at the end of the file. */
 async function read(file: FileHandle, offset: number, length: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(length);
   return bytes.subarray(0, await file.read(bytes, offset));

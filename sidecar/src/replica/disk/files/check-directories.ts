@@ -5,10 +5,13 @@ import { below, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
 import { isDenied, isUnreadableDirectory } from "./unreadable-files.ts";
 
-/** RocksDB ignores and removes files of this kind, and never uses the number 0. */
+/**
+ * The name of the temporary file that tests a directory. RocksDB ignores and removes `.dbtmp`
+ * files, and never uses the number 0.
+ */
 export const TRIAL_FILE = "000000.dbtmp";
 
-/** The system has the call, but not for this file system. */
+/** The values of errno that mean that the file system doesn't support a call. */
 const UNSUPPORTED: ReadonlySet<unknown> = new Set([
   "ENOTSUP",
   "EOPNOTSUPP",
@@ -18,10 +21,12 @@ const UNSUPPORTED: ReadonlySet<unknown> = new Set([
 ]);
 
 /**
- * Does once what standbys and primaries do in the data directory: renames a file into it, links it
- * to where the shipper retains files, and syncs the directory. Also finds bind mounts below it,
- * whose device numbers match. Throws `CrossDevice` and `FileSystemUnsupported` (invalid), which
- * only a new start can mend, and the errors of `FileSystem`.
+ * Tests with a temporary file that the data directory supports what members need: a rename into it,
+ * a hard link into `.metamaster/links/`, and a sync of the directory. Also detects bind mounts
+ * below it, which device numbers don't reveal.
+ *
+ * Throws `CrossDevice` and `FileSystemUnsupported` (invalid), whose fix needs a restart, and the
+ * errors of `FileSystem`.
  */
 export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<void> {
   const { dataDirectory } = layout;
@@ -29,8 +34,9 @@ export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<
   const isExcluded = excludedBy(layout.exclude);
   await fs.makeDirectory(folders.links);
   await fs.unlink(`${folders.root}/${TRIAL_FILE}`);
+
   const currentFiles: string[] = [];
-  // An array visits what is added on the way.
+  // The loop also visits the subdirectories that it appends.
   const paths = [""];
   for (const path of paths) {
     const directory = below(dataDirectory, path);
@@ -41,17 +47,23 @@ export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<
       .map(({ name, kind }) => ({ kind, path: path === "" ? name : `${path}/${name}` }))
       .filter((each) => !isExcluded(each.path));
     for (const each of replicated) if (each.kind === "directory") paths.push(each.path);
-    // Linux compares the mounts before it looks for the file, so the master sees no change.
+
+    // Rename a file that doesn't exist. Linux compares the mounts before it looks for the file, so
+    // this detects another mount without a change that the master could see.
     const rename = (): Promise<void> =>
       fs.rename(`${folders.root}/${TRIAL_FILE}`, `${directory}/${TRIAL_FILE}`);
     await attempt(directory, folders.root, "rename", rename).catch(unlessGone(undefined));
     if (entries.some(({ name }) => name === "CURRENT")) currentFiles.push(`${directory}/CURRENT`);
   }
-  await linkAny(fs, currentFiles, `${folders.links}/${TRIAL_FILE}`);
+
+  await checkMayLinkAny(fs, currentFiles, `${folders.links}/${TRIAL_FILE}`);
   await tryDirectory(fs, dataDirectory, folders);
 }
 
-/** Tries whether the permissions let this process add and remove files in a directory. */
+/**
+ * Returns whether the permissions let this process add and remove files in a directory. It finds
+ * out by creating and deleting a temporary file there.
+ */
 export async function mayChangeDirectory(fs: FileSystem, directory: string): Promise<boolean> {
   const path = `${directory}/${TRIAL_FILE}`;
   try {
@@ -64,6 +76,9 @@ export async function mayChangeDirectory(fs: FileSystem, directory: string): Pro
   }
 }
 
+/**
+ * Returns a handler for `catch` that turns `FileNotFound` into `value`, and rethrows other errors.
+ */
 function unlessGone<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (hasCode(error, "FileNotFound")) return value;
@@ -71,16 +86,22 @@ function unlessGone<T>(value: T): (error: unknown) => T {
   };
 }
 
+/**
+ * Tests a directory: renames a temporary file into it, links that file into `links`, syncs the
+ * directory, and removes the file again. Throws like `checkDirectories`.
+ */
 async function tryDirectory(
   fs: FileSystem,
   directory: string,
   { root, links }: LocalFolders,
 ): Promise<void> {
-  const [made, moved, linked] = [root, directory, links].map((each) => `${each}/${TRIAL_FILE}`);
-  if (made === undefined || moved === undefined || linked === undefined) return;
+  const made = `${root}/${TRIAL_FILE}`;
+  const moved = `${directory}/${TRIAL_FILE}`;
+  const linked = `${links}/${TRIAL_FILE}`;
   const remove = async (): Promise<void> => {
     for (const path of [made, moved, linked]) await fs.unlink(path);
   };
+
   await remove();
   try {
     await (await fs.open(made, "createExclusive")).close();
@@ -92,19 +113,31 @@ async function tryDirectory(
   }
 }
 
-/** One success is enough, because another file may be part of root's copy of a database. */
-async function linkAny(fs: FileSystem, paths: readonly string[], link: string): Promise<void> {
+/**
+ * Tests with the temporary hard link `link` that this process may link at least one of the files,
+ * and throws the last error if not. One is enough, because the others may be part of root's copy of
+ * a database.
+ */
+async function checkMayLinkAny(
+  fs: FileSystem,
+  paths: readonly string[],
+  link: string,
+): Promise<void> {
   for (const path of paths) {
     try {
-      return await linkExisting(fs, path, link);
+      return await checkMayLink(fs, path, link);
     } catch (error) {
       if (path === paths.at(-1)) throw error;
     }
   }
 }
 
-/** The master may run as another user, whose files this process must be allowed to link. */
-async function linkExisting(fs: FileSystem, path: string, link: string): Promise<void> {
+/**
+ * Creates and removes the hard link `link` to `path`, and throws `FileDenied` if that is not
+ * allowed. Ignores other failures to link. This matters because the master may run as another
+ * user.
+ */
+async function checkMayLink(fs: FileSystem, path: string, link: string): Promise<void> {
   await fs.unlink(link);
   try {
     await fs.link(path, link);
@@ -115,7 +148,7 @@ async function linkExisting(fs: FileSystem, path: string, link: string): Promise
       `This process may not create hard links to ${path}: ${messageOf(error)}`,
       {
         cause: error,
-        hint: "Run the sidecar as the master's user, or let it write the master's files: Linux allows links only to those (fs.protected_hardlinks). The file system may also lack hard links.",
+        hint: "Run the sidecar as the master's user, or let it write the master's files, because Linux lets a process link only files that it owns or may write (fs.protected_hardlinks). The file system may also lack hard links.",
         details: { path },
       },
     );
@@ -124,6 +157,10 @@ async function linkExisting(fs: FileSystem, path: string, link: string): Promise
   }
 }
 
+/**
+ * Runs the file operation `work`. If it fails because of different mounts or missing support,
+ * throws `CrossDevice` or `FileSystemUnsupported` with an explanation. Rethrows other errors.
+ */
 async function attempt(
   directory: string,
   other: string,
@@ -140,6 +177,10 @@ async function attempt(
   }
 }
 
+/**
+ * Builds the error `CrossDevice` for two directories between which the operation `what` is
+ * impossible.
+ */
 function crossDevice(
   directory: string,
   other: string,
@@ -153,6 +194,10 @@ function crossDevice(
   );
 }
 
+/**
+ * Builds the error `FileSystemUnsupported` for a directory whose file system lacks the operation
+ * `what`.
+ */
 function unsupported(directory: string, what: string, cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "FileSystemUnsupported",

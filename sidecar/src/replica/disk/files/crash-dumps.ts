@@ -33,7 +33,8 @@ const FORMATS: readonly DumpFormat[] = [
 
 /**
  * Recognizes crash dumps, which are not replicated. A dump needs both the name and the header of a
- * known format, so that a data file named `core.1` is none. See docs/decisions/0087.
+ * known format, so that a data file named `core.1` is not mistaken for one. See
+ * docs/decisions/0087.
  */
 export class CrashDumps {
   readonly #fs: Pick<FileSystem, "open">;
@@ -44,7 +45,10 @@ export class CrashDumps {
     this.#fs = fs;
   }
 
-  /** Returns whether the file at this absolute path is a dump. An unreadable file is none. */
+  /**
+   * Returns whether the file at this absolute path has the name and the header of a crash dump, and
+   * caches a positive result. False for an unreadable file.
+   */
   async isDump(local: string, stat: FileStat): Promise<boolean> {
     if (stat.kind !== "file") return false;
     const name = posix.basename(local);
@@ -62,6 +66,10 @@ export class CrashDumps {
     return true;
   }
 
+  /**
+   * Returns the first `HEADER_BYTES` of a file as Latin-1 text, or undefined if the file is gone or
+   * may not be read.
+   */
   async #readStart(local: string): Promise<string | undefined> {
     try {
       const file = await this.#fs.open(local, "read");

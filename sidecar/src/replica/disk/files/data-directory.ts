@@ -7,7 +7,7 @@ import { imagePathFault } from "../../../log/format/image-path.ts";
 import { newestOptions, parseFileName } from "../../../rocksdb/file-names.ts";
 import { CrashDumps } from "./crash-dumps.ts";
 import { EXTRA_FILES, type ExtraFile, type ExtraFileListing } from "./extra-files.ts";
-import { findWals, looksLikeDatabase, type FindDatabaseDeps } from "./find-database.ts";
+import { findWalDirectory, looksLikeDatabase, type FindDatabaseDeps } from "./find-database.ts";
 import { below, locationOf, type DatabaseLocation, type Layout } from "./layout.ts";
 import type { Listings } from "./listing.ts";
 import {
@@ -40,12 +40,12 @@ export interface DataListing {
 }
 
 /** What RocksDB keeps in a directory. */
-type Use = "database" | "wals" | "archive";
+type DirectoryUse = "database" | "wals" | "archive";
 
-/** What the entries of a directory mean. */
-interface Sorted {
-  readonly use: Use | undefined;
-  /** It may be a database that is not known yet. */
+/** The entries of one directory, classified by their names and types. */
+interface ClassifiedEntries {
+  readonly use: DirectoryUse | undefined;
+  /** The directory may be a database that is not known yet. */
   isCandidate: boolean;
   /** Relative paths of the extra files and directories. */
   readonly paths: readonly string[];
@@ -60,9 +60,11 @@ export interface ListOptions {
   readonly admit?: (database: DatabaseLocation) => Promise<boolean>;
 }
 
+/** The inputs and the collected results of one pass over the data directory. */
 interface Walk extends Required<ListOptions> {
-  /** By absolute path. */
-  readonly uses: ReadonlyMap<string, Use>;
+  /** What RocksDB keeps in each directory of the databases so far, by absolute path. */
+  readonly uses: ReadonlyMap<string, DirectoryUse>;
+  /** The caller already knows at least one database. */
   readonly hasKnown: boolean;
   readonly extraFiles: ExtraFile[];
   readonly crashDumps: string[];
@@ -82,8 +84,11 @@ export class DataDirectory {
   readonly #unreadable: UnreadableFiles;
   readonly #crashDumps: CrashDumps;
   readonly #imageFiles: LoggedFiles;
-  /** A database's directory may have thousands of entries, and rarely changes. */
-  readonly #sorted = new WeakMap<readonly DirectoryEntry[], Sorted>();
+  /**
+   * The cached classification of each listing, because a database's directory may have thousands of
+   * entries, and rarely changes.
+   */
+  readonly #classified = new WeakMap<readonly DirectoryEntry[], ClassifiedEntries>();
 
   /** `imageFiles` are the files that the log has, by image path. The map may change later. */
   constructor(
@@ -100,9 +105,13 @@ export class DataDirectory {
   }
 
   /**
-   * The files of `known` databases are never extra files, whatever is left of them. Next to those,
-   * a database counts only once a process holds its LOCK: a person's copy may be incomplete. Throws
-   * `CrossDevice`, `FileDenied`, `ExtraFilesTooMany` and `DatabasePathTooLong` (invalid).
+   * Scans the data directory, and returns its extra files, its new databases, and what is not
+   * replicated.
+   *
+   * The files of `known` databases are never extra files, even if such a database is incomplete. If
+   * any database is known, a new one counts only once a process holds its LOCK, because a person's
+   * copy may be incomplete. Throws `CrossDevice`, `FileDenied`, `ExtraFilesTooMany` and
+   * `DatabasePathTooLong` (invalid).
    */
   async list(
     known: readonly DatabaseLocation[],
@@ -125,36 +134,47 @@ export class DataDirectory {
         problem: undefined,
       };
       const stat = await fs.stat(dataDirectory);
-      if (stat?.kind === "directory")
+      if (stat?.kind === "directory") {
         await this.#walk({ path: "", local: dataDirectory, stat }, walk);
-      // The WAL directory of a new database may have been visited before it.
+      }
+
+      // Scan again after finding a database, because its WAL directory may have been visited before
+      // it.
       found.push(...walk.found);
       if (walk.found.length > 0) continue;
+
       const { extraFiles, crashDumps, skipped, unreadable, problem } = walk;
       if (unreadable.length > 0) {
         await this.#unreadable.checkNoDatabase(unreadable, [...known, ...found]);
         for (const { path } of unreadable) skipped.push({ path, reason: "Unreadable" });
       }
       extraFiles.sort((left, right) => (left.path < right.path ? -1 : 1));
-      // An image without files means that no master has written anything.
+      // Don't list an empty data directory itself, because an image without files means that no
+      // master has written anything.
       const isEmpty = extraFiles.length === 1 && uses.size === 0;
       return { extraFiles: isEmpty ? [] : extraFiles, crashDumps, found, skipped, problem };
     }
   }
 
+  /**
+   * Scans a directory recursively, and adds it and everything that it finds to the lists in `walk`.
+   */
   async #walk(directory: ExtraFile, walk: Walk): Promise<void> {
     const { fs, dataDirectory } = this.#deps;
-    add(directory, walk);
+    addExtraFile(directory, walk);
     const entries = await this.#listings.list(directory.local, directory.stat);
     const use = walk.uses.get(directory.local);
-    let sorted = this.#sorted.get(entries);
+    let sorted = this.#classified.get(entries);
     if (sorted === undefined || sorted.use !== use) {
-      sorted = await this.#sort(directory.path, entries, use);
-      this.#sorted.set(entries, sorted);
+      sorted = await this.#classify(directory.path, entries, use);
+      this.#classified.set(entries, sorted);
     }
-    // RocksDB changes the directory whenever it opens a database.
+
+    // A negative result can stay cached, because RocksDB changes the directory whenever it opens a
+    // database.
     sorted.isCandidate &&= !walk.hasKnown || (await this.#isOpen(directory.local, walk));
     if (sorted.isCandidate) await this.#findDatabase(directory.path, entries, walk);
+
     walk.skipped.push(...sorted.skipped);
     for (const path of sorted.paths) {
       const local = below(dataDirectory, path);
@@ -173,65 +193,91 @@ export class DataDirectory {
       // A file that the log has stays replicated, so that no member removes it or misses a change.
       const isNew = !isLogged(file, this.#imageFiles);
       if (isNew && (await this.#crashDumps.isDump(local, stat))) walk.crashDumps.push(path);
-      else add(file, walk);
+      else addExtraFile(file, walk);
     }
   }
 
-  /** Returns true if the walk leaves this file or directory out. */
+  /**
+   * Adds a file or directory to `walk.unreadable` if this process may not read it and the log
+   * doesn't have it. Returns true in that case, so that the caller leaves it out.
+   */
   async #skipIfUnreadable(file: ExtraFile, walk: Walk): Promise<boolean> {
-    const unreadable = await this.#unreadable.try(file);
+    const unreadable = await this.#unreadable.tryToRead(file);
     if (unreadable === undefined || isLogged(file, this.#imageFiles)) return false;
     walk.unreadable.push(unreadable);
     return true;
   }
 
-  /** In a pod it is a directory on a standby. */
+  /**
+   * Returns whether this is an empty file or directory named LOCK. In a pod, a standby's LOCK is a
+   * directory.
+   */
   async #isEmptyLock(local: string, stat: FileStat): Promise<boolean> {
     if (!local.endsWith("/LOCK")) return false;
-    return (
-      (stat.kind === "file" ? stat.size : (await this.#listings.list(local, stat)).length) === 0
-    );
+    if (stat.kind === "file") return stat.size === 0;
+    return (await this.#listings.list(local, stat)).length === 0;
   }
 
-  async #sort(
+  /**
+   * Classifies a directory's entries into extra files and skipped ones, and says whether the
+   * directory may be a new database. Leaves out RocksDB's files, excluded files, sockets, pipes and
+   * devices.
+   */
+  async #classify(
     directory: string,
     entries: readonly DirectoryEntry[],
-    use: Use | undefined,
-  ): Promise<Sorted> {
-    // Another program may have a journal named LOG.
+    use: DirectoryUse | undefined,
+  ): Promise<ClassifiedEntries> {
+    // Names such as LOG are left out only in RocksDB's directories, because another program may
+    // have a journal of that name.
     const hasLock = entries.some(({ name }) => name === "LOCK");
     const isRocksDb = hasLock && entries.some(({ name }) => /^(IDENTITY|MANIFEST-\d+)$/.test(name));
+
     const paths: string[] = [];
     const skipped: SkippedFile[] = [];
     await inSlices(entries, (slice) => {
       for (const { name, kind } of slice) {
         const path = directory === "" ? name : `${directory}/${name}`;
         if (kind === "other") continue;
-        if (kind !== "directory" && (isRocksDbs(name, use) || (isRocksDb && isLeftover(name))))
+        if (
+          kind !== "directory" &&
+          (belongsToRocksDb(name, use) || (isRocksDb && isLeftover(name)))
+        ) {
           continue;
+        }
         if (this.#deps.isExcluded(path)) continue;
         // Node.js puts U+FFFD in the place of bytes that are not UTF-8.
-        if (name.includes("\uFFFD") || imagePathFault(`${EXTRA_FILES}/${path}`) !== undefined)
+        if (name.includes("\uFFFD") || imagePathFault(`${EXTRA_FILES}/${path}`) !== undefined) {
           skipped.push({ path, reason: "Name" });
-        else if (kind === "link") skipped.push({ path, reason: "Link" });
-        else paths.push(path);
+        } else if (kind === "link") {
+          skipped.push({ path, reason: "Link" });
+        } else {
+          paths.push(path);
+        }
       }
     });
     return { use, isCandidate: use !== "database" && looksLikeDatabase(entries), paths, skipped };
   }
 
+  /**
+   * Adds the database in `path` to `walk.found`, if its WAL directory is known and its own, and
+   * `walk.admit` accepts it. Sets `walk.problem` instead if it has a LOCK and its WALs are not
+   * replicated. Throws `DatabasePathTooLong`.
+   */
   async #findDatabase(path: string, entries: readonly DirectoryEntry[], walk: Walk): Promise<void> {
     const { dataDirectory } = this.#deps;
     if (await this.#isOpening(below(dataDirectory, path), entries, walk)) return;
-    const wals = await findWals(this.#deps, path, entries);
+    const wals = await findWalDirectory(this.#deps, path, entries);
     if (wals === undefined) return;
     if ("elsewhere" in wals) {
-      if (entries.some(({ name }) => name === "LOCK"))
+      if (entries.some(({ name }) => name === "LOCK")) {
         walk.problem ??= walElsewhere(below(dataDirectory, path), wals.elsewhere);
+      }
       return;
     }
     for (const each of [path, wals.walPath]) checkLength(each);
-    // OPTIONS of a copy name the original's directory, and its WALs.
+
+    // A copy's OPTIONS still point to the original's WAL directory, which the copy must not take.
     const isTaken = (local: string): boolean =>
       walk.uses.has(local) || walk.found.some(({ walPath }) => walPath === local);
     const location = locationOf(dataDirectory, path, wals.walPath);
@@ -240,19 +286,28 @@ export class DataDirectory {
     if (await walk.admit(location)) walk.found.push(location);
   }
 
-  /** A copy made of hard links has the LOCK of its original. */
+  /**
+   * Returns whether a process holds the LOCK in this directory. False if that file is also the LOCK
+   * of a known database, as in a copy that is made of hard links.
+   */
   async #isOpen(local: string, { uses, isLocked }: Walk): Promise<boolean> {
     const { fs } = this.#deps;
     if (!isLocked(`${local}/LOCK`)) return false;
     const lock = await fs.stat(`${local}/LOCK`);
-    for (const [other, use] of (lock?.links ?? 1) > 1 ? uses : []) {
-      if (use === "database" && (await fs.stat(`${other}/LOCK`))?.inode === lock?.inode)
+    if (lock === undefined || lock.links <= 1) return true;
+
+    for (const [other, use] of uses) {
+      if (use === "database" && (await fs.stat(`${other}/LOCK`))?.inode === lock.inode) {
         return false;
+      }
     }
     return true;
   }
 
-  /** The master opens a copy for the first time, and its OPTIONS are still the original's. */
+  /**
+   * Returns whether the master is still opening this database: its LOCK is held, and is newer than
+   * its OPTIONS. When a copy is opened for the first time, these OPTIONS are still the original's.
+   */
   async #isOpening(
     local: string,
     entries: readonly DirectoryEntry[],
@@ -266,28 +321,34 @@ export class DataDirectory {
     return isNewer && walk.isLocked(`${local}/LOCK`);
   }
 
+  /** Returns whether the file names in a directory are those of a database. */
   async #isDatabase(local: string): Promise<boolean> {
     return looksLikeDatabase(await this.#listings.list(local));
   }
 }
 
 /**
- * Whether the name is one of RocksDB's files that are in no image: the lock, text logs, and
- * unfinished files.
+ * Returns whether the name is that of a RocksDB file that is never replicated: the lock, a text
+ * log, or a temporary file.
  */
 export function isLeftover(name: string): boolean {
   const type = parseFileName(name)?.type;
   return type === "lock" || type === "infoLog" || type === "temporary";
 }
 
-function isRocksDbs(name: string, use: Use | undefined): boolean {
+/**
+ * Returns whether a file belongs to RocksDB: any of RocksDB's names in a database's directory, or a
+ * WAL in a WAL or archive directory.
+ */
+function belongsToRocksDb(name: string, use: DirectoryUse | undefined): boolean {
   if (use === undefined) return false;
   const type = parseFileName(name)?.type;
   return use === "database" ? type !== undefined : type === "wal";
 }
 
-function usesOf(databases: readonly DatabaseLocation[]): Map<string, Use> {
-  const uses = new Map<string, Use>();
+/** Maps the main, WAL and archive directories of the databases to what RocksDB keeps there. */
+function usesOf(databases: readonly DatabaseLocation[]): Map<string, DirectoryUse> {
+  const uses = new Map<string, DirectoryUse>();
   for (const { path, walPath = path } of databases) {
     if (!uses.has(`${walPath}/archive`)) uses.set(`${walPath}/archive`, "archive");
     if (!uses.has(walPath)) uses.set(walPath, "wals");
@@ -296,8 +357,12 @@ function usesOf(databases: readonly DatabaseLocation[]): Map<string, Use> {
   return uses;
 }
 
-function add(extraFile: ExtraFile, { extraFiles }: Walk): void {
-  if (extraFiles.push(extraFile) <= EXTRA_FILES_MAX) return;
+/**
+ * Appends a file to the walk's extra files. Throws `ExtraFilesTooMany` beyond `EXTRA_FILES_MAX`.
+ */
+function addExtraFile(extraFile: ExtraFile, { extraFiles }: Walk): void {
+  extraFiles.push(extraFile);
+  if (extraFiles.length <= EXTRA_FILES_MAX) return;
   throw new MetaMasterError(
     "ExtraFilesTooMany",
     `The data directory has more than ${EXTRA_FILES_MAX} files outside of databases, such as ${extraFile.path}.`,
@@ -305,6 +370,7 @@ function add(extraFile: ExtraFile, { extraFiles }: Walk): void {
   );
 }
 
+/** Throws `CrossDevice` if a directory is on a different file system than its parent. */
 function checkDevice(path: string, stat: FileStat, parent: FileStat): void {
   if (stat.device === parent.device) return;
   throw new MetaMasterError(
@@ -314,6 +380,9 @@ function checkDevice(path: string, stat: FileStat, parent: FileStat): void {
   );
 }
 
+/**
+ * Throws `DatabasePathTooLong` if a relative path is too long to be a database's name in the log.
+ */
 function checkLength(path: string): void {
   if (Buffer.byteLength(databaseName(path)) <= DATABASE_NAME_BYTES_MAX) return;
   throw new MetaMasterError(
@@ -323,6 +392,7 @@ function checkLength(path: string): void {
   );
 }
 
+/** Builds the error `WalElsewhere` for a database whose WAL directory is not replicated. */
 function walElsewhere(path: string, directory: string): MetaMasterError {
   return new MetaMasterError(
     "WalElsewhere",

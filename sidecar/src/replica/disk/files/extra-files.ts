@@ -5,11 +5,15 @@ export { EXTRA_FILES } from "../../../log/format/database-name.ts";
 
 /** A replicated file or directory that is not a database's file. */
 export interface ExtraFile {
-  /** Relative to the data directory, '/'-separated; "" for that itself. */
+  /** The path relative to the data directory, separated by "/". The data directory itself is "". */
   readonly path: string;
+  /** The absolute path. */
   readonly local: string;
   readonly stat: FileStat;
-  /** Only in a cut: files come and go in its directory all the time, so it may be gone by now. */
+  /**
+   * The file may be gone by now, because files come and go in its directory all the time. Only set
+   * in a cut, the primary's record of all files at one moment.
+   */
   readonly isFleeting?: true;
 }
 
@@ -28,8 +32,9 @@ export function sameListing(left: ExtraFileListing, right: ExtraFileListing): bo
 }
 
 /**
- * True if the file system shows no change. The time of a directory doesn't count, because its files
- * are listed.
+ * Returns whether two stats agree in type, permissions and owner, and for a file also in inode,
+ * size and modification time. A directory's time doesn't count, because its files are listed
+ * themselves.
  */
 export function sameFile(left: FileStat, right: FileStat): boolean {
   if (left.kind !== right.kind || left.permissions !== right.permissions) return false;
@@ -40,7 +45,10 @@ export function sameFile(left: FileStat, right: FileStat): boolean {
   );
 }
 
-/** True if `later` may be `earlier` with more bytes at its end. */
+/**
+ * Returns whether `later` is the same inode as the file `earlier`, but larger, so that bytes may
+ * only have been appended.
+ */
 export function mayHaveGrown(earlier: FileStat, later: FileStat): boolean {
   return (
     earlier.kind === "file" &&

@@ -27,8 +27,9 @@ async function accessBelow(directory: string, path = ""): Promise<Map<string, st
     if (name === ".metamaster" || name === "LOCK") continue;
     const below = `${path}/${name}`;
     found.set(below, describe(await fs.stat(`${directory}${below}`)));
-    if (kind === "directory")
+    if (kind === "directory") {
       for (const [each, access] of await accessBelow(directory, below)) found.set(each, access);
+    }
   }
   return found;
 }
@@ -71,8 +72,9 @@ function watched(root: string): FileSystem {
       const path = `${directory}/${name}`;
       const own = /\/\.metamaster(\/(?!incoming|staging)|$)/.test(path) && !path.endsWith(".json");
       const permissions = (await fs.stat(path))?.permissions ?? 0;
-      if (kind === "file" && !own && (permissions & 0o007) !== 0)
+      if (kind === "file" && !own && (permissions & 0o007) !== 0) {
         throw new Error(`${path} is open to others: ${permissions.toString(8)}`);
+      }
       if (kind === "directory") await isOpen(path);
     }
   };

@@ -11,7 +11,7 @@ const ROOT_UID = 0;
 
 /**
  * Gives files and directories the permissions and the owner that they have on the primary. Only
- * root may give a file to another user: other processes keep their own.
+ * root may give a file to another user, so any other process remains the owner of its files.
  */
 export class FileAccess {
   readonly #fs: FileSystem;
@@ -24,12 +24,17 @@ export class FileAccess {
     this.#logger = logger;
   }
 
-  /** Changes only what differs. */
+  /**
+   * Sets the permissions and the owner of a file or directory, if it exists and they differ. A
+   * denied change is no error, and at most logs a warning. An owner that was denied once is not
+   * tried again.
+   */
   async apply(path: string, access: Access): Promise<void> {
     const stat = await this.#fs.stat(path);
     if ((stat?.kind !== "file" && stat?.kind !== "directory") || this.matches(stat, access)) return;
+
     const { permissions = stat.permissions, owner } = access;
-    if (owner !== undefined && !this.#hasOwner(stat, owner)) {
+    if (owner !== undefined && !this.#isOwnerSetOrDenied(stat, owner)) {
       try {
         return await this.#fs.setAccess(path, permissions, owner);
       } catch (error) {
@@ -40,12 +45,13 @@ export class FileAccess {
         if (stat.owner.uid === ROOT_UID) {
           this.#logger.warn(
             { path, ...owner, err: error },
-            `This member can't give files of root to user ${owner.uid} and group ${owner.gid}, who own them on the primary. A master that isn't root may fail to open them. Give the data directory to the master's user and run the member as that user, or grant the member CAP_CHOWN.`,
+            `This member can't change the owner of its files from root to user ${owner.uid} and group ${owner.gid}, who own them on the primary. A master that isn't root may fail to open them. Give the data directory to the master's user and run the member as that user, or grant the member CAP_CHOWN.`,
           );
         }
       }
     }
-    const reachable = this.#reachable(stat, permissions, owner);
+
+    const reachable = this.#fallbackPermissions(stat, permissions, owner);
     try {
       await this.#fs.setAccess(path, reachable);
     } catch (error) {
@@ -57,28 +63,36 @@ export class FileAccess {
     }
   }
 
-  /** Does the file have the access of the primary, as far as this process can give it? */
+  /**
+   * Returns whether a file has these permissions and this owner, as far as this process can set
+   * them.
+   */
   matches(stat: FileStat, { permissions = stat.permissions, owner }: Access): boolean {
-    const expected = this.#reachable(stat, permissions, owner);
+    const expected = this.#fallbackPermissions(stat, permissions, owner);
     if ((stat.permissions & 0o777) !== (expected & 0o777)) return false;
-    return owner === undefined || this.#hasOwner(stat, owner);
+    return owner === undefined || this.#isOwnerSetOrDenied(stat, owner);
   }
 
   /**
-   * If the owner can't be set, the master may be in the file's group only, as in a pod with
-   * `fsGroup`. Then the group gets what the owner may do.
+   * Returns the permissions for a file that keeps its current owner. If it has the wanted group but
+   * another user, the group also gets the owner's permissions. The master may then reach the file
+   * only through its group, as in a pod with `fsGroup`.
    */
-  #reachable(stat: FileStat, permissions: number, owner: Owner | undefined): number {
+  #fallbackPermissions(stat: FileStat, permissions: number, owner: Owner | undefined): number {
     const isForeign = owner !== undefined && !sameOwner(stat.owner, owner);
     if (!isForeign || stat.owner.gid !== owner.gid) return permissions;
     return permissions | ((permissions & 0o700) >> 3);
   }
 
-  #hasOwner(stat: FileStat, owner: Owner): boolean {
+  /**
+   * Returns whether the file has this owner, or an earlier attempt to set this owner was denied.
+   */
+  #isOwnerSetOrDenied(stat: FileStat, owner: Owner): boolean {
     return sameOwner(stat.owner, owner) || this.#denied.has(keyOf(owner));
   }
 }
 
+/** Returns whether two owners have the same uid and gid, or both are undefined. */
 export function sameOwner(left: Owner | undefined, right: Owner | undefined): boolean {
   return left?.uid === right?.uid && left?.gid === right?.gid;
 }

@@ -9,13 +9,18 @@ export class FileClock {
   readonly #fs: FileSystem;
   readonly #path: string;
 
-  /** `path`: the file to write. Its directory must exist when `now` is called. */
+  /**
+   * Creates a clock that writes the file at `path`. Its directory must exist when `now` is called.
+   */
   constructor(fs: FileSystem, path: string) {
     this.#fs = fs;
     this.#path = path;
   }
 
-  /** The file, written during the call; undefined if the disk is full, read-only or failing. */
+  /**
+   * Writes one byte to the clock's file and returns its stat, whose modification time is the file
+   * system's current time. Returns undefined if the disk is full, read-only or failing.
+   */
   async now(): Promise<FileStat | undefined> {
     try {
       const file = await this.#fs.open(this.#path, "readWrite");
@@ -33,12 +38,16 @@ export class FileClock {
 }
 
 /**
- * Linux sets the modification time before it copies the bytes of a write. That takes up to 10 ms,
- * and the time can be 10 ms old.
+ * How long after a file's modification time a write may still be in progress. Linux sets the time
+ * before it copies the bytes. The copy takes up to 10 ms, and the time can be 10 ms old.
  */
 const WRITE_NS_MAX = 20_000_000n;
 
-/** True if every change of the file after `now` is sure to show in its modification time. */
+/**
+ * Returns whether the file's last change is so old that every change after `now` is sure to show in
+ * its modification time. `now` comes from `FileClock`. False if it is undefined or from another
+ * file system.
+ */
 export function isSettledAt(file: FileStat, now: FileStat | undefined): boolean {
   // Another file system may have another clock, or longer steps.
   return (

@@ -11,8 +11,9 @@ export interface FindDatabaseDeps {
 }
 
 /**
- * True for a directory that RocksDB has opened for writing. A checkpoint or a backup has neither
- * LOCK nor IDENTITY, so its files are copied byte for byte.
+ * Returns whether RocksDB has opened a directory with these entries for writing: it has CURRENT, a
+ * MANIFEST, and LOCK or IDENTITY. A checkpoint or a backup has neither LOCK nor IDENTITY, so its
+ * files are copied byte for byte.
  */
 export function looksLikeDatabase(entries: readonly DirectoryEntry[]): boolean {
   const types = new Set(entries.map(({ name }) => parseFileName(name)?.type));
@@ -22,27 +23,35 @@ export function looksLikeDatabase(entries: readonly DirectoryEntry[]): boolean {
 }
 
 /**
- * Where the database in `path` has its WALs: `walPath` is relative to the data directory, and
- * `elsewhere` is a `wal_dir` that is not replicated. Undefined while the master creates the
- * database, because RocksDB writes OPTIONS last.
+ * Finds the WAL directory of the database in `path`. Returns `walPath`, relative to the data
+ * directory, or `elsewhere` with a `wal_dir` that is not replicated. Returns undefined if there are
+ * neither OPTIONS nor WALs, as while the master creates the database, because RocksDB writes
+ * OPTIONS last.
  */
-export async function findWals(
+export async function findWalDirectory(
   deps: FindDatabaseDeps,
   path: string,
   entries: readonly DirectoryEntry[],
 ): Promise<{ readonly walPath: string } | { readonly elsewhere: string } | undefined> {
   const option = await readWalDirectory(deps, path, entries);
   if (option === "") return { walPath: path };
-  for (const walPath of option === undefined ? [] : candidates(deps.dataDirectory, option)) {
+
+  const walPaths = option === undefined ? [] : walPathCandidates(deps.dataDirectory, option);
+  for (const walPath of walPaths) {
     if (deps.isExcluded(walPath) || !(await isDirectory(deps, walPath))) continue;
     const local = below(deps.dataDirectory, walPath);
-    // A copy has no empty WALs.
+    // The exact path counts even without a WAL in it, because empty WALs are not copied.
     if (local === option || hasWal(await deps.fs.list(local))) return { walPath };
   }
+
   if (hasWal(entries)) return { walPath: path };
   return option === undefined ? undefined : { elsewhere: option };
 }
 
+/**
+ * Returns `wal_dir` from the database's newest OPTIONS file, without trailing slashes. Returns ""
+ * if it is not set, and undefined if there is no such file.
+ */
 async function readWalDirectory(
   { fs, dataDirectory }: FindDatabaseDeps,
   path: string,
@@ -60,10 +69,11 @@ async function readWalDirectory(
 }
 
 /**
- * The master may know the data directory by another path: a relative one, a link or another mount.
- * Then each end of its path is tried, the longest first.
+ * Returns the paths, relative to the data directory, that the `wal_dir` in `option` may mean. If it
+ * is not below the data directory, these are its suffixes, longest first. The master may know the
+ * data directory by another path: a relative one, a link or another mount.
  */
-function candidates(dataDirectory: string, option: string): string[] {
+function walPathCandidates(dataDirectory: string, option: string): string[] {
   const isInside = `${option}/`.startsWith(`${dataDirectory}/`);
   const names = option
     .slice(isInside ? dataDirectory.length : 0)
@@ -74,13 +84,15 @@ function candidates(dataDirectory: string, option: string): string[] {
   return ends.map((_, index) => ends.slice(index).join("/"));
 }
 
-/** False if a link leads there. */
+/**
+ * Returns whether a path relative to the data directory is a directory, and none of its parts is a
+ * symbolic link.
+ */
 async function isDirectory(deps: FindDatabaseDeps, path: string): Promise<boolean> {
   if (path === "") return true;
-  return (
-    (await isDirectory(deps, path.slice(0, Math.max(0, path.lastIndexOf("/"))))) &&
-    (await deps.fs.stat(below(deps.dataDirectory, path)))?.kind === "directory"
-  );
+  const parent = path.slice(0, Math.max(0, path.lastIndexOf("/")));
+  if (!(await isDirectory(deps, parent))) return false;
+  return (await deps.fs.stat(below(deps.dataDirectory, path)))?.kind === "directory";
 }
 
 function hasWal(entries: readonly DirectoryEntry[]): boolean {

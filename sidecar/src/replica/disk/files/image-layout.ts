@@ -1,3 +1,8 @@
+/**
+ * An image is the state of all files at one slot of the log. Its paths are the same on every
+ * member, and have the form `<root>/<rest>`. The root stands for a database's directory, for its
+ * separate WAL directory, or for all extra files (docs/reference/formats.md#the-image).
+ */
 import { dirname } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { excludedBy } from "../../../base/glob.ts";
@@ -12,7 +17,7 @@ import { LocalFolders } from "./local-folders.ts";
 /** A directory with files of a database. Their image paths begin with `root`. */
 export interface ImageRoot {
   readonly root: string;
-  /** Absolute. */
+  /** The absolute path on this disk. */
   readonly directory: string;
   /** The database's name. */
   readonly database: string;
@@ -49,7 +54,10 @@ export function databaseFileKind(name: string): DatabaseFileKind | undefined {
   return parsed === undefined ? undefined : kinds[parsed.type];
 }
 
-/** How an image may store a database's file. A large OPTIONS file is an object. */
+/**
+ * How an image may store each kind of database file. A large OPTIONS file is an object in the
+ * bucket, like a table.
+ */
 const storedAs: Readonly<Record<DatabaseFileKind, ReadonlySet<StoredKind>>> = {
   append: new Set(["append"]),
   immutable: new Set(["table"]),
@@ -67,7 +75,10 @@ export class ImageLayout {
   readonly layout: Layout;
   readonly #isExcluded: (path: string) => boolean;
   readonly #excluded: string;
-  /** Thousands of files in a row have the same one. */
+  /**
+   * The last result of `rootOf`. It is cached because thousands of files in a row have the same
+   * root.
+   */
   #lastRoot: ImageRoot | undefined;
 
   constructor(layout: Layout) {
@@ -76,39 +87,55 @@ export class ImageLayout {
     this.#excluded = new LocalFolders(layout.dataDirectory).excluded;
   }
 
-  /** The local path of a file. Throws `ImagePathInvalid` (corrupt). */
+  /**
+   * Returns the absolute path on this disk for a path in the log. For an excluded file, that is in
+   * `.metamaster/excluded/`. Throws `ImagePathInvalid` (corrupt).
+   */
   toLocal(file: ImagePath): string {
     const fault = imagePathFault(file);
-    if (fault !== undefined) throw invalid(file, fault);
+    if (fault !== undefined) throw imagePathInvalid(file, fault);
+
     const [first, rest] = split(file);
-    if (first === EXTRA_FILES) return this.#place(rest);
+    if (first === EXTRA_FILES) return this.#localPath(rest);
+
     const root = this.rootOf(file);
-    if (root === undefined) throw invalid(file, "is not in a directory of a database");
+    if (root === undefined) throw imagePathInvalid(file, "is not in a directory of a database");
     if (rest === "") return root.directory;
     const kind = databaseFileKind(rest);
-    if (kind === undefined) throw invalid(file, "is not a database file of RocksDB");
-    if (root.walOnly && parseFileName(rest)?.type !== "wal") throw invalid(file, "is not a WAL");
+    if (kind === undefined) throw imagePathInvalid(file, "is not a database file of RocksDB");
+    if (root.walOnly && parseFileName(rest)?.type !== "wal") {
+      throw imagePathInvalid(file, "is not a WAL");
+    }
     return `${root.directory}/${rest}`;
   }
 
-  /** Checks that an image stores each file as its name demands. Throws like `toLocal`. */
+  /**
+   * Throws `ImagePathInvalid` unless each file has a valid path, and a kind that fits its name. For
+   * example, a WAL must have the kind `append`.
+   */
   check(files: Iterable<readonly [ImagePath, Pick<ImageFile, "kind">]>): void {
     for (const [file, { kind }] of files) this.#checkFile(file, kind);
   }
 
-  /** Like `check`, for an entry that is not applied yet. */
+  /**
+   * Throws `ImagePathInvalid` if an operation has an invalid path, or stores a file in a way that
+   * doesn't fit its name. Call it before the entry is applied.
+   */
   checkOperations(operations: readonly Operation[]): void {
     for (const operation of operations) {
-      if (operation.type === "remove") this.toLocal(operation.file);
-      else if (operation.type === "patch") this.#checkFile(operation.file, "chunked");
-      else if ("file" in operation)
+      if (operation.type === "remove") {
+        this.toLocal(operation.file);
+      } else if (operation.type === "patch") {
+        this.#checkFile(operation.file, "chunked");
+      } else if ("file" in operation) {
         this.#checkFile(operation.file, operation.type === "write" ? "small" : operation.type);
+      }
     }
   }
 
   /**
-   * Throws `DatabaseExcluded` (invalid) if a master would lack a database of the image, or its
-   * WALs.
+   * Throws `DatabaseExcluded` (invalid) if this member's `exclude` matches a database of the image
+   * or its WAL directory, because the master would start without those rows.
    */
   checkExclude(files: Files): void {
     const lost = directoriesOf(this.databasesOf(files)).find((directory) =>
@@ -123,7 +150,10 @@ export class ImageLayout {
     );
   }
 
-  /** The image's files that this member excludes, without those below an excluded directory. */
+  /**
+   * Returns the image's files that this member excludes, relative to the data directory. Leaves out
+   * those below an excluded directory.
+   */
   excludedOf(files: Files): string[] {
     if (this.layout.exclude.length === 0) return [];
     const locals = [...files.keys()].map((path) => this.toLocal(path));
@@ -133,29 +163,41 @@ export class ImageLayout {
       .map((local) => relativeTo(this.#excluded, local));
   }
 
-  /** For a result of `toLocal`. */
+  /**
+   * Returns whether a result of `toLocal` is in `.metamaster/excluded/`, which means that this
+   * member excludes the file.
+   */
   isExcluded(local: string): boolean {
     return local.startsWith(`${this.#excluded}/`);
   }
 
-  /** The database directory of a file; undefined for extra files. */
+  /**
+   * Returns the database directory or WAL directory that a file belongs to. Undefined for an extra
+   * file or an invalid root.
+   */
   rootOf(file: ImagePath): ImageRoot | undefined {
     const [root] = split(file);
     if (root === this.#lastRoot?.root) return this.#lastRoot;
     const parsed = root === EXTRA_FILES ? undefined : parseRoot(root);
     if (parsed === undefined) return undefined;
     const { database, path, walOnly } = parsed;
-    this.#lastRoot = { root, directory: this.#place(path), database, walOnly };
+    this.#lastRoot = { root, directory: this.#localPath(path), database, walOnly };
     return this.#lastRoot;
   }
 
-  /** What RocksDB's name of a file means; undefined for extra files and directories. */
+  /**
+   * Parses the name of a database's file into its RocksDB type and number. Returns undefined for
+   * extra files and directories.
+   */
   nameOf(file: ImagePath): FileName | undefined {
     const [first, rest] = split(file);
     return first === EXTRA_FILES ? undefined : parseFileName(rest);
   }
 
-  /** The databases that have any file in an image, also excluded ones. */
+  /**
+   * Returns the local directories of the databases that have any file in an image, including
+   * excluded ones, sorted by name.
+   */
   databasesOf(files: Files): DatabaseLocation[] {
     const databases = new Map<string, DatabaseLocation>();
     for (const first of new Set([...files.keys()].map((file) => split(file)[0]))) {
@@ -168,21 +210,34 @@ export class ImageLayout {
     return [...databases.values()].toSorted((left, right) => (left.name < right.name ? -1 : 1));
   }
 
-  #place(path: string): string {
+  /**
+   * Returns the absolute form of a relative path: in `.metamaster/excluded/` if it is excluded, or
+   * else in the data directory.
+   */
+  #localPath(path: string): string {
     return below(this.#isExcluded(path) ? this.#excluded : this.layout.dataDirectory, path);
   }
 
+  /**
+   * Throws `ImagePathInvalid` if the path is invalid, or a file of this name can't be stored as
+   * `kind`.
+   */
   #checkFile(file: ImagePath, kind: StoredKind): void {
     this.toLocal(file);
     const [first, rest] = split(file);
     if (first === EXTRA_FILES && rest !== "") return;
     const expected = databaseFileKind(rest);
-    if (expected === undefined ? kind !== "directory" : !storedAs[expected].has(kind))
-      throw invalid(file, `can't be stored as ${JSON.stringify(kind)}`);
+    const isAllowed = expected === undefined ? kind === "directory" : storedAs[expected].has(kind);
+    if (!isAllowed) {
+      throw imagePathInvalid(file, `can't be stored as ${JSON.stringify(kind)}`);
+    }
   }
 }
 
-/** The directories of a database that is not excluded. */
+/**
+ * Returns a database's directory and its separate WAL directory, if any, each with the root of its
+ * image paths. The database must not be excluded.
+ */
 export function rootsOf(dataDirectory: string, location: DatabaseLocation): ImageRoot[] {
   const { name: database, path, walPath } = location;
   const main = { root: database, directory: path, database, walOnly: false };
@@ -191,16 +246,18 @@ export function rootsOf(dataDirectory: string, location: DatabaseLocation): Imag
   return [main, { root, directory: walPath, database, walOnly: true }];
 }
 
+/** Splits an image path at its first slash. */
 function split(file: ImagePath): readonly [root: string, rest: string] {
   const slash = file.indexOf("/");
   return [file.slice(0, slash), file.slice(slash + 1)];
 }
 
-function invalid(file: ImagePath, fault: string): MetaMasterError {
+/** Builds the error `ImagePathInvalid`. `fault` ends the sentence, such as "is not a WAL". */
+function imagePathInvalid(file: ImagePath, fault: string): MetaMasterError {
   const shown = file.length > 200 ? `${file.slice(0, 200)}...` : file;
   return new MetaMasterError(
     "ImagePathInvalid",
-    `The log names the file ${JSON.stringify(shown)}, which ${fault}.`,
+    `The log refers to the file ${JSON.stringify(shown)}, which ${fault}.`,
     { details: { file: shown } },
   );
 }

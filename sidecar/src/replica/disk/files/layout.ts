@@ -2,17 +2,20 @@ import { databaseName } from "../../../log/format/database-name.ts";
 
 /** A database on this member's disk. */
 export interface DatabaseLocation {
-  /** See `databaseName`. */
+  /** The database's name in the log. See `databaseName`. */
   readonly name: string;
-  /** Absolute. */
+  /** The absolute path of its directory. */
   readonly path: string;
-  /** Absolute. Only if the WALs have a directory of their own. */
+  /** The absolute path of its WAL directory, if that is a separate one. */
   readonly walPath?: string | undefined;
 }
 
-/** What the user says about the master's files. All others are found. */
+/**
+ * The user's settings about the master's files. Everything else is found by scanning the data
+ * directory.
+ */
 export interface Layout {
-  /** Absolute. docs/reference/data-directory.md says what is replicated. */
+  /** An absolute path. docs/reference/data-directory.md says what is replicated in it. */
   readonly dataDirectory: string;
   /** Globs relative to `dataDirectory`. */
   readonly exclude: readonly string[];
@@ -20,23 +23,29 @@ export interface Layout {
   readonly databases: readonly string[];
 }
 
-/** The absolute form of a path that is relative to `directory`. "" is that directory. */
+/** Joins `directory` and a relative path. For "", it returns `directory` itself. */
 export function below(directory: string, path: string): string {
   return path === "" ? directory : `${directory}/${path}`;
 }
 
-/** The opposite of `below`. */
+/**
+ * Returns `local` relative to `directory`, or "" if they are equal. It doesn't check that `local`
+ * is in `directory`.
+ */
 export function relativeTo(directory: string, local: string): string {
   return local.slice(directory.length + 1);
 }
 
-/** Both paths are relative to the data directory. */
+/**
+ * Builds a database's name and absolute paths from `path` and `walPath`, which are relative to the
+ * data directory.
+ */
 export function locationOf(dataDirectory: string, path: string, walPath = path): DatabaseLocation {
   const location = { name: databaseName(path), path: below(dataDirectory, path) };
   return walPath === path ? location : { ...location, walPath: below(dataDirectory, walPath) };
 }
 
-/** All directories with files of the databases. */
+/** Returns the directories of the databases, including their separate WAL directories. */
 export function directoriesOf(databases: readonly DatabaseLocation[]): string[] {
   return databases.flatMap(({ path, walPath }) =>
     walPath === undefined ? [path] : [path, walPath],

@@ -7,9 +7,9 @@ export class LocalFolders {
   readonly state: string;
   /** How much of a primary's MANIFESTs the log covers (covered-manifests.ts). */
   readonly covered: string;
-  /** Files of MetaMaster that the state doesn't name (own-files.ts). */
+  /** The journal of MetaMaster's own files that the state doesn't list (own-files.ts). */
   readonly ownFiles: string;
-  /** The uid of the cluster that was founded for this directory. */
+  /** The uid of the cluster that was initialized for this directory. */
   readonly founder: string;
   /** Socket of the process that uses the directory (`InstanceLock`). */
   readonly alive: string;
@@ -20,7 +20,9 @@ export class LocalFolders {
 
   /** When the files were verified (disk-verifier.ts). */
   readonly verified: string;
+  /** Hard links that keep the primary's files until they are uploaded. */
   readonly links: string;
+  /** Data that the log lacks (quarantine-folder.ts). */
   readonly quarantine: string;
   /** The socket for the master's syncs, with `durability: OnSync`. */
   readonly syncSocket: string;

@@ -1,13 +1,17 @@
+/**
+ * Cleans up the folders in `.metamaster/`. A person may put anything there, so only files with
+ * names that MetaMaster uses are removed (docs/reference/removals.md).
+ */
 import { basename } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { LocalFolders } from "./local-folders.ts";
 
-// A person may put anything into `.metamaster/`, so its folders are emptied by name
-// (docs/reference/removals.md).
-
-/** Removes the files below `directory` that `isOwn` selects, and the directories that are empty. */
+/**
+ * Recursively removes the files below `directory` that `isOwn` selects, and all directories that
+ * are then empty, including `directory` itself. Skips directories that it may not read.
+ */
 export async function removeOwn(
   fs: FileSystem,
   directory: string,
@@ -15,11 +19,12 @@ export async function removeOwn(
 ): Promise<void> {
   if ((await fs.stat(directory))?.kind !== "directory") return;
   const entries = await fs.list(directory).catch((error: unknown) => {
-    // MetaMaster can read the directories that it has made.
+    // An unreadable directory is someone else's, because MetaMaster can read those that it creates.
     if (hasCode(error, "FileDenied")) return undefined;
     throw error;
   });
   if (entries === undefined) return;
+
   for (const { name, kind } of entries) {
     const path = `${directory}/${name}`;
     if (kind === "directory") await removeOwn(fs, path, isOwn);
@@ -29,7 +34,8 @@ export async function removeOwn(
 }
 
 /**
- * Removes a directory's entries with a matching name. Only in `staging/` can they be directories.
+ * Removes the entries of a directory whose names match, with everything below them. Only in
+ * `staging/` are such entries directories. Does nothing if `directory` is missing.
  */
 export async function removeNamed(
   fs: FileSystem,
@@ -37,18 +43,27 @@ export async function removeNamed(
   names: Pick<RegExp, "test">,
 ): Promise<void> {
   if ((await fs.stat(directory))?.kind !== "directory") return;
-  for (const { name } of await fs.list(directory))
+  for (const { name } of await fs.list(directory)) {
     if (names.test(name)) await fs.removeTree(`${directory}/${name}`);
+  }
 }
 
+/** The names that MetaMaster uses in `staging/`. */
 export const STAGED_NAME = /^staged-\d+$/;
+/** The names of complete and partial downloads in `incoming/`. */
 export const DOWNLOAD_NAME = /^[0-9a-f]{64}(\.part)?$/;
 
-/** A member writes a few small files before it can compare its disk with the log. */
+/**
+ * The free disk space that a member needs to start. It writes a few small files before it can
+ * compare its disk with the log.
+ */
 const START_BYTES = 1 << 20;
 
-/** Removes downloads until a member can start. They may have taken the disk's last byte. */
-export async function makeRoomToStart(fs: FileSystem, { incoming }: LocalFolders): Promise<void> {
+/**
+ * Deletes downloads until the disk has `START_BYTES` free, or none is left. They may have filled
+ * the disk, so that the member could not start.
+ */
+export async function freeSpaceToStart(fs: FileSystem, { incoming }: LocalFolders): Promise<void> {
   if ((await fs.stat(incoming))?.kind !== "directory") return;
   for (const { name } of await fs.list(incoming)) {
     if ((await fs.space(incoming)).freeBytes >= START_BYTES) return;
@@ -71,7 +86,11 @@ export function removeLinks(fs: FileSystem, { links }: LocalFolders): Promise<vo
   });
 }
 
-/** Removes what a restore has put into `.metamaster/`, and that folder if nothing else is there. */
+/**
+ * Removes what a restore has put into `.metamaster/`: staged files, downloads, the state and the
+ * journal. Downloads with a digest in `kept` stay. Then it removes the folders that are empty,
+ * including `.metamaster/` itself.
+ */
 export async function removeRestoreFiles(
   fs: FileSystem,
   folders: LocalFolders,

@@ -5,7 +5,7 @@ import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
 /** The end of a quarantine's name. docs/reference/data-directory.md explains each kind. */
 export type QuarantineKind = `epoch${number}` | `epoch${number}-tail` | "found" | "wal";
 
-/** The UTC time, a number if the name was taken, and the kind. */
+/** Matches the name of a quarantine: the UTC time, a number if the name was taken, and the kind. */
 const OWN_NAME = /^\d{8}T\d{6}Z\d*-(epoch\d+(?:-tail)?|found|wal)$/;
 
 /**
@@ -22,12 +22,20 @@ export class QuarantineFolder {
     this.#path = path;
   }
 
-  /** The same arguments give the same path, so that a caller can continue after a crash. */
+  /**
+   * Returns the path for a quarantine of this kind and time, and creates nothing. `number` tells
+   * quarantines of the same second apart. The same arguments give the same path, so that a caller
+   * can continue after a crash.
+   */
   pathOf(kind: QuarantineKind, wallMs: number, number = 1): string {
     const stamp = new Date(wallMs).toISOString().replaceAll(/[-:]|\.\d+/g, "");
-    return `${this.#path}/${stamp}${number === 1 ? "" : number}-${kind}`;
+    const suffix = number === 1 ? "" : number;
+    return `${this.#path}/${stamp}${suffix}-${kind}`;
   }
 
+  /**
+   * Returns a path that doesn't exist yet for a quarantine of this kind and time. Creates nothing.
+   */
   async unusedPath(kind: QuarantineKind, wallMs: number): Promise<string> {
     for (let number = 1; ; number++) {
       const path = this.pathOf(kind, wallMs, number);
@@ -42,7 +50,10 @@ export class QuarantineFolder {
     await this.sync();
   }
 
-  /** Durably renames a complete directory to an unused path. */
+  /**
+   * Durably renames the complete directory `staged` to `directory`, an unused path in the
+   * quarantine folder.
+   */
   async moveIn(staged: string, directory: string): Promise<void> {
     await this.#ensure();
     // A power failure must not bring back the old name beside the new one.
@@ -56,30 +67,41 @@ export class QuarantineFolder {
     await this.#fs.syncDirectory(this.#path);
   }
 
-  /** The directories of this kind that MetaMaster has named. */
+  /**
+   * Returns the paths of the quarantines of this kind that still have the name that MetaMaster gave
+   * them.
+   */
   async find(kind: QuarantineKind): Promise<string[]> {
     return (await this.#entries())
       .filter((entry) => kindOf(entry) === kind)
       .map(({ name }) => `${this.#path}/${name}`);
   }
 
-  /** `newest` is the path of a person's file only if there is no quarantine. */
+  /**
+   * Returns the number of entries in the folder, including a person's files, and the path of the
+   * newest quarantine. Without a quarantine, `newest` is the last entry by name, if any.
+   */
   async summary(): Promise<{ readonly count: number; readonly newest: string | undefined }> {
     const entries = await this.#entries();
     const newest = entries.findLast((entry) => kindOf(entry) !== undefined) ?? entries.at(-1);
     return { count: entries.length, newest: newest && `${this.#path}/${newest.name}` };
   }
 
-  /** Hard links count in full, because their other names may be deleted. */
+  /**
+   * Returns the total bytes of all files in the quarantine folder. Hard links count in full,
+   * because their other names may be deleted.
+   */
   bytes(): Promise<number> {
     return treeBytes(this.#fs, this.#path);
   }
 
+  /** Durably creates the quarantine folder, unless it exists. */
   async #ensure(): Promise<void> {
     await this.#fs.makeDirectory(this.#path);
     await this.#fs.syncDirectory(dirname(this.#path));
   }
 
+  /** Lists the quarantine folder, sorted by name. Returns an empty list if it doesn't exist. */
   async #entries(): Promise<DirectoryEntry[]> {
     return await this.#fs.list(this.#path).catch((error: unknown) => {
       if (hasCode(error, "FileNotFound")) return [];
@@ -88,11 +110,18 @@ export class QuarantineFolder {
   }
 }
 
-/** Undefined for a person's file or folder. */
+/**
+ * Returns the kind in the name of a quarantine's directory, or undefined for a person's file or
+ * folder.
+ */
 function kindOf({ name, kind }: DirectoryEntry): string | undefined {
   return kind === "directory" ? OWN_NAME.exec(name)?.[1] : undefined;
 }
 
+/**
+ * Returns the total bytes of the files at or below `path`. Leaves out directories that are
+ * unreadable or gone.
+ */
 async function treeBytes(fs: FileSystem, path: string): Promise<number> {
   const stat = await fs.stat(path);
   if (stat?.kind !== "directory") return stat?.size ?? 0;

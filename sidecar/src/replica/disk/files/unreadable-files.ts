@@ -1,9 +1,10 @@
 /**
- * Decides which files that this process may not read are left out of the replication.
+ * Decides which unreadable files are left out of the replication.
  *
- * A stray file, such as root's `nohup.out`, must not stop the writes. But leaving out a file that
- * the log has would remove it on all members, and leaving out a database would lose its writes. For
- * those, reading fails as usual, and a primary then hands over.
+ * An unrelated file that this process may not read, such as root's `nohup.out`, must not stop the
+ * writes. But leaving out a file that the log has would remove it on all members, and leaving out a
+ * database would lose its writes. In these two cases reading fails as usual, and a primary then
+ * hands over.
  */
 import { posix } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
@@ -19,30 +20,38 @@ const OWNER_READS = 0o400;
 /** The files and directories that the log has. */
 export type LoggedFiles = ReadonlyMap<ImagePath, { readonly kind: string }>;
 
+/** A file or directory that this process may not read. */
 export interface UnreadableFile extends ExtraFile {
-  /** `FileDenied` */
+  /** The `FileDenied` error of the attempt to read it. */
   readonly error: Error;
 }
 
 /** Finds the files and directories that this process may not read. */
 export class UnreadableFiles {
   readonly #fs: FileSystem;
-  /** The results of `accessOf` that were readable. A data directory has only a few. */
+  /**
+   * The combinations of type, permissions and owner that were readable. A data directory has only a
+   * few.
+   */
   readonly #readable = new Set<string>();
 
   constructor(fs: FileSystem) {
     this.#fs = fs;
   }
 
-  /** Whether a file with the same owner and permissions was readable, so that this needs no `try`. */
+  /**
+   * Returns whether a file with the same type, owner and permissions was readable before, so that
+   * this one needs no test.
+   */
   isKnownReadable(stat: FileStat): boolean {
     return this.#readable.has(accessOf(stat));
   }
 
   /**
-   * Tries to read a file or a directory. Returns it with the error if its permissions forbid that.
+   * Tries to read a file or a directory. Returns it with the error if its permissions forbid that,
+   * or else undefined. Remembers a success for `isKnownReadable`.
    */
-  async try(file: ExtraFile): Promise<UnreadableFile | undefined> {
+  async tryToRead(file: ExtraFile): Promise<UnreadableFile | undefined> {
     const error = await readError(this.#fs, file.local, file.stat.kind);
     if (error === undefined) this.#readable.add(accessOf(file.stat));
     // The code that reads the file meets any other error again, and knows what it means.
@@ -89,7 +98,10 @@ async function readError(fs: FileSystem, path: string, kind: FileStat["kind"]): 
   }
 }
 
-/** Whether permissions have caused an error, and not a read-only file system, for example. */
+/**
+ * Returns whether missing permissions (EACCES) have caused an error, and not a read-only file
+ * system, for example.
+ */
 export function isDenied(error: unknown): error is Error {
   return hasCode(error, "FileDenied") && error.details["errno"] === "EACCES";
 }
@@ -104,6 +116,7 @@ export function isLogged({ path, stat }: ExtraFile, logged: LoggedFiles): boolea
   return false;
 }
 
+/** Returns a key of a file's type, permissions and owner. */
 function accessOf({ kind, permissions, owner }: FileStat): string {
   return `${kind} ${permissions} ${owner.uid} ${owner.gid}`;
 }

@@ -3,33 +3,44 @@ import { withChecksum } from "../../../log/format/image.ts";
 import type { Appended, Draft, LogWriter, SentPiece } from "../../../log/log-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 
-/** Drafts that aren't acknowledged: one is being put, the next one is encoded in the meantime. */
+/**
+ * The most drafts that may await their acknowledgement. One is uploaded while the next is encoded.
+ */
 const IN_FLIGHT_MAX = 2;
 
 export interface AppendQueueDeps {
-  /** Ends everything that is in flight: the epoch's own end, never one caller's. */
+  /** Cancels everything in flight. It aborts when the epoch ends, never for a single caller. */
   readonly signal: AbortSignal;
   /**
-   * Called in order, as soon as an entry is stored. The bytes of its append operations are released
-   * by then; only their length counts.
+   * Called for each entry, in order, as soon as the bucket has it. The buffers of its append
+   * operations have been released by then, so only their lengths may be used.
    */
   readonly onStored: (draft: Draft, appended: Appended) => void;
-  /** Both tails had a piece after so many milliseconds. */
+  /** Called with the milliseconds that it took to sync a piece to both tails. */
   readonly onSynced?: (ms: number) => void;
 }
 
 /**
- * Hands entries to the log writer in order, some ahead. Nothing can follow an entry that failed
- * (the epoch is fenced or over): every later call rejects with that error.
+ * Passes drafts (entries that have no slot yet) to the log writer in order, and lets the caller
+ * prepare the next draft while earlier ones are in flight.
+ *
+ * With `barrier.waitFor: Standby`, a draft may be sent as a "piece". A piece is acknowledged once
+ * the tails of the primary and the successor have it, and reaches the bucket later.
+ *
+ * An entry fails only if the epoch is fenced or over. Nothing may follow it, so every later call
+ * rejects with its error.
  */
 export class AppendQueue {
   readonly #writer: LogWriter;
   readonly #shipped: ShippedImage;
   readonly #deps: AppendQueueDeps;
   readonly #inFlight: Promise<void>[] = [];
-  /** Those of `#inFlight` that aren't pieces. */
+  /** How many drafts in `#inFlight` go straight to the bucket, and not as pieces. */
   #entries = 0;
-  /** The entry of the newest piece, and when it was passed to `onStored` or has failed. */
+  /**
+   * The log entry that will carry the newest piece. `settled` resolves once that entry was passed
+   * to `onStored`, or has failed.
+   */
   #pieces: { readonly entry: SentPiece["entry"]; readonly settled: Promise<void> } | undefined;
   #groups = 0;
   #failure: { readonly error: unknown } | undefined;
@@ -40,19 +51,24 @@ export class AppendQueue {
     this.#deps = deps;
   }
 
+  /** Returns the signal that aborts when the epoch ends. */
   get signal(): AbortSignal {
     return this.#deps.signal;
   }
 
+  /** Returns the size of an entry body that can be uploaded in time, if the writer estimates it. */
   get bodyBytesTarget(): number | undefined {
     return this.#writer.bodyBytesTarget;
   }
 
-  /** While a group is being appended the files that it is made of must stay. */
+  /** Returns true while a call of `group` runs. The files that it reads must be kept until then. */
   get isGroupOpen(): boolean {
     return this.#groups > 0;
   }
 
+  /**
+   * Runs `work`, which appends a group of entries, and keeps `isGroupOpen` true in the meantime.
+   */
   async group<T>(work: () => Promise<T>): Promise<T> {
     this.#groups++;
     try {
@@ -62,67 +78,85 @@ export class AppendQueue {
     }
   }
 
-  /** Resolves when the next entry does not have to wait: a cut taken then is the newest. */
+  /**
+   * Waits until the queue can accept another draft at once. A caller that measures the files only
+   * then ships the newest data. Rejects if an entry has failed.
+   */
   async ready(): Promise<void> {
     while (this.#inFlight.length >= IN_FLIGHT_MAX) await this.#inFlight[0];
-    this.check();
+    this.throwIfFailed();
   }
 
+  /** Returns true while any draft awaits its acknowledgement. */
   get isBusy(): boolean {
     return this.#inFlight.length > 0;
   }
 
-  /** Resolves when nothing is in flight. */
+  /** Waits until no draft awaits its acknowledgement. Rejects if an entry has failed. */
   async idle(): Promise<void> {
     while (this.isBusy) await this.#inFlight[0];
-    this.check();
+    this.throwIfFailed();
   }
 
-  /** Resolves when the entry is with the writer, not when it is acknowledged. */
+  /**
+   * Waits for space in the queue, applies the draft's operations to the `ShippedImage`, and passes
+   * the draft to the log writer. If possible, the draft goes to the tails of the primary and the
+   * successor first, and to the bucket later. Does not wait for its acknowledgement.
+   */
   async append(draft: Draft): Promise<void> {
     await this.ready();
+
     const { pieces } = this.#writer;
     const isPiece = pieces?.accepts(draft) === true;
-    // Otherwise one entry in flight would send all later drafts the slow way too.
+    // Without this wait, one ordinary entry in flight would make all later drafts wait for the
+    // bucket too.
     if (isPiece && this.#entries > 0) await this.idle();
+
     for (const operation of draft.operations) this.#shipped.apply(operation);
     const piece = isPiece && !this.signal.aborted ? pieces.offer(draft) : undefined;
     this.#inFlight.push(
       piece === undefined
         ? this.#send({ ...draft, operations: draft.operations.map(withChecksum) })
-        : this.#watch(piece),
+        : this.#awaitPiece(piece),
     );
   }
 
   /**
-   * Resolves when no failover can lose what was appended before the call: the bucket has it, or
-   * both tails. Only barriers may rely on it.
+   * Waits until no failover can lose what was appended before the call, because either the bucket
+   * or both tails have it. Rejects if an entry has failed. Only barriers may rely on this.
+   * Everything else needs `stored`.
    */
   async acknowledged(): Promise<void> {
     await Promise.all(this.#inFlight);
-    this.check();
+    this.throwIfFailed();
   }
 
   /**
-   * Resolves when the bucket has everything appended before the call, rejects if it never will.
-   * Checkpoints, the image and the links to WALs wait for this. `Eventually` hurries no piece.
+   * Waits until the bucket has everything that was appended before the call, and rejects if it
+   * never will. Checkpoints, the image and the release of retained WALs wait for this.
+   *
+   * `Soon` tells the writer to upload at once what only the tails have. `Eventually` just waits.
    */
   async stored(when: "Soon" | "Eventually" = "Soon"): Promise<void> {
     if (when === "Soon") this.#writer.pieces?.flush();
     await Promise.all([...this.#inFlight, this.#pieces?.settled]);
-    this.check();
+    this.throwIfFailed();
   }
 
-  /** Throws if an entry failed. */
-  check(): void {
+  /** Throws the error of the first entry that has failed, if there is one. */
+  throwIfFailed(): void {
     if (this.#failure !== undefined) throw this.#failure.error;
   }
 
-  /** Never rejects: the failure is kept for every later call. */
+  /**
+   * Appends the draft to the log in the bucket, calls `onStored`, and frees a place in the queue.
+   * Never rejects, but records a failure, which every later call throws.
+   */
   async #send(draft: Draft): Promise<void> {
     this.#entries++;
-    // Never settles before it is in the list.
+    // Yield, so that the caller adds this promise to `#inFlight` before it can settle.
     await Promise.resolve();
+
     try {
       const appended = await this.#writer.append(draft, this.#deps.signal);
       if (this.#failure === undefined) this.#deps.onStored(draft, appended);
@@ -134,18 +168,24 @@ export class AppendQueue {
     }
   }
 
-  /** Never rejects. */
-  async #watch({ synced, entry }: SentPiece): Promise<void> {
+  /**
+   * Waits until both tails have the piece or its log entry has settled, and then frees a place in
+   * the queue. Also arranges for one call of `onStored` when the bucket has that entry. Never
+   * rejects, but records a failure, which every later call throws.
+   */
+  async #awaitPiece({ synced, entry }: SentPiece): Promise<void> {
     if (this.#pieces?.entry !== entry) {
       const stored = entry.then(({ draft, appended }) =>
         this.#failure === undefined ? this.#deps.onStored(draft, appended) : undefined,
       );
-      // The entry continues without this queue, because its writes may be acknowledged.
+      // An abort ends only this wait. The upload continues, because clients may already have an
+      // acknowledgement for the entry's writes.
       const settled = untilAborted(stored, this.signal).catch((error: unknown) => {
         this.#failure ??= { error };
       });
       this.#pieces = { entry, settled };
     }
+
     const ms = await Promise.race([synced, this.#pieces.settled]);
     if (typeof ms === "number") this.#deps.onSynced?.(ms);
     void this.#inFlight.shift();

@@ -1,5 +1,10 @@
+/**
+ * Packs file operations into log entries of limited size. Operations that must take effect
+ * together, but may not fit one entry, form a "group": consecutive entries that readers apply only
+ * once the last one has arrived.
+ */
 import {
-  widened,
+  joinSequenceRanges,
   type EntryKind,
   type Operation,
   type SequenceRange,
@@ -8,21 +13,23 @@ import { patchBytes } from "../../../log/format/chunks.ts";
 import { MetaMasterError, messageOf } from "../../../base/errors.ts";
 import type { AppendQueue } from "./append-queue.ts";
 
-/** What one operation takes in an entry's body beyond its bytes and names, at most. */
+/** The largest overhead of one operation in an entry's body, without its data and names. */
 const OPERATION_BYTES = 256;
 /** With less than this share of its body left, an entry is sent without waiting for more. */
 const NEARLY_FULL = 1 / 16;
-/** With the longest names, the ranges of so many databases fit into a header. */
+/** The most sequence ranges in one entry. This many fit its header even with the longest names. */
 const SEQUENCES_MAX = 128;
 
 export interface EntryBatcherConfig {
   readonly kind: Extract<EntryKind, "wal" | "checkpoint">;
-  /** True: all that is added takes effect together. False: each entry by itself, in order. */
+  /** True if all entries take effect together. Otherwise each takes effect by itself, in order. */
   readonly isGroup: boolean;
   readonly bodyBytesMax: number;
 }
 
-export interface Added {
+/** What accompanies an operation in `EntryBatcher.add`. */
+export interface AddOptions {
+  /** The RocksDB sequence numbers of the WAL records in the operation. */
   readonly sequences?: SequenceRange | undefined;
   /** Called once the operation's bytes are no longer read. */
   readonly release?: (() => void) | undefined;
@@ -30,7 +37,7 @@ export interface Added {
 
 type EntrySink = Pick<AppendQueue, "append" | "bodyBytesTarget">;
 
-/** Fills entries with operations and appends each one as it is full. */
+/** Collects operations into an entry, and appends the entry whenever it is full. */
 export class EntryBatcher {
   readonly #appendQueue: EntrySink;
   readonly #config: EntryBatcherConfig;
@@ -41,7 +48,7 @@ export class EntryBatcher {
   #entries = 0;
   /** The last entry announced that more of its group follows. */
   #isOpen = false;
-  /** What was added can't be taken back. */
+  /** True once an entry was sent or an append operation was added. Neither can be taken back. */
   isCommitted = false;
 
   constructor(appendQueue: EntrySink, config: EntryBatcherConfig) {
@@ -49,29 +56,37 @@ export class EntryBatcher {
     this.#config = config;
   }
 
-  /** Bytes that one append operation may carry. */
+  /** Returns how many data bytes one append operation may carry in an entry body of this size. */
   static operationBytesMax(bodyBytesMax: number): number {
     return bodyBytesMax - 8 * OPERATION_BYTES;
   }
 
+  /** Returns true if all entries of this batcher take effect together. */
   get isGroup(): boolean {
     return this.#config.isGroup;
   }
 
-  /** Bytes of an append operation that fit the next entry. They change with the link's rate. */
+  /**
+   * Returns how many data bytes of one append operation fit an empty entry at present. The number
+   * changes with the upload speed.
+   */
   get partBytes(): number {
     return EntryBatcher.operationBytesMax(this.#bodyBytes);
   }
 
+  /** Returns the current size limit of an entry body: the writer's target, up to the maximum. */
   get #bodyBytes(): number {
     return Math.min(this.#config.bodyBytesMax, this.#appendQueue.bodyBytesTarget ?? Infinity);
   }
 
   /**
-   * Resolves once there is room for the next operation. Only a group splits an append, because a
-   * single entry must end with a whole record.
+   * Adds an operation, and sends the entries that become full to the queue. Resolves once the next
+   * operation can be added.
+   *
+   * In a group, a large append operation is split across entries. Outside a group it isn't, because
+   * each entry must then end with a whole WAL record.
    */
-  async add(operation: Operation, { sequences, release }: Added = {}): Promise<void> {
+  async add(operation: Operation, { sequences, release }: AddOptions = {}): Promise<void> {
     let rest = operation;
     while (this.isGroup && rest.type === "append" && rest.bytes.length > this.partBytes) {
       const bytes: Uint8Array = rest.bytes.subarray(0, this.partBytes);
@@ -82,30 +97,43 @@ export class EntryBatcher {
     await this.#add(rest, rest === operation ? { sequences, release } : { release });
   }
 
-  async #add(operation: Operation, { sequences, release }: Added): Promise<void> {
+  /**
+   * Adds an operation without splitting it. Sends the current entry first if the operation doesn't
+   * fit, and afterwards if the entry is nearly full.
+   */
+  async #add(operation: Operation, { sequences, release }: AddOptions): Promise<void> {
     const { isGroup } = this.#config;
     const bodyBytesMax = this.#bodyBytes;
     const size = sizeOf(operation);
     const isFull = this.#bytes + size > bodyBytesMax || this.#sequences.size >= SEQUENCES_MAX;
     if (isFull && this.#operations.length > 0) await this.#flush(isGroup);
+
     this.#operations.push(operation);
-    // The source counts WAL as shipped once it was added.
+    // The WAL reader counts these bytes as shipped from now on, and won't offer them again.
     if (operation.type === "append") this.isCommitted = true;
     this.#bytes += size;
     if (release !== undefined) this.#releases.push(release);
     if (sequences !== undefined) {
       const { database } = sequences;
-      this.#sequences.set(database, widened(this.#sequences.get(database), sequences));
+      this.#sequences.set(database, joinSequenceRanges(this.#sequences.get(database), sequences));
     }
+
     if (this.#bytes > bodyBytesMax * (1 - NEARLY_FULL)) await this.#flush(isGroup);
   }
 
-  /** Appends what is left. False if there was nothing to append at all. */
+  /**
+   * Sends the remaining operations to the queue, and ends an open group. Returns false if this
+   * batcher has sent no entry at all.
+   */
   async close(): Promise<boolean> {
     if (this.#operations.length > 0 || this.#isOpen) await this.#flush(false);
     return this.#entries > 0;
   }
 
+  /**
+   * Sends the collected operations to the queue as one entry, and starts an empty one. `more`
+   * announces that further entries of the same group follow.
+   */
   async #flush(more: boolean): Promise<void> {
     const releases = this.#releases;
     const draft = {
@@ -117,6 +145,7 @@ export class EntryBatcher {
         for (const release of releases) release();
       },
     };
+
     this.#operations = [];
     this.#sequences = new Map();
     this.#releases = [];
@@ -129,10 +158,15 @@ export class EntryBatcher {
 }
 
 /**
- * Appends all that `fill` adds as one group, which takes effect as a whole. Once a part of it is in
- * the log only its end may follow, so a later failure ends this epoch: `GroupUnfinished` (fenced).
- * False if there was nothing to append. `isReadAtOnce`: `fill` reads no file after its first
- * entry.
+ * Appends all operations that `fill` adds as one group of entries, which takes effect as a whole.
+ * Does not wait until the group is durable. Returns false if `fill` added nothing.
+ *
+ * Once a part of the group is in the log, only its remainder may follow. So a later failure throws
+ * `GroupUnfinished` (kind `fenced`), which ends this epoch. So does a failure after `fill` has
+ * added an append operation, because those bytes already count as shipped.
+ *
+ * Retained files are not given up while the group is appended. Set `isReadAtOnce` to skip this
+ * protection if `fill` reads no file after its first entry.
  */
 export async function appendGroup(
   appendQueue: AppendQueue,
@@ -147,21 +181,23 @@ export async function appendGroup(
     } catch (error) {
       // If the epoch ended or the log refused an entry, that is the reason to report.
       appendQueue.signal.throwIfAborted();
-      appendQueue.check();
+      appendQueue.throwIfFailed();
       throw batcher.isCommitted ? groupUnfinished(error) : error;
     }
   };
   return await (isReadAtOnce === true ? append() : appendQueue.group(append));
 }
 
+/** Builds the error for a group of entries that was begun and can't be completed. */
 function groupUnfinished(cause: unknown): MetaMasterError {
   return new MetaMasterError(
     "GroupUnfinished",
-    `Can't complete a group of entries: ${messageOf(cause)}. The next claim makes it void.`,
+    `Can't complete a group of entries: ${messageOf(cause)}. The next primary will discard the incomplete group.`,
     { cause },
   );
 }
 
+/** Returns an upper estimate of the bytes that the operation takes in an entry's body. */
 function sizeOf(operation: Operation): number {
   const chunks = (operation.type === "patch" ? operation.changes : []).reduce(
     (sum, chunk) => sum + (2 + chunk.patches.length) * OPERATION_BYTES + patchBytes(chunk),

@@ -8,13 +8,17 @@ export interface ShipWalDeps {
   readonly appendQueue: AppendQueue;
   /** The most bytes in an entry's body. */
   readonly bodyBytesMax: number;
+  /** Called with the number of WAL bytes that were added to an entry. They aren't durable yet. */
   readonly onShipped: (database: string, bytes: number) => void;
 }
 
 /**
- * Ships all whole records of a cut in which only one database has new ones, WAL by WAL in the order
- * of their numbers: every prefix of these entries is an image that the master could have left. Ends
- * early if `isPaused` says so.
+ * Appends the new whole WAL records up to the cut (the measured file sizes) to the log, in the
+ * order of the WAL numbers. Stops early if `isPaused` returns true. Does not wait until the entries
+ * are durable.
+ *
+ * Only one of the databases may have new records. Then every prefix of the entries is a state that
+ * a crash of the master could have left.
  */
 export async function shipWal(
   databases: readonly ShippedDatabase[],
@@ -39,7 +43,11 @@ export async function shipWal(
   }
 }
 
-/** A chunk larger than an entry becomes a group of its own, unless it is part of one already. */
+/**
+ * Adds a chunk of WAL records to the batcher as append operations, and reports its size to
+ * `onShipped`. If the chunk is larger than an entry and the batcher is not a group, this flushes
+ * the batcher and appends the chunk as a group of its own.
+ */
 export async function addChunk(
   database: string,
   chunk: WalChunk,
@@ -50,13 +58,15 @@ export async function addChunk(
   const { start, end, first, last } = chunk;
   if (end - start > batcher.partBytes && !batcher.isGroup) {
     await batcher.close();
-    // On a slow link such groups follow each other, and must not suspend `wal.maxRetained`.
+    // On a slow network, such groups follow each other without a pause. They must not keep
+    // `wal.maxRetained` from being enforced.
     const isReadAtOnce = end - start <= EntryBatcher.operationBytesMax(bodyBytesMax);
     await appendGroup(appendQueue, { kind: "wal", bodyBytesMax, isReadAtOnce }, (group) =>
       addChunk(database, chunk, group, deps),
     );
     return;
   }
+
   let sequences =
     first === undefined || last === undefined
       ? undefined

@@ -16,11 +16,13 @@ export class AwaitedFiles {
     this.#clock = clock;
   }
 
+  /** Records that the round waits for this file. The round's first file starts the timer. */
   add(path: string, bytes: number): void {
     this.#sinceMs ??= this.#clock.monotonicMs();
     this.#sizes.set(path, bytes);
   }
 
+  /** Records that the round no longer waits for this file. */
   remove(path: string): void {
     this.#sizes.delete(path);
   }
@@ -30,12 +32,16 @@ export class AwaitedFiles {
     this.#sizes.clear();
   }
 
+  /** Forgets all files, and resets the timer. */
   endRound(): void {
     this.#sizes.clear();
     this.#sinceMs = undefined;
   }
 
-  /** Returns the largest file, or undefined if the round waits for none. */
+  /**
+   * Returns the largest awaited file, with the number of other files and the seconds waited so far.
+   * Returns undefined if the round waits for no file.
+   */
   get largest(): AwaitedFile | undefined {
     let largest: Pick<AwaitedFile, "path" | "bytes"> | undefined;
     for (const [path, bytes] of this.#sizes) {

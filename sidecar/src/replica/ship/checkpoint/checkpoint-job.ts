@@ -18,13 +18,15 @@ import { planExtraFiles, type ExtraFilePlan } from "./extra-file-plan.ts";
 import { PlanLinks, type KeptLinks } from "./plan-links.ts";
 import type { Upload, Uploaded } from "./uploader.ts";
 
+/** What a checkpoint should cover. */
 export interface CheckpointRequest {
   readonly kind: CheckpointKind;
   readonly cut: Cut;
-  /** Whose MANIFESTs it carries. */
+  /** The databases whose MANIFESTs and tables it carries. */
   readonly databases: readonly ShippedDatabase[];
-  /** Does it carry the extra files? */
+  /** Whether it carries the extra files. */
   readonly extraFiles: boolean;
+  /** The `RequiredCheckpoint.version` when the cut was taken. */
   readonly requirement: number;
 }
 
@@ -35,7 +37,10 @@ export interface CheckpointJobDeps extends AppendCheckpointDeps {
   readonly kept: KeptLinks;
 }
 
-/** One checkpoint, from its plan to the log: links its tables, uploads them, appends its group. */
+/**
+ * One checkpoint on its way to the log. Call `plan`, `upload` and `append` in that order, and
+ * always `close` at the end.
+ */
 export class CheckpointJob {
   readonly plan: CheckpointPlan;
   readonly #links: PlanLinks;
@@ -51,8 +56,11 @@ export class CheckpointJob {
   }
 
   /**
-   * Throws `CutOutdated` if a table goes before it is linked. The links that were made stay for the
-   * next plan.
+   * Works out what the checkpoint must carry, and returns a job that the caller must close. It
+   * makes hard links to the new tables, and uploads the changed chunks of extra files.
+   *
+   * Throws `CutOutdated` if a file has changed, or was deleted before it was linked. The links made
+   * so far then stay for the next plan.
    */
   static async plan(request: CheckpointRequest, deps: CheckpointJobDeps): Promise<CheckpointJob> {
     const databases: DatabasePlan[] = [];
@@ -61,18 +69,16 @@ export class CheckpointJob {
     const { kept } = deps;
     const links = new PlanLinks(deps.links);
     const planDeps = { fs: deps.fs, listings: deps.listings, shipped: deps.shipped, links };
-    await kept.only(
-      deps
-        .databases()
-        .map(({ manifest }) => manifest.generation)
-        .join(),
-    );
+    const generations = deps.databases().map(({ manifest }) => manifest.generation);
+    await kept.releaseIfOutdated(generations.join());
+
     try {
       for (const database of request.databases) {
         const part = cut.databases.get(database.name);
         const plan = part && (await planDatabase(database, part, planDeps));
         if (plan !== undefined) databases.push(plan);
       }
+
       if (request.extraFiles) {
         const { signal } = deps.appendQueue;
         const extraDeps = {
@@ -83,7 +89,9 @@ export class CheckpointJob {
         };
         extraFiles = await planExtraFiles(cut.extraFiles, extraDeps);
       }
-      // A checkpoint of some databases leaves the links that one of all databases needs.
+
+      // A dependent checkpoint covers only some databases, so it leaves the kept links for a
+      // checkpoint of all.
       if (kind !== "dependent") await kept.release();
       return new CheckpointJob({ kind, cut, requirement, databases, extraFiles }, links, deps);
     } catch (error) {
@@ -94,7 +102,10 @@ export class CheckpointJob {
     }
   }
 
-  /** Throws `CutOutdated` if a file changed. */
+  /**
+   * Uploads the planned tables that the bucket lacks. Throws `CutOutdated` if a file has changed or
+   * is gone.
+   */
   async upload(signal: AbortSignal): Promise<void> {
     const byUpload = new Map(tablesOf(this.plan).map((table) => [table.upload, table]));
     const { uploader } = this.#deps;
@@ -107,7 +118,7 @@ export class CheckpointJob {
     }
 
     try {
-      await uploader.all([...byUpload.keys()], signal, (upload, uploaded) => {
+      await uploader.uploadAll([...byUpload.keys()], signal, (upload, uploaded) => {
         const table = byUpload.get(upload);
         if (table !== undefined) this.#uploaded.set(table, uploaded);
         const path = awaitedPaths.get(upload);
@@ -121,12 +132,18 @@ export class CheckpointJob {
   }
 
   /**
-   * Throws `CutOutdated` if another checkpoint came first. False if there was nothing to append.
+   * Hands the uploaded checkpoint to the log writer. Returns false if there was nothing to append.
+   * Throws `CutOutdated` if the plan is out of date, for example because another checkpoint came
+   * first.
    */
   append(): Promise<boolean> {
     return appendCheckpoint(this.plan, this.#uploaded, this.#deps);
   }
 
+  /**
+   * Closes the job's MANIFESTs, releases its hard links, and lets the uploader discard its unused
+   * objects. A second call does nothing.
+   */
   async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;

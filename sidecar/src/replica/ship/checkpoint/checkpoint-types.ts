@@ -8,6 +8,7 @@ import type { ImageState } from "../../../log/format/image-state.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
 import type { Progress } from "../../disk/progress.ts";
 
+/** Why a checkpoint is made, as log lines and metrics report it. */
 export type CheckpointReason =
   | "Start"
   | "Reopen"
@@ -21,27 +22,38 @@ export type CheckpointReason =
 
 /** What standbys download before a checkpoint takes effect. */
 interface NamedUploads {
-  /** Of the last `upload` entry. */
+  /** The slot of the last `upload` entry that lists new objects. */
   readonly slot: number;
-  /** When a standby with the primary's link will have them, monotonic. */
+  /**
+   * The monotonic time at which a standby with the primary's bandwidth will have downloaded them.
+   */
   readonly expectedMs: number;
 }
 
-/** Resolves when the standbys have the uploads, or make no progress. */
+/** Waits until the standbys have downloaded the uploaded tables, or make no progress. */
 export type UntilDownloaded = (uploads: NamedUploads, signal: AbortSignal) => Promise<void>;
 
+/** The progress of the table uploads. */
 export interface UploadStatus {
-  /** Tables that are not uploaded. A write waits for these only if WAL can't replace it. */
+  /**
+   * The size of the tables that are not uploaded yet. A write waits for them only if WAL can't
+   * replace them.
+   */
   readonly tableLagBytes: number;
-  /** How long they will take at the rate so far. */
+  /** How long their upload will take at the rate so far. */
   readonly tableSecondsLeft?: number | undefined;
-  /** Set while the bucket has no database yet, so that no barrier returns. */
+  /**
+   * The progress of the upload while the bucket has no database yet. No barrier returns during it.
+   */
   readonly firstUpload?: { readonly doneBytes: number; readonly totalBytes: number } | undefined;
-  /** Of files in this epoch, also of those that the bucket had already. It shows progress. */
+  /**
+   * The bytes of files uploaded in this epoch, including files that the bucket had already. Its
+   * growth shows progress.
+   */
   readonly uploadedBytes: number;
 }
 
-/** Every method returns at once. */
+/** Receives the events of checkpoints that the metrics count. No method may block. */
 export interface CheckpointMetrics {
   tableUploaded(bytes: number, reused: boolean): void;
   checkpointed(reason: CheckpointReason, tookMs: number): void;
@@ -52,7 +64,7 @@ export interface SnapshotStore {
   put(image: ImageState, signal: AbortSignal): Promise<void>;
 }
 
-/** What uploads and snapshots are made with. */
+/** The dependencies that the uploader and the snapshotter share. */
 export interface TransferDeps {
   readonly fs: FileSystem;
   readonly clock: Clock;

@@ -4,11 +4,11 @@ import {
   resolveAll,
   SharedFlush,
   type Batch,
-  type Served,
+  type FlushOutcome,
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
-import { explained, messageOf, MetaMasterError } from "../../../base/errors.ts";
+import { errorWithContext, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Problems } from "../../../base/problems.ts";
 import type { Position } from "../../../log/format/entry.ts";
@@ -21,10 +21,11 @@ import { KeptLinks } from "./plan-links.ts";
 import type { RequiredCheckpoint } from "./required-checkpoint.ts";
 import type { Snapshotter } from "./snapshotter.ts";
 
+/** The pause after a background checkpoint whose cut was out of date before it was planned. */
 const RETRY_MS = 50;
 /**
- * After so many background checkpoints that were out of date when they were uploaded, WAL waits for
- * the next one, which has little left to upload.
+ * After this many outdated background checkpoints in a row, WAL waits for the next checkpoint,
+ * which has little left to upload.
  */
 const OUTDATED_MAX = 3;
 /** A master causes checkpoints with these reasons for each database that it opens. */
@@ -32,7 +33,7 @@ const OPENING_REASONS: ReadonlySet<CheckpointReason> = new Set(["Start", "Reopen
 /** Those checkpoints get no snapshot while there were already this many in the last minute. */
 const SNAPSHOTS_PER_MINUTE = 6;
 
-/** A cut whose MANIFESTs were read, and the last required checkpoint that it satisfies. */
+/** A cut whose MANIFESTs were read, with the `RequiredCheckpoint.version` at which it was taken. */
 export interface FollowedCut {
   readonly cut: Cut;
   readonly requirement: number;
@@ -40,7 +41,7 @@ export interface FollowedCut {
 
 /** See `ShipConfig`. */
 export interface CheckpointConfig {
-  /** These change while the member runs. */
+  /** These settings can change while the member runs. */
   readonly checkpoint: { readonly intervalMs: number; readonly walBytes: number };
   readonly backlogBytesMax: number;
 }
@@ -54,11 +55,14 @@ export interface CheckpointDeps extends Omit<CheckpointJobDeps, "kept"> {
   readonly required: RequiredCheckpoint;
   readonly snapshotter: Snapshotter;
   readonly untilDownloaded?: UntilDownloaded | undefined;
-  /** A background checkpoint is uploaded: the next round appends it. */
+  /**
+   * Called when the uploads of a background checkpoint have finished or failed. The next round
+   * completes it.
+   */
   readonly onUploaded: () => void;
 }
 
-/** Reported once the checkpoint is durable. */
+/** Why a checkpoint was started and who waits for it. This is reported once it is durable. */
 interface Request {
   readonly reason: CheckpointReason;
   readonly startedMs: number;
@@ -67,17 +71,23 @@ interface Request {
   readonly walBytes: number;
 }
 
+/** The background checkpoint in progress. */
 interface Background extends Request {
   readonly job: CheckpointJob;
   readonly abort: AbortController;
-  /** Never rejects. */
+  /** Resolves once `outcome` is set. Never rejects. */
   readonly ended: Promise<void>;
+  /** The result of its uploads, or undefined while they run. */
   outcome: { readonly error: unknown } | "uploaded" | undefined;
 }
 
 /**
- * Decides when a checkpoint is due, and makes it: while WAL waits, or in the background while WAL
- * is shipped. Everything happens within the shipper's rounds, except uploads and snapshots.
+ * Decides when a checkpoint is due, and makes it.
+ *
+ * A blocking checkpoint is planned, uploaded and appended within one round of the shipper, so new
+ * WAL waits for it. A background checkpoint is planned in one round, uploads while later rounds
+ * ship WAL, and is appended by the first round after that. Only uploads and snapshots run outside
+ * the rounds.
  */
 export class Checkpoints {
   readonly #config: CheckpointConfig;
@@ -93,14 +103,16 @@ export class Checkpoints {
   #notBeforeMs = Number.NEGATIVE_INFINITY;
   #snapshotting: Promise<void> = Promise.resolve();
   #lastMs: number;
-  /** Shipped since the last checkpoint. */
+  /** The bytes of WAL shipped since the last checkpoint. */
   #walBytes = 0;
   #hasChanged = true;
   /** The last snapshot has failed or was put off, so a checkpoint is due also without a change. */
   #lacksSnapshot = false;
   /** When the last few snapshots were stored, monotonic. */
   #snapshotsMs: readonly number[] = [];
+  /** When the last checkpoint became durable, in milliseconds since 1970. */
   lastWallMs: number | undefined;
+  /** The last slot of the log at that time. */
   lastSlot: number | undefined;
 
   constructor(config: CheckpointConfig, deps: CheckpointDeps) {
@@ -110,24 +122,39 @@ export class Checkpoints {
     this.#lastMs = deps.clock.monotonicMs();
   }
 
-  /** Would a round now advance a checkpoint that doesn't wait for the interval? */
+  /**
+   * Whether a round should begin now, to complete a background checkpoint or to start one that
+   * doesn't wait for the interval.
+   */
   get isUrgent(): boolean {
     if (this.#background !== undefined) return this.#background.outcome !== undefined;
     if (this.#deps.clock.monotonicMs() < this.#notBeforeMs) return false;
-    return this.#callers.any || this.#callersBeforeCut.length > 0 || this.#dueAtOnce !== undefined;
+    return (
+      this.#callers.hasWaiters ||
+      this.#callersBeforeCut.length > 0 ||
+      this.#immediateReason !== undefined
+    );
   }
 
-  /** Did the image or the disk change since the last checkpoint? */
+  /** Whether the image or the disk has changed since the last checkpoint. */
   get hasChanged(): boolean {
     return this.#hasChanged;
   }
 
-  request(reason: CheckpointReason, signal: AbortSignal): Promise<Served<Position>> {
+  /**
+   * Requests a checkpoint that has everything written before this call. Resolves with the log's
+   * position once the checkpoint is durable and its snapshot was attempted. Rejects if the
+   * checkpoint fails, and for an `OnDemand` checkpoint also if its snapshot fails.
+   */
+  request(reason: CheckpointReason, signal: AbortSignal): Promise<FlushOutcome<Position>> {
     this.#requested = reason;
     return this.#callers.wait(signal);
   }
 
-  /** A checkpoint of the cut that begins now serves all who have asked. */
+  /**
+   * Records that a cut is about to be taken, so that a checkpoint of that cut answers all requests
+   * so far.
+   */
   beginCut(): void {
     this.#callersBeforeCut = [
       ...this.#callersBeforeCut.filter(({ open }) => open),
@@ -135,20 +162,27 @@ export class Checkpoints {
     ];
   }
 
-  walShipped(bytes: number): void {
+  /** Counts shipped WAL toward the next checkpoint. */
+  recordShippedWal(bytes: number): void {
     this.#walBytes += bytes;
     this.#hasChanged = true;
   }
 
-  manifestGrew(): void {
+  /** Records that a MANIFEST has new edits, so that a checkpoint becomes due after the interval. */
+  recordManifestGrowth(): void {
     this.#hasChanged = true;
   }
 
   /**
-   * A checkpoint while WAL waits. It leaves out the databases whose WAL can replace a backlog of
-   * tables. Throws `CutOutdated`.
+   * Uploads and appends a checkpoint while new WAL waits, in place of any background checkpoint.
+   * This satisfies a required checkpoint. Throws `CutOutdated` if the files must be measured
+   * again.
+   *
+   * Some databases may not need the checkpoint, because their WAL has all new rows. If their new
+   * tables exceed `backlogBytesMax`, it leaves those tables and the waiting requests for a later
+   * checkpoint, and stores no snapshot.
    */
-  async blocking(
+  async makeBlocking(
     followed: FollowedCut,
     reason: CheckpointReason,
     signal: AbortSignal,
@@ -156,8 +190,10 @@ export class Checkpoints {
     const { databases, required } = this.#deps;
     const deferred = databases().filter((each) => !required.concerns(each.name) && each.mayDefer);
     const backlogBytes = deferred.reduce((sum, each) => sum + each.newTableBytes, 0);
-    if (backlogBytes <= this.#config.backlogBytesMax)
-      return await this.#blockingOfAll(followed, reason, signal);
+    if (backlogBytes <= this.#config.backlogBytesMax) {
+      return await this.#makeBlockingOfAll(followed, reason, signal);
+    }
+
     await this.#dropBackground();
     const others = databases().filter((each) => !deferred.includes(each));
     const request = { ...followed, kind: "blocking", databases: others, extraFiles: true } as const;
@@ -169,11 +205,17 @@ export class Checkpoints {
     } finally {
       await job.close();
     }
+
     this.#hasChanged = true;
     required.satisfy(followed.requirement);
   }
 
-  async #blockingOfAll(
+  /**
+   * Uploads and appends a checkpoint of all databases and extra files while new WAL waits, in place
+   * of any background checkpoint. If it throws `CutOutdated`, the requests wait for the next
+   * checkpoint. Any other error rejects them.
+   */
+  async #makeBlockingOfAll(
     { cut, requirement }: FollowedCut,
     reason: CheckpointReason,
     signal: AbortSignal,
@@ -182,6 +224,7 @@ export class Checkpoints {
     const { clock, databases, required } = this.#deps;
     const startedMs = clock.monotonicMs();
     const callers = this.#callersBeforeCut.splice(0);
+
     try {
       const kind = "blocking" as const;
       const request = { kind, cut, databases: databases(), extraFiles: true, requirement };
@@ -201,10 +244,11 @@ export class Checkpoints {
   }
 
   /**
-   * Dependent MANIFEST edits with their tables, and extra files, in one group with the WAL of the
-   * cut. Throws `CutOutdated`.
+   * Appends the WAL up to the measured sizes to the log, atomically with the changes that replaying
+   * it can't reproduce: changed extra files, and MANIFEST edits such as an ingestion, whose tables
+   * it uploads first. Throws `CutOutdated` if the files must be measured again.
    */
-  async dependent(
+  async shipDependent(
     { cut, requirement }: FollowedCut,
     { databases, extraFiles }: DependentChanges,
     signal: AbortSignal,
@@ -217,7 +261,9 @@ export class Checkpoints {
       this.#checkRequirement(job);
       await job.append();
       this.#hasChanged = true;
-      // The MANIFEST is past the damage that WAL could not be shipped past.
+
+      // Damage in a WAL stops its shipping. Drop the WALs that the shipped MANIFEST has made
+      // obsolete, to get past it.
       for (const { database, minimumWal } of job.plan.databases) {
         if (database.wals.problem() !== undefined) await database.wals.dropBelow(minimumWal);
       }
@@ -226,23 +272,30 @@ export class Checkpoints {
     }
   }
 
-  /** After the WAL of `cut` was shipped: appends what is uploaded, starts what is due. */
+  /**
+   * Appends the background checkpoint if its uploads are done, and starts a new one if one is due.
+   * After `OUTDATED_MAX` outdated attempts it makes a blocking checkpoint instead. Call it after
+   * the WAL of `cut` was shipped.
+   */
   async continueInBackground(cut: FollowedCut, signal: AbortSignal): Promise<void> {
     await this.#completeBackground();
     if (this.#background !== undefined) return;
-    const reason = this.#due();
+
+    const reason = this.#dueReason();
     if (reason === undefined) return;
     if (this.#outdated < OUTDATED_MAX) return await this.#startBackground(cut, reason, signal);
+
     this.#deps.logger.warn(
       { reason, tries: this.#outdated },
-      "The master changes its files faster than a checkpoint is uploaded: WAL waits for this one.",
+      "The master changes its files faster than a checkpoint is uploaded, so new WAL is not shipped until this checkpoint is complete.",
     );
-    await this.#blockingOfAll(cut, reason, signal);
+    await this.#makeBlockingOfAll(cut, reason, signal);
   }
 
   /**
-   * The background checkpoint retains too much on the disk. One of a newer cut retains less, and
-   * does not upload again what is uploaded.
+   * Frees disk space by releasing the links of outdated plans and canceling the background
+   * checkpoint, which it reports as a problem. A later round starts again from a newer cut, which
+   * retains fewer files and reuses the finished uploads.
    */
   async restartBackground(): Promise<void> {
     await this.#kept.release();
@@ -253,12 +306,17 @@ export class Checkpoints {
     await this.#dropBackground();
   }
 
+  /**
+   * Cancels the background checkpoint, releases the links, and rejects the waiting requests with
+   * `error`. Then it waits for any snapshot in progress.
+   */
   async stop(error: unknown): Promise<void> {
     try {
       await this.#dropBackground();
       await this.#kept.release();
     } catch (cause) {
-      const what = "Can't remove the links of a checkpoint, the next term removes them";
+      const what =
+        "Can't remove the hard links of a checkpoint, so they are left for a later cleanup";
       this.#deps.logger.warn({ err: cause }, `${what}: ${messageOf(cause)}`);
     }
     rejectAll([...this.#callersBeforeCut.splice(0), ...this.#callers.take()], error);
@@ -266,29 +324,40 @@ export class Checkpoints {
   }
 
   /** Resolves when the snapshots of all checkpoints so far are stored, or failed. */
-  async snapshotsStored(): Promise<void> {
+  async waitForSnapshots(): Promise<void> {
     await this.#snapshotting;
   }
 
-  get #dueAtOnce(): CheckpointReason | undefined {
+  /**
+   * The reason for a checkpoint that must not wait for the interval, because a database was
+   * reopened or has new OPTIONS. Otherwise undefined.
+   */
+  get #immediateReason(): CheckpointReason | undefined {
     const databases = this.#deps.databases();
     // Until this checkpoint, each start of a master replays all WAL of the earlier epochs.
     if (databases.some(({ continuesImage }) => continuesImage)) return "Reopen";
     return databases.some(({ hasNewOptions }) => hasNewOptions) ? "Options" : undefined;
   }
 
-  #due(): CheckpointReason | undefined {
+  /** Returns the reason why a checkpoint should start now, or undefined if none is due. */
+  #dueReason(): CheckpointReason | undefined {
     const { intervalMs, walBytes } = this.#config.checkpoint;
     const nowMs = this.#deps.clock.monotonicMs();
     if (nowMs < this.#notBeforeMs) return undefined;
+
     if (this.#callersBeforeCut.length > 0) return this.#requested ?? "OnDemand";
-    const atOnce = this.#dueAtOnce;
+    const atOnce = this.#immediateReason;
     if (atOnce !== undefined) return atOnce;
+
     if (!this.#hasChanged && !this.#lacksSnapshot) return undefined;
     if (this.#walBytes >= walBytes) return "WalBytes";
     return nowMs - this.#lastMs >= intervalMs ? "Interval" : undefined;
   }
 
+  /**
+   * Plans a background checkpoint and starts its uploads, without waiting for them. If the cut is
+   * already out of date, it leaves the checkpoint to a later round.
+   */
   async #startBackground(
     { cut, requirement }: FollowedCut,
     reason: CheckpointReason,
@@ -308,6 +377,7 @@ export class Checkpoints {
       this.#notBeforeMs = clock.monotonicMs() + RETRY_MS;
       return;
     }
+
     const abort = new AbortController();
     const ended = this.#upload(job, AbortSignal.any([signal, abort.signal]), (outcome) => {
       background.outcome = outcome;
@@ -319,6 +389,10 @@ export class Checkpoints {
     this.#background = background;
   }
 
+  /**
+   * Uploads the tables of a background checkpoint, and waits for the standbys to download them.
+   * Passes the result to `onEnd` instead of rejecting.
+   */
   async #upload(
     job: CheckpointJob,
     signal: AbortSignal,
@@ -326,9 +400,11 @@ export class Checkpoints {
   ): Promise<void> {
     try {
       await job.upload(signal);
-      // Otherwise a standby could take over only after this download.
+
+      // Wait for the standbys now. Once the checkpoint is in the log, they can't take over without
+      // its tables.
       const { entries, progress } = this.#deps.uploader;
-      const slot = await untilAborted(entries.written(), signal);
+      const slot = await untilAborted(entries.waitUntilWritten(), signal);
       const uploads = { slot, expectedMs: progress.downloadedMs };
       if (slot >= 0) await this.#deps.untilDownloaded?.(uploads, signal);
       onEnd("uploaded");
@@ -337,9 +413,15 @@ export class Checkpoints {
     }
   }
 
+  /**
+   * Appends and closes the background checkpoint if its uploads have ended. If it is out of date,
+   * its requests wait for the next one. Any other error rejects them, is reported as a problem, and
+   * is thrown.
+   */
   async #completeBackground(): Promise<void> {
     const background = this.#background;
     if (background?.outcome === undefined) return;
+
     const { job, callers, outcome } = background;
     this.#background = undefined;
     try {
@@ -360,6 +442,10 @@ export class Checkpoints {
     }
   }
 
+  /**
+   * Cancels the background checkpoint, if there is one, and releases its files. Its requests wait
+   * for the next checkpoint.
+   */
   async #dropBackground(): Promise<void> {
     const background = this.#background;
     if (background === undefined) return;
@@ -370,14 +456,21 @@ export class Checkpoints {
     await background.job.close();
   }
 
+  /** Throws `CutOutdated` if a checkpoint has become required since the job's cut was taken. */
   #checkRequirement({ plan }: CheckpointJob): void {
-    if (this.#deps.required.version !== plan.requirement)
+    if (this.#deps.required.version !== plan.requirement) {
       throw new CutOutdated("a checkpoint of everything is required");
+    }
   }
 
+  /**
+   * Hands an uploaded checkpoint to the log writer, releases the obsolete WALs, and resets the
+   * counters for the next checkpoint. It starts `#complete` in the background.
+   */
   async #append(job: CheckpointJob, request: Request): Promise<void> {
     const isAppended = await job.append();
     await dropObsoleteWals(job);
+
     this.#outdated = 0;
     this.#lastMs = this.#deps.clock.monotonicMs();
     this.#walBytes = Math.max(0, this.#walBytes - request.walBytes);
@@ -386,8 +479,9 @@ export class Checkpoints {
   }
 
   /**
-   * Waits beside the rounds until the checkpoint is durable, stores the snapshot, answers the
-   * callers. Never rejects.
+   * Waits until the bucket has the checkpoint, stores its snapshot if one is due, reports it, and
+   * answers its requests. `before` is the same work for the previous checkpoint, which must finish
+   * first. Never rejects.
    */
   async #complete(isAppended: boolean, request: Request, before: Promise<void>): Promise<void> {
     const { reason, startedMs, callers } = request;
@@ -397,11 +491,13 @@ export class Checkpoints {
       const position = writer.position;
       this.lastSlot = position.slot;
       this.lastWallMs = clock.wallMs();
+
       await before;
       const isDue = isAppended || callers.length > 0 || this.#lacksSnapshot;
       let snapshotError: Error | undefined;
       if (isDue && this.#mayPutOffSnapshot(request)) this.#lacksSnapshot = true;
       else if (isDue) snapshotError = await this.#storeSnapshot();
+
       this.#deps.problems.clear("Checkpoint");
       const tookMs = clock.monotonicMs() - startedMs;
       metrics.checkpointed(reason, tookMs);
@@ -411,6 +507,7 @@ export class Checkpoints {
           "A checkpoint is durable.",
         );
       }
+
       // A person who asks for a checkpoint wants its snapshot. The member itself can do without.
       if (reason === "OnDemand" && snapshotError !== undefined) throw snapshotError;
       resolveAll(callers, position);
@@ -419,7 +516,11 @@ export class Checkpoints {
     }
   }
 
-  /** Whether this checkpoint leaves the snapshot to a later one. */
+  /**
+   * Returns whether this checkpoint may leave its snapshot to a later one. That requires that no
+   * caller waits, and that either the log still has a deleted database, or the master is opening
+   * databases and there were many snapshots in the last minute.
+   */
   #mayPutOffSnapshot({ reason, callers }: Request): boolean {
     if (callers.length > 0) return false;
     // A snapshot may have to read files from the disk, which a deleted database no longer has.
@@ -432,7 +533,10 @@ export class Checkpoints {
     return this.#deps.clock.monotonicMs() - oldestMs < 60_000;
   }
 
-  /** Resolves with its error: without a snapshot, restores only take longer. */
+  /**
+   * Stores a snapshot, and returns undefined on success. An error is reported as a problem and
+   * returned instead of thrown, because restores only take longer without a snapshot.
+   */
   async #storeSnapshot(): Promise<Error | undefined> {
     const { appendQueue, clock, problems, snapshotter } = this.#deps;
     let failure: Error | undefined;
@@ -441,7 +545,7 @@ export class Checkpoints {
       this.#snapshotsMs = [...this.#snapshotsMs, clock.monotonicMs()].slice(-SNAPSHOTS_PER_MINUTE);
       problems.clear("Retention");
     } catch (error) {
-      failure = explained("Can't store the snapshot of a checkpoint", error);
+      failure = errorWithContext("Can't store the snapshot of a checkpoint", error);
       problems.set("Retention", failure);
     }
     this.#lacksSnapshot = failure !== undefined;
@@ -449,6 +553,7 @@ export class Checkpoints {
   }
 }
 
+/** Stops tracking and retaining the local WALs that the job's MANIFESTs no longer need. */
 async function dropObsoleteWals({ plan }: CheckpointJob): Promise<void> {
   for (const { database, minimumWal } of plan.databases) await database.wals.dropBelow(minimumWal);
 }

@@ -1,3 +1,11 @@
+/**
+ * Finds what has changed in one extra file, so that only the changes are uploaded.
+ *
+ * The file is divided into chunks (1 MiB by default), and each chunk into 64 blocks with a digest
+ * each. The log holds a chunk as an object in the bucket, as patches inside entries, or both. A
+ * small change becomes a patch, and a large one a new object. With `OnSync`, the library in the
+ * master keeps a list of its writes, which tells where to look. See docs/decisions/0031.
+ */
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";
 import {
@@ -10,18 +18,22 @@ import {
   patchBytes,
   type BlockDigests,
 } from "../../../log/format/chunks.ts";
-import type { ChunkChange, Patch } from "../../../log/format/entry.ts";
+import type { Chunk, ChunkChange, Digest, Patch } from "../../../log/format/entry.ts";
 import type { ChunkedFile } from "../../../log/format/image-state.ts";
 import { CutOutdated } from "../source/cut.ts";
 import type { FileChanges } from "../source/extra-file-changes.ts";
 import type { ChunkRange, ListedFile, WriteList } from "../source/write-list.ts";
 import type { Uploader } from "./uploader.ts";
 
-/** So many ends of data before a hole are compared: a preallocated journal continues there. */
+/**
+ * How many of the places where data ends before a hole are compared. A preallocated journal
+ * continues at such a place.
+ */
 const DATA_ENDS_MAX = 4;
 /** The list of writes is read again after so many compared chunks. */
 const KEEP_UP_CHUNKS = 8;
 
+/** The extra file to compare, and what is known about it. */
 export interface ChunkPlanInput {
   readonly local: string;
   readonly handle: FileHandle;
@@ -32,22 +44,38 @@ export interface ChunkPlanInput {
   readonly changes: FileChanges;
   /** What may have happened since the file was shipped. `replaced`: nothing is known of it. */
   readonly state: "unchanged" | "changed" | "replaced";
+  /** The library's list of the master's writes to this file, if there is one. */
   readonly list: WriteList | undefined;
-  /** Chunks that must become objects. */
+  /** The indexes of the chunks that must be uploaded as objects, even if they are unchanged. */
   readonly folded: ReadonlySet<number>;
-  /** How many more bytes of patches the image may get. */
+  /** How many more bytes of patches the image may get. The plan subtracts its own. */
   readonly room: { bytes: number };
   readonly uploader: Uploader;
 }
 
+/** The whole blocks of a chunk that one comparison reads. */
+interface BlockRange {
+  /** The index of the first block. */
+  readonly first: number;
+  /** The index after the last block. */
+  readonly last: number;
+  /** `start` and `end` are the same range in bytes, limited to the chunk's length. */
+  readonly start: number;
+  readonly end: number;
+  /** Whether the range is less than the whole chunk. */
+  readonly isPart: boolean;
+}
+
 /**
- * Finds what has changed in one extra file. Reads each byte once, so the digests, patches and
- * objects of a chunk always agree, whatever the master writes. See docs/decisions/0031.
+ * Compares one extra file with its copy in the log. The digests, patches and object of a chunk all
+ * come from the same read, so they agree whatever the master writes meanwhile.
  */
 export class ChunkPlan {
-  /** The content differs from the image. */
+  /** Whether `run` has found content that differs from the image. */
   isChanged = false;
-  /** It differs before the end that the file has in the image. */
+  /**
+   * Whether `run` has found a change in bytes that the image has, so the file did not only grow.
+   */
   isOverwritten = false;
   readonly #input: ChunkPlanInput;
   readonly #file: Pick<ChunkedFile, "size" | "chunkBytes">;
@@ -56,10 +84,11 @@ export class ChunkPlan {
   /** The chunks that were compared, or will be. */
   readonly #chosen = new Set<number>();
   readonly #buffers: Uint8Array[] = [];
-  /** Of these chunks, only a part can have changed. */
+  /** The range to compare, for each chunk of which only a part can have changed. */
   readonly #parts = new Map<number, ChunkRange>();
-  #wanted: number[] = [];
-  #wantsAll = false;
+  /** The queue of chunks to compare. A comparison may add more. */
+  #queued: number[] = [];
+  #hasQueuedAll = false;
 
   constructor(input: ChunkPlanInput) {
     this.#input = input;
@@ -67,18 +96,23 @@ export class ChunkPlan {
     this.#blockBytes = input.known.chunkBytes / CHUNK_BLOCKS;
   }
 
-  /** The changes, with their objects uploaded. Throws `CutOutdated` if the file has shrunk. */
+  /**
+   * Compares the chunks that may have changed, uploads those that become objects, and returns the
+   * changes in the order of the chunks. Throws `CutOutdated` if the file has shrunk since the cut,
+   * or if the list of writes has missed a change.
+   */
   async run(signal: AbortSignal): Promise<ChunkChange[]> {
     const { handle, known, changes, state, list, uploader } = this.#input;
     const size = Math.max(known.size, this.#file.size);
     const listed = { handle, chunkBytes: known.chunkBytes, size };
     const written = state === "unchanged" ? undefined : await list?.plan(listed);
-    if (state !== "unchanged") changes.listed(written !== undefined, state === "replaced");
-    this.#choose(written);
+    if (state !== "unchanged") changes.setListed(written !== undefined, state === "replaced");
+    this.#chooseChunks(written);
+
     let compared = 0;
-    while (this.#wanted.length > 0) {
-      const wanted = this.#wanted;
-      this.#wanted = [];
+    while (this.#queued.length > 0) {
+      const wanted = this.#queued;
+      this.#queued = [];
       await eachParallel(wanted, uploader.parallel, signal, async (index, inner) => {
         const bytes = this.#buffers.pop()?.fill(0) ?? chunkBuffer(this.#file);
         await this.#compare(index, bytes, this.#parts.get(index), inner);
@@ -86,17 +120,29 @@ export class ChunkPlan {
         if (++compared % KEEP_UP_CHUNKS === 0) await list?.keepUp(listed);
       });
     }
+
     const found = this.#found.toSorted((left, right) => left.index - right.index);
     if (changes.isListed && state !== "replaced") await this.#checkList(listed);
-    if (changes.blocks.size > 2 * (known.chunks.size + found.length)) {
-      const used = new Set([...known.chunks.values(), ...found].map(({ digest }) => digest));
-      for (const digest of changes.blocks.keys())
-        if (!used.has(digest)) changes.blocks.delete(digest);
-    }
+    this.#pruneBlockDigests(found);
     return found;
   }
 
-  /** Throws `CutOutdated` if a chunk has changed without a listed write. */
+  /** Drops the cached block digests of outdated chunks, once they are the majority of the cache. */
+  #pruneBlockDigests(found: readonly ChunkChange[]): void {
+    const { known, changes } = this.#input;
+    if (changes.blocks.size <= 2 * (known.chunks.size + found.length)) return;
+
+    const used = new Set([...known.chunks.values(), ...found].map(({ digest }) => digest));
+    for (const digest of changes.blocks.keys()) {
+      if (!used.has(digest)) changes.blocks.delete(digest);
+    }
+  }
+
+  /**
+   * Checks that the library's list of writes explains each overwritten chunk, and removes the
+   * unchanged chunks from that list. If a write is missing, it stops relying on the list and throws
+   * `CutOutdated`.
+   */
   async #checkList(listed: ListedFile): Promise<void> {
     const { local, known, changes, list } = this.#input;
     const differing = this.#found
@@ -104,64 +150,91 @@ export class ChunkPlan {
       .map(({ index }) => index);
     const isOld = (index: number): boolean => index < this.#firstResized;
     const overwritten = new Set(differing.filter(isOld));
-    if (overwritten.size > 0 && (await list?.explains([...overwritten], listed)) !== true) {
-      changes.listed(false);
+    if (overwritten.size > 0 && (await list?.verifyChanges([...overwritten], listed)) !== true) {
+      changes.setListed(false);
       throw new CutOutdated(`${local} changed where the library saw no write`);
     }
-    list?.foundEqual([...this.#chosen].filter((index) => isOld(index) && !overwritten.has(index)));
+    list?.clearPlannedRanges(
+      [...this.#chosen].filter((index) => isOld(index) && !overwritten.has(index)),
+    );
   }
 
-  /** The chunk in which the file ends in the image or at the cut, whichever is first. */
+  /**
+   * The index of the first chunk that a change of size affects. The shorter of the old and the new
+   * file ends in it.
+   */
   get #firstResized(): number {
     return Math.floor(Math.min(this.#file.size, this.#input.known.size) / this.#file.chunkBytes);
   }
 
-  #choose(written: ReadonlyMap<number, ChunkRange> | undefined): void {
+  /**
+   * Queues the chunks that must be compared. `written` has the ranges that the master has written,
+   * if all are known. Without it a changed file is compared whole, unless it is too large.
+   */
+  #chooseChunks(written: ReadonlyMap<number, ChunkRange> | undefined): void {
     const { known, changes, state, folded } = this.#input;
     const { size, chunkBytes } = this.#file;
     const { due } = changes;
-    for (const index of [...folded, ...(due?.chunks ?? [])]) this.#want(index);
-    if (state === "replaced" || due?.isWhole === true) return this.#wantAll();
+    for (const index of [...folded, ...(due?.chunks ?? [])]) this.#queue(index);
+
+    if (state === "replaced" || due?.isWhole === true) return this.#queueAll();
     if (state === "unchanged") return;
-    if (written !== undefined) return this.#wantWritten(written);
-    if (!changes.isTooLarge(chunkCount(this.#file))) return this.#wantAll();
+    if (written !== undefined) return this.#queueWritten(written);
+    if (!changes.isTooLarge(chunkCount(this.#file))) return this.#queueAll();
+
+    // Compare only where writes are likely: at the start, at recent changes, before holes, and from
+    // the old end on.
     const last = Math.floor(Math.max(0, Math.min(size, known.size) - 1) / chunkBytes);
     const ends = [...known.chunks.keys()].filter((index) => !known.chunks.has(index + 1));
     for (const index of [0, ...changes.recent, ...ends.slice(-DATA_ENDS_MAX)]) {
-      this.#want(index);
-      this.#want(index + 1);
+      this.#queue(index);
+      this.#queue(index + 1);
     }
-    for (let index = last; index < chunkCount(this.#file); index++) this.#want(index);
+    for (let index = last; index < chunkCount(this.#file); index++) this.#queue(index);
   }
 
-  /** The listed ranges, and all bytes between the old and the new end. */
-  #wantWritten(written: ReadonlyMap<number, ChunkRange>): void {
+  /**
+   * Queues the written ranges for comparison. If the file has grown, it also queues all new bytes.
+   * If the file has shrunk and now ends inside a chunk, it queues that chunk whole.
+   */
+  #queueWritten(written: ReadonlyMap<number, ChunkRange>): void {
     const { known } = this.#input;
     const { size, chunkBytes } = this.#file;
     const first = this.#firstResized;
     if (size > known.size) {
       const from = Math.min(known.size % chunkBytes, written.get(first)?.from ?? chunkBytes);
-      this.#want(first, { from, to: chunkBytes });
+      this.#queue(first, { from, to: chunkBytes });
     }
-    if (size !== known.size)
-      for (let index = first; index < chunkCount(this.#file); index++) this.#want(index);
-    for (const [index, range] of written) this.#want(index, range);
+    if (size !== known.size) {
+      for (let index = first; index < chunkCount(this.#file); index++) this.#queue(index);
+    }
+    for (const [index, range] of written) this.#queue(index, range);
   }
 
-  #want(index: number, part?: ChunkRange): void {
+  /**
+   * Queues a chunk for comparison, or only `part` of it. Ignores a chunk that was queued before or
+   * is beyond the file's end.
+   */
+  #queue(index: number, part?: ChunkRange): void {
     if (index >= chunkCount(this.#file) || this.#chosen.has(index)) return;
     if (part !== undefined) this.#parts.set(index, part);
     this.#chosen.add(index);
-    this.#wanted.push(index);
+    this.#queued.push(index);
   }
 
-  #wantAll(): void {
-    if (this.#wantsAll) return;
-    this.#wantsAll = true;
-    for (let index = 0; index < chunkCount(this.#file); index++) this.#want(index);
+  /** Queues all remaining chunks of the file for comparison. */
+  #queueAll(): void {
+    if (this.#hasQueuedAll) return;
+    this.#hasQueuedAll = true;
+    for (let index = 0; index < chunkCount(this.#file); index++) this.#queue(index);
   }
 
-  /** Reads only the blocks of `part`, if the digests of the others are known. */
+  /**
+   * Reads one chunk into `bytes` and compares it with the image. It adds any change to `#found`,
+   * either as patches or as an object that it uploads. It reads only the blocks of `part`, if the
+   * digests of the others are known. If the master has not written to the file, a difference is
+   * damage on the disk, and is ignored.
+   */
   async #compare(
     index: number,
     bytes: Uint8Array,
@@ -171,48 +244,43 @@ export class ChunkPlan {
     const { known, changes, state, folded, room, uploader } = this.#input;
     const old = known.chunks.get(index) ?? HOLE;
     const cached = old === HOLE ? NO_BLOCKS : changes.blocks.get(old.digest);
-    const [length, oldLength] = [chunkLength(this.#file, index), chunkLength(known, index)];
+    const length = chunkLength(this.#file, index);
+    const oldLength = chunkLength(known, index);
     const kept = Math.min(length, oldLength);
-    const [from, to] = cached && part ? [part.from, Math.min(part.to, length)] : [0, length];
-    const [first, last] = [Math.floor(from / this.#blockBytes), Math.ceil(to / this.#blockBytes)];
-    const [start, end] = [first * this.#blockBytes, Math.min(length, last * this.#blockBytes)];
-    const isPart = start > 0 || end < length;
-    // First without the new bytes at the end, to see whether the file has only grown.
+    const { first, last, start, end, isPart } = this.#blocksToRead(length, cached && part);
+
+    // Hash the chunk first without the new bytes at its end, to see whether it has only grown.
     await this.#read(index, bytes, start, Math.min(kept, end));
-    const before = (isPart && cached ? cached : NO_BLOCKS).with(
-      bytes,
-      this.#blockBytes,
-      first,
-      last,
-    );
+    const unreadBlocks = isPart && cached ? cached : NO_BLOCKS;
+    const before = unreadBlocks.with(bytes, this.#blockBytes, first, last);
     await this.#read(index, bytes, kept, end);
     const grown = Math.floor(kept / this.#blockBytes);
     const now = length > kept ? before.with(bytes, this.#blockBytes, grown, last) : before;
     const { digest } = now;
+
     const isIntact = before.digest === old.digest;
-    // The master has not written to the file, so this disk is damaged.
+    // The master has not written to the file, so this is damage on the disk. Don't ship it.
     if (!isIntact && state === "unchanged" && !changes.isWritten) return;
-    if (!isIntact) this.#overwritten(index);
-    if (digest !== HOLE.digest) changes.blocks.set(digest, now);
+    if (!isIntact) this.#recordOverwrite(index);
+    this.#recordDigests(index, old, digest, now);
     if (digest === old.digest && length >= oldLength && !folded.has(index)) return;
-    if (digest !== old.digest) {
-      this.isChanged = true;
-      changes.changed(index);
-    }
-    const shipped = isIntact ? before : cached;
-    const replaces = shipped === undefined || length < oldLength || digest === HOLE.digest;
-    const base = replaces ? NO_BLOCKS : shipped;
-    const patches = this.#patches(bytes.subarray(0, length), { base, before, now, kept });
+
+    const base = this.#patchBase(index, digest, isIntact ? before : cached);
+    const replaces = base === undefined;
+    const patches = this.#patches(bytes.subarray(0, length), {
+      base: base ?? NO_BLOCKS,
+      before,
+      now,
+      kept,
+    });
     const added = patchBytes({ patches });
-    const isObject =
-      digest !== HOLE.digest &&
-      (folded.has(index) ||
-        added > Math.min(known.chunkBytes / 4, room.bytes) ||
-        (!replaces && patchBytes(old) + added >= known.chunkBytes));
+    const isObject = this.#needsObject({ index, digest, replaces }, old, added);
+
     if (isObject && isPart) {
+      // An object needs all bytes of the chunk, so start again and read it whole.
       await this.#compare(index, bytes.fill(0), undefined, signal);
     } else if (isObject) {
-      const object = await uploader.chunk(bytes.subarray(0, length), signal);
+      const object = await uploader.uploadChunk(bytes.subarray(0, length), signal);
       this.#found.push({ index, digest, replaces: true, object, patches: [] });
     } else {
       room.bytes -= added;
@@ -221,19 +289,72 @@ export class ChunkPlan {
     }
   }
 
-  /** Where the master has overwritten some bytes, it may have overwritten others. */
-  #overwritten(index: number): void {
+  /** Returns the blocks that cover `part` of a chunk of `length` bytes, or all without a `part`. */
+  #blocksToRead(length: number, part: ChunkRange | undefined): BlockRange {
+    const { from, to } = part ?? { from: 0, to: length };
+    const first = Math.floor(from / this.#blockBytes);
+    const last = Math.ceil(Math.min(to, length) / this.#blockBytes);
+    const start = first * this.#blockBytes;
+    const end = Math.min(length, last * this.#blockBytes);
+    return { first, last, start, end, isPart: start > 0 || end < length };
+  }
+
+  /** Caches the block digests of a chunk that was read, and records if it differs from `old`. */
+  #recordDigests(index: number, old: Chunk, digest: Digest, blocks: BlockDigests): void {
+    const { changes } = this.#input;
+    if (digest !== HOLE.digest) changes.blocks.set(digest, blocks);
+    if (digest !== old.digest) {
+      this.isChanged = true;
+      changes.recordChangedChunk(index);
+    }
+  }
+
+  /**
+   * Returns `shipped`, the block digests of the image's chunk, if patches can be added to that
+   * chunk. Returns undefined if the chunk must be replaced, because those digests are unknown, or
+   * it has shrunk or become a hole.
+   */
+  #patchBase(
+    index: number,
+    digest: Digest,
+    shipped: BlockDigests | undefined,
+  ): BlockDigests | undefined {
+    const hasShrunk = chunkLength(this.#file, index) < chunkLength(this.#input.known, index);
+    return hasShrunk || digest === HOLE.digest ? undefined : shipped;
+  }
+
+  /** Returns whether a chunk must be uploaded as an object, instead of `addedBytes` of patches. */
+  #needsObject(
+    { index, digest, replaces }: Pick<ChunkChange, "index" | "digest" | "replaces">,
+    old: Chunk,
+    addedBytes: number,
+  ): boolean {
+    const { known, folded, room } = this.#input;
+    if (digest === HOLE.digest) return false;
+    if (folded.has(index)) return true;
+    if (addedBytes > Math.min(known.chunkBytes / 4, room.bytes)) return true;
+    return !replaces && patchBytes(old) + addedBytes >= known.chunkBytes;
+  }
+
+  /**
+   * Records that old bytes of this chunk have changed. Without a list of writes it also queues the
+   * next chunk or all chunks, because the master may have overwritten others too.
+   */
+  #recordOverwrite(index: number): void {
     const { known, changes, state } = this.#input;
     this.isOverwritten = true;
     const isRewritten = state === "replaced" || this.#file.size < known.size;
     if (!changes.isListed) {
-      if (changes.isOverwritten && !isRewritten) this.#want(index + 1);
-      else this.#wantAll();
+      if (changes.isOverwritten && !isRewritten) this.#queue(index + 1);
+      else this.#queueAll();
     }
     changes.isOverwritten ||= !isRewritten;
   }
 
-  /** The runs of blocks that differ from `base`. Of a block that only grew, the new bytes. */
+  /**
+   * Returns one patch for each series of adjacent blocks that differ from `base`. If the first
+   * block has only grown, the patch begins at its new bytes.
+   */
   #patches(
     bytes: Uint8Array,
     { base, before, now, kept }: Record<"base" | "before" | "now", BlockDigests> & { kept: number },
@@ -249,6 +370,10 @@ export class ChunkPlan {
     return patches;
   }
 
+  /**
+   * Reads the range `from` to `to` of a chunk into the same range of `bytes`. Throws `CutOutdated`
+   * if the file ends earlier.
+   */
   async #read(index: number, bytes: Uint8Array, from: number, to: number): Promise<void> {
     const { handle, local } = this.#input;
     if (to <= from) return;

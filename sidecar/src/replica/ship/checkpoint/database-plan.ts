@@ -25,23 +25,30 @@ export interface PlannedTable {
 /** What a checkpoint carries of one database, apart from WAL. */
 export interface DatabasePlan {
   readonly database: ShippedDatabase;
-  /** The image's files of this database belong to another one: all are replaced. */
+  /**
+   * Whether the image has the files of an earlier database of this name, which must all be
+   * replaced.
+   */
   readonly replaced: boolean;
   /** The database's `manifestCommits` when this plan was made. */
   readonly manifestCommits: number;
   readonly manifest: ManifestStat;
   readonly manifestFile: ImagePath;
-  /** End of the last whole edit or group in the cut. */
+  /** The offset at which the MANIFEST's last whole edit or atomic group in the cut ends. */
   readonly manifestEnd: number;
-  /** Keeps the bytes if the master deletes the file. Undefined if the image has them all. */
+  /**
+   * The open MANIFEST, which stays readable if the master deletes it. Undefined if the image has
+   * all of its bytes.
+   */
   readonly manifestHandle: FileHandle | undefined;
+  /** The number of the oldest WAL that the database still needs. */
   readonly minimumWal: number;
   /** All files of this database that the image keeps, apart from WALs. */
   readonly live: ReadonlySet<ImagePath>;
   readonly tables: readonly PlannedTable[];
-  /** Small files that are new or changed; CURRENT is the last. */
+  /** The operations for directories and small files that are new or changed. CURRENT comes last. */
   readonly small: readonly Operation[];
-  /** Of the small files that were read, by name. */
+  /** The inodes of OPTIONS and IDENTITY, by file name. */
   readonly inodes: ReadonlyMap<string, bigint>;
   /** The name of the OPTIONS among `small`. */
   readonly newOptions: string | undefined;
@@ -55,8 +62,12 @@ export interface PlanDeps {
 }
 
 /**
- * Links every live table that the image lacks and reads the small files. Throws `CutOutdated`. The
- * caller closes the plan's MANIFEST.
+ * Works out what a checkpoint must carry of one database. It makes a hard link to every live table
+ * that the image lacks, and reads the small files. The caller must close the plan's
+ * `manifestHandle`.
+ *
+ * Returns undefined if the cut has no MANIFEST. Throws `CutOutdated` if the master has replaced or
+ * deleted a needed file since the cut.
  */
 export async function planDatabase(
   database: ShippedDatabase,
@@ -65,15 +76,18 @@ export async function planDatabase(
 ): Promise<DatabasePlan | undefined> {
   const { manifest } = cut;
   if (manifest === undefined) return undefined;
+
   const path = `${database.location.path}/${manifest.name}`;
   const manifestHandle = database.hasManifestGrown ? await openManifest(deps.fs, path) : undefined;
   try {
     const stat = await (manifestHandle?.stat() ?? deps.fs.stat(path));
     if (stat?.inode !== manifest.inode) throw new CutOutdated(`${path} is another file`);
+
     const live = new Set<ImagePath>([database.imagePath(manifest.name)]);
     const tables = await planTables(database, manifest, live, deps);
     const inodes = new Map<string, bigint>();
-    const small = await planSmall(database, { live, tables, inodes }, deps);
+    const small = await planSmallFiles(database, { live, tables, inodes }, deps);
+
     const now = await database.manifestStat();
     if (now?.name !== manifest.name) throw new CutOutdated(`${database.name} has a new MANIFEST`);
     return {
@@ -99,6 +113,7 @@ export async function planDatabase(
   }
 }
 
+/** Opens a MANIFEST for reading. Throws `CutOutdated` if it is gone. */
 async function openManifest(fs: FileSystem, path: string): Promise<FileHandle> {
   try {
     return await fs.open(path, "read");
@@ -107,6 +122,10 @@ async function openManifest(fs: FileSystem, path: string): Promise<FileHandle> {
   }
 }
 
+/**
+ * Makes hard links to the live tables that the image lacks, and returns them for upload. Adds the
+ * paths of all live tables to `live`. Throws `DamageFound` if a size differs from the MANIFEST.
+ */
 async function planTables(
   database: ShippedDatabase,
   manifest: ManifestStat,
@@ -120,11 +139,12 @@ async function planTables(
     const file = database.imagePath(name);
     const known = deps.shipped.files.get(file);
     if (known?.kind === "table" && !database.replaced && size === known.size) {
-      // A database never uses a file number twice, and after a power failure the disk was repaired
-      // from the log.
+      // Name and size are enough to compare. A database never uses a file number twice, and after a
+      // power failure the disk was repaired from the log.
       live.add(file);
       continue;
     }
+
     const { linked, stat } = await linkTable(database, liveFile, manifest, deps);
     if (size !== stat.size) throw wrongSize(database, linked, size, stat.size);
     const actual = database.imagePath(linked);
@@ -140,7 +160,13 @@ async function planTables(
   return tables;
 }
 
-/** By its name, or by the one that LevelDB and RocksDB before 2.7 gave it. */
+/**
+ * Makes a hard link to a live table, and returns its actual name and its stat. It also tries the
+ * name that LevelDB and RocksDB before 2.7 gave a table.
+ *
+ * If the table is missing, it throws `CutOutdated` if the MANIFEST has changed since the cut,
+ * `FilesElsewhere` if the column family never had a table here, and otherwise `DamageFound`.
+ */
 async function linkTable(
   database: ShippedDatabase,
   { name, columnFamily }: LiveFile,
@@ -163,55 +189,71 @@ async function linkTable(
       if (!hasCode(error, "FileNotFound")) throw error;
     }
   }
+
   // RocksDB deletes a table only after its MANIFEST says so.
   const now = await database.manifestStat();
   const unmoved = now?.inode === manifest.inode && now.size === manifest.size;
-  if (!unmoved || database.manifest.wholeEnd !== now.size)
+  if (!unmoved || database.manifest.wholeEnd !== now.size) {
     throw new CutOutdated(`${database.name}/${name} is gone`);
-  if (columnFamily !== undefined && !database.localFamilies.has(columnFamily))
+  }
+  if (columnFamily !== undefined && !database.localFamilies.has(columnFamily)) {
     throw filesElsewhere(database, name);
+  }
   throw new DamageFound({ path: database.imagePath(name), fault: MISSING }, false);
 }
 
 /**
- * The newest OPTIONS, IDENTITY and, last, CURRENT. It names the MANIFEST of the cut, even if the
- * master has switched to another one.
+ * Returns the operations that update the database's directories, newest OPTIONS, IDENTITY and,
+ * last, CURRENT in the image. It also records these files in `into`. CURRENT points to the MANIFEST
+ * of the cut, even if the master has switched to another one.
  */
-async function planSmall(
+async function planSmallFiles(
   database: ShippedDatabase,
-  into: Omit<Parameters<typeof planOne>[2], "operations">,
+  into: Omit<Parameters<typeof planSmallFile>[2], "operations">,
   deps: PlanDeps,
 ): Promise<Operation[]> {
   const { live } = into;
   const entries = await deps.listings.list(database.location.path);
   const identity = entries.some(({ name }) => name === "IDENTITY") ? "IDENTITY" : undefined;
-  const [onDisk, inImage] = [entries, shippedEntries(database, deps)].map(newestOptions);
+  const onDisk = newestOptions(entries);
+  const inImage = newestOptions(shippedEntries(database, deps));
   const isOlder =
     inImage !== undefined && newestOptions([...entries, { name: inImage }]) !== onDisk;
-  // RocksDB never removes its newest OPTIONS. The disk's verification reports them as missing.
+  // RocksDB never removes its newest OPTIONS, so the image keeps them if the disk has lost them.
+  // The disk's verification reports them as missing.
   if (isOlder) live.add(database.imagePath(inImage));
+
   const wanted = [isOlder ? undefined : onDisk, identity];
   const operations = await planDirectories(database, live, deps);
   for (const name of wanted) {
-    if (name !== undefined) await planOne(database, name, { ...into, operations }, deps);
+    if (name !== undefined) await planSmallFile(database, name, { ...into, operations }, deps);
   }
+
   const stat = await deps.fs.stat(`${database.location.path}/CURRENT`);
   const bytes = Buffer.from(`${database.manifest.name}\n`, "latin1");
   const file = database.imagePath("CURRENT");
   live.add(file);
   if (stat === undefined) throw new CutOutdated(`${file} is gone`);
   const { permissions, owner } = stat;
-  if (database.replaced || !sameSmall(deps.shipped, file, bytes, stat))
+  if (database.replaced || !hasSameSmallFile(deps.shipped, file, bytes, stat)) {
     operations.push({ type: "write", file, permissions, owner, bytes });
+  }
   return operations;
 }
 
+/**
+ * Returns the names of the database's files in the image, or an empty list if the database was
+ * replaced.
+ */
 function shippedEntries(database: ShippedDatabase, { shipped }: PlanDeps): { name: string }[] {
   const files = database.replaced ? [] : shipped.filesOf(database.name);
   return files.map((file) => ({ name: basename(file) }));
 }
 
-/** Who may use the database's directories. */
+/**
+ * Returns an operation for each directory of the database that is new or has another owner or
+ * permissions. Adds all of its directories to `live`.
+ */
 async function planDirectories(
   database: ShippedDatabase,
   live: Set<ImagePath>,
@@ -219,7 +261,8 @@ async function planDirectories(
 ): Promise<Operation[]> {
   const operations: Operation[] = [];
   for (const { root, directory } of database.roots) {
-    const [file, stat] = [`${root}/`, await fs.stat(directory)];
+    const file = `${root}/`;
+    const stat = await fs.stat(directory);
     if (stat?.kind !== "directory") continue;
     live.add(file);
     const known = database.replaced ? undefined : shipped.files.get(file);
@@ -230,7 +273,13 @@ async function planDirectories(
   return operations;
 }
 
-async function planOne(
+/**
+ * Adds an OPTIONS or IDENTITY file to the plan `into`. If the image lacks its content, it becomes a
+ * write operation, or a linked upload if it is too large for that. Changed bytes in the very file
+ * that was shipped (`isFinal`) are damage, and are left out. Throws if the OPTIONS are unsupported,
+ * and `CutOutdated` if the file changes meanwhile.
+ */
+async function planSmallFile(
   database: ShippedDatabase,
   name: string,
   into: {
@@ -247,12 +296,14 @@ async function planOne(
   if (stat === undefined) throw new CutOutdated(`${path} is gone`);
   into.live.add(file);
   into.inodes.set(name, stat.inode);
-  // RocksDB writes new OPTIONS for each new column family. They are repetitive, so in an entry,
-  // which is compressed, they take a fiftieth.
+
+  // Only a file that fits into no entry becomes an object. RocksDB writes new OPTIONS for each new
+  // column family, and the compression of an entry shrinks them to a fiftieth.
   if (stat.size > WRITE_BYTES_MAX) {
     if (!database.replaced && deps.shipped.files.get(file)?.kind === "table") return;
-    if (name.startsWith("OPTIONS-"))
+    if (name.startsWith("OPTIONS-")) {
       checkOptions(await deps.fs.readFile(path, OPTIONS_BYTES_MAX), path);
+    }
     const local = await deps.links.acquire(database.name, name, path, database.replaced);
     into.tables.push({
       file,
@@ -260,13 +311,15 @@ async function planOne(
     });
     return;
   }
+
   const final = isFinal(database, name, stat.inode) ? deps.shipped.files.get(file) : undefined;
-  // A master may have hundreds of databases, and each checkpoint looks at all of them.
+  // Avoid the read, because a master may have hundreds of databases, and each checkpoint looks at
+  // all of them.
   if (final?.kind === "small" && hasAccess(final, stat)) return;
 
   const bytes = await readWhole(deps.fs, path, stat.size);
   if (name.startsWith("OPTIONS-")) checkOptions(bytes, path);
-  if (!database.replaced && sameSmall(deps.shipped, file, bytes, stat)) return;
+  if (!database.replaced && hasSameSmallFile(deps.shipped, file, bytes, stat)) return;
   // Other bytes in a final file are damage, which the disk's verification reports.
   if (final?.kind === "small" && final.sha256 !== sha256Hex(bytes)) return;
   const { permissions, owner } = stat;
@@ -274,8 +327,10 @@ async function planOne(
 }
 
 /**
- * RocksDB writes into neither OPTIONS nor IDENTITY, but it may replace them. It uses the name of
- * OPTIONS again only in a later run, because the MANIFEST's `next_file_number` can be older.
+ * Returns whether this OPTIONS or IDENTITY file is the one that was shipped, so that RocksDB can't
+ * have changed its content. RocksDB writes into neither file, but it may replace them. It reuses
+ * the name of OPTIONS only after a restart, because the MANIFEST's `next_file_number` can be
+ * older.
  */
 function isFinal(database: ShippedDatabase, name: string, inode: bigint): boolean {
   const { smallInodes, shippedOptions, manifest } = database;
@@ -284,19 +339,25 @@ function isFinal(database: ShippedDatabase, name: string, inode: bigint): boolea
   return shippedOptions?.name === name && shippedOptions.manifest === manifest.name;
 }
 
+/** Reads a small file. Throws `CutOutdated` if it is gone or no longer has `size` bytes. */
 async function readWhole(fs: FileSystem, path: string, size: number): Promise<Uint8Array> {
   try {
     const bytes = await fs.readFile(path, WRITE_BYTES_MAX);
     if (bytes.length !== size) throw new CutOutdated(`${path} changed`);
     return bytes;
   } catch (error) {
-    if (hasCode(error, "FileNotFound") || hasCode(error, "FileTooLarge"))
+    if (hasCode(error, "FileNotFound") || hasCode(error, "FileTooLarge")) {
       throw new CutOutdated(`${path} changed`);
+    }
     throw error;
   }
 }
 
-export function sameSmall(
+/**
+ * Returns whether the image holds `file` as a small file with these bytes, and with the owner and
+ * permissions of `stat`.
+ */
+export function hasSameSmallFile(
   shipped: ShippedImage,
   file: ImagePath,
   bytes: Uint8Array,
@@ -306,6 +367,7 @@ export function sameSmall(
   return known?.kind === "small" && hasAccess(known, stat) && known.sha256 === sha256Hex(bytes);
 }
 
+/** Builds the error for a live table that seems to be kept outside the database's directory. */
 function filesElsewhere(database: ShippedDatabase, name: string): MetaMasterError {
   return new MetaMasterError(
     "FilesElsewhere",
@@ -314,6 +376,7 @@ function filesElsewhere(database: ShippedDatabase, name: string): MetaMasterErro
   );
 }
 
+/** Builds the `DamageFound` error for a table whose size differs from the one in the MANIFEST. */
 function wrongSize(
   database: ShippedDatabase,
   name: string,

@@ -1,3 +1,14 @@
+/**
+ * Plans how to bring the extra files in the image (the state of all files in the log) up to date
+ * with the disk.
+ *
+ * The image holds a file in one of three ways. A `small` file is stored inline. A `table` is a copy
+ * of a RocksDB table, and is stored as one object. A `chunked` file consists of objects and inline
+ * patches (see chunk-plan.ts).
+ *
+ * Inline bytes are in every snapshot and in every member's memory, so they have a budget. To stay
+ * within it, a plan folds some of them, which means that it uploads them as objects.
+ */
 import { basename, dirname } from "node:path";
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import { hasCode } from "../../../base/errors.ts";
@@ -18,30 +29,33 @@ import {
   type ExtraFileListing,
 } from "../../disk/files/extra-files.ts";
 import { CutOutdated } from "../source/cut.ts";
+import type { FileChanges } from "../source/extra-file-changes.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";
 import { hasAccess, type ShippedFile } from "../source/shipped-image.ts";
 import { ChunkPlan } from "./chunk-plan.ts";
-import { sameSmall, type PlanDeps, type PlannedTable } from "./database-plan.ts";
+import { hasSameSmallFile, type PlanDeps, type PlannedTable } from "./database-plan.ts";
 import type { Uploader } from "./uploader.ts";
 
 /**
- * Every snapshot and every member's memory holds the patches of the image. Above the first number
- * of chunks' worth, those with the most become objects. The second one is never exceeded.
+ * The budget for patches in the image, in multiples of the chunk size. Above `usual`, the chunks
+ * with the most patches become objects. `max` is never exceeded.
  */
 const PATCHED_CHUNKS = { usual: 4, max: 8 };
 /**
- * The same for small files. A file up to `free` doesn't count, because the reference to an object
- * is almost as long. See docs/decisions/0079.
+ * The same kind of budget for small files. A file up to `free` doesn't count, because the reference
+ * to an object is almost as long. See docs/decisions/0079.
  */
 const SMALL_CHUNKS = { usual: 1 / 4, max: 8, free: 1 / 1024 };
 /** So many small files take the place of one chunk among the parallel uploads. */
 const SMALL_UPLOADS = 4;
 /** A round uploads at most so many chunks to get rid of patches and small files. */
 const FOLDED_MAX = 16;
+/** The most changed chunks in one patch operation. */
 const OPERATION_CHANGES_MAX = 128;
 /** After so many plans in a row, files are shipped although they have changed since the cut. */
 const OUTDATED_MAX = 5;
 
+/** What a checkpoint carries of the extra files. */
 export interface ExtraFilePlan {
   /** Ordered: removals (deepest first), directories and small files, chunked files. */
   readonly operations: readonly Operation[];
@@ -64,20 +78,28 @@ interface MutablePlan {
 }
 
 /**
- * The operations that turn the image's extra files into those of the listing. Uploads their chunks.
- * Throws `CutOutdated` if a file changed.
+ * Returns the operations and table uploads that turn the image's extra files into those of the
+ * listing. It already uploads their chunks and links the tables. Throws `CutOutdated` if a file has
+ * changed since the listing. There are exceptions for a chunked file that has only grown, and for
+ * files that keep changing (see `planChunkedFiles` and `planFleeting`).
  */
 export async function planExtraFiles(
   listing: ExtraFileListing,
   deps: ExtraFilePlanDeps,
 ): Promise<ExtraFilePlan> {
-  const plan: MutablePlan = { operations: removals(listing, deps), tables: [], ...folding(deps) };
+  const plan: MutablePlan = {
+    operations: removals(listing, deps),
+    tables: [],
+    ...chooseFoldedChunks(deps),
+  };
   await foldSmallFiles(listing, plan, deps);
-  if (listing.length > 0) await deps.extraFiles.reading();
+  if (listing.length > 0) await deps.extraFiles.recordReadStart();
   await deps.extraFiles.lists.keepOnly(listing);
   deps.extraFiles.missed.clear();
   deps.uploader.awaited.beginPlan();
-  const [chunked, fleeting]: [ExtraFile[], ExtraFile[]] = [[], []];
+
+  const chunked: ExtraFile[] = [];
+  const fleeting: ExtraFile[] = [];
   for (const extraFile of listing) {
     const { stat } = extraFile;
     const file = imagePath(extraFile.path);
@@ -88,27 +110,36 @@ export async function planExtraFiles(
       fleeting.push(extraFile);
       continue;
     }
+
     const kind = chooseKind(extraFile, known, plan, deps);
     if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
-    if (kind === "chunked") chunked.push(extraFile);
-    else if (kind !== "directory") await planFile(extraFile, file, plan, deps);
-    else if (known?.kind !== "directory" || !hasAccess(known, stat)) {
+    if (kind === "chunked") {
+      chunked.push(extraFile);
+    } else if (kind !== "directory") {
+      await planWholeFile(extraFile, file, plan, deps);
+    } else if (known?.kind !== "directory" || !hasAccess(known, stat)) {
       const { permissions, owner } = stat;
       plan.operations.push({ type: "directory", file, permissions, owner });
     }
   }
+
   await eachBySize(fleeting, deps, async (file) => {
     const operations: Operation[] = [];
     await planFleeting(file, { ...plan, operations }, deps);
     plan.operations.push(...operations);
   });
   await planChunkedFiles(chunked, plan, deps);
+
+  // If the image still has too many small files, the next round folds more of them.
   const usualRoom = (SMALL_CHUNKS.max - SMALL_CHUNKS.usual) * deps.extraFiles.chunkBytes;
   if (plan.room.smallBytes < usualRoom) deps.extraFiles.wantPlan();
   return plan;
 }
 
-/** Plans the small files in parallel, and then the others one by one. */
+/**
+ * Calls `planOne` for the small files in parallel, and then for the others one by one. The status
+ * reports each file as awaited until its call has succeeded.
+ */
 async function eachBySize(
   files: readonly ExtraFile[],
   { extraFiles, uploader, signal }: ExtraFilePlanDeps,
@@ -128,26 +159,33 @@ async function eachBySize(
   for (const each of sorted.slice(small.length)) await planAwaited(each);
 }
 
-/** Takes a replaced file as it is by now. If it is gone, the image keeps what it has for now. */
+/**
+ * Adds a file to the plan from a directory in which files come and go all the time. If the file was
+ * replaced since the cut, it tries again with the current one. If it is gone, it is recorded as
+ * missed, and the image keeps what it has for now.
+ */
 async function planFleeting(
   { path, local, stat: atCut }: ExtraFile,
   plan: MutablePlan,
   deps: ExtraFilePlanDeps,
 ): Promise<void> {
-  const [file, { length }] = [imagePath(path), plan.operations];
+  const file = imagePath(path);
+  const { length } = plan.operations;
   const known = deps.shipped.files.get(file);
   for (let tries = 1; ; tries++) {
     const stat = tries === 1 ? atCut : await deps.fs.stat(local);
     if (stat?.kind !== "file") {
       if (known?.kind === "directory") throw new CutOutdated(`${local} is gone`);
-      return void deps.extraFiles.missed.add(path);
+      deps.extraFiles.missed.add(path);
+      return;
     }
+
     const now = { path, local, stat };
     const kind = chooseKind(now, known, plan, deps);
     if (known !== undefined && known.kind !== kind) plan.operations.push({ type: "remove", file });
     try {
       if (kind === "chunked") await planChunks(now, true, plan, deps);
-      else await planFile(now, file, plan, deps);
+      else await planWholeFile(now, file, plan, deps);
       return;
     } catch (error) {
       plan.operations.length = length;
@@ -156,7 +194,12 @@ async function planFleeting(
   }
 }
 
-/** The tries are counted for all files together, because they may never rest at the same time. */
+/**
+ * Adds the changes of chunked files to the plan. Throws `CutOutdated` if one has changed since the
+ * cut so that its copy may mix old and new bytes. In attempt number `OUTDATED_MAX`, it ships such a
+ * file anyway and marks it as `wasMixed`. The attempts are counted for all files together, because
+ * they may never rest at the same time.
+ */
 async function planChunkedFiles(
   files: readonly ExtraFile[],
   plan: MutablePlan,
@@ -168,6 +211,7 @@ async function planChunkedFiles(
   await eachBySize(files, deps, async (file) => {
     if (!(await planChunks(file, isLastTry, plan, deps))) outdated.push(file);
   });
+
   extraFiles.outdatedPlans = outdated.length > 0 ? extraFiles.outdatedPlans + 1 : 0;
   for (const { path, local } of outdated) {
     if (!isLastTry) throw new CutOutdated(`${local} changed`);
@@ -176,8 +220,10 @@ async function planChunkedFiles(
 }
 
 /**
- * Decides how the image holds a file, and takes a small one's bytes from the plan's room. A copy of
- * a RocksDB table is stored like one, so that it shares the object of its original.
+ * Returns how the log should store an extra file: inline (`small`), as one object (`table`), in
+ * chunks, or as a directory. For a small file it also subtracts the added bytes from the plan's
+ * budget. A copy of a RocksDB table is stored as a table, so that it shares the object of its
+ * original.
  */
 function chooseKind(
   { path, stat }: ExtraFile,
@@ -197,7 +243,10 @@ function chooseKind(
   return type === "table" || type === "blob" ? "table" : "chunked";
 }
 
-/** What a small file, in the image or on the disk, takes of the room. */
+/**
+ * Returns how many bytes a file, in the image or on the disk, takes of the budget for small files.
+ * Tiny files and other kinds take 0.
+ */
 function countedBytes(
   file: ShippedFile | FileStat | undefined,
   { chunkBytes }: ShippedExtraFiles,
@@ -207,8 +256,9 @@ function countedBytes(
 }
 
 /**
- * Chooses some small files if the image has too many, and takes the others from the plan's room.
- * Version 0.1.0 has stored any number of them.
+ * Marks some small files in the plan for upload as objects, if the image holds too many inline.
+ * Subtracts the others from the plan's budget. An image from version 0.1.0 may have any number of
+ * them.
  */
 async function foldSmallFiles(
   listing: ExtraFileListing,
@@ -219,11 +269,12 @@ async function foldSmallFiles(
   for (const extraFile of listing) {
     const file = imagePath(extraFile.path);
     const bytes = countedBytes(shipped.files.get(file), extraFiles);
-    if (bytes <= usual) usual -= bytes;
-    else if (folded.size < FOLDED_MAX) {
+    if (bytes <= usual) {
+      usual -= bytes;
+    } else if (folded.size < FOLDED_MAX) {
       // Damage of this disk must not replace the image's bytes, so such a file stays as it is.
       const now = await fs.readFile(extraFile.local, bytes).catch(() => undefined);
-      const isIntact = now !== undefined && sameSmall(shipped, file, now, extraFile.stat);
+      const isIntact = now !== undefined && hasSameSmallFile(shipped, file, now, extraFile.stat);
       if (isIntact || !extraFiles.hasUnchanged(extraFile)) folded.set(file, new Set());
       continue;
     }
@@ -231,12 +282,17 @@ async function foldSmallFiles(
   }
 }
 
-/** Chooses the chunks whose object is lost, and those with the most patches if there are too many. */
-function folding(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> {
+/**
+ * Returns the chunks that must be uploaded as objects, and the remaining budget for inline bytes.
+ * It chooses the chunks whose object is lost, and those with the most patches if the image has too
+ * many.
+ */
+function chooseFoldedChunks(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> {
   const { shipped, uploader, extraFiles } = deps;
   const folded = new Map<ImagePath, Set<number>>();
   const fold = (file: ImagePath, index: number): unknown =>
     folded.set(file, (folded.get(file) ?? new Set<number>()).add(index));
+
   const patched: { file: ImagePath; index: number; bytes: number }[] = [];
   for (const [file, known] of shipped.files) {
     for (const [index, chunk] of known.kind === "chunked" ? known.chunks : []) {
@@ -244,6 +300,7 @@ function folding(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> 
       else if (chunk.patches.length > 0) patched.push({ file, index, bytes: patchBytes(chunk) });
     }
   }
+
   let total = patched.reduce((sum, { bytes }) => sum + bytes, 0);
   const usual = PATCHED_CHUNKS.usual * extraFiles.chunkBytes;
   const largest = total > usual ? patched.toSorted((a, b) => b.bytes - a.bytes) : [];
@@ -252,11 +309,16 @@ function folding(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> 
     fold(file, index);
     total -= bytes;
   }
+
   const bytes = PATCHED_CHUNKS.max * extraFiles.chunkBytes - total;
   return { folded, room: { bytes, smallBytes: SMALL_CHUNKS.max * extraFiles.chunkBytes } };
 }
 
-/** False if the file has changed since the cut. The plan then has it only in the last try. */
+/**
+ * Compares one chunked file with the image, uploads its new objects, and adds its patch operations
+ * to the plan. Returns false if the file has changed since the cut, so that the copy may mix old
+ * and new bytes. The plan is then usable only if `isLastTry` is set.
+ */
 async function planChunks(
   extraFile: ExtraFile,
   isLastTry: boolean,
@@ -272,32 +334,30 @@ async function planChunks(
   // The patches of a file that the master doesn't write to would stay in the image forever.
   const room = creates && !changes.isWritten ? { bytes: 0 } : shared;
   const state = creates ? "replaced" : extraFiles.stateOf(extraFile);
-  const handle = await openOf(extraFile, fs);
+
+  const handle = await openExtraFile(extraFile, fs);
   try {
     if (!isLastTry && changes.isOverwritten && !sameFile(stat, await handle.stat())) return false;
-    // No sweep compares this file again. After a sync, a write through a mapping moves its time.
+
+    // No periodic sweep will compare this file again, so sync it. After that, a write through a
+    // mapping changes its modification time.
     if (state !== "unchanged" && !changes.isWritten) await handle.sync();
     const list = await (state === "unchanged"
       ? extraFiles.lists.get(extraFile)
-      : extraFiles.listOf(extraFile));
+      : extraFiles.getOrCreateList(extraFile));
     const input = { local, handle, stat, known, changes, state, list, room, uploader };
     const plan = new ChunkPlan({ ...input, folded: folded.get(file) ?? new Set() });
     const chunks = await plan.run(signal);
-    if (stat.size < known.size) extraFiles.lists.shrank(extraFile);
+    if (stat.size < known.size) extraFiles.lists.recordTruncation(extraFile);
+
     const after = await handle.stat();
-    // A small file may have been rewritten, and a first copy has no old bytes that would show it.
-    const isFirstSmall = creates && !changes.isWritten && stat.size <= SMALL_FILE_BYTES_MAX;
-    // Bytes that the master has appended since the cut were not read.
-    const hasOnlyGrown =
-      after.size > stat.size && !isFirstSmall && !plan.isOverwritten && !changes.isOverwritten;
-    const isExact = !plan.isChanged || hasOnlyGrown || sameFile(stat, after);
-    if (!creates && chunks.length === 0 && found.size === stat.size && hasAccess(found, stat))
-      return isExact;
-    const { permissions, owner, size } = stat;
-    const patch = { type: "patch", file, permissions, owner, size } as const;
-    for (const [index, part] of split(chunks).entries()) {
-      const { chunkBytes } = known;
-      operations.push({ ...patch, chunkBytes, creates: creates && index === 0, changes: part });
+    const isExact = matchesCut(plan, changes, { atCut: stat, after, isFirstCopy: creates });
+    const equalsImage =
+      !creates && chunks.length === 0 && found.size === stat.size && hasAccess(found, stat);
+    if (!equalsImage) {
+      operations.push(
+        ...patchOperations({ file, stat, chunkBytes: known.chunkBytes, creates }, chunks),
+      );
     }
     return isExact;
   } finally {
@@ -305,11 +365,46 @@ async function planChunks(
   }
 }
 
-/** At least one part. Each fits into an entry. */
-function split(changes: readonly ChunkChange[]): ChunkChange[][] {
+/**
+ * Returns whether the changes that `plan` has found can be taken as the file's state at the cut.
+ * `after` is the file's stat after it was read.
+ */
+function matchesCut(
+  plan: ChunkPlan,
+  changes: FileChanges,
+  { atCut, after, isFirstCopy }: { atCut: FileStat; after: FileStat; isFirstCopy: boolean },
+): boolean {
+  // A small file may have been rewritten, and a first copy has no old bytes that would show it.
+  const isFirstSmall = isFirstCopy && !changes.isWritten && atCut.size <= SMALL_FILE_BYTES_MAX;
+  // Growth does no harm, because the bytes that were appended since the cut were not read.
+  const hasOnlyGrown =
+    after.size > atCut.size && !isFirstSmall && !plan.isOverwritten && !changes.isOverwritten;
+  return !plan.isChanged || hasOnlyGrown || sameFile(atCut, after);
+}
+
+/** Returns the patch operations, at least one, that apply the changed chunks to a file. */
+function patchOperations(
+  target: { file: ImagePath; stat: FileStat; chunkBytes: number; creates: boolean },
+  chunks: readonly ChunkChange[],
+): Operation[] {
+  const { file, stat, chunkBytes, creates } = target;
+  const { permissions, owner, size } = stat;
+  const patch = { type: "patch", file, permissions, owner, size, chunkBytes } as const;
+  const operations: Operation[] = [];
+  for (const [index, changes] of splitChanges(chunks).entries()) {
+    operations.push({ ...patch, creates: creates && index === 0, changes });
+  }
+  return operations;
+}
+
+/**
+ * Splits the changes of a file into parts that each fit into an entry, beginning with the file's
+ * end. Returns at least one part, which may be empty.
+ */
+function splitChanges(changes: readonly ChunkChange[]): ChunkChange[][] {
   const parts: ChunkChange[][] = [[]];
   let bytes = 0;
-  // The last chunk of a file that has shrunk must be cut with the first part.
+  // If the file has shrunk, the first part must already truncate its last chunk.
   for (const change of changes.toReversed()) {
     if (bytes >= MIB || parts.at(-1)?.length === OPERATION_CHANGES_MAX) {
       parts.push([]);
@@ -321,7 +416,11 @@ function split(changes: readonly ChunkChange[]): ChunkChange[][] {
   return parts;
 }
 
-async function openOf({ local, stat }: ExtraFile, fs: FileSystem): Promise<FileHandle> {
+/**
+ * Opens an extra file for reading. Throws `CutOutdated` if it was removed or replaced since it was
+ * listed.
+ */
+async function openExtraFile({ local, stat }: ExtraFile, fs: FileSystem): Promise<FileHandle> {
   const handle = await fs.open(local, "read").catch((error: unknown) => {
     throw hasCode(error, "FileNotFound") ? new CutOutdated(`${local} is gone`) : error;
   });
@@ -330,11 +429,16 @@ async function openOf({ local, stat }: ExtraFile, fs: FileSystem): Promise<FileH
   throw new CutOutdated(`${local} is another file`);
 }
 
+/** Returns an extra file's path in the image, given its path relative to the data directory. */
 function imagePath(path: string): ImagePath {
   return `${EXTRA_FILES}/${path}`;
 }
 
-/** Removes what the listing lacks, deepest first, so that a directory is empty when it is removed. */
+/**
+ * Returns the operations that remove the image's extra files which the listing lacks, except those
+ * whose removal is held back. The deepest come first, so that a directory is empty when it is
+ * removed.
+ */
 function removals(
   listing: ExtraFileListing,
   { shipped, extraFiles }: ExtraFilePlanDeps,
@@ -350,7 +454,12 @@ function removals(
     .map((file) => ({ type: "remove", file }));
 }
 
-async function planFile(
+/**
+ * Adds an extra file to the plan that is stored whole. A small file becomes a write operation if it
+ * differs from the image. A table gets a hard link and becomes an upload. Throws `CutOutdated` if
+ * the file has changed since it was listed.
+ */
+async function planWholeFile(
   { local, stat }: ExtraFile,
   file: ImagePath,
   into: MutablePlan,
@@ -368,24 +477,28 @@ async function planFile(
       ) {
         throw new CutOutdated(`${local} changed`);
       }
-      if (!sameSmall(deps.shipped, file, bytes, stat))
+      if (!hasSameSmallFile(deps.shipped, file, bytes, stat)) {
         into.operations.push({ type: "write", file, permissions, owner, bytes });
+      }
       return;
     }
+
     const name = `${stat.inode}`;
     const link = await deps.links.acquire("@extra", name, local);
     const linked = await deps.fs.stat(link);
     // The link must not stay for the next plan: a later file may get this inode, and so this name.
     if (linked?.inode !== stat.inode) await deps.links.drop("@extra", name);
-    if (linked?.inode !== stat.inode || linked.modifiedNs !== stat.modifiedNs)
+    if (linked?.inode !== stat.inode || linked.modifiedNs !== stat.modifiedNs) {
       throw new CutOutdated(`${local} changed`);
+    }
     into.tables.push({
       file,
       upload: { folder: "_extra", file: basename(local), local: link, stat },
     });
   } catch (error) {
-    if (hasCode(error, "FileNotFound") || hasCode(error, "FileTooLarge"))
+    if (hasCode(error, "FileNotFound") || hasCode(error, "FileTooLarge")) {
       throw new CutOutdated(`${local} changed`);
+    }
     throw error;
   }
 }

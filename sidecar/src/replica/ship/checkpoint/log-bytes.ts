@@ -1,4 +1,6 @@
-/** Bytes of the log by slot, for the newest slots that this epoch wrote. */
+/**
+ * Remembers the sizes of the newest log entries that this epoch wrote, for up to `slotsMax` slots.
+ */
 export class LogBytes {
   readonly #slotsMax: number;
   /**
@@ -13,29 +15,38 @@ export class LogBytes {
     this.#slotsMax = slotsMax;
   }
 
-  /** In the order of the slots; one that is left out counts nothing. */
-  wrote(slot: number, bytes: number): void {
-    for (let between = this.#last ?? slot - 1; between < slot; between++)
+  /**
+   * Records the size of the entry in `slot`. Call it in the order of the slots. A slot that is
+   * skipped counts as 0 bytes.
+   */
+  record(slot: number, bytes: number): void {
+    for (let between = this.#last ?? slot - 1; between < slot; between++) {
       this.#set(between, this.#total);
+    }
     this.#total += bytes;
     this.#set(slot, this.#total);
     this.#last = slot;
   }
 
-  /** Bytes from `slot` to the end; Infinity if that goes back further than what is known. */
-  since(slot: number): number {
+  /**
+   * Returns the total bytes of the entries from `slot` to the newest one, or Infinity if `slot` is
+   * older than what is remembered.
+   */
+  bytesSince(slot: number): number {
     if (this.#last !== undefined && slot > this.#last) return 0;
     const before = this.#through.get(slot - 1);
     return before === undefined ? Infinity : this.#total - before;
   }
 
-  /** Undefined if it is not known. */
-  of(slot: number): number | undefined {
-    const [before, through] = [this.#through.get(slot - 1), this.#through.get(slot)];
+  /** Returns the size in bytes of the entry in `slot`, or undefined if it is not known. */
+  sizeOf(slot: number): number | undefined {
+    const before = this.#through.get(slot - 1);
+    const through = this.#through.get(slot);
     if (before === undefined || through === undefined || before === through) return undefined;
     return through - before;
   }
 
+  /** Stores the running total at `slot`, and forgets the oldest slot if there are too many. */
   #set(slot: number, bytes: number): void {
     this.#through.set(slot, bytes);
     const [oldest] = this.#through.keys();

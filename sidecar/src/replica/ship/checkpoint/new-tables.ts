@@ -27,6 +27,7 @@ export interface NewTablesDeps {
   readonly databases: () => readonly ShippedDatabase[];
 }
 
+/** A table or blob file on the disk that the image lacks. */
 interface NewTable {
   readonly database: ShippedDatabase;
   readonly name: string;
@@ -34,16 +35,21 @@ interface NewTable {
   readonly stat: FileStat;
   /** When `stat` was first seen, monotonic. */
   readonly sinceMs: number;
-  /** The MANIFEST has named it. */
+  /** Whether the MANIFEST has ever listed it. */
   wasLive: boolean;
-  /** `Tried`: a checkpoint repeats an upload that has failed, and reports why. */
+  /**
+   * `Tried` means that its one upload was started. If that fails, a checkpoint repeats it and
+   * reports the error.
+   */
   state: "Growing" | "Finished" | "Tried" | "Obsolete";
 }
 
 /**
- * Uploads the tables that the image lacks, as soon as the master has written them. A compaction
- * names its outputs only at its end, so that includes files that no MANIFEST names yet. It holds no
- * links, and no checkpoint depends on it: one only finds less to upload.
+ * Uploads new tables ahead of the next checkpoint, as soon as the master has written them. That
+ * includes files that no MANIFEST lists yet, because a compaction records its outputs only at its
+ * end.
+ *
+ * This is only an optimization. It holds no hard links, and a checkpoint uploads whatever is left.
  */
 export class NewTables {
   readonly #backlogBytesMax: number;
@@ -52,9 +58,15 @@ export class NewTables {
   readonly #uploads = new Set<Promise<void>>();
   /** In the order in which they appeared. */
   readonly #tables = new Map<ImagePath, NewTable>();
-  /** Files on the disk that the image has, or has had. An iterator can keep them for long. */
+  /**
+   * Files on the disk that the image has, or has had. A RocksDB iterator can keep an obsolete one
+   * for a long time.
+   */
   #shipped = new Set<ImagePath>();
-  /** Of each MANIFEST when the last round ended. A newer one may be read only in part. */
+  /**
+   * The generation of each MANIFEST when the last round ended. A newer MANIFEST may have been read
+   * only in part.
+   */
   #generations = new Map<ShippedDatabase, number>();
   /** What the last check has seen of each database. */
   #seen: readonly unknown[] = [];
@@ -64,6 +76,7 @@ export class NewTables {
     this.#deps = deps;
   }
 
+  /** The progress of all table uploads, including those of a running checkpoint. */
   get status(): UploadStatus {
     const { running, progress } = this.#deps.uploader;
     const plannedBytes = running === undefined ? 0 : running.totalBytes - running.doneBytes;
@@ -78,7 +91,7 @@ export class NewTables {
     };
   }
 
-  /** Bytes that the bucket lacks. */
+  /** The total size of the new tables that are neither uploaded nor obsolete. */
   get #lagBytes(): number {
     let bytes = 0;
     for (const [file, { state, stat }] of this.#tables) {
@@ -88,13 +101,19 @@ export class NewTables {
     return bytes;
   }
 
-  /** Call it after each round, which has read the MANIFESTs. */
-  roundEnded(): void {
+  /**
+   * Records which MANIFESTs a round has read, and wakes `run` to look for new tables. Call it after
+   * each successful round.
+   */
+  recordRoundEnd(): void {
     this.#generations = new Map(this.#deps.databases().map((it) => [it, it.manifest.generation]));
     this.#changed.notify();
   }
 
-  /** Until `signal` aborts. Never rejects. */
+  /**
+   * Looks for new tables after rounds and starts their uploads, until `signal` aborts. Never
+   * rejects.
+   */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#deps;
     let since = 0;
@@ -102,37 +121,52 @@ export class NewTables {
       try {
         await this.#changed.wait(signal, since);
         since = this.#changed.count;
-        await this.#check(signal);
-        this.#start(signal);
+        await this.#scan(signal);
+        this.#startUploads(signal);
       } catch (error) {
-        // The rounds read the same files, and report what lasts.
-        if (!signal.aborted)
+        // The rounds read the same files, and report an error that persists.
+        if (!signal.aborted) {
           logger.debug({ err: error }, `Can't find new tables: ${messageOf(error)}`);
+        }
       }
     } while (await pause(clock, CHECK_MS, signal));
     await Promise.all(this.#uploads);
   }
 
-  async #check(signal: AbortSignal): Promise<void> {
+  /**
+   * Updates the list of new tables from the databases' directories, and discards uploads that are
+   * no longer needed. It skips the work if nothing has changed and no table is still being
+   * written.
+   */
+  async #scan(signal: AbortSignal): Promise<void> {
     const { listings, databases, uploader } = this.#deps;
     const present = databases().filter(({ isGone, replaced }) => !isGone && !replaced);
     const seen: unknown[] = [];
-    for (const { location, manifest, manifestCommits } of present)
+    for (const { location, manifest, manifestCommits } of present) {
       seen.push(await listings.list(location.path), manifest.wholeEnd, manifestCommits);
+    }
     const isSame = seen.length === this.#seen.length && seen.every((it, i) => it === this.#seen[i]);
     const isGrowing = [...this.#tables.values()].some(({ state }) => state === "Growing");
     if (isSame && !isGrowing) return;
+
     const found = { tables: new Set<ImagePath>(), shipped: new Set<ImagePath>() };
-    for (const database of present) if (!(await this.#find(database, found, signal))) return;
+    for (const database of present) {
+      if (!(await this.#scanDatabase(database, found, signal))) return;
+    }
     for (const file of this.#tables.keys()) if (!found.tables.has(file)) this.#tables.delete(file);
     this.#shipped = found.shipped;
+
     const needed = [...this.#tables.values()].filter(({ state }) => state !== "Obsolete");
     uploader.keepOnly(needed.map(({ stat }) => stat));
     this.#seen = seen;
   }
 
-  /** False: a round is reading a new MANIFEST. */
-  async #find(
+  /**
+   * Scans one database's directory, records its new tables in `#tables`, and adds each table's path
+   * to `found` as new or shipped. Returns false without doing so if a round is still reading a new
+   * MANIFEST.
+   */
+  async #scanDatabase(
     database: ShippedDatabase,
     found: Record<"tables" | "shipped", Set<ImagePath>>,
     signal: AbortSignal,
@@ -141,16 +175,18 @@ export class NewTables {
     const { location, manifest } = database;
     const entries = await listings.list(location.path);
     if (manifest.generation !== this.#generations.get(database)) return false;
+
     const live = manifest.liveNumbers();
     for (const { name } of entries) {
       if (!TABLE_NAME.test(name)) continue;
       signal.throwIfAborted();
-      const [file, isLive] = [database.imagePath(name), live.has(Number.parseInt(name, 10))];
+      const file = database.imagePath(name);
+      const isLive = live.has(Number.parseInt(name, 10));
       if (shipped.files.has(file) || (this.#shipped.has(file) && !isLive)) {
         found.shipped.add(file);
         continue;
       }
-      const table = await this.#measure(database, name, isLive);
+      const table = await this.#updateTable(database, name, isLive);
       if (table === undefined) continue;
       found.tables.add(file);
       this.#tables.set(file, table);
@@ -158,8 +194,12 @@ export class NewTables {
     return true;
   }
 
-  /** Undefined: the file is gone. */
-  async #measure(
+  /**
+   * Updates or creates the record of a new table, which says whether it is still growing, finished
+   * or obsolete. `isLive` says that the MANIFEST lists it. Returns the record, or undefined if the
+   * file is gone.
+   */
+  async #updateTable(
     database: ShippedDatabase,
     name: string,
     isLive: boolean,
@@ -170,6 +210,7 @@ export class NewTables {
       if (!isLive) known.state = "Obsolete";
       return known;
     }
+
     const local = `${database.location.path}/${name}`;
     const stat = await fs.stat(local);
     if (stat?.kind !== "file") return undefined;
@@ -180,40 +221,50 @@ export class NewTables {
         : { database, name, local, stat, sinceMs, wasLive: false, state: "Growing" };
     table.wasLive = isLive;
     if (table.state !== "Growing") return table;
-    // An ingestion may write into a finished table. Its digest is cached, so that must show.
+
+    // An ingestion may write into a finished table. The digest is cached, so wait until such a
+    // write would change the modification time.
     const isSettled = sinceMs - table.sinceMs >= settledAfterMs(stat.modifiedNs);
     if (isLive || (isSettled && (await hasFooter(fs, local, stat.size)))) table.state = "Finished";
     return table;
   }
 
-  #start(signal: AbortSignal): void {
+  /**
+   * Starts background uploads of finished tables, up to the parallel limit, if the backlog exceeds
+   * `backlogBytesMax` and no checkpoint is uploading. Each upload calls it again when it ends.
+   */
+  #startUploads(signal: AbortSignal): void {
     const { uploader, shipped } = this.#deps;
-    // A checkpoint comes first.
+    // The uploads of a checkpoint have priority.
     if (signal.aborted || uploader.running !== undefined) return;
     if (this.#uploads.size >= uploader.parallel || this.#lagBytes <= this.#backlogBytesMax) return;
+
     for (const [file, table] of this.#tables) {
       if (table.state !== "Finished" || shipped.files.has(file)) continue;
       table.state = "Tried";
       const upload = this.#upload(file, table, signal).finally(() => {
         this.#uploads.delete(upload);
-        this.#start(signal);
+        this.#startUploads(signal);
       });
-      if (this.#uploads.add(upload).size >= uploader.parallel) return;
+      this.#uploads.add(upload);
+      if (this.#uploads.size >= uploader.parallel) return;
     }
   }
 
+  /** Uploads one table ahead of its checkpoint. A failure is only logged. */
   async #upload(path: ImagePath, table: NewTable, signal: AbortSignal): Promise<void> {
     const { fs, uploader, logger } = this.#deps;
     const { database, name: file, local, stat } = table;
     try {
       const isBlockBased = await hasOnlyBlockBasedTables(fs, database.location.path);
       const checked = { path, isBlockBased };
-      await uploader.one({ folder: database.name, file, local, stat, checked }, signal);
+      await uploader.uploadFile({ folder: database.name, file, local, stat, checked }, signal);
     } catch (error) {
-      if (!signal.aborted)
+      if (!signal.aborted) {
         logger.debug({ err: error }, `Can't upload ${path} in advance: ${messageOf(error)}`);
+      }
     }
-    // The master may have deleted it in the meantime.
+    // Force a full scan next time, because the master may have deleted the table in the meantime.
     this.#seen = [];
   }
 }

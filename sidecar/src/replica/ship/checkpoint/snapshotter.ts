@@ -15,6 +15,7 @@ import type { SnapshotStore, TransferDeps } from "./checkpoint-types.ts";
 const TRIES_MAX = 5;
 const BACKOFF = { minMs: 1_000, maxMs: 8_000 };
 
+/** See `ShipConfig`. */
 export interface SnapshotterConfig {
   readonly baseAfterSlots: number;
   readonly baseAfterBytes: number;
@@ -24,15 +25,18 @@ export interface SnapshotterDeps extends TransferDeps {
   /** The durable image. */
   readonly image: { state(): ImageState };
   readonly snapshots: SnapshotStore;
-  /** Where a file of the image is on this disk; undefined if it is not configured. */
+  /** Returns where a file of the image is on this disk, or undefined if it is not configured. */
   readonly toLocal: (file: ImagePath) => string | undefined;
-  /** A WAL or MANIFEST on the disk differs from the image. */
+  /** Called when a WAL or MANIFEST on the disk differs from the image. */
   readonly onDiffers: (file: ImagePath) => void;
 }
 
+/** The base that this epoch has stored for one file. */
 interface StoredBase {
   readonly base: Base;
+  /** The first slot that the file needs in addition to the base. */
   readonly firstSlot: number;
+  /** The file's `firstSlot` in the image, which tells it from a later file of the same name. */
   readonly begunAt: number;
   /** For each part: the CRC32C of the file up to its end. */
   readonly checksums: readonly number[];
@@ -45,10 +49,12 @@ interface StoredBase {
 const WORTH_TIMES = 4;
 
 /**
- * Writes snapshots of the durable image. An old WAL or MANIFEST needs every slot since it began:
- * they can't be trimmed, and a restore reads them all. So its content is stored in base objects,
- * and it needs only the slots after this snapshot. A later base has the same objects and one for
- * the new bytes.
+ * Writes snapshots of the durable image, which is the state of all files in the log.
+ *
+ * The bytes of a WAL or MANIFEST are spread over all slots since the file began. Those slots can't
+ * be trimmed, and a restore must read them all. So an old file gets a base: a copy of its content
+ * in objects of its own. It then needs only the slots after this snapshot. A later base reuses
+ * those objects, and adds one for the new bytes.
  */
 export class Snapshotter {
   /** Notified when `newest` has changed. */
@@ -57,10 +63,11 @@ export class Snapshotter {
   readonly #deps: SnapshotterDeps;
   readonly #bases = new Map<ImagePath, StoredBase>();
 
+  /** The pinned keys that are not in `#bases`, such as those of uploads in progress. */
   readonly #putting = new Set<string>();
   readonly #logBytes: LogBytes;
   readonly #keys: TableKeys;
-  /** The bucket has lost slots up to this one; -1: none. */
+  /** The last slot that the bucket has lost, or -1. */
   #lostThrough = -1;
   #newest: NewestSnapshot | undefined;
 
@@ -71,13 +78,14 @@ export class Snapshotter {
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
   }
 
-  /** An entry of this epoch became durable. */
-  appended({ position, size }: Appended): void {
-    this.#logBytes.wrote(position.slot, size);
+  /** Records the size of an entry that this epoch has stored. */
+  recordEntry({ position, size }: Appended): void {
+    this.#logBytes.record(position.slot, size);
   }
 
   /**
-   * Bases of this epoch's snapshots, stored or being stored. No entry refers to them.
+   * Returns the keys of the base objects that this epoch has stored or is storing. Garbage
+   * collection must keep them, although no entry refers to them.
    */
   pinnedKeys(): readonly string[] {
     return [
@@ -86,26 +94,34 @@ export class Snapshotter {
     ];
   }
 
-  /** The size of an entry of this epoch; undefined if it is not known. */
+  /** Returns the size in bytes of this epoch's entry in `slot`, or undefined if it is not known. */
   entrySize(slot: number): number | undefined {
-    return this.#logBytes.of(slot);
+    return this.#logBytes.sizeOf(slot);
   }
 
-  /** The newest snapshot of this epoch. */
+  /** The newest snapshot that this epoch has stored, or undefined before the first one. */
   get newest(): NewestSnapshot | undefined {
     return this.#newest;
   }
 
-  /** The next snapshots need no slot up to this one, and none of the bases so far. */
+  /**
+   * Records that the bucket has lost data. Later snapshots will need no slot up to `lostThrough`,
+   * and none of the bases stored so far.
+   */
   startOver(lostThrough: number): void {
     this.#lostThrough = Math.max(this.#lostThrough, lostThrough);
-    // The last snapshot may still refer to them, so they stay pinned.
-    for (const { base } of this.#bases.values())
+    // The last snapshot may still refer to the old bases, so they stay pinned.
+    for (const { base } of this.#bases.values()) {
       for (const { key } of base.parts) this.#putting.add(key);
+    }
     this.#bases.clear();
   }
 
-  /** Stores the image as it is at the call. Rejects after a few tries. */
+  /**
+   * Stores a snapshot of the image as it is at the call, after uploading bases for old WALs and
+   * MANIFESTs, and updates `newest`. Retries transient errors a few times. Throws
+   * `SnapshotIncomplete` if the snapshot would need a slot that the bucket has lost.
+   */
   async store(signal: AbortSignal): Promise<void> {
     const state = this.#deps.image.state();
     const files = new Map(state.files);
@@ -114,19 +130,30 @@ export class Snapshotter {
       // A database that was created again reuses the names, but its files begin in other slots.
       if (file?.kind !== "append" || file.firstSlot !== begunAt) this.#bases.delete(path);
     }
-    for (const [path, file] of state.files)
-      if (file.kind === "append") files.set(path, await this.#withBase(path, file, state, signal));
+    for (const [path, file] of state.files) {
+      if (file.kind === "append") {
+        files.set(path, await this.#storeBaseIfNeeded(path, file, state, signal));
+      }
+    }
+
     const { slot } = state.position;
     const oldest = oldestSlotNeeded({ ...state, files });
-    if (oldest <= this.#lostThrough) throw needsLostSlots(slot, oldest);
+    if (oldest <= this.#lostThrough) throw snapshotIncomplete(slot, oldest);
     await this.#retry(signal, () => this.#deps.snapshots.put({ ...state, files }, signal));
+
     // An existing snapshot of the same slot is kept.
     if (this.#newest?.slot === slot) return;
     this.#newest = { slot, oldestSlotNeeded: oldest, parts: [...files.values()].flatMap(partsOf) };
     this.stored.notify();
   }
 
-  async #withBase(
+  /**
+   * Returns a WAL or MANIFEST as the snapshot should list it. If the file needs too many slots or
+   * its base is stale, it first uploads a new base (a copy of its content) from the disk. If that
+   * fails, or the disk differs from the image, the file keeps the base that it had, if any. A
+   * difference is reported to `onDiffers`.
+   */
+  async #storeBaseIfNeeded(
     path: ImagePath,
     file: AppendFile,
     state: ImageState,
@@ -136,24 +163,30 @@ export class Snapshotter {
     const based: AppendFile =
       known === undefined ? file : { ...file, base: known.base, firstSlot: known.firstSlot };
     const nextSlot = state.position.slot + 1;
-    // An earlier epoch's base is deleted with its snapshot, and the slots that it replaces are
-    // trimmed: store a new one.
+
+    // A base from an earlier epoch must be stored again. It is deleted with its snapshot, and the
+    // slots that it replaces are trimmed.
     const gone = Math.max(state.trimmedThrough, this.#lostThrough);
     const stale = (known === undefined && file.base !== undefined) || based.firstSlot <= gone;
-    if (!stale && (based.base?.size === file.size || !this.#isFar(based, nextSlot))) return based;
+    if (!stale && (based.base?.size === file.size || !this.#needsTooMuchLog(based, nextSlot))) {
+      return based;
+    }
     const local = this.#deps.toLocal(path);
     if (local === undefined) return based;
+
     try {
       const kept = stale ? [] : keptParts(based.base?.parts ?? [], file.size);
       const offset = sizeOf(kept);
       const range = { offset, size: file.size - offset };
       const part = await this.#retry(signal, () => this.#upload(path, local, range, signal));
+
       const keptChecksums = known?.checksums.slice(0, kept.length) ?? [];
-      // After the upload, so that it also finds damage that came in the meantime.
+      // Verify the file after the upload, to also find damage that came in the meantime.
       if ((await this.#crcOf(local, range, keptChecksums.at(-1), signal)) !== file.crc32c) {
         this.#deps.onDiffers(path);
         return based;
       }
+
       const base = { size: file.size, parts: [...kept, part] };
       const checksums = [...keptChecksums, file.crc32c];
       this.#bases.set(path, { base, firstSlot: nextSlot, begunAt: file.firstSlot, checksums });
@@ -162,18 +195,22 @@ export class Snapshotter {
       return { ...file, base, firstSlot: nextSlot };
     } catch (error) {
       signal.throwIfAborted();
-      // The master deleted it after a rollover or a flush; the next checkpoint removes it from the
-      // image.
+      // A missing file is normal. The master has deleted it after a rollover or a flush, and the
+      // next checkpoint removes it from the image.
       if (!hasCode(error, "FileNotFound")) {
         this.#deps.logger.warn(
           { file: path, err: error },
-          `Can't store a base for the snapshot: ${messageOf(error)}`,
+          `Can't store a copy of a WAL or MANIFEST for the snapshot: ${messageOf(error)}`,
         );
       }
       return based;
     }
   }
 
+  /**
+   * Reads a range of a local file, and returns its CRC32C, continuing from the checksum `before` of
+   * the earlier bytes.
+   */
   async #crcOf(
     local: string,
     range: Range,
@@ -188,15 +225,23 @@ export class Snapshotter {
     }
   }
 
-  #isFar({ firstSlot, size }: AppendFile, nextSlot: number): boolean {
+  /**
+   * Returns whether a restore would read so many slots or bytes of the log for this file that it
+   * should get a new base.
+   */
+  #needsTooMuchLog({ firstSlot, size }: AppendFile, nextSlot: number): boolean {
     const { baseAfterSlots, baseAfterBytes } = this.#config;
     if (nextSlot - firstSlot > baseAfterSlots) return true;
     return (
       firstSlot < nextSlot &&
-      this.#logBytes.since(firstSlot) > Math.max(baseAfterBytes, WORTH_TIMES * size)
+      this.#logBytes.bytesSince(firstSlot) > Math.max(baseAfterBytes, WORTH_TIMES * size)
     );
   }
 
+  /**
+   * Uploads a range of a WAL or MANIFEST as one object of a base, pins its key, and returns the
+   * reference to it. Fails if the master removes or recycles the file meanwhile.
+   */
   async #upload(
     path: ImagePath,
     local: string,
@@ -222,8 +267,13 @@ export class Snapshotter {
           (await read(position, target.length, target)).length,
       };
       const sha256 = (await hashOf(source, { offset: 0, size }, signal)).digest("hex");
+
       const folder = path.slice(0, path.indexOf("/")).replace("@", "_");
-      const key = this.#keys.of({ folder, file: path.slice(path.lastIndexOf("/") + 1), sha256 });
+      const key = this.#keys.keyFor({
+        folder,
+        file: path.slice(path.lastIndexOf("/") + 1),
+        sha256,
+      });
       this.#putting.add(key);
       await bucket.put(key, { size, read }, { signal });
       return { key, size, sha256 };
@@ -232,6 +282,10 @@ export class Snapshotter {
     }
   }
 
+  /**
+   * Runs `work`, and repeats it with a backoff after transient errors, for up to `TRIES_MAX`
+   * attempts.
+   */
   async #retry<T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     const { clock } = this.#deps;
     return await retry(
@@ -248,7 +302,8 @@ export class Snapshotter {
   }
 }
 
-function needsLostSlots(slot: number, oldest: number): MetaMasterError {
+/** Builds the error for a snapshot at `slot` that would need the lost slot `oldest`. */
+function snapshotIncomplete(slot: number, oldest: number): MetaMasterError {
   return new MetaMasterError(
     "SnapshotIncomplete",
     `The snapshot at slot ${slot} was not written, because it needs slot ${oldest}, which the bucket has lost.`,
@@ -257,8 +312,9 @@ function needsLostSlots(slot: number, oldest: number): MetaMasterError {
 }
 
 /**
- * The parts that a base of `size` bytes takes over. Each part is at least twice as large as the
- * next one: so there are few, and most bytes are never stored again.
+ * Returns the leading parts of the old base that a new base of `size` bytes reuses. Each part must
+ * be at least twice as large as the next one. So there are few parts, and most bytes are never
+ * stored again.
  */
 function keptParts(parts: readonly StoredPart[], size: number): readonly StoredPart[] {
   const kept = [...parts];

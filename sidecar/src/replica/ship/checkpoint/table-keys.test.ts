@@ -13,18 +13,18 @@ test.each([
   ["an extra file that is named after its content", { folder: "_extra", file: sha256, sha256 }],
 ])("the key of %s can't be computed from its content", (_what, file) => {
   const keys = new TableKeys(3, new SystemRandom());
-  const key = keys.of(file);
+  const key = keys.keyFor(file);
   expect(isOurs(key)).toBe(true);
   expect(key).not.toContain(sha256.slice(0, 16));
   expect(key).not.toContain("pin");
-  expect(keys.of(file)).toBe(key);
+  expect(keys.keyFor(file)).toBe(key);
   keys.retire(key);
   const others = [
     key,
-    keys.of(file),
-    keys.of({ ...file, file: "000013.sst" }),
-    keys.of({ ...file, sha256: sha256Hex("12346") }),
-    new TableKeys(3, new SystemRandom()).of(file),
+    keys.keyFor(file),
+    keys.keyFor({ ...file, file: "000013.sst" }),
+    keys.keyFor({ ...file, sha256: sha256Hex("12346") }),
+    new TableKeys(3, new SystemRandom()).keyFor(file),
   ];
   expect(new Set(others.map((each) => each.slice(-64))).size).toBe(others.length);
 });

@@ -1,23 +1,24 @@
 import type { Operation, StoredPart } from "../../../log/format/entry.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
 
-/** An entry stays far below its limits. */
+/** The most uploads, and the most discards, in one entry. This keeps it far below its limits. */
 const OPERATIONS_MAX = 1000;
 
 /**
- * Writes the `upload` entries of one epoch, one at a time. Standbys download what they name, and a
- * restarted primary doesn't upload it again. Few bytes are not worth an entry.
+ * Writes the `upload` entries of one epoch, one at a time. They announce tables that are uploaded
+ * but in no checkpoint yet. Standbys download those early, and a restarted primary doesn't upload
+ * them again. Up to `backlogBytesMax` of uploads are not worth an entry.
  */
 export class UploadEntries {
   readonly #writer: Pick<LogWriter, "append">;
   readonly #backlogBytesMax: number;
   readonly #signal: AbortSignal;
-  /** By key. */
-  readonly #unnamed = new Map<string, StoredPart>();
+  /** The uploads that no entry has announced yet, by key. */
+  readonly #unannounced = new Map<string, StoredPart>();
   readonly #discarded: string[] = [];
   #writing: Promise<void> | undefined;
   #hasFailed = false;
-  /** The last entry that has named an upload; -1: none. */
+  /** The slot of the last entry that has announced an upload, or -1. */
   #slot = -1;
 
   /** `signal` aborts when the epoch ends. */
@@ -27,36 +28,57 @@ export class UploadEntries {
     this.#signal = signal;
   }
 
-  uploaded(object: StoredPart): void {
-    this.#unnamed.set(object.key, object);
+  /**
+   * Queues an uploaded object to be announced in the log, and starts an entry if enough bytes are
+   * queued.
+   */
+  recordUploaded(object: StoredPart): void {
+    this.#unannounced.set(object.key, object);
     this.#write();
   }
 
-  /** A file uses the object. */
-  used(key: string): void {
-    this.#unnamed.delete(key);
+  /**
+   * Removes an object from the queue of announcements, because a file in the log now refers to it.
+   */
+  recordUsed(key: string): void {
+    this.#unannounced.delete(key);
   }
 
-  /** No file will use these objects. */
+  /**
+   * Withdraws uploaded objects that no file will use. For those that were announced already, it
+   * appends `discard` operations to the log in the background.
+   */
   discard(keys: readonly string[]): void {
-    for (const key of keys) if (!this.#unnamed.delete(key)) this.#discarded.push(key);
+    for (const key of keys) {
+      const wasQueued = this.#unannounced.delete(key);
+      if (!wasQueued) this.#discarded.push(key);
+    }
     this.#write();
   }
 
-  /** Resolves with the slot that names the uploads so far, -1 if none does. Never rejects. */
-  async written(): Promise<number> {
-    // The entry in flight, and then the one with what came in the meantime.
+  /**
+   * Waits for the `upload` entries that are due so far. Resolves with the slot of the last one that
+   * has announced an upload, or -1 if none has. Never rejects.
+   */
+  async waitUntilWritten(): Promise<number> {
+    // Wait for the entry in flight, and then for the one with what was queued in the meantime.
     await this.#writing;
     await this.#writing;
     return this.#slot;
   }
 
+  /**
+   * Starts to append an entry with the queued discards, and with the queued uploads if they exceed
+   * `backlogBytesMax`. Does nothing while an entry is in flight, or after one has failed.
+   */
   #write(): void {
     if (this.#writing !== undefined || this.#hasFailed) return;
-    const unnamed = [...this.#unnamed.values()];
+
+    const unnamed = [...this.#unannounced.values()];
     const bytes = unnamed.reduce((sum, { size }) => sum + size, 0);
     const named = bytes > this.#backlogBytesMax ? unnamed.slice(0, OPERATIONS_MAX) : [];
-    for (const { key } of named) this.#unnamed.delete(key);
+    for (const { key } of named) this.#unannounced.delete(key);
+
     const operations: Operation[] = [
       ...this.#discarded
         .splice(0, OPERATIONS_MAX)
@@ -66,6 +88,10 @@ export class UploadEntries {
     if (operations.length > 0) this.#writing = this.#append(operations, named.length > 0);
   }
 
+  /**
+   * Appends one `upload` entry, remembers its slot if it announces uploads, and starts the next
+   * one. It never rejects, but after a failure no more entries are written.
+   */
   async #append(operations: readonly Operation[], namesUploads: boolean): Promise<void> {
     const draft = { kind: "upload", operations, sequences: [], more: false } as const;
     // The writer rejects only when the epoch is over, which the rounds report.

@@ -4,7 +4,7 @@ import { UploadProgress } from "./upload-progress.ts";
 
 test("a repeated upload is progress only after this member has given up the first one", async () => {
   const progress = new UploadProgress(new ManualClock());
-  const send = (end: number): Promise<void> => progress.during("a", async (onRead) => onRead(end));
+  const send = (end: number): Promise<void> => progress.measure("a", async (onRead) => onRead(end));
   await send(100);
   await send(60);
   expect(progress.bytes).toBe(100);
@@ -17,7 +17,7 @@ test("the time left follows from the rate while uploads ran", async () => {
   const clock = new ManualClock();
   const progress = new UploadProgress(clock);
   expect(progress.secondsFor(1000)).toBeUndefined();
-  await progress.during("a", async (onRead) => {
+  await progress.measure("a", async (onRead) => {
     clock.advance(4000);
     onRead(400);
   });

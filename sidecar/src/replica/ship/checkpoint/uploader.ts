@@ -1,7 +1,7 @@
 import { DamageFound } from "../source/damage-found.ts";
 import { findTableDamage } from "../../disk/table-damage.ts";
 import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
-import { isLasting, retry, type FailedAttempt } from "../../../base/concurrency/retry.ts";
+import { isWorthReporting, retry, type FailedAttempt } from "../../../base/concurrency/retry.ts";
 import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
 import type { FileStat } from "../../../base/file-system.ts";
@@ -23,9 +23,12 @@ import { syncFile } from "../../disk/files/copy-file.ts";
 
 const BACKOFF = { minMs: 200, maxMs: 15_000 };
 
-/** A file to upload. For a checkpoint `local` is a link, so it stays until it is uploaded. */
+/**
+ * A file to upload. For a checkpoint, `local` is a hard link, so the file stays until it is
+ * uploaded.
+ */
 export interface Upload {
-  /** In the key: the database's name, or `_extra`. */
+  /** The database's name, or `_extra` for an extra file. The key is derived from it. */
   readonly folder: string;
   readonly file: string;
   readonly local: string;
@@ -34,15 +37,17 @@ export interface Upload {
   readonly checked?: { readonly path: ImagePath; readonly isBlockBased: boolean };
 }
 
+/** The key, size and digest of an uploaded object. */
 export type Uploaded = StoredPart;
 
+/** See `ShipConfig`. */
 export interface UploaderConfig {
   readonly parallel: number;
   readonly backlogBytesMax: number;
 }
 
 export interface UploaderDeps extends TransferDeps {
-  /** At this epoch's claim. */
+  /** The state of the log at this epoch's claim. */
   readonly image: ImageState;
   readonly identities: Identities;
   readonly shipped: ShippedImage;
@@ -51,9 +56,12 @@ export interface UploaderDeps extends TransferDeps {
 }
 
 /**
- * Uploads immutable files, some in parallel, each content at most once: neither what the image
- * refers to nor what is uploaded and not used yet is uploaded again. The key depends on the digest,
- * so each file is read twice, the second time from the page cache.
+ * Uploads tables and the chunks of extra files, some in parallel. It skips content that the image
+ * refers to or that is uploaded already. The key depends on the digest, so each file is read twice,
+ * the second time from the page cache.
+ *
+ * A new object is fresh, and pinned against garbage collection, until a file in the log refers to
+ * it. If no file ever will, it is abandoned, and a trim of the log deletes it.
  */
 export class Uploader {
   readonly parallel: number;
@@ -62,11 +70,11 @@ export class Uploader {
   readonly awaited: AwaitedFiles;
   /** The objects of the checkpoints in progress. */
   readonly planned = new Set<ReadonlyMap<unknown, Uploaded>>();
-  /** What `all` uploads now. */
+  /** The progress of the current call of `uploadAll`, if there is one. */
   running: { doneBytes: number; totalBytes: number } | undefined;
   /** Keys of the image that the bucket has lost. */
   lost = new Set<string>();
-  /** Keys that no entry will ever refer to, until a trim names them. */
+  /** Keys that no entry will ever refer to. They stay here until a trim lists them for deletion. */
   readonly abandoned = new Set<string>();
   readonly #deps: TransferDeps;
   readonly #digests: FileDigests;
@@ -74,25 +82,33 @@ export class Uploader {
   readonly #atClaim: ReadonlyMap<string, Digest>;
   readonly #shipped: ShippedImage;
   readonly #keys: TableKeys;
-  /** Uploaded, and no file uses it yet. */
+  /** The uploaded objects that no file in the log uses yet. */
   readonly #fresh = new Map<Digest, Uploaded>();
-  /** The keys among `#fresh` that an earlier epoch has uploaded, until they are found. */
+  /**
+   * The keys among `#fresh` that an earlier epoch has uploaded, until the bucket confirms that they
+   * exist.
+   */
   readonly #inherited = new Set<string>();
   /** Uploads of earlier epochs with the same content as one of `#fresh`. */
   readonly #twins: Uploaded[] = [];
   /** The chunks among `#fresh`. Each has a key that is never used again. */
   readonly #freshChunks = new Set<Digest>();
-  /** All that `chunk` has returned since `abandonChunks`. One may be an uploaded table. */
+  /**
+   * The digests of all content passed to `uploadChunk` since `abandonChunks`. A chunk may share the
+   * object of an uploaded table.
+   */
   readonly #plannedChunks = new Set<Digest>();
   #chunks = 0;
+  /** The keys of the uploads in progress. */
   readonly #putting = new Set<string>();
+  /** The uploads in progress, by digest. These promises never reject. */
   readonly #underWay = new Map<Digest, Promise<void>>();
   readonly #problems: Problems;
   #hasWarned = false;
 
   constructor({ parallel, backlogBytesMax }: UploaderConfig, deps: UploaderDeps) {
     this.#deps = deps;
-    this.#problems = deps.problems.until();
+    this.#problems = deps.problems.childUntil();
     this.#digests = new FileDigests(deps.fs);
     this.#shipped = deps.shipped;
     this.parallel = parallel;
@@ -101,6 +117,7 @@ export class Uploader {
     this.awaited = new AwaitedFiles(deps.clock);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
     this.#atClaim = digestsByIdentity(deps);
+
     for (const { key, size, sha256 } of deps.image.uploads.values()) {
       const twin = this.#fresh.get(sha256);
       if (twin !== undefined) this.#twins.push(twin);
@@ -109,20 +126,29 @@ export class Uploader {
     }
   }
 
-  /** Objects that an entry will refer to soon: the garbage collection must not delete them. */
+  /**
+   * Returns the keys of objects that are being uploaded or not used yet. Garbage collection must
+   * keep them, because an entry will refer to them soon.
+   */
   pinnedKeys(): readonly string[] {
     return [...this.#putting, ...[...this.#fresh.values()].map(({ key }) => key)];
   }
 
-  /** An entry refers to the key. */
-  referenced(sha256: Digest, key: string): void {
+  /**
+   * Records that a file in the log now refers to a newly uploaded object. The object is no longer
+   * pinned, and no later upload gets its key.
+   */
+  markReferenced(sha256: Digest, key: string): void {
     if (this.#fresh.get(sha256)?.key !== key) return;
     this.#fresh.delete(sha256);
-    this.entries.used(key);
+    this.entries.recordUsed(key);
     if (!this.#freshChunks.delete(sha256)) this.#keys.retire(key);
   }
 
-  /** The extra files are in the log. The other chunks are from plans that were out of date. */
+  /**
+   * Marks all uploaded chunks that no file uses as garbage. Call it after the extra files were
+   * appended to the log, when the remaining chunks are those of outdated plans.
+   */
   abandonChunks(): void {
     for (const sha256 of this.#freshChunks) {
       const key = this.#fresh.get(sha256)?.key;
@@ -133,36 +159,50 @@ export class Uploader {
     this.#plannedChunks.clear();
   }
 
-  /** Undefined if the file would have to be read. */
+  /**
+   * Returns the cached SHA-256 of the file with this stat, or undefined if the file would have to
+   * be read.
+   */
   digestOf(stat: FileStat): Digest | undefined {
-    return this.#digests.known(stat) ?? this.#atClaim.get(identityKey(stat));
+    return this.#digests.cachedDigest(stat) ?? this.#atClaim.get(identityKey(stat));
   }
 
-  /** Is this file known to be in the bucket? */
+  /**
+   * Returns whether the image or an unused upload has an object with the content of the file with
+   * this stat. It does no I/O, so it returns false if the file's digest isn't known yet. It returns
+   * true even if the bucket has lost that object.
+   */
   has(stat: FileStat): boolean {
     const sha256 = this.digestOf(stat);
     return sha256 !== undefined && this.#keyOf(sha256) !== undefined;
   }
 
-  /** Gives up the uploads that belong neither to a checkpoint nor to one of these files. */
+  /**
+   * Marks the unused uploads as garbage, and withdraws their announcements in the log. It keeps the
+   * chunks of extra files, and the uploads that belong to a checkpoint in progress or may belong to
+   * one of these files.
+   */
   keepOnly(files: readonly FileStat[]): void {
     const kept = new Set<Digest | number>([...this.#plannedChunks, ...this.#freshChunks]);
     // A file that was not read yet may be any upload of its size.
-    for (const stat of files) kept.add(this.#digests.known(stat) ?? stat.size);
+    for (const stat of files) kept.add(this.#digests.cachedDigest(stat) ?? stat.size);
     for (const plan of this.planned) for (const { sha256 } of plan.values()) kept.add(sha256);
     const isUnused = ({ sha256, size }: Uploaded): boolean => !kept.has(sha256) && !kept.has(size);
     this.#discard([...this.#twins.splice(0), ...[...this.#fresh.values()].filter(isUnused)]);
   }
 
+  /** Removes the keys from `abandoned` that the trims among `operations` list for deletion. */
   forgetTrimmed(operations: readonly Operation[]): void {
-    for (const operation of operations)
+    for (const operation of operations) {
       if (operation.type === "trim") for (const key of operation.keys) this.abandoned.delete(key);
+    }
   }
 
   /**
-   * May an entry still refer to it? Not after the image has removed the last file that did.
+   * Returns whether a new entry may still refer to this object. It may not once the object was
+   * given up, or the last file that used it has left the image.
    */
-  valid({ sha256, key }: Uploaded): boolean {
+  isUsable({ sha256, key }: Uploaded): boolean {
     return this.#fresh.get(sha256)?.key === key || this.#shipped.keyOf(sha256) === key;
   }
 
@@ -171,7 +211,7 @@ export class Uploader {
    * Throws `FileChanged` and `FileNotFound` if a new cut is needed, and all errors that are not
    * transient.
    */
-  async all(
+  async uploadAll(
     uploads: readonly Upload[],
     signal: AbortSignal,
     done: (upload: Upload, uploaded: Uploaded) => void,
@@ -183,12 +223,13 @@ export class Uploader {
     const both = AbortSignal.any([signal, failure.signal]);
     const work = async (): Promise<void> => {
       for (let upload = uploads[next++]; upload !== undefined; upload = uploads[next++]) {
-        const uploaded = await this.one(upload, both);
+        const uploaded = await this.uploadFile(upload, both);
         running.doneBytes += upload.stat.size;
         this.#deps.progress.report("upload", running.doneBytes, total);
         done(upload, uploaded);
       }
     };
+
     this.running ??= running;
     const workers = Array.from({ length: Math.min(this.parallel, uploads.length) }, work);
     try {
@@ -202,47 +243,62 @@ export class Uploader {
     }
   }
 
-  /** Uploads a chunk of an extra file. Retries like `all`. */
-  chunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
+  /**
+   * Uploads a chunk of an extra file, unless the bucket has that content, and returns its object.
+   * Retries transient errors until `signal` aborts.
+   */
+  uploadChunk(bytes: Uint8Array, signal: AbortSignal): Promise<Uploaded> {
     const content = { folder: "_extra", file: `chunk-${++this.#chunks}`, sha256: sha256Hex(bytes) };
     this.#plannedChunks.add(content.sha256);
     return this.#store(content, bytes.length, signal, async (key) => {
       await this.#retry(content, signal, () =>
-        // A request that was given up may still read its bytes.
+        // Copy the bytes, because a request that was given up may still read them.
         this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal }),
       );
       if (!this.lost.has(key)) this.#freshChunks.add(content.sha256);
     });
   }
 
-  /** Retries and throws like `all`. */
-  async one(upload: Upload, signal: AbortSignal): Promise<Uploaded> {
+  /**
+   * Uploads one file, unless the bucket has its content, and returns its object. Retries transient
+   * errors until `signal` aborts. Throws `FileChanged` or `FileNotFound` if the file changes
+   * meanwhile, and `DamageFound` if a table fails RocksDB's checksums.
+   */
+  async uploadFile(upload: Upload, signal: AbortSignal): Promise<Uploaded> {
     const { local: path, stat } = upload;
     const known = this.digestOf(stat);
-    // Its identity must hold after a power failure. RocksDB syncs its own tables, but not a copy.
+    // After a power failure, a file with the same identity must have the same content. RocksDB
+    // syncs its own tables, but not a copy.
     if (known === undefined && upload.checked === undefined) await syncFile(this.#deps.fs, path);
-    // An upload needs a digest of this epoch, because the file may have been damaged since.
+    // An actual upload needs a digest from this epoch, because the file may have been damaged since
+    // an earlier one.
     const { sha256, size } =
       known !== undefined && this.has(stat) && this.lost.size === 0
         ? { sha256: known, size: stat.size }
-        : await this.#digests.of(path, stat, signal);
-    await this.#findInherited(upload, sha256, signal);
+        : await this.#digests.digestOf(path, stat, signal);
+
+    await this.#verifyInherited(upload, sha256, signal);
     return await this.#store({ ...upload, sha256 }, size, signal, async (key) => {
       await this.#retry(upload, signal, () =>
-        this.progress.during(sha256, (onRead) =>
+        this.progress.measure(sha256, (onRead) =>
           putFile(this.#deps, { key, path, size, onRead }, signal),
         ),
       );
-      // Otherwise the object may differ from the digest.
+      // If the file has changed, the object may differ from the digest.
       const after = await this.#deps.fs.stat(path);
-      if (after === undefined || identityOf(after) !== identityOf(stat))
+      if (after === undefined || identityOf(after) !== identityOf(stat)) {
         throw fileChanged(path, undefined);
-      await this.#check(upload, signal);
+      }
+      await this.#verifyChecksums(upload, signal);
     });
   }
 
-  /** No check has covered such an object, and the earlier epoch may be long ago. */
-  async #findInherited(upload: Upload, sha256: Digest, signal: AbortSignal): Promise<void> {
+  /**
+   * Checks that an unused object with this content from an earlier epoch is still in the bucket,
+   * and discards it if it is missing or has the wrong size. No other check covers such an object,
+   * and that epoch may be long ago.
+   */
+  async #verifyInherited(upload: Upload, sha256: Digest, signal: AbortSignal): Promise<void> {
     const object = this.#fresh.get(sha256);
     if (object === undefined || !this.#inherited.has(object.key)) return;
     await this.#retry(upload, signal, async () => {
@@ -252,6 +308,7 @@ export class Uploader {
     });
   }
 
+  /** Marks unused uploads as garbage, and withdraws their announcements in the log. */
   #discard(objects: readonly Uploaded[]): void {
     for (const { sha256, key } of objects) {
       if (this.#fresh.get(sha256)?.key === key) this.#fresh.delete(sha256);
@@ -260,16 +317,26 @@ export class Uploader {
     this.entries.discard(objects.map(({ key }) => key));
   }
 
+  /** Marks a key as garbage, and ensures that no later upload gets it. */
   #abandon(key: string): void {
     this.#inherited.delete(key);
     this.#keys.retire(key);
     this.abandoned.add(key);
   }
 
+  /**
+   * Returns the key of an object with this content, from the image or the unused uploads, or
+   * undefined.
+   */
   #keyOf(sha256: Digest): string | undefined {
     return this.#shipped.keyOf(sha256) ?? this.#fresh.get(sha256)?.key;
   }
 
+  /**
+   * Ensures that the bucket has this content, and returns its object. It calls `putAt` only if no
+   * object has the content yet, or the bucket has lost that object. A new object is pinned, and
+   * queued for an `upload` entry unless it is a chunk.
+   */
   async #store(
     content: StoredFile,
     size: number,
@@ -282,17 +349,20 @@ export class Uploader {
       let other = this.#underWay.get(sha256);
       other !== undefined;
       other = this.#underWay.get(sha256)
-    )
+    ) {
       await untilAborted(other, signal);
+    }
+
     const known = this.#keyOf(sha256);
     if (known !== undefined) {
       if (this.lost.has(known)) await putAt(known);
       this.lost.delete(known);
-      this.progress.reached(sha256, size);
+      this.progress.advanceTo(sha256, size);
       if (!this.#fresh.has(sha256)) this.#deps.metrics.tableUploaded(size, true);
       return { sha256, size, key: known };
     }
-    const key = this.#keys.of(content);
+
+    const key = this.#keys.keyFor(content);
     this.#putting.add(key);
     const put = putAt(key);
     this.#underWay.set(
@@ -310,19 +380,28 @@ export class Uploader {
       this.#underWay.delete(sha256);
       this.#putting.delete(key);
     }
-    if (this.#freshChunks.has(sha256)) this.progress.reached(sha256, size);
-    else this.entries.uploaded({ sha256, size, key });
+
+    if (this.#freshChunks.has(sha256)) this.progress.advanceTo(sha256, size);
+    else this.entries.recordUploaded({ sha256, size, key });
     this.#deps.metrics.tableUploaded(size, false);
     return { sha256, size, key };
   }
 
-  /** After the upload, so that it also finds damage that came in the meantime. */
-  async #check({ file: name, local, checked }: Upload, signal: AbortSignal): Promise<void> {
+  /**
+   * Verifies RocksDB's checksums in a local table or blob file, and throws `DamageFound` if one is
+   * wrong. It warns once about files that it can't verify. Call it after the upload, so that it
+   * also finds damage that came in the meantime.
+   */
+  async #verifyChecksums(
+    { file: name, local, checked }: Upload,
+    signal: AbortSignal,
+  ): Promise<void> {
     if (checked === undefined) return;
     const { fs, logger } = this.#deps;
     const { path, isBlockBased } = checked;
     const { damage, unchecked } = await findTableDamage(fs, local, { name, isBlockBased }, signal);
     if (damage !== undefined) throw new DamageFound({ path, fault: `is damaged: ${damage}` }, true);
+
     if (unchecked === undefined || this.#hasWarned) return;
     this.#hasWarned = true;
     logger.warn(
@@ -331,6 +410,11 @@ export class Uploader {
     );
   }
 
+  /**
+   * Runs `put`, and repeats it with a backoff after transient errors, which it reports as a problem
+   * if they persist. Throws `FileChanged` if the file has changed or is gone. It also gives up if
+   * the local disk keeps failing.
+   */
   async #retry(
     { folder, file }: Pick<Upload, "folder" | "file">,
     signal: AbortSignal,
@@ -338,19 +422,21 @@ export class Uploader {
   ): Promise<void> {
     const { bucket, clock, random } = this.#deps;
     const onError = (error: unknown, { attempt }: FailedAttempt): void => {
-      if (hasCode(error, "SourceChanged") || hasCode(error, "FileNotFound"))
+      if (hasCode(error, "SourceChanged") || hasCode(error, "FileNotFound")) {
         throw fileChanged(`${folder}/${file}`, error);
+      }
       if (!isKind(error, "transient")) throw error;
       // The round must fail, so that a primary that can't read its disk hands over.
-      if (hasCode(error, "FileSystemFailure") && isLasting(error, attempt)) throw error;
+      if (hasCode(error, "FileSystemFailure") && isWorthReporting(error, attempt)) throw error;
       const what = `Can't upload ${folder}/${file} to ${bucket.url}, retrying`;
-      if (isLasting(error, attempt)) this.#problems.set("Checkpoint", error, what);
+      if (isWorthReporting(error, attempt)) this.#problems.set("Checkpoint", error, what);
     };
     await retry({ clock, signal, pauseMs: exponentialBackoff(BACKOFF, random), onError }, put);
     this.#problems.clear("Checkpoint");
   }
 }
 
+/** Builds the error for a file that changed during its upload. */
 function fileChanged(path: string, cause: unknown): MetaMasterError {
   return new MetaMasterError("FileChanged", `${path} changed while it was uploaded.`, {
     cause,

@@ -17,20 +17,22 @@ export class CurrentFile {
   }
 
   /**
-   * Undefined without a CURRENT file: there is no database. Throws `CurrentFileInvalid` and
-   * `ManifestMissing` (corrupt).
+   * Returns the name, size and inode of the MANIFEST that CURRENT refers to. Returns undefined if
+   * there is no CURRENT file, and so no database. Throws `CurrentFileInvalid` or `ManifestMissing`
+   * (both of the kind `corrupt`).
    */
-  async mark(): Promise<ManifestStat | undefined> {
+  async statManifest(): Promise<ManifestStat | undefined> {
     let name = "";
     for (let attempt = 1; attempt <= TRIES_MAX; attempt++) {
-      const named = await this.#name();
+      const named = await this.#readManifestName();
       if (named === undefined) return undefined;
       name = named;
       const stat = await this.#fs.stat(`${this.#directory}/${name}`);
       if (stat !== undefined) return { name, size: stat.size, inode: stat.inode };
-      // It was replaced between the two calls.
+      // The master may have replaced the MANIFEST since CURRENT was read.
       this.#known = undefined;
     }
+
     throw new MetaMasterError(
       "ManifestMissing",
       `${this.#directory}/CURRENT names ${name}, but there is no such file.`,
@@ -38,25 +40,35 @@ export class CurrentFile {
     );
   }
 
-  async #name(): Promise<string | undefined> {
+  /**
+   * Returns the MANIFEST name that CURRENT contains, or undefined if there is no CURRENT. Caches
+   * the name until the file changes. If CURRENT vanishes just before it is read, this returns
+   * "CURRENT" in place of a name, so that the caller tries again.
+   */
+  async #readManifestName(): Promise<string | undefined> {
     const path = `${this.#directory}/CURRENT`;
     const stat = await this.#fs.stat(path);
     if (stat === undefined) return undefined;
-    if (this.#known !== undefined && sameInode(this.#known.stat, stat)) return this.#known.name;
+    if (this.#known !== undefined && isSameFileVersion(this.#known.stat, stat)) {
+      return this.#known.name;
+    }
+
     try {
       const { name } = parseCurrent(await this.#fs.readFile(path, CURRENT_BYTES_MAX), path);
       const after = await this.#fs.stat(path);
-      if (after !== undefined && sameInode(after, stat)) this.#known = { stat, name };
+      if (after !== undefined && isSameFileVersion(after, stat)) this.#known = { stat, name };
       return name;
     } catch (error) {
-      // It was replaced: the next attempt reads the new one.
+      // CURRENT has vanished since the `stat`. If the caller finds no file of this name either, it
+      // tries again.
       if (hasCode(error, "FileNotFound")) return "CURRENT";
       throw error;
     }
   }
 }
 
-function sameInode(left: FileStat, right: FileStat): boolean {
+/** Returns true if the inode, the modification time and the size are all the same. */
+function isSameFileVersion(left: FileStat, right: FileStat): boolean {
   return (
     left.inode === right.inode && left.modifiedNs === right.modifiedNs && left.size === right.size
   );

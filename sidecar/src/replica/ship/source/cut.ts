@@ -1,37 +1,47 @@
+/**
+ * A "cut" records the sizes of all of the master's files at one instant. The files up to those
+ * sizes are a state that a crash could have left, so a standby can recover from them.
+ *
+ * The primary ships in rounds. Each round takes a cut, compares it with the "image" (the files as
+ * the log has them), and appends the difference to the log.
+ */
 import type { ExtraFileListing } from "../../disk/files/extra-files.ts";
 
-/** CURRENT and the MANIFEST it names, at one moment. */
+/** The MANIFEST that a database's CURRENT file referred to at one moment. */
 export interface ManifestStat {
-  /** `MANIFEST-000005`. */
+  /** The file name, such as `MANIFEST-000005`. */
   readonly name: string;
   readonly size: number;
   readonly inode: bigint;
 }
 
-/** Bytes of each live WAL, by number, ascending. Nothing beyond them belongs to the cut. */
+/** The size in bytes of each live WAL, oldest first. Later bytes don't belong to the cut. */
 export type WalSizes = readonly { readonly number: number; readonly size: number }[];
 
+/** One database's part of a cut. */
 export interface DatabaseCut {
-  /** Undefined: the database is gone. */
+  /** The current MANIFEST, or undefined if the database is gone. */
   readonly manifest: ManifestStat | undefined;
   readonly wals: WalSizes;
 }
 
-/** A file or directory in which writes of the master show. */
+/** A file or directory that can be watched to notice writes of the master. */
 export interface ChangingFile {
   readonly path: string;
-  /** Its size shows each change. */
+  /** True if the file is append-only, so that its size shows every change. */
   readonly onlyGrows: boolean;
 }
 
-/** What all files held at one instant. */
+/** The state of all of the master's files at one instant. */
 export interface Cut {
   readonly extraFiles: ExtraFileListing;
-  /** By name. */
+  /** The part of each database, by the database's name. */
   readonly databases: ReadonlyMap<string, DatabaseCut>;
 }
 
-/** Signals that the master changed files after the cut: the caller takes a new one. */
+/**
+ * Thrown if a cut can't be shipped because files have changed since. The caller takes a new cut.
+ */
 export class CutOutdated extends Error {
   constructor(what: string) {
     super(`The cut is out of date: ${what}.`);

@@ -4,8 +4,9 @@ import type { Suspicion } from "../../disk/suspicion.ts";
 import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
 
 /**
- * The master's files are not what RocksDB leaves behind. Nothing is shipped or acknowledged. Unless
- * it `isCertain`, the master may be in the middle of a change, and `Suspicion` decides.
+ * Thrown if the master's files are in a state that RocksDB doesn't leave behind. Nothing is then
+ * shipped or acknowledged. Unless `isCertain` is set, the master may just be in the middle of a
+ * change, so `Suspicion` waits to see whether the fault lasts.
  */
 export class DamageFound extends MetaMasterError {
   readonly damage: Damage;
@@ -20,7 +21,11 @@ export class DamageFound extends MetaMasterError {
   }
 }
 
-/** What the error of a round proves. `mayChange`: a master is running. */
+/**
+ * Returns the damage that a shipping error proves, or undefined if it proves none yet. `mayChange`
+ * is true while the master runs. An uncertain fault is then recorded in `suspicion`, and counts
+ * only once it has lasted.
+ */
 export async function provenDamage(
   error: unknown,
   mayChange: boolean,
@@ -28,16 +33,21 @@ export async function provenDamage(
 ): Promise<Damage | undefined> {
   const cause = hasCode(error, "GroupUnfinished") ? error.cause : error;
   if (!(cause instanceof DamageFound)) return undefined;
-  return cause.isCertain || !mayChange || (await suspicion.isLasting()) ? cause.damage : undefined;
+  return cause.isCertain || !mayChange || (await suspicion.recordSighting())
+    ? cause.damage
+    : undefined;
 }
 
-/** An error of the kind `corrupt` from reading the master's files may be damage. */
+/**
+ * Converts an error of the kind `corrupt`, from reading the master's file `path`, to an uncertain
+ * `DamageFound`. Returns any other error unchanged.
+ */
 export function asDamage(path: ImagePath, error: unknown): unknown {
   if (!isKind(error, "corrupt") || error instanceof DamageFound) return error;
   return new DamageFound({ path, fault: damagedBy(error) }, false);
 }
 
-/** As a `Damage.fault`. */
+/** Formats an error as the text of a `Damage.fault`: "is damaged (message)". */
 export function damagedBy({ message }: Error): string {
   return `is damaged (${message.replace(/\.$/, "")})`;
 }

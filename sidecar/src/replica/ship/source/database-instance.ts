@@ -18,9 +18,11 @@ type Name = (typeof NAMES)[number];
 const CLOSE_MS = 300;
 
 /**
- * Tells a database that the master has removed from one that has lost files. Some masters remove a
- * database and rebuild it from a journal or a snapshot. They close it first, and they remove all of
- * its files. Hard links keep the two files that show this.
+ * Distinguishes a database that the master has removed on purpose from one that has lost files.
+ *
+ * Some masters remove a database and rebuild it from a journal or a snapshot. They close it first,
+ * and remove all of its files. Then IDENTITY is gone or is another file, and no process holds the
+ * old LOCK. This class keeps hard links to both files, so that it can check them after a removal.
  */
 export class DatabaseInstance {
   readonly #location: DatabaseLocation;
@@ -35,9 +37,11 @@ export class DatabaseInstance {
   }
 
   /**
-   * Remembers the files that it doesn't know yet, or with `again` all that exist. `isSame` tells
-   * whether the directory still has the database that was checked: the master may have put the next
-   * one in its place.
+   * Creates hard links to the database's IDENTITY and LOCK, and records their inodes. A file that
+   * is already recorded is only updated if `again` is set. A failure to create a link is ignored.
+   *
+   * `isSame` must confirm that the directory still holds the database that the caller has checked,
+   * because the master may have put another one in its place.
    */
   async remember(isSame: () => Promise<boolean>, again = false): Promise<void> {
     const { fs, links } = this.#deps;
@@ -47,6 +51,7 @@ export class DatabaseInstance {
       const path = `${this.#location.path}/${name}`;
       const stat = await fs.stat(path);
       if (stat?.kind !== "file" || stat.inode === known) continue;
+
       const link = this.#linkName(name, stat.inode);
       try {
         const linked = await fs.stat(await links.make(INSTANCES, link, path));
@@ -55,69 +60,85 @@ export class DatabaseInstance {
         if (isKept && name === "LOCK") this.#held = undefined;
         await links.drop(INSTANCES, isKept ? this.#linkName(name, known) : link);
       } catch (error) {
-        // The next round tries again, and it reports a disk that fails.
+        // The next round of shipping tries again, and also reports a failing disk.
         if (!(error instanceof MetaMasterError)) throw error;
       }
     }
   }
 
+  /** Deletes the hard links to IDENTITY and LOCK, and clears all that was recorded about them. */
   async forget(): Promise<void> {
-    for (const [name, inode] of this.#inodes)
+    for (const [name, inode] of this.#inodes) {
       await this.#deps.links.drop(INSTANCES, this.#linkName(name, inode));
+    }
     this.#inodes.clear();
     this.#held = undefined;
   }
 
   /**
-   * True if the master has closed this database and has removed it. Undefined if neither file was
-   * seen.
+   * Checks whether the master has closed this database and removed it. Returns undefined if neither
+   * IDENTITY nor LOCK was ever recorded. If a process still holds the removed LOCK, this records
+   * the time for later checks, and returns false.
    */
-  async wasRemoved(): Promise<boolean | undefined> {
+  async detectRemoval(): Promise<boolean | undefined> {
     const { fs, isLocked, clock } = this.#deps;
     const witness = NAMES.find((name) => this.#inodes.has(name));
     if (witness === undefined) return undefined;
     if (await this.#isInPlace(witness)) return false;
+
     // No master removes these links, but `rm -rf` of the whole data directory does.
-    for (const [name, inode] of this.#inodes)
+    for (const [name, inode] of this.#inodes) {
       if ((await fs.stat(this.#linkOf(name)))?.inode !== inode) return false;
+    }
+
     // `forget` may have run in the meantime.
     if (!this.#inodes.has("LOCK")) return this.#inodes.has(witness);
-    // This LOCK may have been seen after the removal. Then the new database has an IDENTITY.
-    if (await this.#isInPlace("LOCK"))
+    // The recorded LOCK may already be that of a new database, which then has an IDENTITY too.
+    if (await this.#isInPlace("LOCK")) {
       return (await fs.stat(`${this.#location.path}/IDENTITY`)) !== undefined;
+    }
+
     if (isLocked(this.#linkOf("LOCK"))) {
       this.#held ??= { firstMs: clock.monotonicMs(), lastMs: 0 };
       this.#held.lastMs = clock.monotonicMs();
       return false;
     }
-    // Otherwise the master has given up a database that another program had removed.
+
+    // If the database stayed open long after its removal, another program has removed it, and the
+    // master has only given up since.
     const wasLeftOpen =
       this.#held !== undefined && this.#held.lastMs - this.#held.firstMs > CLOSE_MS;
     return !wasLeftOpen && (await fs.stat(this.#linkOf("LOCK"))) !== undefined;
   }
 
-  /** Whether its LOCK is gone too, and `wasRemoved` has never found that held since. */
+  /**
+   * Returns true if the recorded LOCK is no longer in the database's directory, and `detectRemoval`
+   * has never seen a process hold it after its removal. Also returns true if no LOCK was recorded.
+   */
   async isLockGone(): Promise<boolean> {
     return (
       this.#held === undefined && !(this.#inodes.has("LOCK") && (await this.#isInPlace("LOCK")))
     );
   }
 
-  /** Does this directory have the LOCK of the database now? */
+  /** Returns true if this database's recorded LOCK file (the same inode) is now in `directory`. */
   async hasMovedTo(directory: string): Promise<boolean> {
     const stat = await this.#deps.fs.stat(`${directory}/LOCK`);
     return stat !== undefined && stat.inode === this.#inodes.get("LOCK");
   }
 
+  /** Returns true if the file of this name in the database's directory has the recorded inode. */
   async #isInPlace(name: Name): Promise<boolean> {
     const stat = await this.#deps.fs.stat(`${this.#location.path}/${name}`);
     return stat?.inode === this.#inodes.get(name);
   }
 
+  /** Returns the path of the hard link to the recorded IDENTITY or LOCK. */
   #linkOf(name: Name): string {
     return this.#deps.links.pathOf(INSTANCES, this.#linkName(name, this.#inodes.get(name)));
   }
 
+  /** Returns the file name of the sidecar's hard link to one of the database's files. */
   #linkName(name: Name, inode = 0n): string {
     return `${this.#location.name}.${name}.${inode}`;
   }

@@ -6,33 +6,42 @@ import { ImageLayout } from "../../disk/files/image-layout.ts";
 import { below, type DatabaseLocation, type Layout } from "../../disk/files/layout.ts";
 import type { Cut } from "./cut.ts";
 import { ShippedDatabase, type ShippedDatabaseDeps } from "./shipped-database.ts";
-import { instanceAt, type RemovedDatabases } from "../../disk/database/removed-databases.ts";
+import {
+  databaseInstanceId,
+  type RemovedDatabases,
+} from "../../disk/database/removed-databases.ts";
 
-/** The end of a master is noticed within this time. It is shorter than that of `Suspicion`. */
+/**
+ * How long the master must keep running after a removal to have survived it. An exit is noticed
+ * within this time. It is shorter than the time after which `Suspicion` reports damage.
+ */
 const OUTLIVED_MS = 1000;
 
 export interface DatabaseSetDeps extends Omit<
   ShippedDatabaseDeps,
-  "others" | "hasOutlived" | "dataDirectory"
+  "others" | "checkMasterSurvived" | "dataDirectory"
 > {
-  /** `DatabaseUse.keepsDatabase` */
-  readonly keepsDatabase: (database: ShippedDatabase, signal: AbortSignal) => Promise<boolean>;
+  /** Decides whether the log keeps a deleted database for now. See `DatabaseUse.decideKeepInLog`. */
+  readonly decideKeepInLog: (database: ShippedDatabase, signal: AbortSignal) => Promise<boolean>;
 }
 
-/** The databases that are shipped: those of the image, and those that the master creates. */
+/**
+ * The databases that the primary ships: those that the log already has, and those that the master
+ * creates. It also records which of them the master has removed.
+ */
 export class DatabaseSet {
-  /** Another array whenever they change. */
+  /** All databases. Each change creates a new array, so callers can compare it by identity. */
   all: readonly ShippedDatabase[] = [];
   readonly #byName = new Map<string, ShippedDatabase>();
   readonly #layout: Layout;
   readonly #deps: DatabaseSetDeps;
-  /** When the removal of a database was first seen. */
+  /** The monotonic time at which each database's removal was first seen, by name. */
   readonly #removedMs = new Map<string, number>();
-  /** See `RemovedDatabases`. */
+  /** The databases that the master has removed or replaced, until the bucket has that change. */
   readonly removed = new Map<string, string>();
-  /** Those of them that a cut has found. */
+  /** The names of the databases whose removal a cut has confirmed, and not only `findRemovals`. */
   readonly #removedInCut = new Set<string>();
-  /** The databases whose CURRENT is in the stored part of a group. */
+  /** The databases whose CURRENT is changed by the stored entries of an unfinished group. */
   readonly #inOpenGroup: string[] = [];
   #cut: Cut | undefined;
   #hasSeenAny = false;
@@ -42,32 +51,41 @@ export class DatabaseSet {
     this.#deps = deps;
   }
 
+  /** Returns the database with this name, or undefined if it isn't tracked. */
   get(name: string): ShippedDatabase | undefined {
     return this.#byName.get(name);
   }
 
-  /** Begins with the image's databases, and the WALs that an earlier run retained for them. */
+  /**
+   * Starts tracking the databases that the log has, except excluded ones. Takes over the unshipped
+   * WALs that an earlier run has retained for them, and deletes that run's other hard links.
+   */
   async prepare(): Promise<void> {
     const { links, shipped } = this.#deps;
     const layout = new ImageLayout(this.#layout);
     const known = layout.databasesOf(shipped.files).filter(({ path }) => !layout.isExcluded(path));
+
     const names = new Set(known.map(({ name }) => name));
     const kept = await links.prepare(
       (folder, file) => names.has(folder) && parseFileName(file)?.type === "wal",
     );
+
     for (const location of known) {
       const { wals } = this.get(location.name) ?? (await this.add(location));
       for (const file of kept.get(location.name) ?? []) await wals.adoptLeftover(file);
     }
   }
 
+  /**
+   * Starts tracking a database, creates the folder for its hard links, and returns the database.
+   */
   async add(location: DatabaseLocation): Promise<ShippedDatabase> {
     await this.#deps.links.addFolder(location.name);
     const database: ShippedDatabase = new ShippedDatabase(location, {
       ...this.#deps,
       dataDirectory: this.#layout.dataDirectory,
-      others: () => this.#present(),
-      hasOutlived: (name) => this.#hasOutlived(name),
+      others: () => this.#presentDatabases(),
+      checkMasterSurvived: (name) => this.#checkMasterSurvived(name),
     });
     this.#byName.set(location.name, database);
     this.all = [...this.all, database];
@@ -75,7 +93,11 @@ export class DatabaseSet {
     return database;
   }
 
-  /** Reads the MANIFESTs up to the cut. Throws like `ShippedDatabase.follow`. */
+  /**
+   * Reads each database's MANIFEST up to the cut, and records which databases the master has
+   * removed or replaced. For a deleted database, it also decides whether the log keeps it for now.
+   * Throws the errors of `ShippedDatabase.follow`.
+   */
   async follow(cut: Cut, signal: AbortSignal): Promise<void> {
     this.#cut = cut;
     for (const database of this.all) {
@@ -83,63 +105,98 @@ export class DatabaseSet {
       if (part?.manifest !== undefined) this.#removedMs.delete(database.name);
       if (part !== undefined) await database.follow(part, signal);
       if (database.isGone || database.isKeptInLog) {
-        database.keepInLog(await this.#deps.keepsDatabase(database, signal));
+        database.keepInLog(await this.#deps.decideKeepInLog(database, signal));
       }
+
       if (database.replaced && !database.isKeptInLog) {
         await this.#noteRemoval(database);
         this.#removedInCut.add(database.name);
-      } else if (!this.#removedInCut.has(database.name)) this.removed.delete(database.name);
+      } else if (!this.#removedInCut.has(database.name)) {
+        this.removed.delete(database.name);
+      }
     }
   }
 
-  /** Continues with `removed` of the last epoch. Call it after `prepare`. */
+  /**
+   * Takes over the removals that the last epoch has recorded but not shipped, and marks those
+   * databases as replaced. Skips a database whose directory holds a different instance by now. Call
+   * it after `prepare`.
+   */
   async resumeRemovals(removed: RemovedDatabases): Promise<void> {
     for (const database of this.all) {
       const { name, location } = database;
       const instance = removed.get(name);
-      if (instance === undefined || instance !== (await instanceAt(this.#deps.fs, location)))
+      if (
+        instance === undefined ||
+        instance !== (await databaseInstanceId(this.#deps.fs, location))
+      ) {
         continue;
+      }
+
       this.removed.set(name, instance);
       this.#removedInCut.add(name);
       await database.replace("was removed in the last epoch");
     }
   }
 
-  /** Call it while no cut is taken, because a round waits for the bucket. */
+  /**
+   * Updates `removed` from the disk, without taking a cut. Call it while shipping waits for the
+   * bucket, and so takes no cuts. Does nothing unless the master is running.
+   */
   async findRemovals(): Promise<void> {
     for (const database of this.all) {
       const { name, guard, location } = database;
       if (this.#deps.master() !== "Running") return;
-      if (!this.#removedInCut.has(name) && !(await guard.wasRemoved())) this.removed.delete(name);
-      else await this.#noteRemoval(database);
-      if (this.#removedMs.has(name) && (await instanceAt(this.#deps.fs, location)) !== "")
+      if (!this.#removedInCut.has(name) && !(await guard.detectRemoval())) {
+        this.removed.delete(name);
+      } else {
+        await this.#noteRemoval(database);
+      }
+      if (this.#removedMs.has(name) && (await databaseInstanceId(this.#deps.fs, location)) !== "") {
         this.#removedMs.delete(name);
+      }
     }
   }
 
+  /**
+   * Records the database in `removed`, together with the instance that its directory holds now.
+   * Does nothing if the master isn't running, or if a replacement is recorded already.
+   */
   async #noteRemoval({ name, location }: ShippedDatabase): Promise<void> {
     // Nothing would show who has removed a replacement, so only the first one counts.
     if (this.removed.get(name)) return;
-    const instance = await instanceAt(this.#deps.fs, location);
+    const instance = await databaseInstanceId(this.#deps.fs, location);
     if (this.#deps.master() === "Running") this.removed.set(name, instance);
   }
 
-  /** The bucket has this entry. The group with a removal or a replacement always changes CURRENT. */
-  stored({ operations, more }: Draft): void {
-    for (const each of operations)
-      if ("file" in each && each.file.endsWith("/CURRENT"))
+  /**
+   * Records that the bucket has this entry. If the entry completes the removal or replacement of a
+   * database, that database leaves `removed`. Such a group of entries always changes CURRENT.
+   */
+  recordStored({ operations, more }: Draft): void {
+    for (const each of operations) {
+      if ("file" in each && each.file.endsWith("/CURRENT")) {
         this.#inOpenGroup.push(databaseOf(each.file));
-    for (const name of more ? [] : this.#inOpenGroup.splice(0))
+      }
+    }
+
+    if (more) return;
+    for (const name of this.#inOpenGroup.splice(0)) {
       if (this.#removedInCut.delete(name)) this.removed.delete(name);
+    }
   }
 
-  /** Forgets the databases that neither the disk nor the image has. */
+  /**
+   * Stops tracking the databases that neither the disk nor the log has any more. Closes their
+   * files, and deletes their hard links and metrics.
+   */
   async forgetRemoved(): Promise<void> {
     const { links, shipped } = this.#deps;
     for (const database of this.all) {
       const { name } = database;
       if (!database.isGone || shipped.filesOf(name).length > 0) continue;
-      // WALs that were deleted one after the other may have been found again.
+
+      // The master deletes WALs one by one, so some may have been found again during the removal.
       await database.wals.restart();
       await database.close();
       await links.removeFolder(name);
@@ -150,7 +207,11 @@ export class DatabaseSet {
     }
   }
 
-  /** Why a barrier may cover nothing: the master may write to another directory. */
+  /**
+   * Returns a `DatabaseMissing` error if no database was found yet, or if one that the setting
+   * `databases` lists is missing. A barrier might then protect nothing, because the master may be
+   * writing to another directory.
+   */
   get absent(): MetaMasterError | undefined {
     const { dataDirectory, databases } = this.#layout;
     const missing = databases.find((path) => this.get(databaseName(path))?.isGone ?? true);
@@ -161,18 +222,27 @@ export class DatabaseSet {
     });
   }
 
-  #present(): { readonly path: string; readonly manifest: string }[] {
+  /** Returns the directory and the MANIFEST name of each database that existed at the last cut. */
+  #presentDatabases(): { readonly path: string; readonly manifest: string }[] {
     return this.all.flatMap(({ name, location: { path } }) => {
       const manifest = this.#cut?.databases.get(name)?.manifest?.name;
       return manifest === undefined ? [] : [{ path, manifest }];
     });
   }
 
-  #hasOutlived(name: string): boolean {
+  /**
+   * Checks whether the master has survived the removal of this database. That is the case if it:
+   *
+   * - was stopped on request, and has left another database;
+   * - is running, and holds the LOCK of a database that exists; or
+   * - is still running after `OUTLIVED_MS`. The first call that gets this far starts the timer.
+   */
+  #checkMasterSurvived(name: string): boolean {
     const { clock, isLocked } = this.#deps;
     const master = this.#deps.master();
-    if (master !== "Running") return master === "Stopped" && this.#present().length > 0;
-    if (this.#present().some(({ path }) => isLocked(`${path}/LOCK`))) return true;
+    if (master !== "Running") return master === "Stopped" && this.#presentDatabases().length > 0;
+    if (this.#presentDatabases().some(({ path }) => isLocked(`${path}/LOCK`))) return true;
+
     const sinceMs = this.#removedMs.get(name) ?? clock.monotonicMs();
     this.#removedMs.set(name, sinceMs);
     return clock.monotonicMs() - sinceMs >= OUTLIVED_MS;

@@ -42,7 +42,10 @@ import { sha256Hex } from "../../../base/sha256.ts";
 import type { ShippedDatabase } from "./shipped-database.ts";
 import type { ShippedFile, ShippedImage } from "./shipped-image.ts";
 
-/** Each question for a LOCK reads /proc/locks, which blocks this thread for milliseconds. */
+/**
+ * The most LOCK files that one review checks. Each check reads /proc/locks, which blocks this
+ * thread for milliseconds.
+ */
 const LOCKS_ASKED_MAX = 8;
 
 export interface DatabaseUseDeps {
@@ -52,9 +55,9 @@ export interface DatabaseUseDeps {
   readonly isLocked: (path: string) => boolean;
   /** Returns the name of this member, and the names and addresses of its host. */
   readonly ownNames: () => readonly string[];
-  /** See `ShipDeps`. */
+  /** Returns true if a client may be waiting for the current barrier. */
   readonly mayHaveClient: (signal: AbortSignal) => Promise<boolean>;
-  /** Returns the databases that are shipped as such. */
+  /** Returns the databases that are shipped as databases, and not as extra files. */
   readonly databases: () => readonly DatabaseLocation[];
   /** Lists the data directory, and passes each new database to `admit`. */
   readonly list: () => Promise<DataListing>;
@@ -66,19 +69,22 @@ export interface Finding extends Substitute {
   readonly error: MetaMasterError;
 }
 
-interface Created extends CreatedDatabase {
+/** A database that this run of the master has created. */
+interface NewDatabase extends CreatedDatabase {
   readonly location: DatabaseLocation;
   /** It is shipped as a database, which is never taken back. */
   isAdmitted: boolean;
 }
 
-interface Ignored {
+/** An older database that this run of the master has not opened yet. */
+interface UnopenedDatabase {
   readonly location: DatabaseLocation;
   /** The result of `#fileNames` at the last look. */
   fileNames: string;
 }
 
-interface Removed extends Ignored {
+/** An older database that the master has deleted before it began to serve. */
+interface DeletedDatabase extends UnopenedDatabase {
   /** The size of its rows in the log, before the removal. */
   readonly bytes: number;
   /** Its IDENTITY in the log, which shows where the master has moved it. */
@@ -89,7 +95,10 @@ interface Removed extends Ignored {
 
 /** Which databases the master uses in one epoch. Paths are relative to the data directory. */
 export class DatabaseUse {
-  /** While this is set, nothing is shipped unless the member allows it. */
+  /**
+   * A new database that the master seems to use instead of the replicated one. While this is set,
+   * nothing is shipped unless the member allows it.
+   */
   substitute: Finding | undefined;
   /** A database that is shipped as usual, although it may be a substitute. */
   doubt: Finding | undefined;
@@ -101,13 +110,16 @@ export class DatabaseUse {
   readonly #deps: DatabaseUseDeps;
   #ownNames: readonly string[] = [];
   #inherited: readonly string[] = [];
-  #ignored = new Map<string, Ignored>();
-  /** See `RunFacts.removed`. A master may delete the folders of other machines at its start. */
-  readonly #removed = new Map<string, Removed>();
+  #ignored = new Map<string, UnopenedDatabase>();
+  /**
+   * The older databases that the master has deleted while it started (`RunFacts.removed`). Some
+   * masters delete the folders of other machines.
+   */
+  readonly #removed = new Map<string, DeletedDatabase>();
   /** A doubt that nothing can resolve, because the older database is gone. */
   #lastingDoubt: Finding | undefined;
   /** The new databases that are or may be substitutes. */
-  readonly #created = new Map<string, Created>();
+  readonly #created = new Map<string, NewDatabase>();
   /** The extra files and directories from before this run. */
   #olderFiles: ReadonlySet<string> = new Set();
   #isRejected = false;
@@ -122,23 +134,31 @@ export class DatabaseUse {
     return this.#ignored.size === 0 && this.#removed.size === 0;
   }
 
-  /** Whether the master serves with at least one of the older databases. */
+  /**
+   * Whether the master has served, and has opened or removed at least one of the older databases.
+   */
   get servesOlderData(): boolean {
     return this.hasServed && this.#ignored.size < this.#inherited.length;
   }
 
-  /** Whether the substitute is to be discarded if the master ends now. */
+  /**
+   * Returns true if the master has a substitute database that must be discarded if it exits now:
+   * one that was rejected, or that has no durable writes.
+   */
   get mustDiscard(): boolean {
     return this.substitute !== undefined && (this.#isRejected || !this.hasDurableWrites);
   }
 
-  /** Records the databases that the master must continue with. Call it before each of its starts. */
+  /**
+   * Records the databases that the master must continue with and the extra files that exist so far,
+   * and resets `hasServed`. Call it before each of its starts.
+   */
   async recordInherited(): Promise<void> {
     const { shipped, databases, ownNames } = this.#deps;
     // In an adoption or a recovery, the master starts before the log has the databases.
     const listing = shipped.databases.length === 0 ? await this.#tryList() : undefined;
 
-    const ignored = new Map<string, Ignored>();
+    const ignored = new Map<string, UnopenedDatabase>();
     for (const location of [...databases(), ...(listing?.found ?? [])]) {
       const path = this.#relative(location.path);
       if (this.#created.has(path)) continue;
@@ -156,7 +176,12 @@ export class DatabaseUse {
     this.hasServed = false;
   }
 
-  /** Decides whether a database that a listing has found is shipped as a database. */
+  /**
+   * Decides whether a newly found database is shipped as a database. Returns false while there is
+   * clear evidence that it is a substitute for the replicated one. Once a `substitute` is known, it
+   * also returns false for further suspicious databases, until a `review` admits them. Records a
+   * suspicious database, and may update `substitute` and `doubt`.
+   */
   async admit(location: DatabaseLocation): Promise<boolean> {
     const path = this.#relative(location.path);
     if (this.usesAll && ownNameIn(path, this.#ownNames) === undefined) return true;
@@ -172,13 +197,22 @@ export class DatabaseUse {
     return created.isAdmitted;
   }
 
-  /** Looks for new databases now, because the next cut may be hours away during a first upload. */
+  /**
+   * Looks now for a new database that the master uses instead of the replicated one, and updates
+   * `substitute` and `doubt`. It calls `review`, and then scans the data directory unless `usesAll`
+   * is true. Shipping would find the database too, but its next listing may be hours away during a
+   * first upload.
+   */
   async search(): Promise<void> {
     await this.review();
     if (!this.usesAll) await this.#tryList();
   }
 
-  /** Updates `substitute` and `doubt` with what the master has opened or removed since. */
+  /**
+   * Checks on the disk which databases the master has opened or removed, and decides again whether
+   * it uses a new database instead of the replicated one. Updates `substitute` and `doubt`, and
+   * admits harmless new databases for shipping. After `reject`, the verdict no longer changes.
+   */
   async review(): Promise<void> {
     const opened = await this.#findOpened();
     await this.#forgetHarmlessRemovals();
@@ -194,8 +228,11 @@ export class DatabaseUse {
   }
 
   /**
-   * Calls `accept` if the master may have filled the substitute from its older data. Returns true
-   * in that case. Ask before clients have written much.
+   * Admits the master's new databases for shipping (`accept`), and returns true, if their size
+   * suggests that the master has rebuilt them from its older data. If the master has left no older
+   * database unopened, it is enough that the new databases and the older extra files together may
+   * hold the rows. If only this weaker test passes, a substitute remains a `doubt` for the rest of
+   * the epoch. Call it before clients have written much.
    */
   async acceptIfRebuilt(): Promise<boolean> {
     const { fs } = this.#deps;
@@ -209,18 +246,22 @@ export class DatabaseUse {
       // A master that deletes its databases knows of them. It may have copied very few rows, or
       // replay a journal into its memory.
       if (!mayHoldRowsOf(newBytes + (await this.#journalBytes()), olderBytes)) return false;
-      if (this.substitute !== undefined) this.#doubtForGood(this.substitute);
+      if (this.substitute !== undefined) this.#recordLastingDoubt(this.substitute);
     }
     this.accept();
     return true;
   }
 
   /**
-   * Decides whether the log keeps a database for now, although the master has deleted it. A master
-   * with a wrong path may delete the folders of other machines long before it creates its own. No
-   * client can have asked for a deletion that is held back.
+   * Decides and records whether the log keeps a database for now, although the master has deleted
+   * it. Returns true to hold the deletion back. That happens only if the master deleted the
+   * database before it was seen to serve, and either has a substitute for any database, or may
+   * still create one and has no client yet. Once a deletion was let through, that is final.
+   *
+   * A master with a wrong path may delete the folders of other machines long before it creates its
+   * own.
    */
-  async keepsDatabase(database: ShippedDatabase, signal: AbortSignal): Promise<boolean> {
+  async decideKeepInLog(database: ShippedDatabase, signal: AbortSignal): Promise<boolean> {
     const path = this.#relative(database.location.path);
     if (this.#ignored.has(path) || database.isKeptInLog) await this.review();
     const removed = this.#removed.get(path);
@@ -239,21 +280,28 @@ export class DatabaseUse {
     return mayHoldRowsOf(await dataBytes(fs, others), this.#bytesInLog(name));
   }
 
-  /** Lets the master serve with its new databases. The substitute becomes a doubt. */
+  /**
+   * Admits all new databases for shipping, so that the master can serve with them. `substitute`
+   * becomes a `doubt`, which is only a warning. Does nothing after `reject`.
+   */
   accept(): void {
     if (this.#isRejected) return;
     for (const created of this.#created.values()) created.isAdmitted = true;
     this.#judge();
   }
 
-  /** Makes the substitute final, whatever the master does from now on. */
+  /**
+   * Marks the database that the master uses instead of the replicated one, if any, to be discarded,
+   * whatever the master does from now on. Changes nothing on the disk.
+   */
   reject(): void {
     this.#isRejected = this.substitute !== undefined;
   }
 
   /**
-   * Returns the absolute paths of what this run has created for its substitutes. That is a whole
-   * directory where possible, because masters keep other files next to a database.
+   * Returns the absolute paths of the new databases that this run of the master has used instead of
+   * the replicated ones. That is a whole directory where possible, because masters keep other files
+   * next to a database.
    */
   async filesToDiscard(): Promise<string[]> {
     const { fs } = this.#deps;
@@ -274,8 +322,10 @@ export class DatabaseUse {
   }
 
   /**
-   * Whether the log keeps this extra file for now, even if the master has deleted it. A master with
-   * an empty database may take all its other files for garbage.
+   * Whether the log keeps this extra file for now, even if the master has deleted it. That applies
+   * only to files from before this run, and only while there is a substitute or the deletion of a
+   * database is held back. A master with an empty database may take all its other files for
+   * garbage.
    */
   keepsInLog(path: string): boolean {
     if (this.usesAll || !this.#olderFiles.has(path)) return false;
@@ -283,7 +333,12 @@ export class DatabaseUse {
     return [...this.#removed.values()].some(({ state }) => state === "HeldBack");
   }
 
-  /** Whether the verdict on a master that has deleted this database is still open. */
+  /**
+   * Returns true if the master may be starting over without the deleted database at `path`. That is
+   * the case while any `substitute` is recorded, even one for another database. Without one, it
+   * requires that the master has not served yet, may still create a substitute for this database,
+   * and has no client that may be waiting for the barrier.
+   */
   async #mayStartOver(path: string, signal: AbortSignal): Promise<boolean> {
     if (this.substitute !== undefined) return true;
     if (this.hasServed || !mayGetSubstitute(path, this.#facts())) return false;
@@ -312,6 +367,7 @@ export class DatabaseUse {
     return bytes;
   }
 
+  /** Returns what substitute-rule.ts needs to know about this run of the master. */
   #facts(): RunFacts {
     return {
       inherited: this.#inherited,
@@ -322,11 +378,21 @@ export class DatabaseUse {
     };
   }
 
-  #doubtForGood(found: Substitute): void {
+  /**
+   * Records a warning, for the rest of the epoch, that the master has deleted an older database and
+   * uses a new one.
+   */
+  #recordLastingDoubt(found: Substitute): void {
     const error = databaseDeleted(this.#layout.dataDirectory, found);
     this.#lastingDoubt = { ...found, evidence: "Unclear", error };
   }
 
+  /**
+   * Decides for each new database whether the master uses it instead of a replicated one. Sets
+   * `substitute` for clear evidence, and `doubt` for a suspicious database that is shipped anyway.
+   * Admits a database for shipping if the evidence against it is missing or unclear, or if the
+   * deletion of the older database is already shipped.
+   */
   #judge(): void {
     const run = this.#facts();
     let substitute: Substitute | undefined;
@@ -336,11 +402,12 @@ export class DatabaseUse {
       // One finding of each kind is enough, and each costs a look at all older databases.
       if ((created.isAdmitted ? doubt : substitute) !== undefined) continue;
       const found = findSubstitute(created, run);
-      if (found === undefined || found.evidence === "Unclear") created.isAdmitted = true;
-      else if (!created.isAdmitted && this.#removed.get(found.ignoredPath)?.state === "Shipped") {
+      if (found === undefined || found.evidence === "Unclear") {
+        created.isAdmitted = true;
+      } else if (!created.isAdmitted && this.#removed.get(found.ignoredPath)?.state === "Shipped") {
         // Stopping this master is no use, because the next one would not find the data either.
         created.isAdmitted = true;
-        this.#doubtForGood(found);
+        this.#recordLastingDoubt(found);
       }
 
       if (found === undefined) this.#created.delete(created.path);
@@ -352,6 +419,7 @@ export class DatabaseUse {
     this.doubt = this.#lastingDoubt ?? (doubt && this.#findingOf(doubt));
   }
 
+  /** Returns the substitute together with the `DatabaseIgnored` error that describes it. */
   #findingOf(found: Substitute): Finding {
     const { ignoredPath } = found;
     const isOlderOpen = !this.#ignored.has(ignoredPath) && !this.#removed.has(ignoredPath);
@@ -360,8 +428,8 @@ export class DatabaseUse {
   }
 
   /**
-   * Returns the databases in `#ignored` that the master has opened or removed by now, and adds to
-   * `#removed`.
+   * Returns the paths in `#ignored` whose databases the master has opened or removed by now.
+   * Records a removal in `#removed` if the master has not served yet.
    */
   async #findOpened(): Promise<string[]> {
     const opened: string[] = [];
@@ -389,8 +457,9 @@ export class DatabaseUse {
   }
 
   /**
-   * Forgets the removals of databases that were moved or recreated. Once the master serves without
-   * a substitute, it forgets all removals.
+   * Forgets the removals of databases that were moved or recreated, or whose IDENTITY the log
+   * lacked. A moved database also leaves `#inherited`. Once the master serves without a substitute,
+   * it forgets all removals.
    */
   async #forgetHarmlessRemovals(): Promise<void> {
     const { fs } = this.#deps;
@@ -423,7 +492,10 @@ export class DatabaseUse {
       .join("/");
   }
 
-  /** Lists the data directory. The shipper meets the same errors, and reports them. */
+  /**
+   * Lists the data directory, which passes new databases to `admit`. Returns undefined after a
+   * `MetaMasterError`, because the shipper meets the same error and reports it.
+   */
   async #tryList(): Promise<DataListing | undefined> {
     try {
       return await this.#deps.list();
@@ -433,7 +505,10 @@ export class DatabaseUse {
     }
   }
 
-  /** Whether this directory held a checkpoint. A master that opens one continues with its data. */
+  /**
+   * Returns true if this directory held a RocksDB checkpoint (CURRENT without IDENTITY) before this
+   * run. A master that opens a checkpoint continues with its data.
+   */
   #wasCheckpoint(path: string): boolean {
     const had = (name: string): boolean => this.#olderFiles.has(posix.join(path, name));
     return had("CURRENT") && !had("IDENTITY");
@@ -452,26 +527,36 @@ export class DatabaseUse {
     return highest;
   }
 
+  /**
+   * Returns the new databases that are not shipped as databases, because they may be substitutes.
+   */
   #notAdmitted(): DatabaseLocation[] {
     const created = [...this.#created.values()];
     return created.filter(({ isAdmitted }) => !isAdmitted).map(({ location }) => location);
   }
 
-  /** Returns the substitutes whose files did not exist before this run. */
+  /**
+   * Returns the databases that are not admitted for shipping, and whose files did not exist before
+   * this run of the master.
+   */
   #newSubstitutes(): DatabaseLocation[] {
     return this.#notAdmitted().filter(({ path }) => !this.#isOlder(`${path}/CURRENT`));
   }
 
+  /**
+   * Returns true if this absolute path was an extra file or directory before the master started.
+   */
   #isOlder(local: string): boolean {
     return this.#olderFiles.has(this.#relative(local));
   }
 
+  /** Returns the path relative to the data directory. */
   #relative(local: string): string {
     return relativeTo(this.#layout.dataDirectory, local);
   }
 }
 
-/** Compares two results of `#fileNames`. */
+/** Returns true if `now` has a file name that `before` lacks. Both come from `#fileNames`. */
 function hasNewFile(before: string, now: string): boolean {
   return now.split("/").some((name) => !before.includes(name));
 }

@@ -4,7 +4,7 @@ import { comparedAtEnd, FileChanges } from "./extra-file-changes.ts";
 test("sweeps cover a written file until no mapped write can be unseen, and then end", () => {
   const changes = new FileChanges();
   expect(changes.sweep(100, 32, 0)).toBe(0);
-  changes.written(0, true);
+  changes.recordWrite(0, true);
   expect(changes.isTooLarge(200)).toBe(true);
   const lastSweptMs = new Map<number, number>();
   for (let nowMs = 0; nowMs < 300_000; nowMs += 1000) {
@@ -21,26 +21,26 @@ test("sweeps cover a written file until no mapped write can be unseen, and then 
 test.each([true, false])("a large file is named once a plan lacks its list (%s)", (hasList) => {
   const changes = new FileChanges();
   // The first copy, as after a rename: the list has no record yet.
-  changes.written(0, true);
-  changes.listed(false, true);
-  changes.shipped(false);
+  changes.recordWrite(0, true);
+  changes.setListed(false, true);
+  changes.recordShipped(false);
   expect(changes.isUnprotected(200)).toBe(false);
-  changes.written(0, true);
+  changes.recordWrite(0, true);
   expect(changes.isUnprotected(200)).toBe(false);
-  changes.listed(hasList);
+  changes.setListed(hasList);
   expect(changes.isUnprotected(200)).toBe(!hasList);
-  changes.listed(true);
+  changes.setListed(true);
   expect(changes.isUnprotected(200)).toBe(!hasList);
-  changes.shipped(false);
+  changes.recordShipped(false);
   expect(changes.isUnprotected(200)).toBe(false);
-  changes.listed(false);
+  changes.setListed(false);
   expect(changes.isUnprotected(200)).toBe(true);
 });
 
 function written(atMs: number, isListed: boolean): { changes: FileChanges; chunks: number } {
   const changes = new FileChanges();
-  changes.written(atMs, true);
-  changes.listed(isListed);
+  changes.recordWrite(atMs, true);
+  changes.setListed(isListed);
   return { changes, chunks: 100 };
 }
 

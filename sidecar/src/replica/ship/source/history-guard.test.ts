@@ -26,7 +26,7 @@ async function start(options: BenchOptions = {}): Promise<void> {
   await writeFile(`${bench.directory}/db/LOCK`, "");
   database = await bench.create();
   bench.start();
-  bench.shipper.masterStarting();
+  bench.shipper.recordMasterStart();
   await database.put(5);
   await database.flush();
   await bench.checkpoint();
@@ -129,7 +129,7 @@ test("a master may call RepairDB if that keeps all tables", async () => {
 test("no other database may be there when the master starts, unless other files can have the rows", async () => {
   await start();
   await cp(database.path, `${database.path}.copy`, { recursive: true });
-  bench.shipper.masterStarting();
+  bench.shipper.recordMasterStart();
   await rename(database.path, `${database.path}.old`);
   await rename(`${database.path}.copy`, database.path);
   await bench.ended();
@@ -169,8 +169,9 @@ describe("a database that another program removes stays in the log, if", () => {
     await database.reopen();
     await bench.barrier();
     // No lock can be found without its file.
-    for (const name of await readdir(bench.directory))
+    for (const name of await readdir(bench.directory)) {
       rmSync(`${bench.directory}/${name}`, { recursive: true });
+    }
     await expectDamage();
   });
 

@@ -19,11 +19,11 @@ import { WalSet } from "./wal-set.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 
 /** What the guard reads of a `ShippedDatabase`. */
-interface Guarded {
+interface GuardedDatabase {
   readonly location: DatabaseLocation;
   readonly wals: WalSet;
   readonly manifest: ManifestTracker;
-  /** The checkpoint that replaces the image's files is not in the log yet. */
+  /** The database was replaced or removed, and the log still has the files of the old one. */
   readonly replaced: boolean;
   readonly minimumWal: number;
   shippedManifest(): string | undefined;
@@ -32,44 +32,57 @@ interface Guarded {
 export interface HistoryGuardDeps extends DatabaseInstanceDeps {
   readonly logger: Logger;
   readonly shipped: ShippedImage;
-  /** The directories of the other databases that are on the disk, with their MANIFESTs. */
+  /**
+   * Returns the directory and the MANIFEST name of each database on the disk, including this one.
+   */
   readonly others: () => readonly { readonly path: string; readonly manifest: string }[];
-  /** Is the master known to have outlived the removal of a database that was seen now? */
-  readonly hasOutlived: (database: string) => boolean;
-  /** `DatabaseUse.mayHaveCopied` */
+  /** Checks whether the master is known to have survived the removal of this database. */
+  readonly checkMasterSurvived: (database: string) => boolean;
+  /** Returns true if the other databases are large enough to hold the rows of this one. */
   readonly mayHaveCopied: (database: string) => Promise<boolean>;
 }
 
 /**
- * Keeps a database that has gone back out of the log: one that lacks what was read from it before.
- * The only exception is a database that the master itself has removed and created again. Every cut
- * passes here before anything of it is shipped or acknowledged. See docs/decisions/0026.
+ * Keeps a database out of the log if it has lost writes that were read from it before. RocksDB
+ * opens a database with a damaged or missing WAL without an error, and shipping the result would
+ * delete acknowledged rows from the bucket too.
+ *
+ * Every cut (see cut.ts) is checked here before any of it is shipped or acknowledged. A loss throws
+ * `DamageFound`, unless the master itself has removed the database and created another one. See
+ * docs/decisions/0026.
  */
 export class HistoryGuard {
-  readonly #database: Guarded;
+  readonly #database: GuardedDatabase;
   readonly #deps: HistoryGuardDeps;
   readonly #floor = new SequenceFloor();
   readonly #instance: DatabaseInstance;
-  /** The last MANIFEST that has passed the checks. */
+  /** The `ManifestTracker.generation` of the last MANIFEST that has passed the checks. */
   #generation = 0;
   #manifestName = "";
   /** No batch was read since that MANIFEST began. */
   #awaitsBatch = false;
+  /** IDENTITY and LOCK must be recorded again, because the master may have replaced them. */
   #isInstanceOld = false;
   /** The master has not opened the database since it was started. */
   #isStarting = false;
 
-  constructor(database: Guarded, deps: HistoryGuardDeps) {
+  constructor(database: GuardedDatabase, deps: HistoryGuardDeps) {
     this.#database = database;
     this.#deps = deps;
     this.#instance = new DatabaseInstance(database.location, deps);
   }
 
-  /** The master has not started yet, and the MANIFEST was read. */
-  async diskEqualsImage(): Promise<void> {
+  /**
+   * Records the baseline for later checks from a disk that equals the log: the MANIFEST, IDENTITY
+   * and LOCK, and the last batch in the WALs. Call it after the MANIFEST was read, and before the
+   * master starts.
+   */
+  async recordBaseline(): Promise<void> {
     const { wals, manifest } = this.#database;
-    [this.#generation, this.#manifestName] = [manifest.generation, manifest.name];
+    this.#generation = manifest.generation;
+    this.#manifestName = manifest.name;
     await this.#instance.remember(async () => true);
+
     const numbers = this.#shippedNames().flatMap((name) =>
       name.type === "wal" ? [name.number] : [],
     );
@@ -85,15 +98,22 @@ export class HistoryGuard {
     }
   }
 
-  masterStarting(): void {
+  /** Records that the master is starting, and has not opened the database yet. */
+  recordMasterStart(): void {
     this.#isStarting = true;
   }
 
-  /** For all records of the WALs. False if they must not be shipped. */
+  /**
+   * Checks WAL records that were just read, and remembers their last batch. Returns false if they
+   * must not be shipped, because the database has reused sequence numbers. Call it for all
+   * records.
+   */
   read(cursor: WalCursor, records: WalRecords): boolean {
     if (records.length === 0) return true;
-    if (!this.#floor.read(cursor, records.sequence(0), this.#database.manifest.firstOldestWal))
+    if (!this.#floor.read(cursor, records.sequence(0), this.#database.manifest.firstOldestWal)) {
       return false;
+    }
+
     const isFirst = this.#awaitsBatch && cursor.batches === records.length;
     if (isFirst && cursor.fileNumber >= this.#database.minimumWal) {
       this.#awaitsBatch = false;
@@ -102,92 +122,129 @@ export class HistoryGuard {
     return true;
   }
 
-  /** The error for a database whose CURRENT names no MANIFEST. */
-  withoutManifest(fault: string): MetaMasterError {
+  /**
+   * Builds an uncertain `DamageFound` for a CURRENT file that is missing or leads to no MANIFEST.
+   */
+  noManifestError(fault: string): MetaMasterError {
     return new DamageFound({ path: `${this.#database.location.name}/CURRENT`, fault }, false);
   }
 
   /**
-   * For a database of the log that has no CURRENT. Resolves if the master has removed it, and
-   * otherwise throws `DamageFound`. A master that crashes because its directory was removed also
-   * holds no LOCK, so it must have outlived the removal.
+   * Checks why a database that the log has no longer has a CURRENT file. If the master has removed
+   * or moved it on purpose, logs that and resets the guard. Otherwise throws `DamageFound`.
+   *
+   * A free LOCK is not enough evidence, because a master that crashes when its directory is removed
+   * holds no LOCK either. So the master must also have survived the removal.
    */
   async checkRemoved(): Promise<void> {
     const { location } = this.#database;
     const { logger } = this.#deps;
-    const wasRemoved = (await this.#instance.wasRemoved()) === true || (await this.#wasMoved());
-    if (!wasRemoved) throw this.withoutManifest(MISSING);
-    if (!(await this.#isRemovalIntended())) throw databaseGone(location);
+    const wasRemoved = (await this.#instance.detectRemoval()) === true || (await this.#wasMoved());
+    if (!wasRemoved) throw this.noManifestError(MISSING);
+    if (!(await this.#checkRemovalIntended())) throw databaseGone(location);
+
     logger.info(
       { database: location.name },
-      `The master has removed the database ${location.name}. \`metamaster restore --time\` has it.`,
+      `The master has removed the database ${location.name}. \`metamaster restore --time\` can restore it.`,
     );
     this.#floor.restart();
     await this.#instance.forget();
   }
 
   /**
-   * Whether the master has removed the database, without a cut. So it demands more evidence than
-   * `checkRemoved`: the old LOCK and MANIFEST must be gone.
+   * Checks whether the master has removed the database on purpose, and may start the timers that
+   * this decision needs. It works without a cut, so it demands more evidence than `checkRemoved`:
+   * the old LOCK and MANIFEST must be gone too.
    */
-  async wasRemoved(): Promise<boolean> {
-    if (!(await this.#instance.wasRemoved()) || !(await this.#instance.isLockGone())) return false;
+  async detectRemoval(): Promise<boolean> {
+    if (!(await this.#instance.detectRemoval()) || !(await this.#instance.isLockGone())) {
+      return false;
+    }
+
     const { name, inode } = this.#database.manifest.position;
     const stat = await this.#deps.fs.stat(`${this.#database.location.path}/${name}`);
-    return String(stat?.inode) !== inode && (await this.#isRemovalIntended());
-  }
-
-  async #isRemovalIntended(): Promise<boolean> {
-    const { name } = this.#database.location;
-    if (this.#isStarting && this.#isAlone() && !(await this.#deps.mayHaveCopied(name)))
-      return false;
-    return this.#deps.hasOutlived(name);
+    return String(stat?.inode) !== inode && (await this.#checkRemovalIntended());
   }
 
   /**
-   * Before the MANIFEST is read: true if the master has put another database in this place, with
-   * the same file names. Throws `DamageFound`.
+   * Returns whether the master is known to have removed its database on purpose. That requires
+   * `checkMasterSurvived`, which is false if the master has died, and while a timer that it may
+   * start is still running. Also false if a starting master has removed the only copy of the rows.
    */
-  async isReplacedFile(stat: ManifestStat): Promise<boolean> {
+  async #checkRemovalIntended(): Promise<boolean> {
+    const { name } = this.#database.location;
+    if (this.#isStarting && this.#isOnlyCopyOfRows() && !(await this.#deps.mayHaveCopied(name))) {
+      return false;
+    }
+    return this.#deps.checkMasterSurvived(name);
+  }
+
+  /**
+   * Checks whether the MANIFEST or a WAL has become a different or shorter file under the same
+   * name, and returns false if not. If the master has replaced the database on purpose, resets the
+   * guard and returns true. Otherwise throws `DamageFound`. Call it before the MANIFEST is read.
+   */
+  async detectReplacedFile(stat: ManifestStat): Promise<boolean> {
     const { wals, manifest, location } = this.#database;
     const path = manifest.isReplaced(stat) ? `${location.name}/${stat.name}` : wals.replaced;
     if (path === undefined) return false;
+
     const damage = { path, fault: "was replaced or cut short" };
     if (!manifest.isNew(stat) && !manifest.isReplaced(stat)) throw new DamageFound(damage, false);
-    return await this.#wentBack(damage, false);
+    return await this.#acceptReplacementOrThrow(damage, false);
   }
 
-  /** Like `isReplacedFile`, after the MANIFEST was read. */
-  async isAnotherDatabase(stat: ManifestStat): Promise<boolean> {
+  /**
+   * Checks that the database still has all writes that were read from it. Call it after the
+   * MANIFEST was read. There are three outcomes:
+   *
+   * - Nothing is missing. It records the current files as the new baseline, and returns false.
+   * - The master has replaced or repaired the database. It resets the guard, and returns true.
+   * - Writes were lost. It throws `DamageFound`.
+   */
+  async detectAnotherDatabase(stat: ManifestStat): Promise<boolean> {
     const { wals, manifest, replaced } = this.#database;
     const isNew = manifest.generation !== this.#generation;
     const isShipped = !replaced && this.#database.shippedManifest() !== undefined;
-    if (this.#floor.fault !== undefined) return await this.#openedWithLess(this.#floor.fault, true);
+
+    if (this.#floor.fault !== undefined) {
+      return await this.#handleLostWrites(this.#floor.fault, true);
+    }
     if (isNew && isShipped && (manifest.beganOlder || this.#reusesNumbers())) {
       // `RepairDB` numbers the files again. It keeps all rows, unless it drops a damaged table.
-      if (manifest.reachesFormer && this.#floor.isReachedBy(manifest.state) && this.#isRebuilt())
-        return await this.#accept();
-      return await this.#openedWithLess(
+      if (manifest.reachesFormer && this.#floor.isReachedBy(manifest.state) && this.#isRebuilt()) {
+        return await this.#acceptReplacement();
+      }
+      return await this.#handleLostWrites(
         `${manifest.name} is older than the one before it`,
         !this.#isRebuilt(),
       );
     }
+
     // A master that keeps the WALs when it opens the database may flush them much later.
-    if ((isNew || this.#awaitsBatch) && (await this.#hasLostInFlush())) return true;
+    if ((isNew || this.#awaitsBatch) && (await this.#detectLossInFlush())) return true;
+
     const needed = this.#floor.neededWal(manifest.state);
     const removed = wals.findRemoved(needed);
     if (removed !== undefined) {
       const damage = { path: wals.imagePath(removed), fault: MISSING };
-      // Another database has another MANIFEST.
+      // A new database would have a new MANIFEST, so this can't be a replacement.
       if (!isNew && !replaced) throw new DamageFound(damage, false);
-      return await this.#wentBack(damage, manifest.continuesFormer && isNew && removed === needed);
+      return await this.#acceptReplacementOrThrow(
+        damage,
+        manifest.continuesFormer && isNew && removed === needed,
+      );
     }
+
     if (isNew) {
-      [this.#generation, this.#manifestName] = [manifest.generation, manifest.name];
+      this.#generation = manifest.generation;
+      this.#manifestName = manifest.name;
       this.#isStarting = false;
       this.#awaitsBatch = true;
     }
-    // The files that this run of the master uses are known once its first batch has passed.
+
+    // The IDENTITY and LOCK of this run of the master are certain once its first batch has passed
+    // the checks.
     const again = this.#isInstanceOld;
     this.#isInstanceOld = false;
     const path = `${this.#database.location.path}/${stat.name}`;
@@ -198,55 +255,81 @@ export class HistoryGuard {
     return false;
   }
 
-  /** Like `isAnotherDatabase`, after WALs were read that a new MANIFEST has given up. */
-  async lacksObsoleteWals(): Promise<boolean> {
-    return this.#awaitsBatch && (await this.#hasLostInFlush());
+  /**
+   * Checks that a new MANIFEST has flushed the rows of the WALs that it makes obsolete. Call it
+   * after those WALs were read. Returns false if nothing is missing. Otherwise throws
+   * `DamageFound`, or resets the guard and returns true if the master has replaced the database.
+   */
+  async detectLossInObsoleteWals(): Promise<boolean> {
+    return this.#awaitsBatch && (await this.#detectLossInFlush());
   }
 
+  /** Deletes the guard's hard links to the database's IDENTITY and LOCK. */
   close(): Promise<void> {
     return this.#instance.forget();
   }
 
-  async #hasLostInFlush(): Promise<boolean> {
+  /**
+   * Checks whether the MANIFEST counts the last batch that was read as flushed, although its last
+   * sequence number is lower. Returns false if not, or if in-place updates can explain it.
+   * Otherwise throws `DamageFound`, or accepts a deliberate replacement and returns true.
+   */
+  async #detectLossInFlush(): Promise<boolean> {
     const lost = this.#floor.lostInFlush(this.#database.manifest.state);
     if (lost === undefined || (await this.#updatesInPlace())) return false;
-    return await this.#openedWithLess(lost, true);
+    return await this.#handleLostWrites(lost, true);
   }
 
-  #openedWithLess(evidence: string, isCertain: boolean): Promise<boolean> {
+  /**
+   * Handles evidence that the master has opened the database without writes that the log has.
+   * Throws `DamageFound`, or accepts a deliberate replacement of the database and returns true.
+   */
+  #handleLostWrites(evidence: string, isCertain: boolean): Promise<boolean> {
     const fault = `was opened by the master without writes that the log has: ${evidence}`;
-    return this.#wentBack({ path: `${this.#database.location.name}/`, fault }, isCertain);
+    return this.#acceptReplacementOrThrow(
+      { path: `${this.#database.location.name}/`, fault },
+      isCertain,
+    );
   }
 
-  /** Resolves with true if the master has done it on purpose. */
-  async #wentBack(damage: Damage, isCertain: boolean): Promise<boolean> {
+  /**
+   * Handles a database that has lost data. If the master has removed or moved the old database on
+   * purpose, accepts the new one and returns true. It does the same if the log lacks the old
+   * database and neither its IDENTITY nor its LOCK was recorded. Otherwise throws `DamageFound`,
+   * and also if a starting master has replaced the only copy of the rows.
+   */
+  async #acceptReplacementOrThrow(damage: Damage, isCertain: boolean): Promise<boolean> {
     const { location, replaced } = this.#database;
     const isShipped = !replaced && this.#database.shippedManifest() !== undefined;
-    const wasRemoved = (await this.#instance.wasRemoved()) ?? !isShipped;
+    const wasRemoved = (await this.#instance.detectRemoval()) ?? !isShipped;
     if (!wasRemoved && !(await this.#wasMoved())) throw new DamageFound(damage, isCertain);
-    if (!isShipped || !this.#isAlone() || !this.#isStarting) return await this.#accept();
+
+    if (!isShipped || !this.#isOnlyCopyOfRows() || !this.#isStarting) {
+      return await this.#acceptReplacement();
+    }
     const fault = "was replaced when the master started, and no other file has its rows";
     throw new DamageFound({ path: `${location.name}/`, fault }, true);
   }
 
-  async #accept(): Promise<true> {
+  /** Accepts that the master has replaced the database: logs a warning, and resets the guard. */
+  async #acceptReplacement(): Promise<true> {
     const { name } = this.#database.location;
     this.#deps.logger.warn(
       { database: name },
-      `The master has replaced the database ${name} by another one, which now replaces it in the log. \`metamaster restore --time\` has the old one.`,
+      `The master has replaced the database ${name} by another one, which now replaces it in the log. \`metamaster restore --time\` can restore the old one.`,
     );
     this.#floor.restart();
     await this.#instance.forget();
     return true;
   }
 
-  /** The log has no other file from which a master could rebuild this database. */
-  #isAlone(): boolean {
+  /** Returns true if the log has no other database or file from which to rebuild this database. */
+  #isOnlyCopyOfRows(): boolean {
     const { shipped } = this.#deps;
     return shipped.databases.length === 1 && !shipped.mayHaveJournal;
   }
 
-  /** The master has closed the database, renamed its directory, and opened it there. */
+  /** Returns true if the master has renamed the database's directory, and reopened it there. */
   async #wasMoved(): Promise<boolean> {
     for (const { path, manifest } of this.#deps.others()) {
       if (path === this.#database.location.path) continue;
@@ -255,19 +338,25 @@ export class HistoryGuard {
     return false;
   }
 
-  /** The MANIFEST began without a flush, so it is no copy of an older one. */
+  /**
+   * Returns true if the MANIFEST began without any flush, as after `RepairDB`. It is then not a
+   * copy of an older MANIFEST.
+   */
   #isRebuilt(): boolean {
     return this.#database.manifest.firstOldestWal === 0;
   }
 
+  /** Returns true if the database's newest OPTIONS file turns on in-place updates. */
   async #updatesInPlace(): Promise<boolean> {
     const options = await readNewestOptions(this.#deps.fs, this.#database.location.path);
     return options !== undefined && updatesInPlace(options);
   }
 
   /**
-   * A database that is opened again gives no number a second time; one that was restored from an
-   * older copy does. WALs and OPTIONS files get their numbers before the MANIFEST records them.
+   * Returns true if a new MANIFEST treats a file number as free that a file in the log already has.
+   * A reopened database never does that, but one that was restored from an older copy does. WALs
+   * and OPTIONS files are ignored, because they get their numbers before the MANIFEST records
+   * them.
    */
   #reusesNumbers(): boolean {
     const { name, firstFreeNumber } = this.#database.manifest;
@@ -280,6 +369,7 @@ export class HistoryGuard {
     );
   }
 
+  /** Returns the parsed names of this database's files in the log. */
   #shippedNames(): FileName[] {
     return this.#deps.shipped
       .filesOf(this.#database.location.name)
@@ -287,6 +377,7 @@ export class HistoryGuard {
   }
 }
 
+/** Builds an uncertain `DamageFound` for a database that another program may have removed. */
 function databaseGone({ name }: DatabaseLocation): DamageFound {
   const fault = "was removed, and nothing shows that the master has done it";
   return new DamageFound({ path: `${name}/`, fault }, false);

@@ -11,7 +11,7 @@ import type { DatabaseDeps } from "../../disk/database/local-database.ts";
 import { MANIFEST_STEP_BYTES } from "../../disk/database/parsed-manifests.ts";
 import { CutOutdated, type ManifestStat } from "./cut.ts";
 
-/** A table or blob file of the MANIFEST; the size of a blob file is not in it. */
+/** A table or blob file that the MANIFEST lists as part of the database. */
 export interface LiveFile {
   readonly name: string;
   readonly size: number;
@@ -19,17 +19,26 @@ export interface LiveFile {
   readonly columnFamily?: number;
 }
 
-/** WAL up to the same cut as the MANIFEST. */
+/** Access to the WALs up to the same cut as the MANIFEST, which is needed to classify its edits. */
 export interface CutWal {
-  /** Does the image have the MANIFEST, or a part of it? */
+  /** True if the log has this MANIFEST, or a part of it. */
   readonly isManifestShipped: boolean;
-  /** `SequenceCoverage.covers` for the records that were read so far. */
+  /**
+   * Returns true if the WAL records that were read so far have these sequence numbers. See
+   * `SequenceCoverage.covers`.
+   */
   covers(oldestWal: number, first: bigint, last: bigint): boolean;
-  /** Reads the rest of the cut. */
+  /** Reads the remaining WAL records up to the cut. */
   readAhead(): Promise<void>;
 }
 
-/** Follows a database's MANIFEST, and the next one when it rolls over. */
+/**
+ * Reads a database's MANIFEST as it grows, and switches to the next one when RocksDB rolls over.
+ *
+ * Its main task is to find "dependent" edits. Replaying the WAL can't reproduce such an edit, so it
+ * must reach the log together with the WAL. Examples are a new column family, an ingested file, and
+ * a flush of rows that are in no WAL. All other edits can wait for the next checkpoint.
+ */
 export class ManifestTracker {
   readonly #deps: DatabaseDeps;
   readonly #directory: string;
@@ -38,17 +47,18 @@ export class ManifestTracker {
   #handle: FileHandle | undefined;
   #cursor = new ManifestCursor("");
   #state = new ManifestState("");
+  /** The offset at which the last dependent edit ends, or 0 if there is none. */
   #lastDependentEnd = 0;
   /** What the next MANIFEST must begin with, so that its edits can be classified. */
   #expected: ManifestState | undefined;
-  /** While the beginning of a MANIFEST is compared with it. */
+  /** The expected state, for as long as the beginning of a new MANIFEST is compared with it. */
   #comparedWith: ManifestState | undefined;
   #continuesFormer = false;
   /** The state of the MANIFEST before this one. */
   #former: ManifestState | undefined;
-  /** Its tables that this MANIFEST has not named. */
+  /** The numbers of the previous MANIFEST's tables that this MANIFEST has not listed so far. */
   #droppedTables = new Set<number>();
-  /** Grows with every MANIFEST that is begun. */
+  /** Counts how often the tracker has begun to read a MANIFEST. */
   generation = 0;
 
   constructor(deps: DatabaseDeps, directory: string) {
@@ -56,24 +66,26 @@ export class ManifestTracker {
     this.#directory = directory;
   }
 
-  /** The MANIFEST that was followed last; "" before the first. */
+  /** Returns the file name of the tracked MANIFEST, or "" before the first and after `restart`. */
   get name(): string {
     return this.#name;
   }
 
-  /** After the last whole edit. */
+  /** Returns the state of the database after the last whole edit that was read. */
   get state(): ManifestState {
     return this.#state;
   }
 
-  /** The oldest WAL that was not flushed when this MANIFEST was begun. */
+  /** Returns the number of the oldest WAL that was not flushed when this MANIFEST began. */
   get firstOldestWal(): number {
     const { minLogNumberToKeep, logNumbers } = this.#state.first;
     // An idle column family keeps the number of a WAL that is long gone.
     return Math.max(minLogNumberToKeep, Math.min(...logNumbers.values()));
   }
 
-  /** Does it lack a flush that the MANIFEST before it had? */
+  /**
+   * Returns true if this MANIFEST began without a flush that the previous MANIFEST had recorded.
+   */
   get beganOlder(): boolean {
     return [...this.#state.first.logNumbers].some(([id, logNumber]) => {
       const former = this.#former?.columnFamilies.get(id);
@@ -81,7 +93,7 @@ export class ManifestTracker {
     });
   }
 
-  /** Does it have all sequence numbers and tables of the MANIFEST before it? */
+  /** Returns true if this MANIFEST has all tables and sequence numbers of the previous one. */
   get reachesFormer(): boolean {
     return (
       this.#droppedTables.size === 0 &&
@@ -89,67 +101,83 @@ export class ManifestTracker {
     );
   }
 
-  /** Why the last edit can't be read although it has its full length. */
+  /**
+   * Describes a last edit that has its full length but can't be read. Returns undefined if there is
+   * no such edit.
+   */
   get unreadableEnd(): string | undefined {
     return unreadableEnd(this.#cursor.state);
   }
 
-  /** After the last whole edit or atomic group. */
+  /** Returns the file offset after the last whole edit or atomic group that was read. */
   get wholeEnd(): number {
     return this.#cursor.wholeEnd;
   }
 
-  /** WALs with smaller numbers are no part of the database, whose directory has those `present`. */
+  /**
+   * Returns the number of the oldest WAL that the database needs. `present` has the numbers of the
+   * WALs in its directory, which matter until the MANIFEST records a minimum.
+   */
   minimumWal(present: Iterable<number>): number {
     return this.#state.oldestWalToKeep(present);
   }
 
   /**
-   * Call it before the master starts, after the MANIFEST was followed to its end. RocksDB begins
-   * the next one with a copy of this one's state, and appends edits from there.
+   * Remembers the current state as the one with which the next MANIFEST must begin. RocksDB begins
+   * a MANIFEST with a copy of the previous state, and appends edits from there. Call it once this
+   * MANIFEST was read to its end, for example before the master starts.
    */
-  expectSuccessor(): void {
+  expectNextManifest(): void {
     this.#expected = this.#state;
   }
 
   /**
-   * Did this MANIFEST begin with the expected state, and has it no dependent edits since? Then the
-   * former one and the new WAL recover to the same data.
+   * Returns true if this MANIFEST began with the final state of the previous one, and has had no
+   * dependent edit since. The previous MANIFEST and the new WAL then recover to the same data.
    */
   get continuesFormer(): boolean {
     return this.#continuesFormer && this.#lastDependentEnd === 0;
   }
 
-  /** Is it another MANIFEST than the one followed so far? */
+  /** Returns true if `stat` has another name or inode than the tracked MANIFEST. */
   isNew(stat: ManifestStat): boolean {
     return stat.name !== this.#name || stat.inode !== this.#inode;
   }
 
-  /** Is it another file under the name that was followed so far? */
+  /** Returns true if `stat` has the tracked MANIFEST's name, but is another or a truncated file. */
   isReplaced(stat: ManifestStat): boolean {
     return (
       stat.name === this.#name && (stat.inode !== this.#inode || stat.size < this.#cursor.wholeEnd)
     );
   }
 
-  /** The first file number that was free when this MANIFEST was begun. */
+  /**
+   * Returns the first file number that was free when this MANIFEST began, or 0 if it is unknown.
+   */
   get firstFreeNumber(): number {
     return this.#state.first.nextFileNumber ?? 0;
   }
 
-  /** Reads the next MANIFEST from its beginning, whatever its name is. */
+  /**
+   * Forgets the tracked and the previous MANIFEST, so that the next `follow` starts at offset 0.
+   */
   restart(): void {
     this.#name = "";
     this.#former = undefined;
   }
 
   /**
-   * Reads up to the size of the cut. Without `wal`, all edits count as dependent, and so do those
-   * of a new MANIFEST that does not continue the former one.
+   * Reads the MANIFEST's new edits up to `stat.size`, applies them to `state`, and records where
+   * the last dependent edit ends. Switches files if `stat` is another MANIFEST. Throws if the file
+   * is damaged or unsupported, and `CutOutdated` if it is gone.
+   *
+   * Without `wal`, all edits count as dependent. So do those of a new MANIFEST that doesn't
+   * continue the previous one.
    */
   async follow(stat: ManifestStat, wal: CutWal | undefined, signal: AbortSignal): Promise<void> {
     const isNew = this.isNew(stat);
     if (isNew) await this.#begin(stat, signal);
+
     const scratch = new Uint8Array(
       Math.min(MANIFEST_STEP_BYTES, Math.max(0, stat.size - this.#cursor.nextOffset)),
     );
@@ -158,27 +186,35 @@ export class ManifestTracker {
       const offset = this.#cursor.nextOffset;
       const want = Math.min(scratch.length, stat.size - offset);
       if (want <= 0) break;
+
       const got = await this.#read(scratch.subarray(0, want), offset);
       for (const unit of this.#cursor.feed(scratch.subarray(0, got))) {
         const isCompared = this.#comparedWith !== undefined;
         const isKnown = this.#continuesFormer || (!isNew && wal?.isManifestShipped === true);
         const isUnknown = wal === undefined || isCompared || !isKnown;
-        if (isUnknown || (await this.#isDependent(unit, wal))) this.#lastDependentEnd = unit.end;
+        if (isUnknown || (await this.#checkDependent(unit, wal))) this.#lastDependentEnd = unit.end;
+
         this.#state.apply(unit);
-        // The old MANIFEST got another edit, which the image may lack.
+        // The old MANIFEST got another edit, which the log may lack.
         if (this.#expected === this.#state) this.#expected = undefined;
         if (isCompared) this.#compare(unit);
-        for (const { addedTables } of unit.edits)
+        for (const { addedTables } of unit.edits) {
           for (const { number } of addedTables) this.#droppedTables.delete(number);
+        }
       }
+
       const problem = this.#cursor.problem();
       if (problem !== undefined) throw problem;
       if (this.#cursor.nextOffset <= offset) break;
-      this.#deps.manifests.hasGrown(this.#cursor.file);
+      this.#deps.manifests.markGrown(this.#cursor.file);
     }
   }
 
-  /** For a MANIFEST that the master has left, and may have deleted. False if it can't be read. */
+  /**
+   * Reads and applies the remaining edits of a MANIFEST that the master no longer uses. It reads
+   * through the open handle, because the file may be deleted. Returns false unless the whole file
+   * could be read.
+   */
   async readToEnd(wal: CutWal, signal: AbortSignal): Promise<boolean> {
     try {
       const stat = await this.#handle?.stat();
@@ -191,45 +227,54 @@ export class ManifestTracker {
     }
   }
 
-  /** Is there an edit after `offset` that must commit together with the WAL? */
+  /** Returns true if an edit after this file offset must reach the log together with the WAL. */
   hasDependentAfter(offset: number): boolean {
     return this.#lastDependentEnd > offset;
   }
 
+  /** Returns true if the MANIFEST records a flush after this file offset. */
   hasFlushAfter(offset: number): boolean {
     return this.#state.lastFlushEnd > offset;
   }
 
-  /** Throws `FilesElsewhere` (invalid) if tables lie in other directories. */
+  /**
+   * Returns the tables and blob files that the database consists of. Throws `FilesElsewhere` (kind
+   * `invalid`) if tables are in other directories.
+   */
   liveFiles(): LiveFile[] {
-    // Checks what can't be replicated.
+    // Called only because it throws for files that can't be replicated.
     this.#state.liveFiles();
     const files: LiveFile[] = [];
     for (const { id: columnFamily, tables } of this.#state.columnFamilies.values()) {
-      for (const { number, size } of tables.values())
+      for (const { number, size } of tables.values()) {
         files.push({ name: tableFileName(number), size, columnFamily });
+      }
     }
-    for (const { number, size } of this.#state.blobFiles())
+    for (const { number, size } of this.#state.blobFiles()) {
       files.push({ name: blobFileName(number), size });
+    }
     return files;
   }
 
-  /** Those of the tables and blob files. */
+  /** Returns the file numbers of the live tables and blob files. */
   liveNumbers(): Set<number> {
     return new Set(
       [...this.#state.tables(), ...this.#state.blobFiles()].map(({ number }) => number),
     );
   }
 
+  /** Returns which MANIFEST was read and how far, in a form that can be saved for `resume`. */
   get position(): ManifestPosition {
     const lastSequence = String(this.#state.lastSequence);
     return { name: this.#name, inode: String(this.#inode), end: this.wholeEnd, lastSequence };
   }
 
   /**
-   * Reads a MANIFEST of which an earlier run has found that it has no dependent edit up to `known`.
-   * True if it has only compactions after that. A flush counts as dependent, because its WAL is
-   * gone. `isShipped`: the image has a part of this MANIFEST, not only an earlier one.
+   * Reads a MANIFEST in which an earlier run has found no unshipped dependent edit up to the
+   * position `known`. Returns true if the file matches that position, and only compactions follow
+   * it. A flush counts as dependent here, because its WAL is gone.
+   *
+   * `isShipped` is true if the log has a part of this MANIFEST, and not only an earlier one.
    */
   async resume(
     stat: ManifestStat,
@@ -237,7 +282,8 @@ export class ManifestTracker {
     signal: AbortSignal,
   ): Promise<boolean> {
     if (stat.name !== known.name || stat.size < known.end) return false;
-    // The whole file is parsed already, and usually decides.
+
+    // Try the whole file first. Its parsed state is cached, and is usually enough to decide.
     await this.follow(stat, undefined, signal);
     if (this.hasFlushAfter(known.end)) return false;
     if (this.wholeEnd !== known.end) {
@@ -245,6 +291,7 @@ export class ManifestTracker {
       await this.follow({ ...stat, size: known.end }, undefined, signal);
     }
     if (!isDeepStrictEqual(this.position, known)) return false;
+
     const minimum = this.#state.oldestWalToKeep();
     this.#lastDependentEnd = 0;
     const wal = { isManifestShipped: true, covers: () => false, readAhead: async () => {} };
@@ -255,19 +302,25 @@ export class ManifestTracker {
     return isResumed;
   }
 
+  /** Closes the MANIFEST file, and keeps the state that was read. */
   async close(): Promise<void> {
     const handle = this.#handle;
     this.#handle = undefined;
     await handle?.close();
   }
 
+  /**
+   * Switches to another MANIFEST: opens it, keeps the old state for comparisons, and resets the
+   * reader. If there is nothing to compare with, loads the whole state from `ParsedManifests`.
+   */
   async #begin(stat: ManifestStat, signal: AbortSignal): Promise<void> {
     await this.close();
     const path = `${this.#directory}/${stat.name}`;
     const file = await this.#open(path);
     this.#handle = file;
+
     this.generation++;
-    // A MANIFEST that began older is no measure for the next one.
+    // A MANIFEST that has lost a flush must not become the baseline for the next one.
     if (this.#name !== "" && !this.beganOlder) this.#former = this.#state;
     this.#droppedTables = new Set([...(this.#former?.tables() ?? [])].map(({ number }) => number));
     this.#name = stat.name;
@@ -278,6 +331,7 @@ export class ManifestTracker {
     this.#comparedWith = this.#expected;
     this.#expected = undefined;
     this.#continuesFormer = false;
+
     // Nothing is compared with the edits of the first MANIFEST, and all count as dependent.
     if (this.#former !== undefined || this.#comparedWith !== undefined) return;
     const { state, end } = await this.#deps.manifests.read({ ...stat, path, file }, signal);
@@ -287,8 +341,9 @@ export class ManifestTracker {
   }
 
   /**
-   * Checks whether the copy of the former state, with which a new MANIFEST begins, is complete
-   * after this unit. The copy deletes no table and adds no new one.
+   * Compares the beginning of a new MANIFEST with the expected state, after one more unit was
+   * applied. Sets `#continuesFormer` once the two are equal. Gives up if the unit deletes a table
+   * or adds an unknown one, because RocksDB's copy of the previous state does neither.
    */
   #compare({ edits }: ManifestUnit): void {
     const former = this.#comparedWith;
@@ -300,6 +355,7 @@ export class ManifestTracker {
         addedTables.every(({ number }) => tables?.has(number) === true)
       );
     });
+
     // The edit with a column family's files is the one that sets its log number.
     const hasFiles = edits.some(({ logNumber }) => logNumber !== undefined);
     const isWhole = isCopy && hasFiles && this.#state.hasSameContents(former);
@@ -310,7 +366,10 @@ export class ManifestTracker {
     if (isWhole || !isCopy) this.#comparedWith = undefined;
   }
 
-  /** RocksDB deletes a MANIFEST after it has written the next one. */
+  /**
+   * Opens a MANIFEST for reading. Throws `CutOutdated` if it is gone, because RocksDB deletes a
+   * MANIFEST after it has written the next one.
+   */
   async #open(path: string): Promise<FileHandle> {
     try {
       return await this.#deps.fs.open(path, "read");
@@ -319,7 +378,11 @@ export class ManifestTracker {
     }
   }
 
-  async #isDependent(unit: ManifestUnit, wal: CutWal): Promise<boolean> {
+  /**
+   * Checks whether these edits must reach the log together with the WAL. If they seem to, it first
+   * reads the WALs up to the cut, and classifies them again.
+   */
+  async #checkDependent(unit: ManifestUnit, wal: CutWal): Promise<boolean> {
     const context = {
       state: this.#state,
       walCovers: (oldestWal: number, first: bigint, last: bigint) =>
@@ -331,6 +394,10 @@ export class ManifestTracker {
     return classify(unit, context).kind === "dependent";
   }
 
+  /**
+   * Fills `target` from the MANIFEST at `offset`, and returns the number of bytes. Throws
+   * `ManifestShrank` if the file ends too early.
+   */
   async #read(target: Uint8Array, offset: number): Promise<number> {
     this.#handle ??= await this.#open(`${this.#directory}/${this.#name}`);
     const got = await this.#handle.read(target, offset);

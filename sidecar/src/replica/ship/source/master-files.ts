@@ -20,27 +20,30 @@ import { CutTaker } from "./take-cut.ts";
 import type { RemovedDatabases } from "../../disk/database/removed-databases.ts";
 import type { Identities } from "../../disk/local-state.ts";
 
-/** With more files, one round for all callers costs less than a comparison for each. */
+/**
+ * The most files that `isUnchanged` compares. With more, one round of shipping for all waiting
+ * barriers costs less than a comparison for each.
+ */
 const COMPARED_MAX = 16;
-/** For each reason in the status. */
+/** The most unprotected files that the status lists for each reason. */
 const LISTED_MAX = 20;
 
 /** Changes that must commit together with the WAL of their cut. */
 export interface DependentChanges {
-  /** Those whose MANIFESTs have dependent edits. */
+  /** The databases whose MANIFESTs have edits that replaying the WAL can't reproduce. */
   readonly databases: readonly ShippedDatabase[];
   /** Have the extra files changed? */
   readonly extraFiles: boolean;
 }
 
-/** What is known of a disk that is ahead of the image. */
+/** What this member's last epoch has recorded about a disk that is ahead of the log. */
 export interface LastEpoch {
   /** How much of each MANIFEST the log covers. */
   readonly manifests: ManifestPositions;
   readonly removed: RemovedDatabases;
 }
 
-/** See `ShipConfig`. */
+/** The settings that `MasterFiles` needs. `ShipConfig` describes them. */
 export interface MasterFilesConfig {
   readonly layout: Layout;
   readonly chunkBytes: number;
@@ -49,14 +52,18 @@ export interface MasterFilesConfig {
 
 export interface MasterFilesDeps
   extends
-    Omit<DatabaseSetDeps, "mayHaveCopied" | "keepsDatabase">,
+    Omit<DatabaseSetDeps, "mayHaveCopied" | "decideKeepInLog">,
     Pick<DatabaseUseDeps, "ownNames" | "mayHaveClient"> {
   readonly identities: Identities;
-  /** See `ShipDeps`. */
+  /** Waits until a cut with a substitute database may be shipped, and rejects if it must not be. */
   readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
 }
 
-/** All files of the master that are shipped: its databases, and the extra files beside them. */
+/**
+ * The shipper's view of the master's files: its databases, and the extra files beside them. It
+ * takes cuts (the sizes of all files at one instant), and tells how they differ from the image (the
+ * files as the log has them).
+ */
 export class MasterFiles {
   readonly extraFiles: ShippedExtraFiles;
   readonly activity: DatabaseActivity;
@@ -66,7 +73,7 @@ export class MasterFiles {
   readonly #databases: DatabaseSet;
   readonly #directory: DataDirectory;
   readonly #cuts: CutTaker;
-  /** Of the last cut. */
+  /** The listing of the data directory at the last cut. */
   #listing: DataListing | undefined;
   #isPrepared = false;
 
@@ -77,7 +84,7 @@ export class MasterFiles {
     this.#databases = new DatabaseSet(layout, {
       ...deps,
       mayHaveCopied: (name) => this.use.mayHaveCopied(name),
-      keepsDatabase: (database, signal) => this.use.keepsDatabase(database, signal),
+      decideKeepInLog: (database, signal) => this.use.decideKeepInLog(database, signal),
     });
     this.extraFiles = new ShippedExtraFiles({
       ...deps,
@@ -103,58 +110,76 @@ export class MasterFiles {
     });
   }
 
+  /** Returns all tracked databases, including those whose removal is still being shipped. */
   get databases(): readonly ShippedDatabase[] {
     return this.#databases.all;
   }
 
+  /**
+   * Returns the databases that the master has removed or replaced, but the bucket may still have.
+   */
   get removedDatabases(): RemovedDatabases {
     return this.#databases.removed;
   }
 
+  /** Updates `removedDatabases` from the disk, for times when shipping waits for the bucket. */
   findRemovals(): Promise<void> {
     return this.#databases.findRemovals();
   }
 
+  /**
+   * Returns the files for which a barrier guarantees less than usual, for the status. It lists at
+   * most `LISTED_MAX` for each reason, except for `TooLarge` and `ChangesWhileRead`.
+   */
   get unprotected(): UnprotectedFile[] {
     const unordered = this.#cuts.unordered.map((path) => ({ path, reason: "Unordered" as const }));
     const restless = this.#cuts.restless.paths.map((path) => ({
-      path: `${path || "."}/`,
+      path: directoryLabel(path),
       reason: "Restless" as const,
     }));
     const skipped = this.#listing?.skipped ?? [];
     return [
       ...this.extraFiles.unprotected,
-      ...firstOfEach([...unordered, ...restless, ...skipped, ...this.#withoutWal()]),
-      ...firstOfEach(this.#crashDumps.map((path) => ({ path, reason: "CrashDump" }))),
+      ...limitPerReason([...unordered, ...restless, ...skipped, ...this.#withoutWal()]),
+      ...limitPerReason(this.#crashDumps.map((path) => ({ path, reason: "CrashDump" }))),
     ];
   }
 
+  /** Returns the relative paths of the crash dumps that the last cut has found. */
   get #crashDumps(): readonly string[] {
     return this.#listing?.crashDumps ?? [];
   }
 
+  /** Returns a status entry for each database that the master writes with `disableWAL`. */
   #withoutWal(): UnprotectedFile[] {
     const found = this.databases.filter(bypassesWal);
     if (found.length === 0) return [];
     const mayHaveJournal =
       found.length < this.databases.length || this.#deps.shipped.mayHaveJournal;
     return found.map(({ location }) => ({
-      path: `${posix.relative(this.#layout.dataDirectory, location.path) || "."}/`,
+      path: directoryLabel(posix.relative(this.#layout.dataDirectory, location.path)),
       reason: mayHaveJournal ? "NoOwnWal" : "NoWal",
     }));
   }
 
-  /** The master has not started yet. */
-  async diskEqualsImage({ sequences }: ImageState, signal: AbortSignal): Promise<void> {
+  /**
+   * Initializes the tracking of all files from a disk that holds exactly what the log has, so that
+   * new writes can be shipped without a checkpoint. Call it before the master starts.
+   */
+  async startFromImage({ sequences }: ImageState, signal: AbortSignal): Promise<void> {
     await this.prepare();
     await this.extraFiles.begin(true);
     for (const database of this.databases) {
       const last = sequences.get(database.name);
-      await database.diskEqualsImage(last === undefined ? undefined : BigInt(last), signal);
+      await database.startFromImage(last === undefined ? undefined : BigInt(last), signal);
     }
   }
 
-  /** See `ShippedDatabase.resume`. Throws like `takeCut`. */
+  /**
+   * Initializes the tracking of all files from a disk that is ahead of the log, before the master
+   * starts. Returns true if there are databases and the log lacks only WAL of them, so that no
+   * checkpoint must come first. Throws the errors of `takeCut`.
+   */
   async resume(
     { sequences }: ImageState,
     { manifests, removed }: LastEpoch,
@@ -164,43 +189,56 @@ export class MasterFiles {
     await this.extraFiles.begin(false);
     await this.#databases.resumeRemovals(removed);
     if (this.removedDatabases.size > 0) return false;
+
     for (const database of this.databases) {
       const last = sequences.get(database.name);
       const known = manifests.get(database.name);
-      if (!(await database.resume(known, last === undefined ? undefined : BigInt(last), signal)))
+      if (!(await database.resume(known, last === undefined ? undefined : BigInt(last), signal))) {
         return false;
+      }
     }
     return this.databases.length > 0;
   }
 
-  /** Call it when the last cut is with the log writer. */
+  /**
+   * Returns the MANIFEST position of each database whose rows are all in the log, for a later
+   * `resume`. Read it only after the last cut was passed to the log writer.
+   */
   get coveredManifests(): ManifestPositions {
     const covered = this.databases.filter(({ isCovered }) => isCovered);
     return new Map(covered.map(({ name, manifest }) => [name, manifest.position]));
   }
 
   /**
-   * The master has ended, and the image has all that it wrote. False if new WAL must wait for a
-   * checkpoint after the next start.
+   * Prepares the databases to continue shipping WAL after the master restarts. Returns false if a
+   * checkpoint must come first. Call it once the master has exited and all its writes are shipped.
    */
   expectRestart(): boolean {
     return this.databases.every((database) => database.expectRestart());
   }
 
-  /** Takes over the WALs that an earlier run retained and did not ship. */
+  /**
+   * Starts tracking the databases that the log has, and takes over the WALs that an earlier run has
+   * retained but not shipped. Does nothing once it has succeeded.
+   */
   async prepare(): Promise<void> {
     if (this.#isPrepared) return;
     await this.#databases.prepare();
     this.#isPrepared = true;
   }
 
-  /** Measures all files at one instant and reads the MANIFESTs up to there. */
+  /**
+   * Measures all files at one instant, and returns the result. Also brings the tracked state up to
+   * that instant: finds new and removed databases, retains new WALs, notes changed extra files, and
+   * reads the MANIFESTs. Its errors include `DamageFound`, `CutOutdated` and `CutUnsettled`.
+   */
   async takeCut(signal: AbortSignal): Promise<Cut> {
     await this.#databases.forgetRemoved();
     const cut = await this.#takeShippableCut(signal);
-    this.extraFiles.noticed(cut.extraFiles);
+    this.extraFiles.recordCut(cut.extraFiles);
     this.#deps.listings.keepOnly(this.directories());
     await this.#databases.follow(cut, signal);
+
     for (const { wals, manifest } of this.databases) {
       const wal = wals.get(manifest.state.bypassedWal);
       if (wal !== undefined) wal.wasBypassed = true;
@@ -208,7 +246,10 @@ export class MasterFiles {
     return cut;
   }
 
-  /** Takes a cut. If the master has a substitute for its database, waits for the verdict on that. */
+  /**
+   * Measures all files at one instant. If the master seems to use a new database instead of the
+   * replicated one, waits until the member allows shipping, and rejects if the member forbids it.
+   */
   async #takeShippableCut(signal: AbortSignal): Promise<Cut> {
     for (;;) {
       const cut = await this.#cuts.take(signal);
@@ -220,18 +261,21 @@ export class MasterFiles {
   }
 
   /**
-   * Does the disk hold exactly this cut again? Only compares what the file system reports about the
-   * files, which takes microseconds. False if that isn't certain, or takes longer. Databases only
-   * grow, but extra files may have changed and changed back in the meantime.
+   * Returns true if the disk holds exactly what this cut has measured. It compares only file
+   * metadata, which takes microseconds, and returns false if it can't be certain or if there are
+   * too many files. Databases only grow, but extra files may have changed and changed back. If it
+   * lists the data directory, it passes any new database to `DatabaseUse.admit`.
    */
   async isUnchanged(cut: Cut): Promise<boolean> {
-    // The directory, CURRENT and the MANIFEST.
+    // Besides its WALs, each database has three things to check: directory, CURRENT and MANIFEST.
     const own = [...cut.databases.values()].reduce((sum, { wals }) => sum + wals.length + 3, 0);
     if (own + cut.extraFiles.length > COMPARED_MAX) return false;
+
     for (const database of this.databases) {
       const part = cut.databases.get(database.name);
       if (part === undefined || !(await database.isUnchanged(part))) return false;
     }
+
     const { extraFiles, crashDumps, found, problem } = await this.#list();
     if (found.length > 0 || problem !== undefined) return false;
     if (this.use.substitute !== undefined) return false;
@@ -240,13 +284,14 @@ export class MasterFiles {
   }
 
   /**
-   * At least one of these files and directories changes with everything that the master writes
-   * after this cut. Empty if that isn't certain.
+   * Returns the files and directories to watch for writes after this cut. Every write of the master
+   * changes at least one of them. Returns an empty list if that can't be guaranteed.
    */
   changingFiles(cut: Cut | undefined): readonly ChangingFile[] {
     if (cut === undefined || !this.extraFiles.isCurrent(cut.extraFiles)) return [];
     const files = this.databases.map((each) => each.changingFiles(cut.databases.get(each.name)));
     if (files.length === 0 || files.some(({ length }) => length === 0)) return [];
+
     const extraFiles = cut.extraFiles.map(({ local }) => ({ path: local, onlyGrows: false }));
     // The master may write data into a file that has looked like a dump so far.
     for (const path of this.#crashDumps) {
@@ -255,13 +300,18 @@ export class MasterFiles {
     return [...new Map([...files.flat(), ...extraFiles].map((each) => [each.path, each])).values()];
   }
 
-  /** Checks the WAL of the cut before a group with it begins. Throws if it can't be read. */
+  /**
+   * Reads and checks all WAL records up to the cut, without shipping them. Requires a checkpoint if
+   * that reveals a gap or a replaced database. Throws if a needed WAL can't be read. Call it before
+   * a group of entries begins, because a group can't be abandoned.
+   */
   async readAhead(cut: Cut, signal: AbortSignal): Promise<void> {
     for (const [database, part] of this.#partsOf(cut)) await database.readAhead(part, signal);
   }
 
   /**
-   * Undefined if the WAL of the cut can be shipped by itself. That of several databases can't: a
+   * Returns the changes that must be shipped in one atomic group with the cut's WAL, or undefined
+   * if the WAL can be shipped by itself. New WAL in several databases also needs a group, because a
    * part of it is not a state that a crash could have left.
    */
   dependentChanges(cut: Cut): DependentChanges | undefined {
@@ -273,16 +323,23 @@ export class MasterFiles {
       : undefined;
   }
 
-  /** Do MANIFESTs have edits that the image lacks? */
+  /** Returns true if any MANIFEST has edits that the log lacks. */
   get haveManifestsGrown(): boolean {
     return this.databases.some(({ hasManifestGrown }) => hasManifestGrown);
   }
 
+  /**
+   * Converts a file's path in the log to its path on the disk. Returns undefined if it is neither
+   * an extra file nor part of a tracked database.
+   */
   toLocal(file: ImagePath): string | undefined {
     return this.#databases.get(databaseOf(file))?.toLocal(file) ?? this.extraFiles.toLocal(file);
   }
 
-  /** Bytes of WAL that were not read yet. If they can't be measured, the next cut reports why. */
+  /**
+   * Finds, retains and measures the WALs, and returns how many of their bytes were not read yet.
+   * Returns Infinity if they can't be measured. The next cut then reports the error.
+   */
   async peek(): Promise<number> {
     let bytes = 0;
     try {
@@ -294,34 +351,44 @@ export class MasterFiles {
     }
   }
 
+  /** Returns the directories of all databases, including separate WAL directories. */
   databaseDirectories(): string[] {
     return directoriesOf(this.databases.map(({ location }) => location));
   }
 
-  /** Where changes show. */
+  /** Returns the directories in which the master may change files, as of the last cut. */
   directories(): string[] {
     const others = (this.#listing?.extraFiles ?? []).filter(({ stat }) => stat.kind !== "file");
     const own = this.databaseDirectories();
     return [...new Set([this.#layout.dataDirectory, ...own, ...others.map(({ local }) => local)])];
   }
 
-  /** Why a barrier can't cover everything that was on the disk. */
+  /**
+   * Returns the error that keeps a barrier from covering all files, or undefined if there is none.
+   */
   problem(hasMasterEnded: boolean): unknown {
     const problem = this.databases.map((each) => each.problem(hasMasterEnded)).find(Boolean);
     return problem ?? this.#listing?.problem;
   }
 
+  /** Returns why an unshipped WAL couldn't be retained by a link or a copy, or undefined. */
   get linkError(): Error | undefined {
     return this.databases.find(({ wals }) => wals.linkError)?.wals.linkError;
   }
 
+  /**
+   * Returns a `DatabaseMissing` error if there is no database yet, or a configured one is missing.
+   */
   get absent(): MetaMasterError | undefined {
     return this.#databases.absent;
   }
 
-  /** An entry is durable. Returns the WAL bytes that it made durable. */
-  durable(draft: Draft): number {
-    this.#databases.stored(draft);
+  /**
+   * Records that the bucket has this entry: advances the durable size of its WALs, and forgets the
+   * database removals that it completes. Returns the number of WAL bytes that became durable.
+   */
+  recordStored(draft: Draft): number {
+    this.#databases.recordStored(draft);
     let bytes = 0;
     for (const operation of draft.operations) {
       if (operation.type !== "append") continue;
@@ -336,20 +403,22 @@ export class MasterFiles {
     return bytes;
   }
 
-  /** Removes what was retained of WALs that are shipped whole. */
+  /** Deletes the links and copies of the finished WALs that are completely in the bucket. */
   async releaseShipped(): Promise<void> {
     for (const { wals } of this.databases) await wals.releaseShipped();
   }
 
-  /** What the next cut measures is final. */
-  masterEnded(): void {
-    for (const database of this.databases) database.masterEnded();
+  /** Records that the master has exited, so that the WAL sizes of the next cut count as final. */
+  recordMasterExit(): void {
+    for (const database of this.databases) database.recordMasterExit();
   }
 
+  /** Closes the open files of all databases, and deletes the links to their IDENTITY and LOCK. */
   async close(): Promise<void> {
     for (const database of this.databases) await database.close();
   }
 
+  /** Pairs each database that exists in the cut with its part of the cut. */
   #partsOf(cut: Cut): (readonly [ShippedDatabase, DatabaseCut])[] {
     return this.databases.flatMap((database) => {
       const part = cut.databases.get(database.name);
@@ -357,6 +426,7 @@ export class MasterFiles {
     });
   }
 
+  /** Lists the data directory, and passes each new database to `DatabaseUse.admit`. */
   #list(): Promise<DataListing> {
     const known = this.databases.map(({ location }) => location);
     return this.#directory.list(known, {
@@ -365,6 +435,10 @@ export class MasterFiles {
     });
   }
 
+  /**
+   * Lists the data directory and keeps the listing, adds new databases, and returns the extra
+   * files.
+   */
   async #discover(): Promise<ExtraFileListing> {
     const listing = await this.#list();
     for (const location of listing.found) await this.#databases.add(location);
@@ -373,13 +447,22 @@ export class MasterFiles {
   }
 }
 
-/** The master has flushed rows that it wrote without the WAL, and has not used the WAL since. */
+/**
+ * Returns true if the master has flushed rows that it wrote with `disableWAL`, and has not used the
+ * WAL since.
+ */
 function bypassesWal({ wals }: ShippedDatabase): boolean {
   const newest = wals.files.at(-1);
   return newest?.wasBypassed === true && newest.cursor.batches === 0;
 }
 
-function firstOfEach(files: readonly UnprotectedFile[]): UnprotectedFile[] {
+/** Formats a relative directory path for the status, with a trailing slash. "" becomes "./". */
+function directoryLabel(path: string): string {
+  return path === "" ? "./" : `${path}/`;
+}
+
+/** Returns the first `LISTED_MAX` files for each reason, in their original order. */
+function limitPerReason(files: readonly UnprotectedFile[]): UnprotectedFile[] {
   const counts = new Map<string, number>();
   return files.filter(({ reason }) => {
     const count = (counts.get(reason) ?? 0) + 1;

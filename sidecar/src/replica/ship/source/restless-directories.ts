@@ -1,21 +1,27 @@
 import type { ExtraFile, ExtraFileListing } from "../../disk/files/extra-files.ts";
 
-/** A directory rests again after so many cuts without a new or a removed file in it. */
+/** A directory stops being restless after this many cuts without a new or removed file in it. */
 const RESTING_CUTS = 16;
 
 /**
- * Directories in which files come and go faster than two listings take. To wait for them would stop
- * all barriers, so a cut has the files of both listings, and the status names the directory.
+ * Tracks "restless" directories, in which files come and go so fast that two listings never agree.
+ * Waiting for them to agree would block all barriers. So a cut includes the files of both listings,
+ * and the status reports the directory.
  */
 export class RestlessDirectories {
-  /** With the number of cuts for which each has rested. */
+  /** For each restless directory, the number of cuts since a file last came or went in it. */
   readonly #resting = new Map<string, number>();
 
+  /**
+   * Returns the directories in which files come and go too fast to be listed reliably, relative to
+   * the data directory.
+   */
   get paths(): string[] {
     return [...this.#resting.keys()];
   }
 
-  cutBegins(): void {
+  /** Counts one more cut, and forgets the directories that were quiet for `RESTING_CUTS` cuts. */
+  countCut(): void {
     for (const [path, cuts] of this.#resting) {
       if (cuts >= RESTING_CUTS) this.#resting.delete(path);
       else this.#resting.set(path, cuts + 1);
@@ -23,8 +29,12 @@ export class RestlessDirectories {
   }
 
   /**
-   * Two listings with the same files, or undefined if they differ in a directory that is not
-   * restless. `givesUp`: every such directory becomes restless.
+   * Returns versions of the two listings that have the same files in the same order. A file that
+   * came or went in a restless directory is included in both, and restarts that directory's count
+   * of quiet cuts.
+   *
+   * Returns undefined if a file came or went in any other directory. With `givesUp`, that directory
+   * is marked as restless instead.
    */
   align(
     before: ExtraFileListing,
@@ -32,28 +42,35 @@ export class RestlessDirectories {
     givesUp: boolean,
   ): readonly [ExtraFileListing, ExtraFileListing] | undefined {
     const isSame =
-      before.length === after.length && before.every((file, at) => isSameName(file, after[at]));
+      before.length === after.length &&
+      before.every((file, at) => isSamePathAndInode(file, after[at]));
     if (isSame && this.#resting.size === 0) return [before, after];
-    const [early, late] = [byPath(before), byPath(after)];
-    const isKept = (path: string): boolean => isSameName(early.get(path), late.get(path));
+
+    const early = byPath(before);
+    const late = byPath(after);
+    const isKept = (path: string): boolean => isSamePathAndInode(early.get(path), late.get(path));
     const paths = [...new Set([...early.keys(), ...late.keys()])].toSorted();
     for (const path of paths.filter((each) => !isKept(each) && isKept(parentOf(each)))) {
-      const directory = this.#around(path) ?? (givesUp ? parentOf(path) : undefined);
+      const directory = this.#restlessAncestorOf(path) ?? (givesUp ? parentOf(path) : undefined);
       if (directory === undefined) return undefined;
       this.#resting.set(directory, 0);
     }
-    // The first file of an empty data directory.
+    // An empty data directory is not listed, so it appears together with its first file.
     if (!isKept("") && paths.length > 0) return undefined;
-    const [first, second] = [new Map<string, ExtraFile>(), new Map<string, ExtraFile>()];
+
+    const first = new Map<string, ExtraFile>();
+    const second = new Map<string, ExtraFile>();
     for (const path of paths) {
       const newest = late.get(path) ?? early.get(path);
       // A file may have taken the place of its directory.
       if (
         newest === undefined ||
         (path !== "" && second.get(parentOf(path))?.stat.kind !== "directory")
-      )
+      ) {
         continue;
-      const isFleeting = !isKept(path) || this.#around(path) !== undefined;
+      }
+
+      const isFleeting = !isKept(path) || this.#restlessAncestorOf(path) !== undefined;
       const oldest = (isKept(path) && early.get(path)) || newest;
       first.set(path, isFleeting ? { ...oldest, isFleeting } : oldest);
       second.set(path, newest);
@@ -61,15 +78,18 @@ export class RestlessDirectories {
     return [[...first.values()], [...second.values()]];
   }
 
-  /** The restless directory that has this file. The data directory has only its own files. */
-  #around(path: string): string | undefined {
+  /**
+   * Returns the restless directory that contains this path at any depth, or undefined. The data
+   * directory itself counts only for its direct children.
+   */
+  #restlessAncestorOf(path: string): string | undefined {
     return this.paths.find((each) =>
       each === "" ? !path.includes("/") : path.startsWith(`${each}/`),
     );
   }
 }
 
-function isSameName(left: ExtraFile | undefined, right: ExtraFile | undefined): boolean {
+function isSamePathAndInode(left: ExtraFile | undefined, right: ExtraFile | undefined): boolean {
   return left !== undefined && left.path === right?.path && left.stat.inode === right.stat.inode;
 }
 

@@ -3,13 +3,19 @@ import type { WalCursorSnapshot } from "../../../rocksdb/wal-cursor.ts";
 import { RecordReader } from "../../../rocksdb/record-reader.ts";
 import type { ImagePath } from "../../../log/format/entry.ts";
 
-/** Reads records a second time, which is long after their first check. */
+/**
+ * Verifies the checksums of WAL or MANIFEST records that are read from the disk a second time. They
+ * may have been damaged since their first check.
+ */
 export class SecondRead {
   readonly #path: ImagePath;
   readonly #end: number;
   readonly #reader: RecordReader;
 
-  /** `start` and `end`: the offsets of whole records. `wal`: undefined for a MANIFEST. */
+  /**
+   * Prepares to verify the bytes from `start` to `end`, which must be record boundaries. Omit `wal`
+   * for a MANIFEST.
+   */
   constructor(
     path: ImagePath,
     { start, end }: { readonly start: number; readonly end: number },
@@ -22,12 +28,15 @@ export class SecondRead {
     this.#reader = new RecordReader(ignore, wal?.fileNumber, start === 0 ? undefined : from);
   }
 
-  /** Throws `DamageFound`, at the latest for the last bytes. */
+  /**
+   * Verifies the next bytes of the range, which must be passed in order. If any record is damaged,
+   * the call with the last bytes throws `DamageFound`.
+   */
   check(offset: number, bytes: Uint8Array): void {
     const end = offset + bytes.length;
     if (this.#reader.nextOffset === offset) this.#reader.feed(bytes);
     if (end < this.#end || this.#reader.wholeEnd === end) return;
-    const fault = `has changed behind offset ${this.#reader.wholeEnd} since it was checked`;
+    const fault = `has changed after offset ${this.#reader.wholeEnd} since it was checked`;
     throw new DamageFound({ path: this.#path, fault }, true);
   }
 }

@@ -20,7 +20,7 @@ import {
   type ChangingFile,
 } from "./cut.ts";
 import { ManifestTracker, type CutWal } from "./manifest-tracker.ts";
-import { findOpenTransactions } from "../../disk/database/open-transactions.ts";
+import { loadOpenTransactions } from "../../disk/database/open-transactions.ts";
 import type { WalChunk } from "./wal-file.ts";
 import { findFlushedBelow, WalSet, type WalSetDeps } from "./wal-set.ts";
 import { WalStream } from "./wal-stream.ts";
@@ -29,9 +29,9 @@ import { WalStream } from "./wal-stream.ts";
 export interface CheckpointCause {
   readonly reason: "Gap" | "Reopen" | "Start";
   readonly message: string;
-  /** Undefined: it concerns all databases. */
+  /** The name of the affected database, or undefined if all are affected. */
   readonly database?: string;
-  /** The gap is only possible, and not reported as one. */
+  /** Set if WAL is probably not missing, so that no gap is reported. */
   readonly isPrecaution?: true;
 }
 
@@ -39,25 +39,35 @@ export interface ShippedDatabaseDeps
   extends Omit<WalSetDeps, "onRecords" | "onGap" | "sequenceCounter" | "root">, HistoryGuardDeps {
   readonly dataDirectory: string;
   readonly manifests: ParsedManifests;
-  /** `Stopped`: it has ended because this member asked it to. */
+  /**
+   * Returns the state of the master. `Stopped` means that it has exited at this member's request.
+   */
   readonly master: () => "Running" | "Stopped" | "Unknown";
   readonly requireCheckpoint: (cause: CheckpointCause) => void;
-  /** See `ShipConfig`. */
+  /** The most bytes of new tables for whose upload writes may have to wait. */
   readonly backlogBytesMax: number;
   readonly metrics: { gapFound(database: string): void; databaseRemoved(database: string): void };
 }
 
-/** One database as shipping sees it: its MANIFEST, its WALs, and which of them are in the image. */
+/**
+ * Tracks one database of the primary, and how much of it is in the image (the files as the log has
+ * them). For each cut (see cut.ts), it determines how the new data can be shipped:
+ *
+ * - Usually the new WAL records are enough, because a standby can replay them.
+ * - "Dependent" MANIFEST edits, which a replay can't reproduce, must be shipped together with the
+ *   WAL, in one atomic group of entries.
+ * - If WAL is missing, or the database no longer continues the image, a checkpoint must come first.
+ */
 export class ShippedDatabase implements CutDatabase {
   readonly location: DatabaseLocation;
   readonly wals: WalSet;
   readonly manifest: ManifestTracker;
   readonly roots: readonly ImageRoot[];
-  /** The directory holds another database than the image, or none. */
+  /** The database that the log has was removed from this directory, or replaced by another one. */
   replaced = false;
   /** The last cut found no database here. */
   isGone = false;
-  /** It is gone, but checkpoints don't remove its files yet. */
+  /** The database is gone from the disk, but checkpoints don't remove it from the log yet. */
   isKeptInLog = false;
   /**
    * The disk has newer OPTIONS than the image. RocksDB writes them after it has added a column
@@ -65,7 +75,10 @@ export class ShippedDatabase implements CutDatabase {
    * a column family, so a checkpoint follows at once.
    */
   hasNewOptions = false;
-  /** Counts the groups that carried this database's MANIFEST: earlier plans are out of date. */
+  /**
+   * Counts how often this database's MANIFEST was shipped. A checkpoint that was planned at a lower
+   * count is out of date.
+   */
   manifestCommits = 0;
   /** The inodes of OPTIONS and IDENTITY when they were shipped. RocksDB never writes into them. */
   readonly smallInodes = new Map<string, bigint>();
@@ -73,16 +86,17 @@ export class ShippedDatabase implements CutDatabase {
   shippedOptions: { readonly name: string; readonly manifest: string } | undefined;
   /** Column families that have had a table in the database's directory, so not in `cf_paths`. */
   readonly localFamilies = new Set<number>();
-  /** The MANIFEST for which a checkpoint was required. */
+  /** The name of the last new MANIFEST for which a checkpoint was required. */
   #announced: string | undefined;
   /** Resolves when the stream knows the open transactions of the image. */
   #transactionsFound: Promise<void> | undefined;
   /**
-   * The log may be past the WALs below it, so none of their records may follow. Infinity: an
-   * earlier run has left a MANIFEST without a WAL in the image.
+   * A WAL number. The log may already have later data than the WALs below it, so their records must
+   * not be appended any more. It is Infinity while it is unknown, because an earlier run has left a
+   * MANIFEST without a WAL in the log.
    */
   #passedBelow: number;
-  /** WALs with smaller numbers are flushed, although the MANIFEST names no minimum. */
+  /** WALs with smaller numbers are flushed, although the MANIFEST records no oldest WAL to keep. */
   #flushedBelow = 0;
   readonly #stream: WalStream;
   readonly #current: CurrentFile;
@@ -98,6 +112,7 @@ export class ShippedDatabase implements CutDatabase {
       deps.metrics.gapFound(location.name);
       deps.requireCheckpoint({ reason: "Gap", message: `${location.name}: ${message}` });
     };
+
     this.location = location;
     this.roots = rootsOf(deps.dataDirectory, location);
     this.#deps = deps;
@@ -113,6 +128,7 @@ export class ShippedDatabase implements CutDatabase {
       onReopen: (message) =>
         deps.requireCheckpoint({ reason: "Reopen", message: `${location.name}: ${message}` }),
     });
+
     this.wals = new WalSet(location, {
       ...deps,
       root: this.roots.at(-1)?.root ?? location.name,
@@ -121,10 +137,15 @@ export class ShippedDatabase implements CutDatabase {
       onRecords: (file, feed) => {
         this.#stream.onRecords(file, feed);
         if (this.guard.read(file.cursor, feed.records)) return;
-        // It keeps these records out of the log. The next cut finds out why they went back.
-        deps.requireCheckpoint({ reason: "Reopen", message: `${location.name} went back` });
+        // Requiring a checkpoint keeps these records out of the log. The next cut finds out why
+        // their sequence numbers were reused.
+        deps.requireCheckpoint({
+          reason: "Reopen",
+          message: `${location.name} reuses sequence numbers`,
+        });
       },
     });
+
     this.manifest = new ManifestTracker(deps, location.path);
     this.#current = new CurrentFile(deps.fs, location.path);
     this.guard = new HistoryGuard(this, deps);
@@ -132,30 +153,41 @@ export class ShippedDatabase implements CutDatabase {
       this.#newestShipped("wal")?.number ?? (this.shippedManifest() === undefined ? 0 : Infinity);
   }
 
+  /** Returns the name of this database in the log. */
   get name(): string {
     return this.location.name;
   }
 
+  /** Returns the path in the log for a file name in this database's directory. */
   imagePath(name: string): ImagePath {
     return `${this.name}/${name}`;
   }
 
+  /**
+   * Converts a path in the log to the path on the disk, or to undefined if it isn't this
+   * database's.
+   */
   toLocal(file: ImagePath): string | undefined {
     const found = this.roots.find(({ root }) => file.startsWith(`${root}/`));
     return found && `${found.directory}${file.slice(found.root.length)}`;
   }
 
+  /**
+   * Returns the name, size and inode of the current MANIFEST, or undefined if there is no CURRENT
+   * file. Throws `DamageFound` if CURRENT is invalid or its MANIFEST is missing.
+   */
   manifestStat(): Promise<ManifestStat | undefined> {
-    return this.#current.mark().catch((error: unknown) => {
-      throw isKind(error, "corrupt") ? this.guard.withoutManifest(damagedBy(error)) : error;
+    return this.#current.statManifest().catch((error: unknown) => {
+      throw isKind(error, "corrupt") ? this.guard.noManifestError(damagedBy(error)) : error;
     });
   }
 
+  /** Finds and retains new WALs, and measures all WALs for a cut. Returns them oldest first. */
   walSizes(): Promise<WalSizes> {
     return this.wals.sizes();
   }
 
-  /** Does the disk still have exactly what the cut measured? False if that isn't certain. */
+  /** Returns true if the WALs and the MANIFEST are certain to be as the cut has measured them. */
   async isUnchanged({ wals, manifest }: DatabaseCut): Promise<boolean> {
     if (this.isKeptInLog) return false;
     return (
@@ -163,7 +195,11 @@ export class ShippedDatabase implements CutDatabase {
     );
   }
 
-  /** See `MasterFiles`. The directory shows that CURRENT was replaced. */
+  /**
+   * Returns the paths to watch for writes after this cut: the MANIFEST, the WALs and their
+   * directories. The database's directory shows when CURRENT is replaced. Returns an empty list if
+   * the database isn't in the cut, or recycles its WALs.
+   */
   changingFiles(cut: DatabaseCut | undefined): readonly ChangingFile[] {
     const { path } = this.location;
     const wals = cut && this.wals.changingFiles(cut.wals);
@@ -174,38 +210,44 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * The disk holds exactly the image, whose WAL ends with sequence number `last`, and the master
-   * has not started yet. If it only recovers the database, new WAL continues the image and need not
-   * wait for a checkpoint.
+   * Initializes the tracking from a disk that holds exactly what the log has, and starts a
+   * background search for open transactions. `last` is the last sequence number in the log's WAL.
+   *
+   * Call it before the master starts. If the master then only recovers the database, its new WAL
+   * can be shipped without waiting for a checkpoint.
    */
-  async diskEqualsImage(last: bigint | undefined, signal: AbortSignal): Promise<void> {
-    const newestWal = await this.wals.diskEqualsImage();
+  async startFromImage(last: bigint | undefined, signal: AbortSignal): Promise<void> {
+    const newestWal = await this.wals.startFromImage();
     this.#passedBelow = newestWal;
+
     const manifest = await this.manifestStat();
     if (manifest === undefined || manifest.name !== this.shippedManifest()) return;
     await this.manifest.follow(manifest, undefined, signal);
-    await this.guard.diskEqualsImage();
-    for (const name of [
-      newestOptions(await this.#deps.listings.list(this.location.path)),
-      "IDENTITY",
-    ]) {
+    await this.guard.recordBaseline();
+
+    const options = newestOptions(await this.#deps.listings.list(this.location.path));
+    for (const name of [options, "IDENTITY"]) {
       const stat = name && (await this.#deps.fs.stat(`${this.location.path}/${name}`));
       if (stat) this.smallInodes.set(name, stat.inode);
     }
+
     if (last === undefined) return;
-    this.manifest.expectSuccessor();
+    this.manifest.expectNextManifest();
     this.#stream.continueImage(newestWal, last);
-    // Until the MANIFEST names a minimum, RocksDB replays all WALs.
+    // Until the MANIFEST records an oldest WAL to keep, RocksDB replays all WALs.
     const wals = { oldestWal: this.manifest.minimumWal([0]), newestWal };
     const deps = { ...this.#deps, sequenceCounter: this.#stream.sequenceCounter };
-    this.#transactionsFound = findOpenTransactions(this.location, wals, deps, signal).then(() =>
-      this.#stream.countedThrough(newestWal),
+    this.#transactionsFound = loadOpenTransactions(this.location, wals, deps, signal).then(() =>
+      this.#stream.recordCountedThrough(newestWal),
     );
   }
 
   /**
-   * The disk is ahead of the image, whose WAL ends with sequence number `last`, and the master has
-   * not started yet. True if the image lacks only WAL, so that no checkpoint must come first.
+   * Initializes the tracking from a disk that is ahead of the log, before the master starts.
+   * Returns true if the log lacks only WAL, so that no checkpoint must come first.
+   *
+   * `known` is the MANIFEST position that the last epoch has saved, and `last` is the last sequence
+   * number in the log's WAL.
    */
   async resume(
     known: ManifestPosition | undefined,
@@ -214,6 +256,7 @@ export class ShippedDatabase implements CutDatabase {
   ): Promise<boolean> {
     const manifest = await this.manifestStat();
     if (manifest === undefined || known === undefined || last === undefined) return false;
+
     const isShipped = manifest.name === this.shippedManifest();
     if (!(await this.manifest.resume(manifest, { known, isShipped }, signal))) return false;
     this.#stream.continueImage(this.#newestShipped("wal")?.number ?? 0, last);
@@ -221,30 +264,38 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * The image with the WAL of the cut has every row of the disk. A flush can hide a rare write with
-   * `disableWAL` (docs/guarantees.md), but that leaves a gap in the sequence numbers.
+   * Returns true if the log has every row of this database once the cut's WAL is shipped. A flush
+   * can hide a rare write with `disableWAL` (docs/guarantees.md). So after an unshipped flush, the
+   * sequence numbers in the WALs must also have no gap.
    */
   get isCovered(): boolean {
     const { manifest } = this;
     const mayHideRows =
-      manifest.hasFlushAfter(this.manifestShipped) &&
+      manifest.hasFlushAfter(this.shippedManifestBytes) &&
       !this.#stream.isGapless(this.#passedBelow, manifest.state.lastSequence);
     return this.#needsOnlyWal && !mayHideRows;
   }
 
-  /** A checkpoint that writes wait for may leave this database out. */
+  /**
+   * Returns true if a checkpoint that blocks writes may skip this database, because its WAL has all
+   * new rows.
+   */
   get mayDefer(): boolean {
-    // Each start writes new OPTIONS. Any others may have a new column family.
+    // New OPTIONS are normal after a start. At any other time they may have a new column family.
     if (this.hasNewOptions && !this.continuesImage) return false;
     return this.isCovered && this.wals.problem() === undefined;
   }
 
+  /**
+   * Returns true if shipping the WAL is enough: the log has this MANIFEST or one that it continues,
+   * and lacks no dependent edit.
+   */
   get #needsOnlyWal(): boolean {
     const isKnown = this.continuesImage || this.manifest.name === this.shippedManifest();
     return isKnown && !this.replaced && !this.isGone && !this.hasDependentEdits;
   }
 
-  /** Bytes of the live tables and blob files that the image lacks. */
+  /** Returns the total size of the live tables and blob files that the log lacks. */
   get newTableBytes(): number {
     const { files } = this.#deps.shipped;
     const lacking = this.manifest
@@ -254,16 +305,21 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * The master has ended, and the last cut is shipped. If it only recovers the database when it
-   * starts again, new WAL need not wait for a checkpoint. False if that can't be found out.
+   * Records the MANIFEST state and the sequence number with which a restarted master must continue.
+   * If it does, its new WAL need not wait for a checkpoint. Returns false if that couldn't be
+   * verified. Call it once the master has exited and the last cut is shipped.
    */
   expectRestart(): boolean {
     if (!this.#needsOnlyWal || !this.#stream.expectRestart()) return false;
-    this.manifest.expectSuccessor();
+    this.manifest.expectNextManifest();
     return true;
   }
 
-  /** Has the master recovered the database since, and does its new WAL continue the image? */
+  /**
+   * Returns true if the master has begun a MANIFEST that is not in the log yet, but continues the
+   * log's MANIFEST, and has only edits that replaying the WAL can replace. New WAL can then be
+   * shipped before a checkpoint.
+   */
   get continuesImage(): boolean {
     return (
       !this.replaced &&
@@ -272,7 +328,7 @@ export class ShippedDatabase implements CutDatabase {
     );
   }
 
-  /** WALs with smaller numbers are no part of the database. */
+  /** Returns the number of the oldest WAL that the database still needs. */
   get minimumWal(): number {
     const present = this.wals.files.filter(
       ({ gone, number }) => !gone && number >= this.#flushedBelow,
@@ -284,43 +340,56 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * If the MANIFEST names no minimum, an idle column family or a WAL that waits to be recycled
-   * would hold deleted WALs in the image, and no snapshot can store those.
+   * Advances `#flushedBelow` past flushed and deleted WALs, if the MANIFEST records no oldest WAL
+   * to keep and two-phase commit is off. Otherwise an idle column family, or a WAL that waits to be
+   * recycled, would keep deleted WALs in the image, and no snapshot can store those.
    */
-  async #findFlushedWals(): Promise<void> {
+  async #updateFlushedBelow(): Promise<void> {
     if (this.replaced || this.manifest.state.minLogNumberToKeep > 0) return;
     const shipped = this.#deps.shipped.filesOf(this.name);
     const flushedBelow = findFlushedBelow(this, shipped, this.#passedBelow);
     if (flushedBelow === undefined) return;
     // Prepared transactions may exist only in flushed WALs.
-    if (!(await hasTwoPhaseCommit(this.#deps.fs, this.location.path)))
+    if (!(await hasTwoPhaseCommit(this.#deps.fs, this.location.path))) {
       this.#flushedBelow = flushedBelow;
+    }
   }
 
-  /** Is this file of the image one of this database's? */
+  /** Returns true if this path in the log belongs to this database. */
   owns(file: ImagePath): boolean {
     return databaseOf(file) === this.name;
   }
 
-  /** The MANIFEST that the image has. */
+  /**
+   * Returns the name of this database's newest MANIFEST in the log, or undefined if it has none.
+   */
   shippedManifest(): string | undefined {
     return this.#newestShipped("manifest")?.name;
   }
 
+  /** Returns this database's highest-numbered MANIFEST or WAL in the log, or undefined. */
   #newestShipped(type: "manifest" | "wal"): { name: string; number: number } | undefined {
     let newest: { name: string; number: number } | undefined;
     for (const file of this.#deps.shipped.filesOf(this.name)) {
-      // Every round asks, and most files are tables.
+      // Skip other files before parsing their names. This runs in every round, and most are tables.
       if (!(type === "wal" ? file.endsWith(".log") : file.includes("/MANIFEST-"))) continue;
       const name = file.slice(file.indexOf("/") + 1);
       const parsed = parseFileName(name);
-      if (parsed?.type === type && parsed.number > (newest?.number ?? -1))
+      if (parsed?.type === type && parsed.number > (newest?.number ?? -1)) {
         newest = { name, number: parsed.number };
+      }
     }
     return newest;
   }
 
-  /** Reads the MANIFEST up to the cut, and as much WAL as it takes to classify its edits. */
+  /**
+   * Brings the tracked state up to the cut. Reads the MANIFEST's new edits, and as much WAL as it
+   * takes to classify them. Requires a checkpoint if the database is new, removed or replaced, or
+   * if its new MANIFEST must be shipped before more WAL.
+   *
+   * Throws `DamageFound` if the database is damaged or has lost writes, `CutOutdated` if the
+   * MANIFEST is gone, and `WalElsewhere` if the database changes but has no WAL.
+   */
   async follow(cut: DatabaseCut, signal: AbortSignal): Promise<void> {
     await this.#transactionsFound;
     const { manifest } = cut;
@@ -333,81 +402,127 @@ export class ShippedDatabase implements CutDatabase {
       return;
     }
     this.isGone = false;
-    if (await this.guard.isReplacedFile(manifest)) return await this.replace();
-    // A WAL that went before the first MANIFEST was read may be of an earlier database in this place.
-    if (
-      shipped === undefined &&
-      this.manifest.name === "" &&
-      this.wals.files.some(({ gone }) => gone)
-    )
+
+    if (await this.guard.detectReplacedFile(manifest)) return await this.replace();
+    if (shipped === undefined && this.#mayHaveWalOfEarlierDatabase()) {
       return await this.replace("may have been replaced before it was read");
+    }
+
     const entries = await this.#deps.listings.list(this.location.path);
     const options = newestOptions(entries);
     this.hasNewOptions =
       shipped !== undefined &&
       options !== undefined &&
       !this.#deps.shipped.files.has(this.imagePath(options));
+
     const isNew = this.manifest.isNew(manifest);
-    const wal = {
+    const wal: CutWal = {
       isManifestShipped: manifest.name === shipped,
-      covers: (oldestWal: number, first: bigint, last: bigint) =>
-        this.#stream.covers(oldestWal, first, last),
+      covers: (oldestWal, first, last) => this.#stream.covers(oldestWal, first, last),
       readAhead: () => this.#stream.readAhead(this.#walsOf(cut), signal),
     };
     const hasRolledOver = isNew && (await this.#expectRollover(wal, signal));
     // RocksDB 6 writes one MANIFEST before it replays the WALs, and another one after that.
-    if (isNew && this.manifest.continuesFormer && this.#stream.isAtImageEnd && !this.replaced)
-      this.manifest.expectSuccessor();
+    if (isNew && this.#isReopenedWithoutWrites()) this.manifest.expectNextManifest();
     await this.manifest.follow(manifest, wal, signal).catch((error: unknown) => {
       throw asDamage(this.imagePath(manifest.name), error);
     });
-    if (await this.guard.isAnotherDatabase(manifest)) return await this.replace();
-    this.#findLocalFamilies(entries);
-    await this.#findFlushedWals();
+    if (await this.guard.detectAnotherDatabase(manifest)) return await this.replace();
+
+    this.#recordLocalFamilies(entries);
+    await this.#updateFlushedBelow();
     this.#stream.setMinimum(this.minimumWal);
+
     if (manifest.name === shipped) {
       if (this.#passedBelow === Infinity) await this.#readShippedMinimum(manifest, signal);
-      // A power failure can take the new WAL's name, and keep the removal of the old one.
-      const needsWal = this.hasDependentEdits && this.#deps.master() !== "Unknown";
-      if (needsWal && cut.wals.length === 0) throw this.#walMissing();
+      this.#checkHasWal(cut);
       return;
     }
-    // The image's MANIFEST may be gone. Only prepared transactions need a WAL that is flushed.
-    if (this.#passedBelow === Infinity && !(await hasTwoPhaseCommit(fs, this.location.path)))
+
+    // The log's MANIFEST may be gone from the disk, so use the new one. That is safe without
+    // two-phase commit, because only prepared transactions need a flushed WAL.
+    if (this.#passedBelow === Infinity && !(await hasTwoPhaseCommit(fs, this.location.path))) {
       this.#passedBelow = this.manifest.state.oldestWalToReplay();
-    const mayContinue =
-      this.continuesImage && (!hasRolledOver || this.newTableBytes > this.#deps.backlogBytesMax);
-    if (mayContinue || manifest.name === this.#announced) return;
-    this.#announced = manifest.name;
-    const message =
-      shipped === undefined
-        ? `${this.name} is new`
-        : `${this.name} went from ${shipped} to ${manifest.name}`;
-    this.#deps.requireCheckpoint({
-      reason: shipped === undefined ? "Start" : "Reopen",
-      message,
-    });
+    }
+    if (!this.#mayShipWalFirst(hasRolledOver)) this.#requireManifest(manifest.name, shipped);
   }
 
   /**
-   * A running master has begun another MANIFEST. That one continues the image if it begins with the
-   * end of the former one, which has no dependent edit.
+   * Returns true if a WAL was deleted before the first MANIFEST was read. Such a WAL may belong to
+   * an earlier database in the same directory.
+   */
+  #mayHaveWalOfEarlierDatabase(): boolean {
+    return this.manifest.name === "" && this.wals.files.some(({ gone }) => gone);
+  }
+
+  /** Returns true if the master has reopened the log's database, and no batch was read since. */
+  #isReopenedWithoutWrites(): boolean {
+    return this.manifest.continuesFormer && this.#stream.isAtImageEnd && !this.replaced;
+  }
+
+  /**
+   * Throws `WalElsewhere` if the MANIFEST has edits that must be shipped together with the WAL, but
+   * the database has no WAL at all. Skips the check while the master's state is `Unknown`.
+   */
+  #checkHasWal(cut: DatabaseCut): void {
+    // A power failure can lose the new WAL's directory entry, and keep the old WAL's deletion.
+    const needsWal = this.hasDependentEdits && this.#deps.master() !== "Unknown";
+    if (needsWal && cut.wals.length === 0) throw this.#walMissingError();
+  }
+
+  /**
+   * Returns true if WAL may be shipped although the log lacks the master's new MANIFEST. After a
+   * rollover, that is only done if a checkpoint would have to wait for many new tables.
+   */
+  #mayShipWalFirst(hasRolledOver: boolean): boolean {
+    return (
+      this.continuesImage && (!hasRolledOver || this.newTableBytes > this.#deps.backlogBytesMax)
+    );
+  }
+
+  /**
+   * Requires a checkpoint that ships the new MANIFEST `name`, once for each MANIFEST. `shipped` is
+   * the MANIFEST that the log has, or undefined for a new database.
+   */
+  #requireManifest(name: string, shipped: string | undefined): void {
+    if (name === this.#announced) return;
+    this.#announced = name;
+
+    if (shipped === undefined) {
+      this.#deps.requireCheckpoint({ reason: "Start", message: `${this.name} is new` });
+    } else {
+      const message = `${this.name} went from ${shipped} to ${name}`;
+      this.#deps.requireCheckpoint({ reason: "Reopen", message });
+    }
+  }
+
+  /**
+   * Handles a running master's switch to a new MANIFEST. Reads the old MANIFEST to its end, and
+   * records its final state as the one with which the new MANIFEST must begin. From the start of
+   * that read, any jump in the sequence numbers between two WALs requires a checkpoint
+   * (`mustAdjoin`). Returns false if this is no such switch, or if the old MANIFEST is unreadable
+   * or has an unshipped dependent edit.
    */
   async #expectRollover(wal: CutWal, signal: AbortSignal): Promise<boolean> {
-    if (this.#deps.master() !== "Running" || this.#stream.isAtImageEnd || !this.#needsOnlyWal)
+    if (this.#deps.master() !== "Running" || this.#stream.isAtImageEnd || !this.#needsOnlyWal) {
       return false;
+    }
+
     const isShipped = this.manifest.name === this.shippedManifest();
     this.#stream.mustAdjoin = true;
     const isRead = await this.manifest.readToEnd({ ...wal, isManifestShipped: isShipped }, signal);
     if (!isRead || !this.#needsOnlyWal) return false;
-    this.manifest.expectSuccessor();
+    this.manifest.expectNextManifest();
     return true;
   }
 
-  /** The disk's MANIFEST begins with the image's. */
+  /**
+   * Sets `#passedBelow` to the oldest WAL that the log's MANIFEST needs. It parses the local file,
+   * of which the log's MANIFEST is a prefix.
+   */
   async #readShippedMinimum(manifest: ManifestStat, signal: AbortSignal): Promise<void> {
     const shipped = new ManifestTracker(this.#deps, this.location.path);
-    const size = Math.min(manifest.size, this.manifestShipped);
+    const size = Math.min(manifest.size, this.shippedManifestBytes);
     try {
       await shipped.follow({ ...manifest, size }, undefined, signal);
     } finally {
@@ -417,39 +532,52 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * Checks the WAL of the cut before a group with it begins. Throws if WAL that the MANIFEST needs
-   * can't be read: the group would commit without it.
+   * Reads and checks the WAL records up to the cut, without shipping them. Requires a checkpoint if
+   * that reveals a gap or a replaced database. Call it before a group of entries begins. Throws if
+   * a WAL that the MANIFEST needs can't be read, because the group would commit without it.
    */
   async readAhead(cut: DatabaseCut, signal: AbortSignal): Promise<void> {
     const { minimumWal } = this;
     const isShipped = !this.replaced && this.manifest.name === this.shippedManifest();
     const wals = this.#walsOf(cut);
     await this.#stream.readAhead(wals, signal);
-    if (!isShipped && (await this.guard.lacksObsoleteWals())) return await this.replace();
+    if (!isShipped && (await this.guard.detectLossInObsoleteWals())) return await this.replace();
     this.#stream.confirmGaps();
+
     for (const { number } of wals) {
       const error = this.wals.get(number)?.readError;
-      if (error !== undefined && number >= minimumWal)
+      if (error !== undefined && number >= minimumWal) {
         throw asDamage(this.wals.imagePath(number), error);
+      }
     }
   }
 
-  /** WAL records of the cut that are in no entry yet, in the order in which they were written. */
+  /**
+   * Yields the WAL records up to the cut that are in no entry yet, in the order in which they were
+   * written. A chunk counts as shipped once the caller asks for the next one.
+   */
   unshipped(cut: DatabaseCut, signal: AbortSignal): AsyncIterable<WalChunk> {
     return this.#stream.unshipped(this.#walsOf(cut), 0, signal);
   }
 
   /**
-   * Like `unshipped`, for a group that begins now. `minimum`: the first WAL that its MANIFEST
-   * needs. Earlier ones are shipped too, so that the log has every write. A needed WAL that
-   * vanishes later is shipped from memory or fails the group: to skip it would leave a hole in the
-   * image.
+   * Yields the unshipped WAL records up to the cut, for a group of entries that begins now. A chunk
+   * counts as shipped once the caller asks for the next one.
+   *
+   * `minimum` is the oldest WAL that the group's MANIFEST needs. Earlier WALs are shipped too, so
+   * that the log has every write. A needed WAL that vanishes later is shipped from memory or fails
+   * the group, because skipping it would leave a hole in the log.
    */
-  forGroup(cut: DatabaseCut, minimum: number, signal: AbortSignal): AsyncIterable<WalChunk> {
+  unshippedForGroup(
+    cut: DatabaseCut,
+    minimum: number,
+    signal: AbortSignal,
+  ): AsyncIterable<WalChunk> {
     const needed = this.wals.files.filter(({ number }) => number >= minimum);
     return this.#stream.unshipped(this.#walsOf(cut), minimum, signal, needed);
   }
 
+  /** Returns the cut's WALs, without the obsolete ones that the log has already moved past. */
   #walsOf({ wals }: DatabaseCut): WalSizes {
     if ((wals[0]?.number ?? Infinity) >= this.#passedBelow) return wals;
     const { minimumWal } = this;
@@ -462,32 +590,39 @@ export class ShippedDatabase implements CutDatabase {
     );
   }
 
-  masterStarting(): void {
-    this.guard.masterStarting();
+  /** Tells the history guard that the master is starting, and has not opened the database yet. */
+  recordMasterStart(): void {
+    this.guard.recordMasterStart();
   }
 
-  /** Does the database need this file of the image, by the last cut? False if that isn't certain. */
+  /** Returns true if, as of the last cut, the database certainly needs this file of the log. */
   needs(file: ImagePath): boolean {
     const name = file.slice(file.indexOf("/") + 1);
     const parsed = parseFileName(name);
     const { minLogNumberToKeep } = this.manifest.state;
     if (this.replaced) return false;
     if (parsed?.type === "options") return !this.hasNewOptions;
-    // Before RocksDB 7.1 only two-phase commit records that number.
-    if (parsed?.type === "wal")
+    // Before RocksDB 7.1, the MANIFEST records `minLogNumberToKeep` only with two-phase commit.
+    if (parsed?.type === "wal") {
       return minLogNumberToKeep > 0 && parsed.number >= minLogNumberToKeep;
+    }
     const families = [...this.manifest.state.columnFamilies.values()];
     if (parsed?.type === "table") return families.some(({ tables }) => tables.has(parsed.number));
     return this.manifest.liveFiles().some((live) => live.name === name);
   }
 
-  /** What the next cut measures is final. */
-  masterEnded(): void {
-    this.#stream.masterEnded();
+  /** Records that the master has exited, so that the WAL sizes of the next cut count as final. */
+  recordMasterExit(): void {
+    this.#stream.recordMasterExit();
   }
 
-  /** A group with this database's MANIFEST is in the log. */
-  checkpointed(plan: {
+  /**
+   * Records that this database's MANIFEST was shipped as `plan` describes: which WALs are obsolete,
+   * and which OPTIONS and IDENTITY the log has. Clears `replaced` if the plan has shipped the
+   * replacement. It also raises `manifestCommits`, which outdates all other plans for this
+   * database.
+   */
+  recordCheckpoint(plan: {
     readonly replaced: boolean;
     readonly minimumWal: number;
     readonly inodes: ReadonlyMap<string, bigint>;
@@ -499,16 +634,19 @@ export class ShippedDatabase implements CutDatabase {
     const known = this.#passedBelow === Infinity ? 0 : this.#passedBelow;
     this.#passedBelow = Math.max(known, plan.minimumWal);
     for (const [name, inode] of plan.inodes) this.smallInodes.set(name, inode);
-    if (plan.newOptions !== undefined)
+    if (plan.newOptions !== undefined) {
       this.shippedOptions = { name: plan.newOptions, manifest: plan.manifest.name };
+    }
+
     if (!plan.replaced) return;
     this.replaced = false;
-    this.wals.restarted();
+    this.wals.finishRestart();
   }
 
   /**
-   * The database was destroyed, and another one was created or restored in its place: names and
-   * numbers are used again for other content. A checkpoint replaces all of the image.
+   * Marks the database as removed or replaced, and requires a checkpoint that replaces all its
+   * files in the log. Discards the tracked state and the retained WALs, because a new database
+   * reuses names and numbers for other content. `what` goes into the checkpoint's message.
    */
   async replace(what = "was replaced by another database"): Promise<void> {
     this.replaced = true;
@@ -527,7 +665,10 @@ export class ShippedDatabase implements CutDatabase {
     });
   }
 
-  /** Sets `isKeptInLog`. When that ends, the removal comes before any more WAL. */
+  /**
+   * Sets whether the log keeps this deleted database for now. A change to false requires a
+   * checkpoint, so that the removal is shipped before any more WAL.
+   */
   keepInLog(isKept: boolean): void {
     if (this.isKeptInLog && !isKept) {
       this.#deps.requireCheckpoint({ reason: "Reopen", message: `${this.name} was removed` });
@@ -535,8 +676,11 @@ export class ShippedDatabase implements CutDatabase {
     this.isKeptInLog = isKept;
   }
 
-  /** A running RocksDB always has a WAL file, if only an empty one. */
-  #walMissing(): MetaMasterError {
+  /**
+   * Builds the `WalElsewhere` error for a database that changes but has no WAL. A running RocksDB
+   * always has a WAL file, if only an empty one.
+   */
+  #walMissingError(): MetaMasterError {
     return new MetaMasterError(
       "WalElsewhere",
       `${this.name} is written, but there is no WAL in ${this.wals.directory}.`,
@@ -544,7 +688,8 @@ export class ShippedDatabase implements CutDatabase {
     );
   }
 
-  #findLocalFamilies(entries: readonly DirectoryEntry[]): void {
+  /** Adds to `localFamilies` each column family whose first table is in this directory listing. */
+  #recordLocalFamilies(entries: readonly DirectoryEntry[]): void {
     for (const { id, tables } of this.manifest.state.columnFamilies.values()) {
       const [number] = tables.keys();
       if (number === undefined || this.localFamilies.has(id)) continue;
@@ -552,11 +697,15 @@ export class ShippedDatabase implements CutDatabase {
     }
   }
 
-  /** Why a barrier can't cover everything of this database. */
+  /**
+   * Returns the error that keeps a barrier from covering all of this database, or undefined. An
+   * unreadable last record in a WAL or the MANIFEST counts only until the master has exited.
+   */
   problem(hasMasterEnded: boolean): unknown {
     const file = this.wals.files.find(({ problem }) => problem !== undefined);
     if (file !== undefined) return asDamage(file.file, file.problem);
     if (hasMasterEnded) return undefined;
+
     const { name, unreadableEnd: end } = this.manifest;
     const damage =
       end === undefined
@@ -565,29 +714,33 @@ export class ShippedDatabase implements CutDatabase {
     return damage && new DamageFound(damage, false);
   }
 
-  /** Bytes of the MANIFEST in the image. */
-  get manifestShipped(): number {
+  /** Returns how many bytes of the current MANIFEST the log has. */
+  get shippedManifestBytes(): number {
     if (this.replaced) return 0;
     return this.#deps.shipped.sizeOf(this.imagePath(this.manifest.name)) ?? 0;
   }
 
-  /** Does the cut have MANIFEST edits that must commit together with its WAL? */
+  /** Returns true if unshipped MANIFEST edits must reach the log together with the WAL. */
   get hasDependentEdits(): boolean {
-    return this.manifest.hasDependentAfter(this.manifestShipped);
+    return this.manifest.hasDependentAfter(this.shippedManifestBytes);
   }
 
-  /** Does the cut have bytes that are in no entry, in a WAL before `below`? */
+  /** Returns true if the cut has unshipped bytes in a WAL whose number is less than `below`. */
   hasNewWal(cut: DatabaseCut, below = Infinity): boolean {
     return this.#walsOf(cut).some(
       ({ number, size }) => number < below && size > (this.wals.get(number)?.shipped ?? size),
     );
   }
 
-  /** Is there anything in the MANIFEST that the image lacks? */
+  /** Returns true if the MANIFEST has edits that the log lacks. */
   get hasManifestGrown(): boolean {
-    return this.manifest.wholeEnd > this.manifestShipped;
+    return this.manifest.wholeEnd > this.shippedManifestBytes;
   }
 
+  /**
+   * Waits for the search for open transactions, closes the WALs and the MANIFEST, and deletes the
+   * links to IDENTITY and LOCK. Retained WALs stay on the disk.
+   */
   async close(): Promise<void> {
     await this.#transactionsFound;
     await this.guard.close();

@@ -19,13 +19,14 @@ import { WriteLists, type WriteList } from "./write-list.ts";
 import { hasIdentity, sameContent, type Identities } from "../../disk/local-state.ts";
 import type { IsShipped } from "../../disk/primary-state.ts";
 
-/** At most once in this time, a round also compares so many chunks of files that were written. */
+/** The pace of sweeps, which compare written files again to find writes that barriers missed. */
 const SWEEP = { everyMs: 1_000, chunks: 32 };
-/** The same for files whose writes are listed. That only checks the lists. */
+/** The pace for files with a write list. It is slower, because it only double-checks the lists. */
 const LISTED_SWEEP = { everyMs: 10_000, chunks: 1 };
 /**
- * A mapped page takes writes without a new modification time until it is synced. So a file that has
- * changed is compared at this many calls of `syncfs`: the first may have begun before the change.
+ * At how many calls of `syncfs` a changed file is compared again. Until a mapped page is synced,
+ * writes to it don't update the modification time. One call isn't enough, because it may have begun
+ * before the change.
  */
 const COMPARED_SYNCS = 2;
 
@@ -56,11 +57,15 @@ export interface UnprotectedFile {
     | "NoOwnWal";
 }
 
-interface Seen {
+/** An extra file as it was when it was last shipped. */
+interface ShippedVersion {
   readonly stat: FileStat;
   readonly content: ShippedFile | undefined;
+  /** The monotonic time at which the file was first shipped with this `stat`. */
   readonly sinceMs: number;
-  /** It was read late enough: a later change shows in its modification time. */
+  /**
+   * The file was read so long after its last change that another would get a new modification time.
+   */
   readonly isSettled: boolean;
 }
 
@@ -73,35 +78,43 @@ export interface ShippedExtraFilesDeps {
   readonly dataDirectory: string;
   readonly chunkBytes: number;
   readonly writeListDirectory: string | undefined;
-  /** So many more bytes on the disk are not in the log. */
+  /** Called with the estimated number of additional bytes that the disk has and the log lacks. */
   readonly onSeen: (bytes: number) => void;
-  /** `DatabaseUse.keepsInLog` */
+  /** Returns true if the log must keep this file for now, even if the master has deleted it. */
   readonly keepsInLog: (path: string) => boolean;
 }
 
-/** The extra files that the image has, as they were on the disk when they were read for it. */
+/**
+ * Remembers how each extra file looked on the disk when it was shipped, to decide which files must
+ * be read again. `recordCut` gets the listing of each cut (see cut.ts). If anything may have
+ * changed, a "plan" (checkpoint/extra-file-plan.ts) compares those files with the log, and
+ * `recordShipped` records the result.
+ *
+ * Modification times advance in steps, so a file can change twice and keep its time. Its metadata
+ * is trusted only once the file is "settled", which means that it was read after that step ended.
+ */
 export class ShippedExtraFiles {
   readonly chunkBytes: number;
-  /** In so many plans in a row, a file had changed since the cut. */
+  /** How many plans in a row have found that a file had changed since their cut. */
   outdatedPlans = 0;
   /** The files of the last plan that were gone before they were read. */
   readonly missed = new Set<string>();
   readonly lists: WriteLists;
   readonly #deps: ShippedExtraFilesDeps;
   #listing: ExtraFileListing | undefined;
-  #seen: ReadonlyMap<string, Seen> = new Map();
-  /** Each file that was seen is settled. */
+  #seen: ReadonlyMap<string, ShippedVersion> = new Map();
+  /** True if all files in `#seen` are settled. */
   #areSettled = false;
   readonly #fileClock: FileClock;
   #readMs = 0;
-  /** The file system's time at the last call of `reading`. */
+  /** The file system's time at the last call of `recordReadStart`. */
   #readAt: FileStat | undefined;
   /** The files of the last cut. */
   #noticed: ExtraFileListing = [];
-  /** Of files that are chunked or were written. The next sweep begins with the first one. */
+  /** The change history of chunked or written files, by path, in the order of their next sweep. */
   readonly #changes = new Map<string, FileChanges>();
   #noticedInodes = new Set<bigint>();
-  /** The inodes that were synced since the last cut. True: through a mapping. */
+  /** The inodes that were synced since the last cut. The value is true for a memory mapping. */
   readonly #synced = new Map<bigint, boolean>();
   /** By path: at how many more calls of `syncfs` the file is compared. */
   readonly #dirty = new Map<string, number>();
@@ -120,8 +133,11 @@ export class ShippedExtraFiles {
   }
 
   /**
-   * Finds the large files that are as the image has them, before the master starts. `equalsImage`:
-   * all chunked files are, also without an identity.
+   * Records which large files on the disk already equal the log's copy, so that they need not be
+   * read, and creates write lists for the chunked ones. Call it before the master starts.
+   *
+   * A file qualifies if its metadata matches its saved identity. With `equalsImage`, the caller
+   * guarantees that the disk equals the log, so chunked files need no saved identity.
    */
   async begin(equalsImage: boolean): Promise<void> {
     const { fs, shipped, identities } = this.#deps;
@@ -131,20 +147,28 @@ export class ShippedExtraFiles {
       if ((known.kind !== "chunked" && known.kind !== "table") || local === undefined) continue;
       const stat = await fs.stat(local);
       if (stat?.size !== known.size || !hasAccess(known, stat)) continue;
-      if (hasIdentity(stat, identities.get(file)) || (equalsImage && known.kind === "chunked"))
+      if (hasIdentity(stat, identities.get(file)) || (equalsImage && known.kind === "chunked")) {
         listing.push({ path: file.slice(EXTRA_FILES.length + 1), local, stat });
+      }
     }
-    if (listing.length > 0) await this.reading();
-    this.shipped(listing);
+
+    if (listing.length > 0) await this.recordReadStart();
+    this.recordShipped(listing);
     this.#remember(listing);
     this.#listing = undefined;
+
     const chunked = listing.filter(({ path }) => this.#seen.get(path)?.content?.kind === "chunked");
     const newestFirst = chunked.toSorted((a, b) => Number(b.stat.modifiedNs - a.stat.modifiedNs));
-    for (const file of newestFirst) await this.listOf(file, this.#seen.get(file.path)?.isSettled);
+    for (const file of newestFirst) {
+      await this.getOrCreateList(file, this.#seen.get(file.path)?.isSettled);
+    }
   }
 
-  /** A file of one chunk gets no list. See `WriteList.create` for `equalsImage`. */
-  async listOf(file: ExtraFile, equalsImage = false): Promise<WriteList | undefined> {
+  /**
+   * Returns the file's write list, or undefined if it can't have one. Creates the list if the file
+   * is larger than one chunk. See `WriteList.create` for `equalsImage`.
+   */
+  async getOrCreateList(file: ExtraFile, equalsImage = false): Promise<WriteList | undefined> {
     if (file.stat.size <= this.chunkBytes) return this.lists.get(file);
     return await this.lists.getOrCreate(file, equalsImage);
   }
@@ -154,7 +178,9 @@ export class ShippedExtraFiles {
     return this.#deps.keepsInLog(file.slice(EXTRA_FILES.length + 1));
   }
 
-  /** Undefined if it is not an extra file. */
+  /**
+   * Converts an extra file's path in the log to its path on the disk. Undefined for other files.
+   */
   toLocal(file: ImagePath): string | undefined {
     const prefix = `${EXTRA_FILES}/`;
     if (!file.startsWith(prefix)) return undefined;
@@ -162,21 +188,29 @@ export class ShippedExtraFiles {
   }
 
   /**
-   * False if a file may have changed. Until a file is settled, it may have changed although it
-   * looks the same.
+   * Returns true if the log has exactly the files of this listing, and no comparison is due.
+   * Returns false while a file has changed so recently that its metadata could hide another
+   * change.
    */
   has(listing: ExtraFileListing): boolean {
     if (this.#isPlanDue || this.#listing === undefined) return false;
     return this.#areSettled && sameListing(this.#listing, listing);
   }
 
-  /** Like `has`, between two cuts. */
+  /**
+   * Returns true if the log has exactly the files of this listing, and no comparison is due or
+   * requested for the next cut. Use it instead of `has` between two cuts.
+   */
   isCurrent(listing: ExtraFileListing): boolean {
     return !this.#isPlanWanted && this.has(listing);
   }
 
-  /** The master syncs this file. Its modification time may not show writes through a mapping. */
-  synced(inode: bigint | "All", isMapping: boolean): void {
+  /**
+   * Records that the master syncs the file with this inode, so that the next cut compares it with
+   * the log. The modification time may not show writes through a memory mapping. "All" stands for
+   * `syncfs`, and affects the recently changed files.
+   */
+  recordSync(inode: bigint | "All", isMapping: boolean): void {
     // Any other extra file is unchanged, or the next cut sees that it has changed.
     if (inode === "All" ? this.#dirty.size === 0 : !this.#noticedInodes.has(inode)) return;
     if (inode === "All") this.#isAllSynced = true;
@@ -184,145 +218,209 @@ export class ShippedExtraFiles {
     this.wantPlan();
   }
 
-  /** The next cut is planned, even if no file has changed. */
+  /** Requests that the next cut examines the extra files, even if none seems to have changed. */
   wantPlan(): void {
     this.#isPlanWanted = true;
   }
 
-  /** The master has ended. The next plan compares what it wrote, except large listed files. */
+  /**
+   * Records that the master has exited, and requests that the next cut compares the files that it
+   * wrote in full. `comparedAtEnd` selects them, and skips large files that have a write list.
+   */
   compareAll(): void {
-    this.lists.masterEnded(true);
+    this.lists.setMasterExited(true);
     this.#isAllWanted = true;
   }
 
-  /** Call it with each cut. It decides what the cut's plan must compare. */
-  noticed(listing: ExtraFileListing): void {
+  /**
+   * Records the extra files of a new cut, and schedules what must be compared with the log: synced
+   * files, the next chunks of the sweeps, and what `compareAll` has requested. Also reports changed
+   * bytes as lag. Call it for every cut.
+   */
+  recordCut(listing: ExtraFileListing): void {
     const nowMs = this.#deps.clock.monotonicMs();
     if (this.#isAllSynced) this.#requireDirty();
     if (!sameListing(this.#noticed, listing)) this.#noticeChanges(listing, nowMs);
-    for (const file of this.#synced.size > 0 ? listing : []) {
-      const isMapping = this.#synced.get(file.stat.inode);
-      if (isMapping === undefined) continue;
-      const changes = this.changesOf(file.path);
-      changes.require().isSynced = true;
-      if (!isMapping) continue;
-      changes.written(nowMs, false);
-      this.lists.get(file)?.refute();
-    }
-    this.#synced.clear();
+    if (this.#synced.size > 0) this.#scheduleSyncedFiles(listing, nowMs);
     for (const isListed of [false, true]) this.#sweep(isListed, nowMs);
-    const all = this.#isAllWanted ? [...this.#changes] : [];
-    const files = all.map(([path, changes]) => ({ changes, chunks: this.#chunksOf(path) }));
-    for (const changes of comparedAtEnd(files)) {
-      changes.require().isWhole = true;
-      this.#isPlanDue = true;
-    }
+    if (this.#isAllWanted) this.#scheduleFinalComparisons();
+
     this.#isPlanDue ||= this.#isPlanWanted;
     this.#isAllWanted = false;
     this.#isPlanWanted = false;
   }
 
+  /**
+   * Schedules a comparison of each file in `#synced`, and empties that map. A synced memory mapping
+   * also counts as a write, and shows that the file's write list can't be trusted.
+   */
+  #scheduleSyncedFiles(listing: ExtraFileListing, nowMs: number): void {
+    for (const file of listing) {
+      const isMapping = this.#synced.get(file.stat.inode);
+      if (isMapping === undefined) continue;
+      const changes = this.changesOf(file.path);
+      changes.markDue().isSynced = true;
+      if (!isMapping) continue;
+      changes.recordWrite(nowMs, false);
+      this.lists.get(file)?.refute();
+    }
+    this.#synced.clear();
+  }
+
+  /**
+   * Schedules a full comparison with the log for the files that may have unnoticed writes after the
+   * master's exit. `comparedAtEnd` selects them.
+   */
+  #scheduleFinalComparisons(): void {
+    const files = [...this.#changes].map(([path, changes]) => ({
+      changes,
+      chunks: this.#chunkCountOf(path),
+    }));
+    for (const changes of comparedAtEnd(files)) {
+      changes.markDue().isWhole = true;
+      this.#isPlanDue = true;
+    }
+  }
+
+  /**
+   * Handles a `syncfs`: schedules a comparison of each file in `#dirty`, and lowers its counter.
+   */
   #requireDirty(): void {
     this.#isAllSynced = false;
     for (const [path, left] of this.#dirty) {
-      this.changesOf(path).require().isSynced = true;
+      this.changesOf(path).markDue().isSynced = true;
       if (left > 1) this.#dirty.set(path, left - 1);
       else this.#dirty.delete(path);
     }
   }
 
+  /**
+   * Compares the listing with that of the previous cut, and then remembers it. Records which files
+   * were written, drops the history of removed or replaced files, and reports the estimated lag.
+   */
   #noticeChanges(listing: ExtraFileListing, nowMs: number): void {
     const gone = new Map(this.#noticed.map(({ path, stat }) => [path, stat]));
     const changed: string[] = [];
     let lagBytes = 0;
     for (const { path, stat } of listing) {
       if (stat.kind !== "file") continue;
-      const [before, shipped] = [gone.get(path), this.#seen.get(path)?.stat];
-      if (shipped === undefined || !sameFile(shipped, stat))
+      const before = gone.get(path);
+      const shipped = this.#seen.get(path)?.stat;
+      if (shipped === undefined || !sameFile(shipped, stat)) {
         lagBytes += this.#changedBytes(path, shipped, stat);
+      }
       if (before === undefined || !sameFile(before, stat)) changed.push(path);
       if (before?.kind !== "file" || before.inode !== stat.inode) continue;
       gone.delete(path);
       if (before.size === stat.size && before.modifiedNs === stat.modifiedNs) continue;
-      this.changesOf(path).written(nowMs, stat.size > before.size);
+      this.changesOf(path).recordWrite(nowMs, stat.size > before.size);
     }
+
     for (const path of gone.keys()) {
       this.#changes.delete(path);
       this.#dirty.delete(path);
     }
     for (const path of changed) this.#dirty.set(path, COMPARED_SYNCS);
+
     this.#deps.onSeen(lagBytes - this.#lagBytes);
     this.#lagBytes = Math.max(this.#lagBytes, lagBytes);
     this.#remember(listing);
   }
 
-  /** An estimate. Until a file without a list is compared, all of it may have changed. */
+  /**
+   * Estimates how many bytes of a changed file the log lacks: the new bytes if it has grown, one
+   * block if it has a write list, and otherwise the whole file.
+   */
   #changedBytes(path: string, shipped: FileStat | undefined, stat: FileStat): number {
     if (shipped !== undefined && mayHaveGrown(shipped, stat)) return stat.size - shipped.size;
     const isListed = shipped?.inode === stat.inode && this.#changes.get(path)?.isListed === true;
     return isListed ? this.chunkBytes / CHUNK_BLOCKS : stat.size;
   }
 
+  /** Stores the listing, and the inodes of its files, as those of the last cut. */
   #remember(listing: ExtraFileListing): void {
     this.#noticed = listing;
     const files = listing.filter(({ stat }) => stat.kind === "file");
     this.#noticedInodes = new Set(files.map(({ stat }) => stat.inode));
   }
 
+  /**
+   * Schedules the next few chunks of written files for a comparison, unless that was done too
+   * recently. `isListed` selects the files with or without a write list. The files take turns.
+   */
   #sweep(isListed: boolean, nowMs: number): void {
     const pace = isListed ? LISTED_SWEEP : SWEEP;
     if (nowMs - (this.#sweptMs.get(pace) ?? -Infinity) < pace.everyMs) return;
     this.#sweptMs.set(pace, nowMs);
+
     let left = pace.chunks;
     for (const [path, changes] of Array.from(this.#changes)) {
       if (left <= 0) return;
       if (changes.isListed !== isListed) continue;
-      left -= changes.sweep(this.#chunksOf(path), left, nowMs);
+      left -= changes.sweep(this.#chunkCountOf(path), left, nowMs);
       this.#isPlanDue ||= changes.due !== undefined;
+      // Move the file to the end of the map, so that the others come first next time.
       this.#changes.delete(path);
       this.#changes.set(path, changes);
     }
   }
 
-  #chunksOf(path: string): number {
+  /** Returns how many chunks the file had when it was last shipped, or 0 if it never was. */
+  #chunkCountOf(path: string): number {
     return Math.ceil((this.#seen.get(path)?.stat.size ?? 0) / this.chunkBytes);
   }
 
-  /** The bytes reported to `onSeen` since the last call. Call it when a cut is with the writer. */
+  /**
+   * Returns the bytes that were reported to `onSeen` since the last call, and resets that count.
+   * Call it once a cut was passed to the log writer.
+   */
   takeLag(): number {
     const bytes = this.#lagBytes;
     this.#lagBytes = 0;
     return bytes;
   }
 
+  /**
+   * Returns the files that are too large to compare whole, or changed while read, sorted by path.
+   */
   get unprotected(): UnprotectedFile[] {
     return [...this.#changes]
       .flatMap(([path, changes]): UnprotectedFile[] => {
-        if (changes.isUnprotected(this.#chunksOf(path))) return [{ path, reason: "TooLarge" }];
+        if (changes.isUnprotected(this.#chunkCountOf(path))) return [{ path, reason: "TooLarge" }];
         return changes.wasMixed ? [{ path, reason: "ChangesWhileRead" }] : [];
       })
       .toSorted((left, right) => (left.path < right.path ? -1 : 1));
   }
 
-  /** The next call of `shipped` is for files that are read from now on. */
-  async reading(): Promise<void> {
+  /**
+   * Records the current time of this process and of the file system. Call it before the files are
+   * read. `recordShipped` uses these times to decide whether a file's modification time can be
+   * trusted.
+   */
+  async recordReadStart(): Promise<void> {
     this.#readMs = this.#deps.clock.monotonicMs();
     this.#readAt = await this.#fileClock.now();
   }
 
-  shipped(listing: ExtraFileListing): void {
+  /**
+   * Records that the log now has the files of this listing, and clears the scheduled comparisons.
+   * Keeps each file's metadata, and whether that can be trusted to show the next change.
+   */
+  recordShipped(listing: ExtraFileListing): void {
     if (this.has(listing)) return;
     this.#isPlanDue = false;
-    for (const [path, changes] of this.#changes) changes.shipped(this.missed.has(path));
-    this.lists.shipped(this.missed);
+    for (const [path, changes] of this.#changes) changes.recordShipped(this.missed.has(path));
+    this.lists.recordShipped(this.missed);
+
     const nowMs = this.#deps.clock.monotonicMs();
-    const seen = new Map<string, Seen>();
+    const seen = new Map<string, ShippedVersion>();
     for (const { path, stat } of listing) {
       const before = this.#seen.get(path);
       const isSame = before !== undefined && sameFile(before.stat, stat);
       const sinceMs = isSame ? before.sinceMs : nowMs;
-      // The files of a directory are listed, so its own time doesn't matter. The time of a file may
-      // be in the future, or that of another file system.
+      // A directory's own time doesn't matter, because its files are listed. A file's time may be
+      // in the future, or come from another file system, so a file also settles by staying the same
+      // for long enough.
       const isSettled =
         stat.kind === "directory" ||
         isSettledAt(stat, this.#readAt) ||
@@ -330,25 +428,32 @@ export class ShippedExtraFiles {
       const content = this.#deps.shipped.files.get(`${EXTRA_FILES}/${path}`);
       seen.set(path, { stat, content, sinceMs, isSettled: isSettled && !this.missed.has(path) });
     }
+
     this.#listing = listing;
     this.#seen = seen;
     this.#areSettled = [...seen.values()].every((each) => each.isSettled);
   }
 
-  /** False if it may have changed. */
+  /** Returns true if the file is unchanged since it was shipped, and no comparison of it is due. */
   hasUnchanged(extraFile: Omit<ExtraFile, "local">): boolean {
-    const { due } = this.#changes.get(extraFile.path) ?? {};
+    const due = this.#changes.get(extraFile.path)?.due;
     return due === undefined && this.stateOf(extraFile) === "unchanged";
   }
 
-  /** False for a file that the end of the master would have compared. */
+  /**
+   * Returns true if the local file with this `stat` is known to have the content of `file`. Returns
+   * false if it may have writes that no comparison has found yet.
+   */
   readonly isShipped: IsShipped = (imagePath, file, stat) => {
     const path = imagePath.slice(EXTRA_FILES.length + 1);
     if (this.#changes.get(path)?.mayHaveUnseenWrites === true) return false;
     return this.hasUnchanged({ path, stat }) && sameContent(this.#seen.get(path)?.content, file);
   };
 
-  /** What may have happened to the file since it was shipped. */
+  /**
+   * Returns what has happened to the file since it was shipped. "replaced" means a new file or
+   * another inode. "changed" includes files that only may have changed.
+   */
   stateOf({ path, stat }: Omit<ExtraFile, "local">): "unchanged" | "changed" | "replaced" {
     const seen = this.#seen.get(path);
     if (seen?.stat.inode !== stat.inode) return "replaced";
@@ -356,11 +461,14 @@ export class ShippedExtraFiles {
     return seen.isSettled && sameFile(seen.stat, stat) ? "unchanged" : "changed";
   }
 
-  /** Has the master written into this file, instead of replacing it? */
+  /**
+   * Returns true if the master has written into this file in this epoch, instead of replacing it.
+   */
   isWritten(path: string): boolean {
     return this.#changes.get(path)?.isWritten ?? false;
   }
 
+  /** Returns the change history of this file, and creates an empty one if there is none. */
   changesOf(path: string): FileChanges {
     const changes = this.#changes.get(path) ?? new FileChanges();
     this.#changes.set(path, changes);

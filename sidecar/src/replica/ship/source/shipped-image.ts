@@ -13,9 +13,10 @@ import { accessOf } from "../../../log/format/image.ts";
 import type { ChunkedFile, ImageState } from "../../../log/format/image-state.ts";
 import { sameOwner } from "../../disk/files/file-access.ts";
 
-/** Up to this size a file holds a process ID or the like, and no journal. */
+/** The size up to which a file is taken for a marker, such as a process ID, and not a journal. */
 const MARKER_BYTES_MAX = 64;
 
+/** What the shipper remembers about a file in the log. The kind `append` is a WAL or MANIFEST. */
 export type ShippedFile = { readonly access: Access } & (
   | { readonly kind: "append"; readonly size: number }
   | { readonly kind: "table"; readonly size: number; readonly sha256: Digest; readonly key: string }
@@ -24,7 +25,7 @@ export type ShippedFile = { readonly access: Access } & (
   | { readonly kind: "directory" }
 );
 
-/** Does the image have the file with these permissions and this owner? */
+/** Returns true if the log has the file with exactly these permissions and this owner. */
 export function hasAccess(
   file: ShippedFile,
   { permissions, owner }: { readonly permissions: number; readonly owner: Owner },
@@ -33,8 +34,9 @@ export function hasAccess(
 }
 
 /**
- * The image as it will be once all entries in flight are durable. The next entry is planned against
- * it. If an entry fails, the epoch ends, and this object with it.
+ * The image (the files as the log has them) as it will be once all entries in flight are durable.
+ * The next entry is planned against it. It needs no rollback, because a failed entry ends the
+ * epoch, and this object is then discarded.
  */
 export class ShippedImage {
   readonly #files = new Map<ImagePath, ShippedFile>();
@@ -46,32 +48,37 @@ export class ShippedImage {
   constructor(image: ImageState) {
     for (const [path, file] of image.files) {
       const access = accessOf(file);
-      if (file.kind === "append") this.#set(path, { kind: "append", size: file.size, access });
-      else if (file.kind === "chunked") this.#set(path, { ...file, access });
-      else if (file.kind === "small")
+      if (file.kind === "append") {
+        this.#set(path, { kind: "append", size: file.size, access });
+      } else if (file.kind === "chunked") {
+        this.#set(path, { ...file, access });
+      } else if (file.kind === "small") {
         this.#set(path, {
           kind: "small",
           size: file.bytes.length,
           sha256: sha256Hex(file.bytes),
           access,
         });
-      else if (file.kind === "table") {
+      } else if (file.kind === "table") {
         const { size, sha256, key } = file;
         this.#set(path, { kind: "table", size, sha256, key, access });
-      } else this.#set(path, { kind: "directory", access });
+      } else {
+        this.#set(path, { kind: "directory", access });
+      }
     }
   }
 
+  /** Returns all files and directories, by their path in the log. */
   get files(): ReadonlyMap<ImagePath, ShippedFile> {
     return this.#files;
   }
 
-  /** The names of the databases that have any file. */
+  /** Returns the names of the databases that have any file in the log. */
   get databases(): string[] {
     return [...this.#byDatabase.keys()].filter((name) => name !== "");
   }
 
-  /** Whether a master could rebuild a database from an extra file. */
+  /** Returns true if any extra file is large enough to be a journal for rebuilding a database. */
   get mayHaveJournal(): boolean {
     return this.filesOf("").some((path) => {
       const file = this.#files.get(path);
@@ -79,21 +86,23 @@ export class ShippedImage {
     });
   }
 
+  /** Returns the paths of a database's files in the log, or those of the extra files for "". */
   filesOf(database: string): ImagePath[] {
     return [...(this.#byDatabase.get(database) ?? [])];
   }
 
-  /** Bytes of a WAL or MANIFEST in the image; undefined if it is not there. */
+  /** Returns how many bytes of a WAL or MANIFEST the log has, or undefined if it lacks the file. */
   sizeOf(file: ImagePath): number | undefined {
     const known = this.#files.get(file);
     return known?.kind === "append" ? known.size : undefined;
   }
 
-  /** The key of an object that has this content and that the image refers to. */
+  /** Returns the bucket key of an object with this content, if any current file refers to one. */
   keyOf(sha256: Digest): string | undefined {
     return this.#keys.get(sha256)?.key;
   }
 
+  /** Applies an operation to this in-memory list of files. Ignores those that change no file. */
   apply(operation: Operation): void {
     switch (operation.type) {
       case "append":
@@ -140,6 +149,7 @@ export class ShippedImage {
     }
   }
 
+  /** Adds or replaces a file, and updates the indexes of databases and object keys. */
   #set(path: ImagePath, file: ShippedFile): void {
     this.#forget(path);
     this.#files.set(path, file);
@@ -155,6 +165,7 @@ export class ShippedImage {
     }
   }
 
+  /** Removes a file, if it is known, and updates the indexes of databases and object keys. */
   #forget(path: ImagePath): void {
     const file = this.#files.get(path);
     if (file === undefined) return;
@@ -169,6 +180,7 @@ export class ShippedImage {
   }
 }
 
+/** Returns the objects in the bucket that a table or chunked file refers to. Others have none. */
 function storedParts(file: ShippedFile): readonly StoredPart[] {
   if (file.kind === "table") return [file];
   if (file.kind !== "chunked") return [];

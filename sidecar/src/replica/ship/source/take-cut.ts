@@ -20,17 +20,18 @@ export interface CutDeps {
   /** Lists the extra files, and finds new databases. */
   readonly list: () => Promise<ExtraFileListing>;
   readonly stat: (local: string) => Promise<FileStat | undefined>;
-  /** Those that `list` has found. Another array whenever they change. */
+  /** Returns the databases that `list` has found. It must be a new array whenever they change. */
   readonly databases: () => readonly CutDatabase[];
   /** Names of databases, in the order in which the master writes to them. */
   readonly order: readonly string[];
 }
 
 const TRIES_MAX = 60;
-/** Tries before busy files are no longer measured at one instant, and if that was so last time. */
+/** After this many tries, a cut is accepted even if its files weren't measured at one instant. */
 const EXACT_TRIES = 10;
+/** The same limit if the previous cut wasn't measured at one instant either. */
 const EXACT_TRIES_AGAIN = 2;
-/** Measurements of busy files in one try. They take about 10 ms. */
+/** The most measurements of busy files in one try. Together they take about 10 ms. */
 const MEASUREMENTS_MAX = 400;
 /** After so many cuts, files must be seen changing again to count as busy. */
 const BUSY_CUTS = 64;
@@ -45,11 +46,13 @@ interface Attempt {
 }
 
 /**
- * Measures all files at one instant without stopping the master. Files only grow or get a new
- * modification time, so a file that is measured twice with the same result did not change in
- * between. Everything is measured before and after the few **busy** files. These are measured in a
- * circle, until all but one were the same twice in a row. See
- * docs/decisions/0030-everything-is-replicated.md.
+ * Takes a cut: measures all files at one instant, without stopping the master.
+ *
+ * Files only grow or get a new modification time, so a file that is measured twice with the same
+ * result did not change in between. Most files are quiet, and are measured once before and once
+ * after the few "busy" files, which have changed during recent cuts. The busy files are measured in
+ * turn, until all but one were the same twice in a row. All results then held at the moment when
+ * that one was measured. See docs/decisions/0030-everything-is-replicated.md.
  */
 export class CutTaker {
   readonly #deps: CutDeps;
@@ -57,42 +60,56 @@ export class CutTaker {
   readonly #busyFiles = new Set<string>();
   readonly restless = new RestlessDirectories();
   #cuts = 0;
-  /** The listing at the end of the last try. `isResting`: any later change shows in a time. */
+  /**
+   * The listing at the end of the last try. `isResting` means that it was unchanged for so long
+   * that any later change must show in a modification time.
+   */
   #last: { readonly listing: ExtraFileListing; readonly isResting: boolean } | undefined;
-  /** Since when all listings were the same, monotonic. */
+  /** The monotonic time since which all listings were the same. */
   #sameSinceMs = 0;
-  /** What kept the last cut from being of one instant. Empty if it was. */
+  /** The files and databases that the last cut couldn't measure at one instant. Usually empty. */
   unordered: readonly string[] = [];
 
   constructor(deps: CutDeps) {
     this.#deps = deps;
   }
 
-  /** Throws `CutUnsettled` (transient) if databases or their MANIFESTs never rest. */
+  /**
+   * Measures all files at one instant, and retries with backoff while they change. After several
+   * tries it accepts an inexact cut, and lists the files that kept changing in `unordered`. Throws
+   * `CutUnsettled` (transient) if the set of databases or a MANIFEST changes during every try.
+   */
   async take(signal: AbortSignal): Promise<Cut> {
     if (++this.#cuts % BUSY_CUTS === 0) {
       this.#busyDatabases.clear();
       this.#busyFiles.clear();
     }
-    this.restless.cutBegins();
+    this.restless.countCut();
+
     const pauseMs = exponentialBackoff({ minMs: 1, maxMs: 50 });
     const exactTries = this.unordered.length > 0 ? EXACT_TRIES_AGAIN : EXACT_TRIES;
     for (let tries = 1; ; tries++) {
       const busy = this.#busyDatabases.size + this.#busyFiles.size;
-      const attempt = await this.#try(tries >= EXACT_TRIES);
+      const attempt = await this.#tryCut(tries >= EXACT_TRIES);
       if (typeof attempt !== "string" && (attempt.changed.length === 0 || tries >= exactTries)) {
         this.unordered = attempt.changed;
         return attempt.cut;
       }
       if (typeof attempt === "string" && tries >= TRIES_MAX) throw unsettled(attempt);
-      if (busy === this.#busyDatabases.size + this.#busyFiles.size)
+      // If this try has found more busy files, the next one has a better chance and needs no pause.
+      if (busy === this.#busyDatabases.size + this.#busyFiles.size) {
         await this.#deps.clock.sleep(pauseMs(tries), signal);
+      }
     }
   }
 
-  /** True if the last results of all probes were true at one instant. */
+  /**
+   * Runs the probes in turn until all but one in a row report no change, which proves that their
+   * last measurements held at one instant. Returns false if it gives up after `MEASUREMENTS_MAX`.
+   */
   async findInstant(probes: readonly Probe[]): Promise<boolean> {
     for (const probe of probes) await probe();
+
     let same = 0;
     for (let count = 0; same < probes.length - 1; count++) {
       if (count >= MEASUREMENTS_MAX) return false;
@@ -101,30 +118,38 @@ export class CutTaker {
     return true;
   }
 
-  /** A string names what appeared, disappeared or was replaced. */
-  async #try(givesUp: boolean): Promise<Attempt | string> {
+  /**
+   * Makes one attempt to measure all files, and notes which of them are busy. If a MANIFEST or the
+   * set of files changed in the meantime, returns a description of what changed instead of a cut.
+   * With `givesUp`, extra files that come and go no longer fail the attempt.
+   */
+  async #tryCut(givesUp: boolean): Promise<Attempt | string> {
     const last = this.#last;
-    // While the extra files rest, the listing after one cut is also the listing before the next.
+    // While the extra files don't change, the listing after one cut serves as the listing before
+    // the next.
     const listed = last?.isResting === true ? last.listing : await this.#deps.list();
     const databases = this.#deps.databases();
     const manifests = await manifestsOf(databases);
+
     const wals = new Map<string, WalSizes>();
     const stats = new Map<string, FileStat>();
     const changed = await this.#measure(databases, listed, { wals, stats });
     const later = await manifestsOf(databases);
     const edited = databases.find((_, index) => !sameManifest(manifests[index], later[index]));
     if (edited !== undefined) return `the MANIFEST of ${edited.name}`;
+
     const sameForMs = this.#deps.clock.monotonicMs() - this.#sameSinceMs;
     const listedAgain = await this.#deps.list();
     const isSame = last !== undefined && isUntouched(last.listing, listedAgain);
     if (!isSame) this.#sameSinceMs = this.#deps.clock.monotonicMs();
     const isResting = isSame && listedAgain.every(({ stat }) => showsNewFiles(stat, sameForMs));
     this.#last = { listing: listedAgain, isResting };
-    if (last?.isResting === true && !isResting) return await this.#try(givesUp);
+    if (last?.isResting === true && !isResting) return await this.#tryCut(givesUp);
+
     if (this.#deps.databases() !== databases) return "the set of databases";
     const aligned = this.restless.align(listed, listedAgain, givesUp);
     if (aligned === undefined) return "an extra file";
-    const extraFiles = this.#settle(...aligned, stats, changed);
+    const extraFiles = this.#resolveExtraFiles(...aligned, stats, changed);
     const parts = databases.map(
       ({ name }, index) =>
         [name, { manifest: manifests[index], wals: wals.get(name) ?? [] }] as const,
@@ -132,7 +157,11 @@ export class CutTaker {
     return { cut: { extraFiles, databases: new Map(parts) }, changed };
   }
 
-  /** Fills in the WALs and the busy extra files. Returns the names of those that didn't settle. */
+  /**
+   * Measures the WALs and the busy extra files, and stores the results in `into`. Returns the names
+   * of those that couldn't be measured at one instant. Marks a quiet database as busy if it
+   * changed.
+   */
   async #measure(
     databases: readonly CutDatabase[],
     listed: ExtraFileListing,
@@ -140,24 +169,30 @@ export class CutTaker {
   ): Promise<string[]> {
     const { order } = this.#deps;
     const probeWals = async (database: CutDatabase): Promise<boolean> => {
-      const [before, now] = [into.wals.get(database.name), await database.walSizes()];
+      const before = into.wals.get(database.name);
+      const now = await database.walSizes();
       into.wals.set(database.name, now);
       return before !== undefined && sameSizes(before, now);
     };
+
     const busy = new Map<string, Probe>();
     for (const { path, local } of listed.filter((file) => this.#busyFiles.has(file.path))) {
       busy.set(path, async () => {
-        const [before, now] = [into.stats.get(path), await this.#deps.stat(local)];
+        const before = into.stats.get(path);
+        const now = await this.#deps.stat(local);
         if (now !== undefined) into.stats.set(path, now);
         return before !== undefined && now !== undefined && sameFile(before, now);
       });
     }
+
     const others = databases.filter(({ name }) => !order.includes(name));
     const isBusy = ({ name }: CutDatabase): boolean =>
       databases.length === 1 || this.#busyDatabases.has(name);
     const quiet = others.filter((each) => !isBusy(each));
     for (const each of others.filter(isBusy)) busy.set(`${each.name}/`, () => probeWals(each));
-    // From the last to the first, so that no later write counts without an earlier one.
+
+    // Databases with a known write order are measured from last to first, so that the cut has no
+    // later write without the earlier ones.
     const ordered = order.flatMap((name) => databases.find((each) => each.name === name) ?? []);
     if (ordered.length > 0) {
       busy.set(ordered.map(({ name }) => `${name}/`).join(", "), async () => {
@@ -166,6 +201,7 @@ export class CutTaker {
         return isSame;
       });
     }
+
     for (const each of quiet) await probeWals(each);
     const changed = (await this.findInstant([...busy.values()])) ? [] : [...busy.keys()];
     for (const each of quiet) {
@@ -176,8 +212,12 @@ export class CutTaker {
     return changed;
   }
 
-  /** The extra files when `stats` were true. Adds to `changed` those that were not in `stats`. */
-  #settle(
+  /**
+   * Returns the extra files as they were at the instant of the cut. A file that differs between the
+   * two listings is marked as busy, and gets its measurement from `stats`. Without one, it gets its
+   * later metadata and is added to `changed`, unless its directory is restless.
+   */
+  #resolveExtraFiles(
     before: ExtraFileListing,
     after: ExtraFileListing,
     stats: ReadonlyMap<string, FileStat>,
@@ -195,6 +235,7 @@ export class CutTaker {
   }
 }
 
+/** Measures the current MANIFEST of each database, in order. A missing database gives undefined. */
 async function manifestsOf(
   databases: readonly CutDatabase[],
 ): Promise<(ManifestStat | undefined)[]> {
@@ -203,13 +244,20 @@ async function manifestsOf(
   return manifests;
 }
 
-/** The times of directories count too, because a file may have come and gone in between. */
+/**
+ * Returns true if two listings are equal, including the modification times of directories. Those
+ * reveal a file that came and went in between.
+ */
 function isUntouched(before: ExtraFileListing, after: ExtraFileListing): boolean {
   if (!sameListing(before, after)) return false;
   return before.every(({ stat }, at) => stat.modifiedNs === after[at]?.stat.modifiedNs);
 }
 
-/** Times move in steps, so a directory that has just changed can change again and keep its time. */
+/**
+ * Returns true if a directory was unchanged for so long that a new file would change its
+ * modification time, and always for other files. Times advance in steps, so a directory that has
+ * just changed can change again and keep its time.
+ */
 function showsNewFiles({ kind, modifiedNs }: FileStat, sameForMs: number): boolean {
   return kind !== "directory" || sameForMs >= settledAfterMs(modifiedNs);
 }
@@ -221,9 +269,10 @@ function sameSizes(left: WalSizes, right: WalSizes): boolean {
   );
 }
 
+/** Builds the `CutUnsettled` error. `what` describes what changed during the last try. */
 function unsettled(what: string): MetaMasterError {
   return new MetaMasterError(
     "CutUnsettled",
-    `In ${TRIES_MAX} tries something changed every time while the files were measured, at last ${what}.`,
+    `Can't measure the master's files at one instant, because they changed during each of ${TRIES_MAX} tries. The last change was to ${what}.`,
   );
 }

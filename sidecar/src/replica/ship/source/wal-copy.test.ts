@@ -52,8 +52,9 @@ test("what could not be written on a full disk is written later, though nothing 
   const fs = new NodeFileSystem();
   let full = true;
   const open: NodeFileSystem["open"] = async (path, mode, permissions) => {
-    if (full && mode === "readWrite")
+    if (full && mode === "readWrite") {
       throw new MetaMasterError("DiskFull", `${path}: no space left`);
+    }
     return await NodeFileSystem.prototype.open.call(fs, path, mode, permissions);
   };
   fs.open = open;

@@ -4,11 +4,12 @@ import { HEADER_BYTES, isRecyclableType, recordType } from "../../../rocksdb/rec
 import { PRIVATE_FILE } from "../../disk/files/file-access.ts";
 import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
 
-/** Reaches the type of the first record behind a compression record (7 + 4 bytes). */
+/** Enough bytes to read the first record's type, even after a compression record (7 + 4 bytes). */
 const PROBE_BYTES = 18;
 
 /**
- * Does the master recycle this WAL? The record types tell. Undefined: it is still too short.
+ * Reads the type of a WAL's first record, and returns whether the master recycles this file.
+ * Returns undefined if the file is still too short to tell.
  */
 export async function probeRecycled(fs: FileSystem, path: string): Promise<boolean | undefined> {
   const file = await fs.open(path, "read");
@@ -48,29 +49,32 @@ export class WalCopy {
     this.#cursor = new WalCursor({ fileNumber: wal.number, file: wal.original });
   }
 
-  /** Bytes of the copy: whole records only. */
+  /** Returns the size of the copy in bytes. Only whole records are copied. */
   get size(): number {
     return this.#written;
   }
 
-  /** Why the copy can't grow. */
+  /** Returns the error for a damaged or unsupported record that stops the copy, or undefined. */
   problem(): MetaMasterError | undefined {
     return this.#cursor.problem();
   }
 
   /**
-   * Copies new records. The file stays open, so a new name doesn't matter; records that overwrite
-   * it have another number.
+   * Appends the WAL's new whole records to the copy, with `scratch` as the read buffer. Recycling
+   * does no harm: the original stays open when it is renamed, and the records that overwrite it
+   * have another WAL number.
    */
   async advance(scratch: Uint8Array): Promise<void> {
-    await this.#toTheEnd(scratch);
+    await this.#copyToEnd(scratch);
     this.#cursor.rewind();
   }
 
-  async #toTheEnd(scratch: Uint8Array): Promise<void> {
+  /** Reads, checks and copies records, up to the file's end, damage, or a record of another WAL. */
+  async #copyToEnd(scratch: Uint8Array): Promise<void> {
     this.#source ??= await this.#fs.open(this.#original, "read");
     // An earlier call may have read records that it could not write, because the disk was full.
     await this.#write();
+
     for (;;) {
       const offset = this.#cursor.nextOffset;
       const got = await this.#source.read(scratch, offset);
@@ -82,6 +86,7 @@ export class WalCopy {
     }
   }
 
+  /** Closes the original and the copy. Deletes neither. */
   async close(): Promise<void> {
     const handles = [this.#source, this.#target];
     this.#source = undefined;
@@ -90,11 +95,13 @@ export class WalCopy {
   }
 
   /**
-   * Reads the records again, because one may have begun in an earlier step.
+   * Writes the checked records that the copy still lacks. It reads them from the original again,
+   * because a record may have begun in an earlier buffer.
    */
   async #write(): Promise<void> {
     const end = this.#cursor.wholeEnd;
     if (end <= this.#written || this.#source === undefined) return;
+
     this.#target ??= await this.#fs.open(this.#copy, "readWrite", PRIVATE_FILE);
     const step = new Uint8Array(Math.min(end - this.#written, 1024 * 1024));
     while (this.#written < end) {

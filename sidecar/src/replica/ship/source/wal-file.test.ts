@@ -80,7 +80,7 @@ async function shipTo(limit: number, file: WalFile): Promise<{ content: Buffer; 
     expect(chunk.start).toBe(file.shipped);
     content.push(await contentOf(chunk));
     ends.push(chunk.end);
-    file.taken();
+    file.markChunkShipped();
   }
   return { content: Buffer.concat(content), ends };
 }
@@ -115,13 +115,14 @@ test("the same chunk is next until it is taken; it names its sequence numbers", 
   const chunk = await file.next(bytes.length);
   expect(chunk).toMatchObject({ start: 0, end: bytes.length, first: 3n, last: 4n });
   expect(await file.next(bytes.length)).toBe(chunk);
-  file.taken();
+  file.markChunkShipped();
   expect(await file.next(bytes.length)).toBeUndefined();
   await file.close();
 });
 
 test("half a record is not read again when its other half is there", async () => {
-  const [first, second] = [record(1, 100), record(2, 3_000)];
+  const first = record(1, 100);
+  const second = record(2, 3_000);
   const whole = Buffer.concat([first, second]);
   await writeFile(path, whole);
   const file = openWal();
@@ -136,7 +137,9 @@ test("half a record is not read again when its other half is there", async () =>
 });
 
 test("a record larger than an entry is shipped in parts once its end is there", async () => {
-  const [first, large, last] = [record(1, 10), record(2, 300_000), record(3, 10)];
+  const first = record(1, 10);
+  const large = record(2, 300_000);
+  const last = record(3, 10);
   const whole = Buffer.concat([first, large, last]);
   await writeFile(path, whole);
   const file = openWal();
@@ -172,7 +175,9 @@ test("records that were checked ahead are shipped as they are", async () => {
 });
 
 test("damage ends the file; what is before it is shipped", async () => {
-  const [good, bad, behind] = [record(1, 1_000), record(2, 1_000), record(3, 1_000)];
+  const good = record(1, 1_000);
+  const bad = record(2, 1_000);
+  const behind = record(3, 1_000);
   bad[100] = (bad[100] ?? 0) ^ 1;
   const whole = Buffer.concat([good, bad, behind]);
   await writeFile(path, whole);
@@ -196,7 +201,8 @@ test("a read that fails is a problem until one succeeds", async () => {
 });
 
 test("a read that fails behind a record larger than an entry leaves no gap in the next record", async () => {
-  const [large, next] = [record(1, 200_000), record(2, 5_000)];
+  const large = record(1, 200_000);
+  const next = record(2, 5_000);
   const whole = Buffer.concat([large, next]);
   await writeFile(path, whole);
   const file = openWal();

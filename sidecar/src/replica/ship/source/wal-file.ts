@@ -7,13 +7,13 @@ import type { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
 import { WalCursor, type WalFeed } from "../../../rocksdb/wal-cursor.ts";
 import { WalHandle } from "./wal-handle.ts";
 
-/** Read and checked in one step: two to five milliseconds of the event loop. */
+/** The bytes that are read and checked in one step, which blocks the event loop for 2 to 5 ms. */
 const STEP_BYTES = 2 * 1024 * 1024;
 /** Chunks that are checked long before they are shipped stay in memory up to this size. */
 const KEPT_BYTES_MAX = 256 * 1024;
 const NOTHING = new Uint8Array(0);
 
-/** A piece of a WAL that fits one operation. Its memory is lent. */
+/** Bytes of a WAL that fit one append operation. The receiver must release their buffer. */
 export interface WalPart extends PooledBuffer {
   readonly offset: number;
 }
@@ -22,13 +22,15 @@ export interface WalPart extends PooledBuffer {
 export interface WalChunk {
   readonly file: ImagePath;
   readonly access: Access;
-  /** File offsets. */
+  /** The file offset of the first byte. `end` is the offset after the last byte. */
   readonly start: number;
   readonly end: number;
-  /** Sequence numbers; none if no record is a batch. */
+  /** The first sequence number. Like `last`, it is undefined if no record is a write batch. */
   readonly first?: bigint;
   readonly last?: bigint;
-  /** The bytes, once; more than one part only if the record is larger than an entry. */
+  /**
+   * Yields the bytes, in several parts only if the record is larger than an entry. Call it once.
+   */
   parts(): AsyncIterable<WalPart>;
 }
 
@@ -43,19 +45,20 @@ export interface WalFileDeps {
   readonly onRecords: (file: WalFile, feed: WalFeed) => void;
 }
 
+/** What is known about a WAL when it is found. */
 export interface WalFileStart {
   readonly number: number;
   readonly file: ImagePath;
-  /** Where its bytes are read. */
+  /** The local path from which it is read. */
   readonly path: string;
   readonly inode: bigint;
-  /** Bytes of it that the image holds. */
+  /** How many of its bytes the log already has. */
   readonly shipped: number;
 }
 
 /**
- * One WAL. Its bytes are read once, into the memory from which they go into a log entry, and
- * checked there.
+ * Reads one WAL file, checks its records, and hands them out in chunks for shipping. Normally the
+ * bytes are read only once, straight into the buffer from which they go into a log entry.
  */
 export class WalFile {
   readonly number: number;
@@ -67,25 +70,32 @@ export class WalFile {
   seen: number;
   /** Bytes that log entries hold, durable or not yet. */
   shipped: number;
+  /** Bytes that the bucket has. */
   durable: number;
   /**
-   * Nothing is written to it any more: a later WAL held a batch when this one was measured, or the
-   * master has ended.
+   * The file can't grow any more, because a later WAL held a batch when this one was measured, or
+   * because the master has deleted it or has exited.
    */
   final = false;
   /** The master has deleted or archived it. */
   gone = false;
-  /** See `ManifestState.bypassedWal`, which the next MANIFEST doesn't repeat. */
+  /**
+   * The master has flushed rows that it wrote with `disableWAL` while this WAL was empty. It is
+   * kept here because the next MANIFEST doesn't repeat `ManifestState.bypassedWal`.
+   */
   wasBypassed = false;
-  /** Why the copy of a recycled WAL can't grow: the copy itself ends before it. */
+  /**
+   * Why the copy of a recycled WAL can't grow. The copy ends before the fault, so reading it
+   * wouldn't reveal the error.
+   */
   copyProblem: MetaMasterError | undefined;
-  /** Why it is not retained yet. */
+  /** Why no hard link or copy of the file could be created yet. */
   linkError: Error | undefined;
   readonly #deps: WalFileDeps;
   readonly #handle: WalHandle;
   /** Checked records that are in no entry yet. */
   readonly #chunks: WalChunk[] = [];
-  /** What was read behind the last whole record: the beginning of the next one. */
+  /** The bytes that were read after the last whole record, which begin the next record. */
   #unfinished: Uint8Array = NOTHING;
   /** How many bytes of the buffer in use, from the last whole record on, were read from the file. */
   #filled = 0;
@@ -107,103 +117,133 @@ export class WalFile {
     this.cursor = new WalCursor({ fileNumber: start.number, file: start.file, sequenceCounter });
   }
 
-  /** The image has all of it, and the master only reads it. */
-  settle(): void {
+  /**
+   * Marks the WAL as final and checked without reading it. Use it if the log has the whole file,
+   * and the master won't write to it again.
+   */
+  markComplete(): void {
     this.final = true;
     this.#checkedTo = this.seen;
   }
 
+  /** Returns the path from which the WAL is read: the original, a link, a copy, or the archive. */
   get path(): string {
     return this.#handle.path;
   }
 
-  /** Bytes on the disk that were not read yet. */
+  /** Returns how many of the measured bytes are neither checked nor shipped yet. */
   get unread(): number {
     return Math.max(0, this.seen - Math.max(this.#checkedTo, this.shipped));
   }
 
-  /** Why no record behind it can be shipped. */
+  /**
+   * Returns the error that stops this WAL from being shipped further, or undefined: a damaged or
+   * unsupported record, a failed read, or a failed copy.
+   */
   get problem(): MetaMasterError | undefined {
     return this.cursor.problem() ?? this.#readError ?? this.copyProblem;
   }
 
-  /** Why the last read failed. The next one may succeed, unlike behind damage. */
+  /** Returns the error of the last read, if it failed. Unlike damage, it may go away on a retry. */
   get readError(): MetaMasterError | undefined {
     return this.#readError;
   }
 
-  /** No more records will be read from it. */
+  /** Returns true if the WAL can't grow any more, and was read to its end without a problem. */
   get isChecked(): boolean {
     return this.problem === undefined && this.final && this.#checkedTo >= this.seen;
   }
 
-  /** Every whole record that was seen is in the image, and nothing else is in it. */
+  /**
+   * Returns true if the WAL is final and fully checked, and the bucket has all its whole records.
+   */
   get done(): boolean {
     return this.isChecked && this.durable >= this.cursor.wholeEnd;
   }
 
-  /** See `WalCursor.families`. Also undefined if the image has records that were not read. */
+  /**
+   * Returns the IDs of the column families with rows in the records read so far. Returns undefined
+   * if `WalCursor.families` doesn't know them, or if the log has records that were not read here.
+   */
   get families(): ReadonlySet<number> | undefined {
     return this.cursor.wholeEnd >= this.shipped ? this.cursor.families : undefined;
   }
 
-  /** Its bytes are (also) under another name now. */
+  /** Makes later reads use this path, which has the same bytes. Moves nothing on the disk. */
   moveTo(path: string): void {
     this.#handle.moveTo(path);
   }
 
   /**
-   * The next records up to `limit`, read and checked; the same ones until they are `taken`. Damage
-   * ends the file and shows in `problem`.
+   * Returns the next chunk of unshipped records, and reads and checks the file up to the offset
+   * `limit` as needed. Returns the same chunk until `markChunkShipped` is called. Returns undefined
+   * at the end, and also at damage or a read error, which `problem` then reports.
    */
   async next(limit: number): Promise<WalChunk | undefined> {
-    while (this.#chunks.length === 0 && (await this.#check(limit, Infinity)));
+    while (this.#chunks.length === 0) {
+      const hasMore = await this.#check(limit, Infinity);
+      if (!hasMore) break;
+    }
     return this.#chunks[0];
   }
 
-  /** The chunk that `next` returned is in an entry. */
-  taken(): void {
+  /**
+   * Marks the chunk that `next` returned as shipped, so that `next` moves on to the following one.
+   */
+  markChunkShipped(): void {
     const chunk = this.#chunks.shift();
     if (chunk !== undefined) this.shipped = chunk.end;
   }
 
-  /** Checks everything up to `limit` before any of it is shipped. */
+  /**
+   * Reads and checks all records up to the offset `limit`, and queues them for `next`. Damage and
+   * read errors are not thrown, but show in `problem`.
+   */
   async checkTo(limit: number): Promise<void> {
-    while (await this.#check(limit, KEPT_BYTES_MAX));
+    let hasMore = true;
+    while (hasMore) hasMore = await this.#check(limit, KEPT_BYTES_MAX);
   }
 
+  /** Closes the file once a read in progress has finished. */
   close(): Promise<void> {
     return this.#handle.close();
   }
 
   /**
-   * Checks as much as fits an entry. A chunk of more than `keptBytesMax` is read again when it is
-   * shipped. False if there is no more up to `limit`.
+   * Reads and checks as many records as fit an entry, and queues the unshipped ones as a chunk. A
+   * chunk of more than `keptBytesMax` is not kept in memory, but read again when it is shipped.
+   * Returns false if nothing more can be read up to the offset `limit`.
    */
   async #check(limit: number, keptBytesMax: number): Promise<boolean> {
     // A record that is unfinished at the end becomes whole only by growing.
     if (limit <= this.#checkedTo) return false;
+
     const start = this.cursor.wholeEnd;
     const { bytes, release } = this.#deps.buffers.take(
       Math.min(this.#deps.partBytesMax, limit - start),
     );
     this.#sequences = {};
     const advanced = await this.#fill(bytes, start, limit);
+
     const end = this.cursor.wholeEnd;
     const isLarge = this.#isLarge(start) || end - start > bytes.length;
     // After a failed read the buffer may lack bytes that the cursor has seen before.
     const seenTo = Math.min(this.cursor.nextOffset - start, this.#filled);
     this.#unfinished = isLarge ? NOTHING : bytes.slice(end - start, seenTo);
+
     const from = Math.max(start, this.shipped);
     const isKept = end > from && !isLarge && end - from <= keptBytesMax;
     let kept: WalPart | undefined;
     if (isKept) kept = { offset: from, bytes: bytes.subarray(from - start, end - start), release };
-    // Many chunks may wait: a copy, so that none of them occupies a buffer of a whole entry.
-    if (kept !== undefined && keptBytesMax < Infinity)
+    // Many chunks may be queued. Copy the bytes, so that no chunk holds a buffer the size of an
+    // entry.
+    if (kept !== undefined && keptBytesMax < Infinity) {
       kept = { offset: from, bytes: kept.bytes.slice(), release: () => undefined };
+    }
     if (kept?.release !== release) release();
+
     const parts = (): AsyncIterable<WalPart> => this.#parts(from, end, kept);
-    if (end > from)
+    if (end > from) {
       this.#chunks.push({
         file: this.file,
         access: this.access,
@@ -212,20 +252,32 @@ export class WalFile {
         ...this.#sequences,
         parts,
       });
-    // What follows tells damage from a write in progress: check again with more bytes in hand.
-    const isCut = end > start && start + bytes.length < limit && this.#readError === undefined;
-    if (advanced ? this.cursor.nextOffset < limit : isCut) return true;
-    // Damage may be a read that raced with a write: it is read again in the next round.
-    if (this.cursor.state.kind !== "corrupt" && this.#readError === undefined)
+    }
+
+    // If the buffer ended before `limit`, check again with more bytes. Only the bytes that follow
+    // can distinguish damage from a write in progress.
+    const mayRetry = end > start && start + bytes.length < limit && this.#readError === undefined;
+    const hasMore = advanced ? this.cursor.nextOffset < limit : mayRetry;
+    if (hasMore) return true;
+
+    // Apparent damage may come from a read that raced with a write, so the next round reads it
+    // again.
+    if (this.cursor.state.kind !== "corrupt" && this.#readError === undefined) {
       this.#checkedTo = limit;
+    }
     return false;
   }
 
+  /**
+   * Yields the bytes of a chunk: `kept` if they are still in memory, and otherwise parts that are
+   * read from the file and verified again. Throws `DamageFound` if they have changed.
+   */
   async *#parts(start: number, end: number, kept: WalPart | undefined): AsyncGenerator<WalPart> {
     if (kept !== undefined) {
       yield kept;
       return;
     }
+
     const { buffers, partBytesMax } = this.#deps;
     const again = new SecondRead(this.file, { start, end }, this.cursor.snapshot());
     for (let offset = start; offset < end; offset += partBytesMax) {
@@ -236,7 +288,11 @@ export class WalFile {
     }
   }
 
-  /** Reads into `bytes` and checks them there. False if the records end before it is full. */
+  /**
+   * Reads the file from the offset `start` into `bytes`, and checks the records there. A record
+   * that is larger than an entry is checked in steps that reuse the buffer. Returns false if the
+   * valid records end early, or if a read fails, which sets `readError`.
+   */
   async #fill(bytes: Uint8Array, start: number, limit: number): Promise<boolean> {
     this.#readError = undefined;
     bytes.set(this.#unfinished);
@@ -248,10 +304,12 @@ export class WalFile {
         this.#filled += step.length;
         const { nextOffset } = this.cursor;
         const have = this.#filled;
-        if (nextOffset < start + have && !this.#feed(bytes.subarray(nextOffset - start, have)))
+        if (nextOffset < start + have && !this.#feed(bytes.subarray(nextOffset - start, have))) {
           return false;
+        }
         if (have === bytes.length && this.cursor.nextOffset >= start + have) break;
       }
+
       // A record larger than an entry is shipped only if its end is there.
       while (this.#isLarge(start) && this.cursor.nextOffset < limit) {
         const { nextOffset } = this.cursor;
@@ -268,13 +326,18 @@ export class WalFile {
     }
   }
 
-  /** Does the record that begins at `start` not fit an entry? */
+  /**
+   * Returns true if the record at `start` is still unfinished, and already too large for an entry.
+   */
   #isLarge(start: number): boolean {
     const { wholeEnd, nextOffset } = this.cursor;
     return wholeEnd === start && nextOffset - start >= this.#deps.partBytesMax;
   }
 
-  /** False if `bytes` stop being records, or the beginning of one. */
+  /**
+   * Parses the next bytes, extends the current chunk's range of sequence numbers, and passes the
+   * records to `onRecords`. Returns false if the parser made no progress, or found a problem.
+   */
   #feed(bytes: Uint8Array): boolean {
     const { nextOffset } = this.cursor;
     const feed = this.cursor.feed(bytes);
@@ -286,6 +349,7 @@ export class WalFile {
       const first = this.#sequences.first ?? records.sequence(index);
       this.#sequences = { first, last: records.lastSequence(records.length - 1) };
     }
+
     this.#deps.onRecords(this, feed);
     return this.cursor.nextOffset > nextOffset && this.cursor.problem() === undefined;
   }

@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileHandle, FileSystem } from "../../../base/file-system.ts";
 
-/** Reads a WAL that may get another name, a link's or the archive's, while it is read. */
+/** Reads a WAL whose path may change between reads, to a hard link or to RocksDB's archive. */
 export class WalHandle {
   readonly #fs: FileSystem;
   #path: string;
@@ -15,17 +15,21 @@ export class WalHandle {
     this.#path = path;
   }
 
+  /** Returns the path that the next read uses. */
   get path(): string {
     return this.#path;
   }
 
-  /** The next read opens it there. */
+  /** Makes the next read reopen the WAL at this path. Moves nothing on the disk. */
   moveTo(path: string): void {
     this.#path = path;
     this.#moved = true;
   }
 
-  /** Exactly `target.length` bytes from `offset`. One read at a time. */
+  /**
+   * Fills `target` with the bytes at `offset`, and opens the file if necessary. Throws `WalShrank`
+   * if the file ends too early. Calls must not overlap.
+   */
   async readAt(target: Uint8Array, offset: number): Promise<void> {
     const reading = this.#read(target, offset);
     this.#reading = reading.catch(() => undefined);
@@ -38,6 +42,7 @@ export class WalHandle {
     );
   }
 
+  /** Closes the file once a read in progress has finished. A later read opens it again. */
   async close(): Promise<void> {
     await this.#reading;
     const open = this.#open;
@@ -45,6 +50,9 @@ export class WalHandle {
     await open?.close();
   }
 
+  /**
+   * Reads into `target`, and returns the number of bytes. Opens or reopens the file if necessary.
+   */
   async #read(target: Uint8Array, offset: number): Promise<number> {
     if (this.#moved) {
       this.#moved = false;

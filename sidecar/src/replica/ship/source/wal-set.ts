@@ -1,6 +1,6 @@
 import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import type { Damage } from "../../disk/known-damage.ts";
-import { explained, type MetaMasterError, hasCode } from "../../../base/errors.ts";
+import { errorWithContext, type MetaMasterError, hasCode } from "../../../base/errors.ts";
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
 import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
@@ -25,10 +25,11 @@ export interface WalSetDeps extends WalFileDeps {
   readonly shipped: ShippedImage;
   /** The first segment of the WALs' image paths. */
   readonly root: string;
-  /** WAL went that is in no entry: a checkpoint comes before more WAL. */
+  /** Called if WAL was lost before it was shipped. A checkpoint must then come before more WAL. */
   readonly onGap: (message: string) => void;
+  /** Called with the number of bytes by which a WAL has grown. */
   readonly onSeen: (bytes: number) => void;
-  /** Bytes that were seen and need no shipping any more. */
+  /** Called with the number of bytes that `onSeen` has reported, but that won't be shipped. */
   readonly onObsolete: (bytes: number) => void;
 }
 
@@ -38,8 +39,10 @@ interface NamedWal {
 }
 
 /**
- * The WALs that one database still needs: found, retained by links or copies until they are
- * shipped, measured for a cut.
+ * Finds and measures the WALs of one database, and retains them until they are shipped.
+ *
+ * RocksDB deletes a WAL after a flush, whether it was shipped or not. So each WAL gets a hard link
+ * as soon as it is found. A WAL that RocksDB will recycle (overwrite) is copied instead.
  */
 export class WalSet {
   readonly #database: DatabaseLocation;
@@ -50,8 +53,8 @@ export class WalSet {
   readonly #copies = new Map<number, WalCopy>();
   readonly #linked = new Set<number>();
   /**
-   * Neither linked nor copied, and still too short to tell whether the master recycles it: nothing
-   * of it counts yet.
+   * The WALs that couldn't be linked, and are still too short to tell whether the master recycles
+   * them. Their sizes are ignored for now.
    */
   readonly #tooShort = new Set<number>();
   readonly #copyBuffers = new BufferPool(COPY_BYTES);
@@ -59,19 +62,19 @@ export class WalSet {
   #listed:
     | { readonly entries: readonly DirectoryEntry[]; readonly wals: readonly NamedWal[] }
     | undefined;
-  /** WALs below it are obsolete by the MANIFEST of the image. */
+  /** The oldest WAL that the MANIFEST in the log needs. Lower numbers are ignored. */
   #floor = 0;
-  /** The newest WAL that had data, or that was the only one. 0: none. */
+  /** The number of the newest WAL that had data or was the only WAL, or 0 if there was none. */
   #newest = 0;
   #newestAtCut = 0;
   #presentAtCut: readonly number[] = [];
-  /** The image has all of the WALs up to this number. */
+  /** The WALs up to this number were completely in the log before the master started. */
   #settledThrough = 0;
-  /** A WAL that was shipped and is another file now, or a shorter one. */
+  /** The path of a tracked WAL that has become another file, or shorter than what was shipped. */
   replaced: ImagePath | undefined;
-  /** What the image has of WALs is another database's. */
+  /** The WALs in the log belong to a database that this one has replaced. */
   #replacing = false;
-  /** Rounds and the retention of WALs work on the same files. */
+  /** Serializes shipping and the background retention of WALs, which work on the same files. */
   readonly #mutex = new Mutex();
 
   constructor(database: DatabaseLocation, deps: WalSetDeps) {
@@ -79,33 +82,40 @@ export class WalSet {
     this.#deps = deps;
   }
 
+  /** Returns the directory to which the master writes this database's WALs. */
   get directory(): string {
     return this.#database.walPath ?? this.#database.path;
   }
 
-  /** Ascending by number. */
+  /** Returns the tracked WALs, oldest first. */
   get files(): readonly WalFile[] {
     return [...this.#files.values()].toSorted((left, right) => left.number - right.number);
   }
 
+  /** Returns the WAL with this file number, or undefined if it isn't tracked. */
   get(number: number): WalFile | undefined {
     return this.#files.get(number);
   }
 
-  /** The column families of all rows that the image has or will get of a WAL, if they are known. */
+  /**
+   * Returns the column families of all rows that the log has or will get from this WAL. Returns
+   * undefined if they are unknown, for example because the WAL can still grow.
+   */
   familiesOf(number: number): ReadonlySet<number> | undefined {
     const file = this.#files.get(number);
     if (file === undefined) return this.#formerFamilies.get(number);
     return file.isChecked ? file.families : undefined;
   }
 
+  /** Returns the path in the log of the WAL with this number. */
   imagePath(number: number): ImagePath {
     return `${this.#deps.root}/${walFileName(number)}`;
   }
 
   /**
-   * A link or copy that an earlier run left: the only place where a WAL may still be that the
-   * master has deleted since.
+   * Handles a link or copy of a WAL that an earlier run has left. Tracks it if it has unshipped
+   * bytes and the master has deleted the original, because no other file has those records.
+   * Otherwise deletes it.
    */
   async adoptLeftover(name: string): Promise<void> {
     const parsed = parseFileName(name);
@@ -117,9 +127,10 @@ export class WalSet {
       await links.drop(database, name);
       return;
     }
-    if ((shipped.sizeOf(this.imagePath(parsed.number)) ?? 0) >= left.size)
+
+    if ((shipped.sizeOf(this.imagePath(parsed.number)) ?? 0) >= left.size) {
       await links.drop(database, name);
-    else {
+    } else {
       const file = this.#create(parsed.number, links.pathOf(database, name), left.inode);
       file.access = { permissions: left.permissions, owner: left.owner };
       file.gone = true;
@@ -128,16 +139,22 @@ export class WalSet {
   }
 
   /**
-   * The image has everything in the directory, and the master has not started yet. It writes to new
-   * WALs only, so those that exist need not be read or retained. Returns the newest one's number.
+   * Records that the log has all WALs that exist now, and returns the newest one's number, or 0.
+   * Call it before the master starts. The master writes only to new WALs, so the existing ones need
+   * not be read or retained.
    */
-  async diskEqualsImage(): Promise<number> {
-    for (const { number } of await this.#list())
+  async startFromImage(): Promise<number> {
+    for (const { number } of await this.#list()) {
       this.#settledThrough = Math.max(this.#settledThrough, number);
+    }
     return this.#settledThrough;
   }
 
-  /** Measures for a cut, newest first; a final WAL keeps its size. */
+  /**
+   * Finds and retains new WALs, measures those that can still grow, and records which exist for
+   * `findRemoved`. Returns all sizes, oldest WAL first. It measures the newest first, because data
+   * in one WAL proves that the earlier ones are complete.
+   */
   sizes(): Promise<WalSizes> {
     return this.#mutex.runExclusive(async () => {
       await this.#discover();
@@ -153,14 +170,14 @@ export class WalSet {
   }
 
   /**
-   * Are these still all WALs, with these sizes? Retains and reads nothing. False if that isn't
-   * certain: the size of a recycled WAL says nothing.
+   * Returns true if the directory still has exactly these WALs, with these sizes. Retains and reads
+   * nothing. Always returns false with a recycled WAL, whose size doesn't show new records.
    */
   async areUnchanged(sizes: WalSizes): Promise<boolean> {
     if (this.#copies.size > 0) return false;
     const present = (await this.#list()).filter(({ number }) => number >= this.#floor);
     if (present.length !== sizes.length) return false;
-    // The master writes to the newest one.
+    // Begin with the newest WAL, to which the master writes.
     for (const { number, size } of sizes.toReversed()) {
       const stat = await this.#deps.fs.stat(`${this.directory}/${walFileName(number)}`);
       if (stat?.size !== size || stat.inode !== this.#files.get(number)?.inode) return false;
@@ -168,7 +185,10 @@ export class WalSet {
     return true;
   }
 
-  /** See `MasterFiles`. Undefined with a recycled WAL, because its size says nothing. */
+  /**
+   * Returns the paths to watch for new WAL records: these WALs and their directory. Returns
+   * undefined with a recycled WAL, whose size doesn't show new records.
+   */
   changingFiles(sizes: WalSizes): readonly ChangingFile[] | undefined {
     if (this.#copies.size > 0) return undefined;
     const { directory } = this;
@@ -179,7 +199,10 @@ export class WalSet {
     ];
   }
 
-  /** Another database is in the place of this one: nothing that was seen counts. */
+  /**
+   * Forgets all WALs and deletes their links and copies, because the database was removed or
+   * replaced. Until `finishRestart`, WALs in the log don't count as shipped parts of new WALs.
+   */
   restart(): Promise<void> {
     return this.#mutex.runExclusive(async () => {
       for (const file of this.files) await this.#drop(file);
@@ -192,12 +215,16 @@ export class WalSet {
     });
   }
 
-  /** The checkpoint that replaced the image's files is in the log. */
-  restarted(): void {
+  /**
+   * Records that the log has the checkpoint with the new database, so the log's WALs count again.
+   */
+  finishRestart(): void {
     this.#replacing = false;
   }
 
-  /** Finds and measures, reads nothing. Returns the bytes on the disk that were not read yet. */
+  /**
+   * Finds, retains and measures the WALs, and returns how many of their bytes were not read yet.
+   */
   peek(): Promise<number> {
     return this.#mutex.runExclusive(async () => {
       await this.#discover();
@@ -210,12 +237,18 @@ export class WalSet {
     });
   }
 
-  /** The master could delete such a WAL before it is shipped. */
+  /**
+   * Returns why an unshipped WAL couldn't be linked or copied, or undefined. The master could
+   * delete such a WAL before it is shipped.
+   */
   get linkError(): Error | undefined {
     return [...this.files].find(({ linkError, done }) => linkError && !done)?.linkError;
   }
 
-  /** Damage that WAL can't be shipped past; the master's next flush makes the WAL obsolete. */
+  /**
+   * Returns the error of the oldest WAL that can't be shipped further, or undefined. Damage stops
+   * mattering once a flush makes that WAL obsolete.
+   */
   problem(): MetaMasterError | undefined {
     for (const file of this.files) {
       if (file.problem !== undefined) return file.problem;
@@ -223,7 +256,10 @@ export class WalSet {
     return undefined;
   }
 
-  /** No barrier can cover a record that can't be read yet. */
+  /**
+   * Returns the damage if a WAL that can still grow ends with a full-length record that can't be
+   * read. No barrier can cover such a record. Otherwise returns undefined.
+   */
   unreadableEnd(): Damage | undefined {
     for (const { file, cursor, final } of this.files) {
       const end = final ? undefined : unreadableEnd(cursor.state);
@@ -233,8 +269,9 @@ export class WalSet {
   }
 
   /**
-   * A WAL that another program had removed at the last cut. RocksDB deletes none that is `needed`,
-   * and none before it has begun a later one. The master may still write to it.
+   * Returns the number of a WAL that was missing at the last cut although RocksDB can't have
+   * deleted it, or undefined. RocksDB deletes neither its newest WAL nor the unflushed WAL
+   * `needed`. So another program has removed it, and the master may still be writing to it.
    */
   findRemoved(needed: number | undefined): number | undefined {
     const present = this.#presentAtCut;
@@ -243,19 +280,26 @@ export class WalSet {
     return needed === undefined || present.includes(needed) ? undefined : needed;
   }
 
-  /** The MANIFEST of the image needs no WAL below `floor`. */
+  /**
+   * Stops tracking the WALs with numbers below `floor`, and deletes their links and copies. Call it
+   * once the MANIFEST in the log no longer needs them.
+   */
   dropBelow(floor: number): Promise<void> {
     return this.#mutex.runExclusive(async () => {
       this.#floor = Math.max(this.#floor, floor);
       for (const file of this.files) {
         if (file.number < this.#floor) await this.#drop(file);
       }
-      for (const number of this.#formerFamilies.keys())
+      for (const number of this.#formerFamilies.keys()) {
         if (number < this.#floor) this.#formerFamilies.delete(number);
+      }
     });
   }
 
-  /** Removes links and copies of WALs that are shipped whole and final. */
+  /**
+   * Closes the final WALs that are completely in the bucket, and deletes their links and copies.
+   * Stops tracking those that the master has deleted too.
+   */
   releaseShipped(): Promise<void> {
     return this.#mutex.runExclusive(async () => {
       for (const file of this.files) {
@@ -266,13 +310,17 @@ export class WalSet {
     });
   }
 
-  /** Gives up the WALs that only our links retain, unless a group has begun that needs them. */
+  /**
+   * Frees disk space by giving up the unshipped WALs that the master has already deleted. Reports a
+   * gap, so that a checkpoint replaces them. Does nothing while a group of entries is being
+   * appended, which may need them.
+   */
   dropUnshipped(isGroupOpen: () => boolean): Promise<void> {
     return this.#mutex.runExclusive(async () => {
       if (isGroupOpen()) return;
       const retained = this.files.filter((file) => file.gone && !file.done);
       if (retained.length === 0) return;
-      // First, so that nothing is shipped across the gap while files go.
+      // Report the gap first, so that nothing is shipped across it while the files are deleted.
       this.#deps.onGap(
         `the limit wal.maxRetained is reached, ${retained.length} WALs were removed before they were shipped`,
       );
@@ -280,35 +328,48 @@ export class WalSet {
     });
   }
 
+  /** Closes all open files. The links and copies stay on the disk. */
   async close(): Promise<void> {
     for (const file of this.#files.values()) await file.close();
     for (const copy of this.#copies.values()) await copy.close();
   }
 
+  /**
+   * Updates the tracked WALs from the directory: adds new ones, retains those that have no link or
+   * copy yet, and handles those that have disappeared.
+   */
   async #discover(): Promise<void> {
     const present = new Set<number>();
     for (const { name, number } of await this.#list()) {
       if (number < this.#floor) continue;
       present.add(number);
       const known = this.#files.get(number);
-      if (known === undefined) await this.#add(number, name);
-      else if (this.#isRetained(known) || known.done) continue;
-      else if (!(await this.#isEmptyAndLinked(known))) await this.#retain(known);
+      if (known === undefined) {
+        await this.#add(number, name);
+        continue;
+      }
+      if (this.#isRetained(known) || known.done) continue;
+      if (!(await this.#isEmptyAndLinked(known))) await this.#retain(known);
     }
     // RocksDB may create the next WAL in advance, and delete it unused.
     if (present.size === 1) this.#newest = Math.max(this.#newest, ...present);
+
     for (const file of this.files) {
       if (present.has(file.number) || file.gone) continue;
       const isLinked = this.#deps.links.has(this.#database.name, walFileName(file.number));
       const isLast = isLinked && Math.max(...present) < file.number;
-      // The master may still write to it, and the link shows that.
+      // Without a later WAL, the master may still write to the deleted file. The link shows such
+      // writes.
       if (isLast) continue;
       file.gone = true;
-      await this.#gone(file);
+      await this.#handleDeleted(file);
     }
   }
 
-  /** Every cut needs them, and the directory may have thousands of old info logs. */
+  /**
+   * Returns the names and numbers of the WALs in the directory. The result is cached until the
+   * listing changes, because every cut needs it and there may be thousands of old info logs.
+   */
   async #list(): Promise<readonly NamedWal[]> {
     const entries = await this.#deps.listings.list(this.directory);
     if (this.#listed?.entries !== entries) {
@@ -321,20 +382,28 @@ export class WalSet {
     return this.#listed.wals;
   }
 
+  /**
+   * Starts tracking a WAL that was just listed, and retains it, or reports a gap if it has already
+   * vanished. A WAL that the log had before the master started needs neither.
+   */
   async #add(number: number, name: string): Promise<void> {
     const path = `${this.directory}/${name}`;
     const stat = await this.#deps.fs.stat(path);
     if (stat === undefined) {
-      // The master flushed its rows before it deleted it. A start also deletes those of the image.
-      if (number > this.#settledThrough)
+      // The master has flushed the rows and deleted the WAL. At its start it also deletes WALs that
+      // the log already has, which leaves no gap.
+      if (number > this.#settledThrough) {
         this.#deps.onGap(`WAL ${number} was deleted before it was read`);
+      }
       return;
     }
+
     const file = this.#create(number, path, stat.inode);
-    if (number <= this.#settledThrough && stat.size === file.shipped) file.settle();
+    if (number <= this.#settledThrough && stat.size === file.shipped) file.markComplete();
     else await this.#retain(file);
   }
 
+  /** Creates and registers a `WalFile` object, which continues after the bytes that the log has. */
   #create(number: number, path: string, inode: bigint): WalFile {
     const image = this.imagePath(number);
     const shipped = this.#replacing ? 0 : (this.#deps.shipped.sizeOf(image) ?? 0);
@@ -343,11 +412,15 @@ export class WalSet {
     return file;
   }
 
+  /** Returns true if the WAL is being copied, or is linked and known not to be recycled. */
   #isRetained(file: WalFile): boolean {
     return this.#copies.has(file.number) || this.#linked.has(file.number);
   }
 
-  /** Whether `#retain` would find nothing new. An idle database's WAL stays empty for good. */
+  /**
+   * Returns true if the WAL has its hard link and is still empty, so that `#retain` can be skipped.
+   * An idle database's WAL stays empty indefinitely.
+   */
   async #isEmptyAndLinked(file: WalFile): Promise<boolean> {
     const { fs, links } = this.#deps;
     const name = walFileName(file.number);
@@ -357,8 +430,10 @@ export class WalSet {
   }
 
   /**
-   * By a link, or by a copy if the master recycles its WALs. An empty file does not tell yet: it is
-   * linked, and probed again in the next round.
+   * Protects a WAL from deletion by a hard link, or by a copy if the master recycles it, and reads
+   * it from there. An empty file doesn't show which applies, so it is linked and probed again
+   * later. A full or failing disk doesn't throw, but sets the file's `linkError`. If the WAL is
+   * already gone, it returns without an error.
    */
   async #retain(file: WalFile): Promise<void> {
     const { links, fs } = this.#deps;
@@ -367,6 +442,7 @@ export class WalSet {
     const name = walFileName(file.number);
     let recycled: boolean | undefined = true;
     this.#tooShort.delete(file.number);
+
     try {
       recycled = await probeRecycled(fs, original);
       const path = await links.make(folder, name, original);
@@ -378,7 +454,9 @@ export class WalSet {
         );
         this.#copies.set(file.number, copy);
         links.adopt(folder, name);
-      } else if (recycled === false) this.#linked.add(file.number);
+      } else if (recycled === false) {
+        this.#linked.add(file.number);
+      }
       file.copyProblem = this.#copies.get(file.number)?.problem();
       file.moveTo(path);
       file.linkError = undefined;
@@ -386,40 +464,49 @@ export class WalSet {
       file.linkError = undefined;
       if (hasCode(error, "FileNotFound")) return;
       if (!hasCode(error, "DiskFull") && !hasCode(error, "FileSystemFailure")) throw error;
-      // The size of a recycled WAL says nothing, and its bytes may be written over while they are
-      // read: without a copy nothing of it counts. Before the probe has answered it may be one.
+      // A recycled WAL must not be shipped without a copy, because its size says nothing and its
+      // bytes may be overwritten during a read. Until the probe has answered, any WAL may be a
+      // recycled one.
       file.copyProblem = recycled === true ? error : undefined;
       if (recycled === undefined) this.#tooShort.add(file.number);
-      file.linkError = explained(`${original} can't be linked, retrying`, error);
+      file.linkError = errorWithContext(`${original} can't be linked, retrying`, error);
     }
   }
 
   /**
-   * Asks for the master's own name of the file: under ours it would be found even if the master has
-   * another one there by now.
+   * Updates the WAL's size, permissions and owner from the disk. For a recycled WAL, it first
+   * copies the new records. Sets `replaced` if the file was replaced or truncated. The size stays
+   * as it was while the WAL has no copy although it is or may be recycled.
    */
   async #measure(file: WalFile): Promise<void> {
     const { fs } = this.#deps;
+    // Use the master's path, because the link wouldn't show that another file has taken its place.
     const original = await fs.stat(`${this.directory}/${walFileName(file.number)}`);
     const copy = this.#copies.get(file.number);
     if (original !== undefined && original.inode !== file.inode) {
       this.replaced = file.file;
       return;
     }
-    if (original !== undefined)
+    if (original !== undefined) {
       file.access = { permissions: original.permissions, owner: original.owner };
+    }
+
     if (copy === undefined) {
       if (file.copyProblem !== undefined || this.#tooShort.has(file.number)) return;
       const stat = original ?? (await fs.stat(file.path));
-      if (stat !== undefined) this.#see(file, stat.size);
+      if (stat !== undefined) this.#recordSize(file, stat.size);
     } else {
       await this.#advance(copy);
       file.copyProblem = copy.problem();
-      this.#see(file, copy.size);
+      this.#recordSize(file, copy.size);
     }
   }
 
-  #see(file: WalFile, size: number): void {
+  /**
+   * Records a measured size, and reports growth to `onSeen`. Sets `replaced` if the WAL is shorter
+   * than what was shipped.
+   */
+  #recordSize(file: WalFile, size: number): void {
     if (size < file.shipped) this.replaced = file.file;
     if (size <= file.seen) return;
     this.#deps.onSeen(size - file.seen);
@@ -428,9 +515,11 @@ export class WalSet {
   }
 
   /**
-   * Gone from the directory: with a link or copy nothing is lost; else it may be in the archive.
+   * Handles a WAL that has disappeared from its directory. If a link, a copy or RocksDB's archive
+   * still has it, measures it a last time and marks it as final. Otherwise stops tracking it, and
+   * reports a gap unless it was completely shipped.
    */
-  async #gone(file: WalFile): Promise<void> {
+  async #handleDeleted(file: WalFile): Promise<void> {
     const { fs } = this.#deps;
     const name = walFileName(file.number);
     if ((await fs.stat(file.path)) === undefined || file.path === `${this.directory}/${name}`) {
@@ -438,7 +527,7 @@ export class WalSet {
       const stat = await fs.stat(archived);
       if (stat?.inode === file.inode) {
         file.moveTo(archived);
-        // Nothing is written to it there: it needs no copy.
+        // An archived WAL is never overwritten, so it needs no copy.
         file.copyProblem = undefined;
         this.#tooShort.delete(file.number);
       } else {
@@ -447,10 +536,12 @@ export class WalSet {
         return;
       }
     }
+
     await this.#measure(file);
     file.final = true;
   }
 
+  /** Closes the WAL, and deletes its link or copy. */
   async #release(file: WalFile): Promise<void> {
     await file.close();
     const copy = this.#copies.get(file.number);
@@ -461,17 +552,23 @@ export class WalSet {
     await this.#deps.links.drop(this.#database.name, walFileName(file.number));
   }
 
+  /** Stops tracking the WAL, but remembers its column families for `familiesOf`. */
   #forget({ number, families }: WalFile): void {
     this.#files.delete(number);
     this.#formerFamilies.set(number, families);
   }
 
+  /**
+   * Stops tracking the WAL, deletes its link or copy, and reports the bytes that the bucket lacks
+   * to `onObsolete`.
+   */
   async #drop(file: WalFile): Promise<void> {
     this.#forget(file);
     this.#deps.onObsolete(Math.max(0, file.seen - file.durable));
     await this.#release(file);
   }
 
+  /** Copies the new records of a recycled WAL, with a buffer from the pool. */
   async #advance(copy: WalCopy): Promise<void> {
     const { bytes, release } = this.#copyBuffers.take(COPY_BYTES);
     try {
@@ -489,14 +586,15 @@ interface DatabaseWals {
 }
 
 /**
- * A later minimum WAL for a database without two-phase commit, or undefined if the minimum holds no
- * deleted WAL in the image.
+ * Returns a WAL number above `minimumWal` below which all WALs are flushed, so that the log can
+ * drop WALs that the master has deleted. Returns undefined if no deleted WAL can be dropped. The
+ * result is valid only for a database without two-phase commit.
  *
- * RocksDB advances the log number of an empty column family only in memory (db/db_impl/
- * db_impl_write.cc, SwitchMemtable). So only the column families with rows in a WAL show that it is
- * flushed. If they are unknown, all must have passed it.
+ * RocksDB advances the log number of an empty column family only in memory
+ * (db/db_impl/db_impl_write.cc, SwitchMemtable). So a WAL counts as flushed once the column
+ * families with rows in it have flushed it. If those are unknown, all must have passed it.
  *
- * `files`: the database's in the image. `passedBelow`: see `ShippedDatabase`.
+ * `files` are the database's files in the log. WALs below `passedBelow` are no longer shipped.
  */
 export function findFlushedBelow(
   { manifest: { state }, wals, minimumWal }: DatabaseWals,
@@ -509,9 +607,11 @@ export function findFlushedBelow(
   const next = passedBelow === Infinity ? 0 : passedBelow;
   const coming = wals.files.map(({ number }) => number).filter((number) => number >= next);
   const isGone = (number: number): boolean => wals.get(number)?.gone ?? true;
+
   const first = Math.max(minimumWal, state.oldestWalToReplay());
   const hasGap = shipped.some((number) => number > minimumWal && number < first && isGone(number));
   let flushedBelow = hasGap ? first : undefined;
+
   for (const number of [...shipped, ...coming].toSorted((left, right) => left - right)) {
     if (number < first) continue;
     const families = wals.familiesOf(number);

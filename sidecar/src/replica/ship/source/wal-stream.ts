@@ -5,6 +5,7 @@ import type { WalRecords } from "../../../rocksdb/wal-records.ts";
 import type { WalSizes } from "./cut.ts";
 import type { WalChunk, WalFile } from "./wal-file.ts";
 
+/** A write batch in `file`, with the sequence numbers from `sequence` to `upTo`. */
 interface LastRead {
   readonly file: WalFile;
   readonly sequence: bigint;
@@ -15,22 +16,32 @@ interface LastRead {
 
 export interface WalStreamDeps {
   readonly get: (number: number) => WalFile | undefined;
-  /** WAL is missing between what is shipped and what follows: a checkpoint comes first. */
+  /**
+   * Called if WAL is missing after what was shipped. A checkpoint must then come before more WAL.
+   */
   readonly onGap: (message: string) => void;
   /** Like `onGap`, but most likely nothing is missing. */
   readonly onPossibleGap: (message: string) => void;
-  /** The new WAL does not continue the image. */
+  /** Called if a new WAL doesn't continue the sequence numbers after the database was reopened. */
   readonly onReopen: (message: string) => void;
 }
 
 /**
- * The records of one database in the order in which the master wrote them, WAL by WAL. Each WAL
- * must continue where the one before it ended.
+ * Reads the WALs of one database as one stream of records, in the order in which the master wrote
+ * them, and detects gaps in it.
+ *
+ * The master can create, flush and delete a WAL before the sidecar sees it. A jump in the sequence
+ * numbers between two WALs suggests such a gap, but writes with `disableWAL` cause jumps too. So a
+ * gap is only suspected at first, and is reported if the MANIFEST shows that a WAL in between could
+ * have been deleted.
  */
 export class WalStream {
-  /** For the cursors of all WALs. */
+  /** Counts the sequence numbers that each batch uses. The cursors of all WALs share it. */
   readonly sequenceCounter = new SequenceCounter();
-  /** A MANIFEST that is not in the image may be that of a database that was opened again. */
+  /**
+   * If set, any jump in the sequence numbers between two WALs calls `onReopen`. It is set while a
+   * new MANIFEST is not in the log, because the master may have reopened the database.
+   */
   mustAdjoin = false;
   readonly #deps: WalStreamDeps;
   readonly #coverage = new SequenceCoverage();
@@ -39,11 +50,11 @@ export class WalStream {
   readonly #suspectedGaps: { readonly after: number; readonly report: () => void }[] = [];
   /** The smallest WAL that the MANIFEST of the cut needs. */
   #minimum = 0;
-  /** The last sequence number of the image, if the first batch must continue it. */
+  /** The last sequence number in the log, while the next batch still has to continue from it. */
   #imageEnd: bigint | undefined;
   /** The last WAL that was counted, if transactions are open at its end. */
   #openThrough: number | undefined;
-  /** What is read now. */
+  /** The WALs of the cut that is being read. */
   #sizes: WalSizes = [];
   #hasMasterEnded = false;
 
@@ -52,10 +63,12 @@ export class WalStream {
   }
 
   /**
-   * Records up to the cut that are in no entry yet. Asking for the next chunk means that the one
-   * before it is in an entry. Ends early at damage, because nothing may follow it, except in a WAL
-   * below `minimum`: those are obsolete by the MANIFEST that commits with the records. `held`:
-   * files that count although they were given up since.
+   * Yields the records up to `sizes` that are in no entry yet, and reports gaps on the way. A chunk
+   * counts as shipped once the caller asks for the next one.
+   *
+   * Stops at damage, because nothing may follow it. The exception is a WAL below `minimum`, which
+   * is obsolete by the MANIFEST that is shipped with these records. The WALs in `held` are read
+   * even if they are no longer tracked.
    */
   async *unshipped(
     sizes: WalSizes,
@@ -66,7 +79,7 @@ export class WalStream {
     this.#sizes = sizes;
     for (const { number, size } of sizes) {
       const file = this.#deps.get(number) ?? held.find((each) => each.number === number);
-      // Removed since the cut: a required checkpoint says why.
+      // The WAL was dropped since the cut. If that left a gap, a checkpoint is already required.
       if (file === undefined) continue;
       for (;;) {
         signal.throwIfAborted();
@@ -74,37 +87,43 @@ export class WalStream {
         this.confirmGaps();
         if (chunk === undefined) break;
         yield chunk;
-        file.taken();
+        file.markChunkShipped();
       }
       if (file.problem !== undefined && number >= minimum) return;
     }
-    this.#cutEnded();
+    this.#finishCut();
   }
 
-  /** Reads up to the cut before any of it is shipped. */
+  /** Reads and checks all records up to `sizes`, and looks for gaps, without shipping anything. */
   async readAhead(sizes: WalSizes, signal: AbortSignal): Promise<void> {
     this.#sizes = sizes;
     for (const { number, size } of sizes) {
       signal.throwIfAborted();
       await this.#deps.get(number)?.checkTo(size);
     }
-    this.#cutEnded();
+    this.#finishCut();
   }
 
-  /** `SequenceCoverage.covers` for the records that were read so far. */
+  /**
+   * Returns true if the records read so far, from WAL `oldestWal` on, have all sequence numbers
+   * from `first` to `last` (see `SequenceCoverage.covers`). Returns false if this database's
+   * sequence numbers can't be counted reliably.
+   */
   covers(oldestWal: number, first: bigint, last: bigint): boolean {
     return this.sequenceCounter.isReliable && this.#coverage.covers(oldestWal, first, last);
   }
 
-  /** `SequenceCoverage.isGapless` for the records that were read so far. */
+  /**
+   * Returns true if the records read so far, from WAL `oldestWal` on, reach the sequence number
+   * `last` without skipping any.
+   */
   isGapless(oldestWal: number, last: bigint): boolean {
     return this.#coverage.isGapless(oldestWal, last);
   }
 
   /**
-   * The MANIFEST of the cut needs no WAL below `minimum`. Two WALs whose sequences don't adjoin are
-   * a gap only if a WAL between them came and went unseen, and the master deletes none before the
-   * MANIFEST is beyond it.
+   * Records the oldest WAL that the MANIFEST needs, forgets the sequence numbers of older WALs, and
+   * reports or dismisses the suspected gaps.
    */
   setMinimum(minimum: number): void {
     this.#minimum = minimum;
@@ -112,39 +131,46 @@ export class WalStream {
     this.confirmGaps();
   }
 
-  /** What the next cut measures is final. */
-  masterEnded(): void {
+  /** Records that the master has exited, so that the WAL sizes of the next cut count as final. */
+  recordMasterExit(): void {
     this.#hasMasterEnded = true;
   }
 
   /**
-   * The image has everything up to `last`, which is in WAL `newestWal` or before it. The first
-   * record that is read must continue it, unless the image has that record.
+   * Records that the log has all sequence numbers up to `last`, in WAL `newestWal` or earlier ones.
+   * The first batch that is read must continue from there, unless the log already has that batch.
    */
   continueImage(newestWal: number, last: bigint): void {
     this.#coverage.add(newestWal, 1n, last);
     this.#imageEnd = last;
   }
 
-  /** Has the master written no batch since it started with the image? */
+  /**
+   * Returns true if `continueImage` has recorded where the log ends, and no batch was read since.
+   */
   get isAtImageEnd(): boolean {
     return this.#imageEnd !== undefined;
   }
 
-  /** The counter has seen all batches up to this WAL. */
-  countedThrough(wal: number): void {
+  /**
+   * Records that all batches up to this WAL were counted, and whether transactions are still open.
+   */
+  recordCountedThrough(wal: number): void {
     this.#openThrough = this.sequenceCounter.hasOpenTransactions ? wal : undefined;
   }
 
-  /** Call it if batches are missing. */
+  /**
+   * Forgets the open two-phase transactions. Call it if batches are missing, which may end them.
+   */
   forgetTransactions(): void {
     this.sequenceCounter.clear();
     this.#openThrough = undefined;
   }
 
   /**
-   * The image has everything that was read, and the master has ended. False if the last sequence
-   * number isn't known.
+   * Records that a restarted master must continue after the last batch that was read. Returns false
+   * if the last sequence number is unknown. Call it once the master has exited, and everything that
+   * was read is shipped.
    */
   expectRestart(): boolean {
     if (this.#last !== undefined) {
@@ -154,7 +180,7 @@ export class WalStream {
     return this.#last === undefined && this.#imageEnd !== undefined;
   }
 
-  /** Another database begins. */
+  /** Forgets all sequence numbers, transactions and suspected gaps, to begin another database. */
   restart(): void {
     this.#forgetSequences();
     this.#imageEnd = undefined;
@@ -162,63 +188,88 @@ export class WalStream {
     this.#suspectedGaps.length = 0;
   }
 
-  /** For every WAL, as it is read. */
+  /**
+   * Records the sequence numbers of WAL records that were just read, and checks that they continue
+   * the earlier ones. Reports a gap if they go backwards. Call it for all records of every WAL.
+   */
   onRecords(file: WalFile, { records, wentBackAt }: WalFeed): void {
-    if (wentBackAt !== undefined) this.#wentBack(file);
+    if (wentBackAt !== undefined) this.#reportSequenceReuse(file);
     if (records.length === 0) return;
+
     // After a read error, the end of a WAL is read later than the next WAL.
     if (file.number < (this.#last?.file.number ?? 0)) this.forgetTransactions();
-    if (file.cursor.batches === records.length)
-      this.#begin(file, records.sequence(0), records.end(0) <= file.shipped);
-    // After `#begin`, which may clear it.
-    cover(this.#coverage, file.number, records);
+    if (file.cursor.batches === records.length) {
+      this.#checkFirstBatch(file, records.sequence(0), records.end(0) <= file.shipped);
+    }
+
+    // This must follow `#checkFirstBatch`, which may clear the coverage.
+    addToCoverage(this.#coverage, file.number, records);
     const index = records.length - 1;
-    const [sequence, upTo] = [records.sequence(index), records.lastSequence(index)];
+    const sequence = records.sequence(index);
+    const upTo = records.lastSequence(index);
     this.#last = { file, sequence, upTo, isCounted: records.sequencesUsed(index) !== undefined };
-    this.countedThrough(file.number);
+    this.recordCountedThrough(file.number);
   }
 
-  /** The first batch of a WAL: does it continue the one before? */
-  #begin(file: WalFile, first: bigint, isShipped: boolean): void {
+  /**
+   * Handles the first batch of a WAL, whose sequence number is `first`. Marks earlier WALs as
+   * final, and checks that the batch continues the previous WAL or the log. If it doesn't, this
+   * suspects or reports a gap, or reports a reopened database. `isShipped` is true if the log has
+   * the batch.
+   */
+  #checkFirstBatch(file: WalFile, first: bigint, isShipped: boolean): void {
     this.#finalize(false);
-    // A WAL that only ends and prepares transactions uses no numbers, so they can't show its loss.
+
+    // A WAL that only ends and prepares transactions may use no sequence numbers, so its loss would
+    // leave no jump.
     if (this.#openThrough !== undefined) {
       const message = `the transactions of WAL ${this.#openThrough} were flushed before WAL ${file.number} was read`;
       const report = (): void => this.#deps.onPossibleGap(message);
       this.#suspectedGaps.push({ after: this.#openThrough, report });
     }
+
     const last = this.#last;
     const imageEnd = this.#imageEnd;
     this.#imageEnd = undefined;
     if (last === undefined) {
       if (imageEnd === undefined || isShipped || first === imageEnd + 1n) return;
-      // The master may use numbers again whose rows it has lost.
+      // The master may have lost rows, and be reusing their sequence numbers.
       this.#forgetSequences();
       this.#deps.onReopen(
         `WAL ${file.number} begins with sequence number ${first}, and the log ends with ${imageEnd}`,
       );
       return;
     }
-    if (first < last.sequence) return this.#wentBack(file);
+
+    if (first < last.sequence) return this.#reportSequenceReuse(file);
     if (first === last.upTo + 1n) return;
-    if (this.mustAdjoin)
+    if (this.mustAdjoin) {
       this.#deps.onReopen(`WAL ${file.number} doesn't continue WAL ${last.file.number}`);
-    const message = `between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first}) one may be missing`;
+    }
+    const message = `a WAL may be missing between WAL ${last.file.number} (to sequence ${last.upTo}) and WAL ${file.number} (from ${first})`;
     const report = (): void => this.#report(message, last.isCounted);
     this.#suspectedGaps.push({ after: last.file.number, report });
   }
 
-  /** Everything up to the cut was read. RocksDB keeps the WAL of an open transaction. */
-  #cutEnded(): void {
+  /**
+   * Finishes reading a cut: marks complete WALs as final, and reports a gap if a transaction still
+   * seems open in an obsolete WAL. RocksDB keeps the WAL of an open transaction, so the end of that
+   * transaction must have been missed.
+   */
+  #finishCut(): void {
     this.#finalize(this.#hasMasterEnded);
     const wal = this.#openThrough;
-    if (wal !== undefined && wal < this.#minimum)
+    if (wal !== undefined && wal < this.#minimum) {
       this.#deps.onGap(
-        `a transaction that was open in WAL ${wal} has ended in no WAL that was read`,
+        `a transaction that was open in WAL ${wal} has ended, but no WAL that was read has its commit or rollback`,
       );
+    }
   }
 
-  /** Reports the suspected gaps that the minimum makes possible, and forgets the others. */
+  /**
+   * Reports each suspected gap in which a WAL could have been deleted unseen, and forgets the
+   * others. The master deletes no WAL before the MANIFEST's minimum has passed it.
+   */
   confirmGaps(): void {
     for (const { after, report } of this.#suspectedGaps.splice(0)) {
       if (this.#minimum > after + 1) report();
@@ -226,8 +277,9 @@ export class WalStream {
   }
 
   /**
-   * A batch in a WAL proves that all earlier ones were complete when the cut measured them; the
-   * master's end proves it of all (`hasEnded`).
+   * Marks the cut's WALs as final if they were complete when they were measured. A batch in a later
+   * WAL proves that, and so does the master's exit (`hasEnded`). Reports a gap if a WAL ends in an
+   * incomplete record although a later WAL has data.
    */
   #finalize(hasEnded: boolean): void {
     let laterHasBatch = false;
@@ -249,18 +301,26 @@ export class WalStream {
     }
   }
 
+  /**
+   * Reports a gap to `onGap`. An unlikely gap goes to `onPossibleGap` instead, after the open
+   * transactions are forgotten.
+   */
   #report(gap: string, isLikely: boolean): void {
     if (isLikely) return this.#deps.onGap(gap);
     this.forgetTransactions();
     this.#deps.onPossibleGap(gap);
   }
 
+  /** Forgets which sequence numbers the WALs have, and which transactions are open. */
   #forgetSequences(): void {
     this.#coverage.clear();
     this.forgetTransactions();
   }
 
-  #wentBack(file: WalFile): void {
+  /**
+   * Reports a gap because sequence numbers went backwards in this WAL, and forgets the known ones.
+   */
+  #reportSequenceReuse(file: WalFile): void {
     this.#forgetSequences();
     this.#deps.onGap(
       `sequence numbers go back in WAL ${file.number}: the database was reopened after losing writes`,
@@ -269,10 +329,10 @@ export class WalStream {
 }
 
 /**
- * Adds runs of records that adjoin at once: a bigint for every record would cost more than reading
- * it.
+ * Adds the sequence numbers of the records to `coverage`. Consecutive records are added as one
+ * range, because creating a bigint for each record would cost more than reading the record.
  */
-function cover(coverage: SequenceCoverage, wal: number, records: WalRecords): void {
+function addToCoverage(coverage: SequenceCoverage, wal: number, records: WalRecords): void {
   let start = 0;
   for (let index = 0; index < records.length; index++) {
     const used = records.sequencesUsed(index) ?? 0;
@@ -281,8 +341,9 @@ function cover(coverage: SequenceCoverage, wal: number, records: WalRecords): vo
       index + 1 < records.length &&
       records.approximateSequence(index + 1) === next &&
       next < 2 ** 53
-    )
+    ) {
       continue;
+    }
     coverage.add(wal, records.sequence(start), records.sequence(index) + BigInt(used) - 1n);
     start = index + 1;
   }

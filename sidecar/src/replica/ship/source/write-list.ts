@@ -1,3 +1,12 @@
+/**
+ * With `durability: OnSync`, the library in the master (native/sync-barrier.c) records where it
+ * writes to a large extra file. It does so in a second file, the "write list". A barrier then
+ * compares only those ranges with the log. That comparison is called a "plan".
+ *
+ * The library doesn't see every write, for example none through a memory mapping. So each record
+ * has the file's modification time before and after the write. If these times don't form an
+ * unbroken chain, the list is "refuted", and never trusted again. See docs/decisions/0064.
+ */
 import { dirname } from "node:path";
 import type { Clock } from "../../../base/clock.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
@@ -10,17 +19,17 @@ import type { ExtraFile, ExtraFileListing } from "../../disk/files/extra-files.t
  * byte after the ring tells the library to list no more writes.
  */
 export const LIST_FORMAT = { headerBytes: 8, recordBytes: 32, records: 8192 };
-/** A write that takes longer may never end: its process may have been killed. */
+/** How long to wait for a write in progress. It may never end if its process was killed. */
 const WRITE_MS_MAX = 1000;
-/** In a pod the lists are in memory, and their volume has room for so many. */
+/** The most lists at one time. In a pod they are on a memory volume with space for this many. */
 const LISTS_MAX = 32;
 /** After this time without a change, a file may lose its list to another file. */
 const IDLE_MS = 60_000;
 const LIST_NAME = /^\d+-\d+(\.new)?$/;
 
 /**
- * The directory in which the master's library lists its writes to extra files. The library finds
- * the lists beside its socket.
+ * Returns the directory in which the master's library lists its writes to extra files. The library
+ * expects it beside its socket.
  */
 export function writeListDirectoryOf(syncSocket: string): string {
   return `${dirname(syncSocket)}/writes`;
@@ -43,10 +52,14 @@ export interface ChunkRange {
   readonly to: number;
 }
 
+/** The open extra file that a write list belongs to. */
 export interface ListedFile {
   readonly handle: FileHandle;
   readonly chunkBytes: number;
-  /** At the cut or in the image, whichever is larger. Later bytes are read when the file grows. */
+  /**
+   * The file's size at the cut or in the log, whichever is larger. Writes beyond it are ignored,
+   * because those bytes are read when the file is seen to grow.
+   */
   readonly size: number;
 }
 
@@ -56,22 +69,26 @@ export interface WriteListDeps {
 }
 
 /**
- * The writes to one extra file, as the library in the master lists them (native/sync-barrier.c).
- * The list counts only while it explains every modification time of the file. See
- * docs/decisions/0064.
+ * Reads the write list of one extra file, and collects the ranges that were written but are not
+ * shipped yet. The list is trusted only while it explains every modification time of the file.
  */
 export class WriteList {
-  /** Up to the last read of the list, the file differs from the image only in the listed ranges. */
+  /**
+   * As of the last read of the list, the file differs from the log only in the collected ranges.
+   */
   isComplete = false;
-  /** No write is running, so one that has begun never ends. */
+  /** The master has exited, so there is no point in waiting for an unfinished write. */
   hasMasterEnded = false;
   readonly path: string;
   readonly #deps: WriteListDeps;
-  /** By chunk. A range stays until a plan that has compared it is shipped. */
+  /** The written range of each chunk. It stays until a plan that has compared it is shipped. */
   readonly #ranges = new Map<number, ChunkRange & { isPlanned: boolean }>();
-  /** The records that were read. */
+  /** How many of the list's records were read or skipped. */
   #count: number;
-  /** The file's time after them; undefined if the ranges don't reach back to the image. */
+  /**
+   * The file's modification time after those records. Undefined if the ranges may lack writes that
+   * were made since the file last equaled the log's copy.
+   */
   #timeNs: bigint | undefined;
   #isRefuted = false;
   #isKeepingUp = false;
@@ -83,7 +100,12 @@ export class WriteList {
     this.#timeNs = timeNs;
   }
 
-  /** `equalsImage`: the file does so with this time, and no process has it mapped. */
+  /**
+   * Creates the list file at `path`, or reuses an existing one, and returns a reader that starts
+   * after its last record. `stat` describes the extra file, whose owner the list gets. Set
+   * `equalsImage` if the extra file equals the log's copy as of `stat`, and no process has it
+   * mapped.
+   */
   static async create(
     deps: WriteListDeps,
     path: string,
@@ -92,92 +114,125 @@ export class WriteList {
     // Only those who may write the file may open its list.
     const writers = stat.permissions & 0o022;
     const permissions = 0o600 | writers | (writers << 1);
-    // The library gives up on a file whose list it once could not open.
+
+    // A new list gets its name only once its access is set, because the library gives up on a file
+    // whose list it once could not open.
     const prepared = (await deps.fs.stat(path)) === undefined ? `${path}.new` : path;
     const list = await deps.fs.open(prepared, "readWrite", permissions);
     try {
       await deps.fs.setAccess(prepared, permissions, stat.owner);
       if (prepared !== path) await deps.fs.rename(prepared, path);
-      const count = await countOf(list);
+      const count = await readWriteCount(list);
       return new WriteList(deps, path, count, equalsImage ? stat.modifiedNs : undefined);
     } finally {
       await list.close();
     }
   }
 
+  /** Returns true if the list is known to miss writes, and so is never trusted again. */
   get isRefuted(): boolean {
     return this.#isRefuted;
   }
 
   /**
-   * The master also writes in a way that the library doesn't see. The list never counts again, not
-   * even after a pause: a listed write may hide the next such write.
+   * Marks the list as unreliable, and discards its ranges. Call it if the master writes in a way
+   * that the library doesn't see. This is permanent, because a listed write could hide the next
+   * such write.
    */
   refute(): void {
     this.#isRefuted = true;
     this.#forget();
   }
 
-  /** Call it after the cut. What a plan must compare; undefined if the list is not complete. */
+  /**
+   * Reads the list's new records, and returns the ranges that must be compared with the log, by
+   * chunk index. Marks them as planned, so that `recordShipped` clears them. Returns undefined if
+   * the list may lack writes. Call it after the cut was taken.
+   */
   async plan(file: ListedFile): Promise<ReadonlyMap<number, ChunkRange> | undefined> {
     await this.#follow(file);
     for (const range of this.#ranges.values()) range.isPlanned = true;
     return this.isComplete ? new Map(this.#ranges) : undefined;
   }
 
-  /** Call it during a long plan, so that the ring doesn't overflow. */
+  /**
+   * Reads the list's new records, so that its ring buffer doesn't overflow during a long
+   * comparison. Does nothing if the list is incomplete, or if another call is running.
+   */
   async keepUp(file: ListedFile): Promise<void> {
     if (!this.isComplete || this.#isKeepingUp) return;
     this.#isKeepingUp = true;
-    const list = await this.#deps.fs.open(this.path, "read").catch(withoutList);
+    const list = await this.#deps.fs.open(this.path, "read").catch(ignoreListError);
     try {
-      if (list !== undefined) await this.#readUpTo(await countOf(list), list, file);
+      if (list !== undefined) await this.#readUpTo(await readWriteCount(list), list, file);
     } finally {
       this.#isKeepingUp = false;
       await list?.close();
     }
   }
 
-  /** These chunks equal the image, so the plan of a later cut need not compare them again. */
-  foundEqual(chunks: Iterable<number>): void {
+  /**
+   * Clears the ranges of these chunks, which now equal the log's copy. Keeps a range if another
+   * write to its chunk was read since `plan`.
+   */
+  clearPlannedRanges(chunks: Iterable<number>): void {
     for (const index of chunks) if (this.#ranges.get(index)?.isPlanned) this.#ranges.delete(index);
   }
 
-  /** These chunks differ from the image. False unless the list has a write to each. */
-  async explains(chunks: readonly number[], file: ListedFile): Promise<boolean> {
+  /**
+   * Checks that the list has a write to each of these changed chunks, and reads new records if
+   * necessary. Marks the list as unreliable (`refute`) if it has missed one. Returns true if the
+   * list is still complete.
+   */
+  async verifyChanges(chunks: readonly number[], file: ListedFile): Promise<boolean> {
     const isListed = (index: number): boolean => this.#ranges.has(index);
     if (!chunks.every(isListed)) await this.#follow(file);
     if (this.isComplete && !chunks.every(isListed)) this.refute();
     return this.isComplete;
   }
 
-  /** The last plan is in the image. */
-  shipped(): void {
-    this.foundEqual(this.#ranges.keys());
+  /**
+   * Records that the last `plan` was shipped: clears its ranges, unless they were written again.
+   */
+  recordShipped(): void {
+    this.clearPlannedRanges(this.#ranges.keys());
   }
 
-  /** Does the list explain this time, which the file had while the library wrote nothing? */
+  /**
+   * Returns true if the last known write has left the file with this modification time. The time
+   * must have been measured while the library was not writing.
+   */
   endsWith(modifiedNs: bigint): boolean {
     return modifiedNs === this.#timeNs;
   }
 
-  /** Reads the list up to a moment during this call at which the file had the list's last time. */
+  /**
+   * Reads new records until they explain the modification time that the file had at some moment
+   * during this call. Refutes the list if they can't. Waits up to `WRITE_MS_MAX` for a write in
+   * progress. If that write doesn't end, or the list can't be opened, marks the list as
+   * incomplete.
+   */
   async #follow(file: ListedFile): Promise<void> {
     if (this.#isRefuted) return;
     const { fs, clock } = this.#deps;
-    const list = await fs.open(this.path, "read").catch(withoutList);
+    const list = await fs.open(this.path, "read").catch(ignoreListError);
     if (list === undefined) return this.#forget();
+
     try {
-      const first = await stepsOf(list);
+      const first = await readStepCount(list);
       const untilMs = clock.monotonicMs() + WRITE_MS_MAX;
       for (let before = first; ;) {
         const { modifiedNs } = await file.handle.stat();
-        const steps = await stepsOf(list);
+        const steps = await readStepCount(list);
         await this.#readUpTo(Math.floor(steps / 2), list, file);
-        // A write that began during this call has found the time of the one before it.
+        // A write that began during this call has recorded the file's time, and `#readUpTo` has
+        // checked that time against the previous write.
         if (!this.isComplete || this.#count > Math.ceil(first / 2)) return;
-        if (steps === before && steps % 2 === 0)
-          return this.endsWith(modifiedNs) ? undefined : this.refute();
+        const isQuiet = steps === before && steps % 2 === 0;
+        if (isQuiet) {
+          if (!this.endsWith(modifiedNs)) this.refute();
+          return;
+        }
         if (this.hasMasterEnded || clock.monotonicMs() > untilMs) return this.#forget();
         if (steps % 2 === 1) await clock.sleep(1);
         before = steps;
@@ -187,28 +242,40 @@ export class WriteList {
     }
   }
 
+  /**
+   * Reads the records up to number `count`, collects their ranges, and marks the list as complete.
+   *
+   * If the ring has overflowed, or the records' modification times don't form an unbroken chain, it
+   * syncs the file and counts all of it as written. But a broken chain in a list that was complete
+   * and has not overflowed marks the list as unreliable instead (`refute`).
+   */
   async #readUpTo(count: number, list: FileHandle, file: ListedFile): Promise<void> {
     if (count === this.#count) return;
     if (count < this.#count) {
       this.#count = count;
       return this.#forget();
     }
+
     const from = count - this.#count < LIST_FORMAT.records ? this.#count : count - 1;
-    const writes = await writesOf(list, from, count);
+    const writes = await readWrites(list, from, count);
     // The library keeps writing while the ring is read.
-    const hasOverflowed = (await countOf(list)) - this.#count >= LIST_FORMAT.records;
+    const hasOverflowed = (await readWriteCount(list)) - this.#count >= LIST_FORMAT.records;
     const hasGap =
       hasOverflowed ||
       writes.some(({ beforeNs }, at) => beforeNs !== (writes[at - 1]?.afterNs ?? this.#timeNs));
     if (hasGap && !hasOverflowed && this.isComplete) return this.refute();
-    // A mapped page that is dirty takes writes without a new time. After a sync none is.
+
+    // Writes to a dirty mapped page don't update the modification time. A sync leaves no dirty
+    // page.
     if (hasGap) await file.handle.sync("Data");
-    for (const write of hasGap ? [{ start: 0, end: file.size }] : writes) this.#add(write, file);
+    const written = hasGap ? [{ start: 0, end: file.size }] : writes;
+    for (const write of written) this.#add(write, file);
     this.#count = count;
     this.#timeNs = writes.at(-1)?.afterNs;
     this.isComplete = !this.#isRefuted;
   }
 
+  /** Widens the range of each chunk that the write touches, and marks it as not yet planned. */
   #add(write: Pick<Write, "start" | "end">, { chunkBytes, size }: ListedFile): void {
     const end = Math.min(write.end, size);
     for (let at = write.start; at < end; at += chunkBytes - (at % chunkBytes)) {
@@ -220,6 +287,7 @@ export class WriteList {
     }
   }
 
+  /** Discards the collected ranges, and marks the list as incomplete. */
   #forget(): void {
     this.isComplete = false;
     this.#timeNs = undefined;
@@ -247,36 +315,46 @@ export class WriteLists {
   readonly #removed = new WeakSet<WriteList>();
   #isTidy = false;
 
-  /** `directory`: undefined if the master runs without the library. */
+  /** Keeps the lists in `directory`, which is undefined if the master runs without the library. */
   constructor(deps: WriteListDeps, directory: string | undefined) {
     this.#deps = deps;
     this.#directory = directory;
   }
 
+  /** Returns the file's write list, or undefined if it has none or the file was replaced since. */
   get({ path, stat }: ExtraFile): WriteList | undefined {
     const { list, bornNs } = this.#lists.get(path) ?? {};
     const isNewFile = bornNs !== undefined && stat.bornNs !== undefined && bornNs !== stat.bornNs;
     return list?.path === this.#pathOf(stat) && !isNewFile ? list : undefined;
   }
 
-  /** Undefined if there is no room for another list. See `WriteList.create` for `equalsImage`. */
+  /**
+   * Returns the file's write list, and marks it as used. Creates the list if necessary, which may
+   * evict an idle one. Returns undefined if the master runs without the library, if too many lists
+   * are in use, or if the creation fails. See `WriteList.create` for `equalsImage`.
+   */
   async getOrCreate(file: ExtraFile, equalsImage = false): Promise<WriteList | undefined> {
     if (this.#directory === undefined) return undefined;
+
     const usedMs = this.#deps.clock.monotonicMs();
     let list = this.get(file);
     if (list === undefined && this.#makeRoom(file.path, usedMs)) {
       const { stat } = file;
       list = await this.#tidy()
         .then(() => WriteList.create(this.#deps, this.#pathOf(stat), { stat, equalsImage }))
-        .catch(withoutList);
+        .catch(ignoreListError);
       this.#isTidy &&= list !== undefined;
     }
+
     const bornNs = file.stat.bornNs ?? this.#lists.get(file.path)?.bornNs;
     if (list !== undefined) this.#lists.set(file.path, { list, bornNs, usedMs });
     return list;
   }
 
-  /** Removes the lists of all other files. */
+  /**
+   * Forgets the write lists of files that are not in `listing`. Deletes them from the disk, and
+   * also the lists that are known to miss writes.
+   */
   async keepOnly(listing: ExtraFileListing): Promise<void> {
     if (this.#lists.size === 0) return;
     const kept = new Set(listing.map((file) => this.get(file)));
@@ -286,23 +364,34 @@ export class WriteLists {
       this.#removed.add(list);
       this.#isTidy = false;
     }
-    await this.#tidy().catch(withoutList);
+    await this.#tidy().catch(ignoreListError);
   }
 
-  /** `truncate` and `O_TRUNC` move the time without a record. The file may get a new list. */
-  shrank(file: ExtraFile): void {
+  /**
+   * Forgets the write list of a file that has shrunk, if the list was marked as unreliable, so that
+   * the file can get a new one. `truncate` and `O_TRUNC` cause that mark, because they change the
+   * modification time without a record.
+   */
+  recordTruncation(file: ExtraFile): void {
     if (this.get(file)?.isRefuted === true) this.#drop(file.path);
   }
 
-  masterEnded(hasEnded: boolean): void {
+  /**
+   * Tells all lists whether the master has exited. If so, they don't wait for unfinished writes.
+   */
+  setMasterExited(hasEnded: boolean): void {
     for (const { list } of this.#lists.values()) list.hasMasterEnded = hasEnded;
   }
 
-  /** The last plan is in the image, except for the files in `missed`. */
-  shipped(missed: ReadonlySet<string>): void {
-    for (const [path, { list }] of this.#lists) if (!missed.has(path)) list.shipped();
+  /** Clears the ranges that were just shipped from all lists, except for the files in `missed`. */
+  recordShipped(missed: ReadonlySet<string>): void {
+    for (const [path, { list }] of this.#lists) if (!missed.has(path)) list.recordShipped();
   }
 
+  /**
+   * Frees a place for a new list: forgets the file's old list, and an idle list if `LISTS_MAX` is
+   * reached. Returns false if no place could be freed.
+   */
   #makeRoom(path: string, nowMs: number): boolean {
     this.#drop(path);
     const used = this.#used();
@@ -311,15 +400,20 @@ export class WriteLists {
     return used.length < LISTS_MAX || idle !== undefined;
   }
 
+  /** Returns the lists that are not refuted, each with the path of its extra file. */
   #used(): [string, KnownList][] {
     return [...this.#lists].filter(([, { list }]) => !list.isRefuted);
   }
 
+  /** Forgets the list of this extra file. The next `#tidy` deletes it from the disk. */
   #drop(path: string): void {
     if (this.#lists.delete(path)) this.#isTidy = false;
   }
 
-  /** Also removes the lists of earlier epochs. */
+  /**
+   * Creates the directory, and deletes the list files that are not in use, including those of
+   * earlier epochs. Does nothing while `#isTidy` is set.
+   */
   async #tidy(): Promise<void> {
     if (this.#isTidy || this.#directory === undefined) return;
     const { fs } = this.#deps;
@@ -332,29 +426,37 @@ export class WriteLists {
     this.#isTidy = true;
   }
 
+  /** Returns the path of the write list for the file with this device and inode. */
   #pathOf({ device, inode }: FileStat): string {
     return `${this.#directory}/${device}-${inode}`;
   }
 }
 
-/** No barrier fails for a list. Without one the file is compared whole, or the status names it. */
-function withoutList(error: unknown): undefined {
+/**
+ * Swallows a `MetaMasterError`, and rethrows any other error. A broken list must not fail a
+ * barrier. Without a list, the file is compared whole, or the status reports it as unprotected.
+ */
+function ignoreListError(error: unknown): undefined {
   if (error instanceof MetaMasterError) return undefined;
   throw error;
 }
 
-async function stepsOf(list: FileHandle): Promise<number> {
+/** Reads the list's step counter, which rises when a write begins and again when it ends. */
+async function readStepCount(list: FileHandle): Promise<number> {
   const bytes = Buffer.alloc(LIST_FORMAT.headerBytes);
   await list.read(bytes, 0);
   return Number(BigInt.asUintN(52, bytes.readBigUInt64LE()));
 }
 
-/** The writes that have ended. */
-async function countOf(list: FileHandle): Promise<number> {
-  return Math.floor((await stepsOf(list)) / 2);
+/** Reads how many completed writes the list has recorded in total. */
+async function readWriteCount(list: FileHandle): Promise<number> {
+  return Math.floor((await readStepCount(list)) / 2);
 }
 
-async function writesOf(list: FileHandle, from: number, to: number): Promise<Write[]> {
+/**
+ * Reads the records with the numbers `from` up to, but not including, `to` from the list's ring.
+ */
+async function readWrites(list: FileHandle, from: number, to: number): Promise<Write[]> {
   const { headerBytes, recordBytes, records } = LIST_FORMAT;
   const bytes = Buffer.alloc((to - from) * recordBytes);
   const toRingEnd = (records - (from % records)) * recordBytes;

@@ -78,8 +78,9 @@ export class ModelDatabase {
 
   static async create(fs: FileSystem, options: ModelOptions): Promise<ModelDatabase> {
     const database = new ModelDatabase(fs, options);
-    for (const directory of new Set([database.path, database.walPath]))
+    for (const directory of new Set([database.path, database.walPath])) {
       await fs.makeDirectory(directory);
+    }
     if (options.archive === true) await fs.makeDirectory(`${database.walPath}/archive`);
     await database.#fs.writeFileAtomic(`${database.path}/IDENTITY`, Buffer.from("model"));
     await database.#startManifest();
@@ -252,7 +253,9 @@ export class ModelDatabase {
       const name = walFileName(number);
       if (this.#options.archive === true) {
         await this.#fs.rename(`${this.walPath}/${name}`, `${this.walPath}/archive/${name}`);
-      } else await this.#fs.unlink(`${this.walPath}/${name}`);
+      } else {
+        await this.#fs.unlink(`${this.walPath}/${name}`);
+      }
     }
     this.#wals = [this.#wal.fileNumber];
   }
@@ -263,8 +266,9 @@ export class ModelDatabase {
     const merged = await this.#writeTable(old.flatMap(({ rows }) => rows));
     this.#tables = [...this.#tables.slice(0, -newest), merged];
     await this.#edit({ added: [merged], deleted: old.map(({ number }) => number) });
-    for (const { number } of keepInputs ? [] : old)
+    for (const { number } of keepInputs ? [] : old) {
       await this.#fs.unlink(`${this.path}/${tableFileName(number)}`);
+    }
   }
 
   /** Like a write with `disableWAL` that leaves no row, and whose number only the MANIFEST has. */
@@ -287,8 +291,9 @@ export class ModelDatabase {
 
   /** The other column families are empty: they need no older WAL either. */
   async #advanceFamilies(): Promise<void> {
-    for (let family = 1; family <= this.#families; family++)
+    for (let family = 1; family <= this.#families; family++) {
       await this.#edit({ logNumber: this.#wal.fileNumber }, family);
+    }
   }
 
   async rollManifest(): Promise<void> {
@@ -305,8 +310,9 @@ export class ModelDatabase {
     this.#manifest = new RecordWriter(this.#manifestNumber, false);
     await this.#edit({});
     const logNumber = this.#logNumber;
-    for (let family = 1; family <= this.#families; family++)
+    for (let family = 1; family <= this.#families; family++) {
       await this.#edit({ addFamily: `family-${family}`, logNumber }, family);
+    }
     await this.#edit({ logNumber, added: this.#tables });
     await this.#fs.writeFileAtomic(`${this.path}/CURRENT`, formatCurrent(this.#manifestNumber));
     await this.#fs.unlink(old);
@@ -372,10 +378,12 @@ export class ModelDatabase {
     await this.#edit({});
     const logNumber = this.#wal.fileNumber;
     const former = recovered === undefined ? logNumber : this.#logNumber;
-    for (let family = 1; family <= this.#families; family++)
+    for (let family = 1; family <= this.#families; family++) {
       await this.#edit({ addFamily: `family-${family}`, logNumber: former }, family);
-    if (recovered === undefined) await this.#edit({ logNumber, added: this.#tables });
-    else {
+    }
+    if (recovered === undefined) {
+      await this.#edit({ logNumber, added: this.#tables });
+    } else {
       await this.#edit({ logNumber: former, added: this.#tables });
       await this.#edit({ maxFamily: this.#families });
       this.#tables.push(...recovered);
@@ -405,8 +413,9 @@ export class ModelDatabase {
     } else {
       if (this.#manifest.offset === 0) out.varint(1).prefixed("leveldb.BytewiseComparator");
       if (edit.logNumber !== undefined) out.varint(2).varint(edit.logNumber);
-      if (edit.logNumber !== undefined && family === 0 && this.#options.namesMinimum === true)
+      if (edit.logNumber !== undefined && family === 0 && this.#options.namesMinimum === true) {
         out.varint(10).varint(edit.logNumber);
+      }
       if (edit.maxFamily !== undefined) out.varint(203).varint(edit.maxFamily);
       this.#logNumber = edit.logNumber ?? this.#logNumber;
       if (family > 0) out.varint(200).varint(family);

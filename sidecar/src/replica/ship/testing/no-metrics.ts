@@ -1,7 +1,7 @@
 import type { ShipMetrics } from "../ship-config.ts";
 
 export const noMetrics: ShipMetrics = {
-  walShipped: () => undefined,
+  recordShippedWal: () => undefined,
   tableUploaded: () => undefined,
   checkpointed: () => undefined,
   gapFound: () => undefined,

@@ -22,8 +22,9 @@ export async function replay(
   const group = new GroupAssembler();
   for (const entry of entries) {
     const effective = group.push(entry);
-    for (const { operations } of effective)
+    for (const { operations } of effective) {
       for (const operation of operations) await apply(files, operation, bucket);
+    }
     if (effective.length > 0) onState(files);
   }
   return files;
@@ -33,8 +34,9 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
   switch (operation.type) {
     case "append": {
       const known = files.get(operation.file) ?? new Uint8Array(0);
-      if (known.length !== operation.offset)
+      if (known.length !== operation.offset) {
         throw new Error(`append to ${operation.file} at ${operation.offset} of ${known.length}`);
+      }
       files.set(operation.file, Buffer.concat([known, operation.bytes]));
       return;
     }
@@ -43,11 +45,13 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
       return;
     case "table": {
       const bytes = await bucket.get(operation.key, { maxBytes: 1e9 });
-      if (bytes === undefined)
+      if (bytes === undefined) {
         throw new Error(`${operation.file}: there is no object ${operation.key}`);
+      }
       const sha256 = sha256Hex(bytes);
-      if (sha256 !== operation.sha256 || bytes.length !== operation.size)
+      if (sha256 !== operation.sha256 || bytes.length !== operation.size) {
         throw new Error(`${operation.file}: wrong bytes`);
+      }
       files.set(operation.file, bytes);
       return;
     }
@@ -65,8 +69,9 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
       return;
     }
     case "remove":
-      if (!files.delete(operation.file))
+      if (!files.delete(operation.file)) {
         throw new Error(`remove of ${operation.file}, which is not there`);
+      }
       return;
     case "directory":
       files.set(operation.file, new Uint8Array(0));
@@ -88,14 +93,16 @@ export function rowsOf(files: Files, database: string): Set<bigint> | undefined 
   const current = files.get(`${database}/CURRENT`);
   if (current === undefined) return undefined;
   const manifest = files.get(`${database}/${parseCurrent(current).name}`);
-  if (manifest === undefined)
+  if (manifest === undefined) {
     throw new Error(`${database}: CURRENT names a MANIFEST that is not there`);
+  }
   const { tables, minimumWal } = readManifest(manifest);
   const rows = new Set<bigint>();
   for (const { number, size } of tables.values()) {
     const bytes = files.get(`${database}/${tableFileName(number)}`);
-    if (bytes?.length !== size)
+    if (bytes?.length !== size) {
       throw new Error(`${database}: table ${number} is missing or has a wrong size`);
+    }
     const content: unknown = JSON.parse(Buffer.from(bytes).toString());
     for (const row of (content as { rows: string[] }).rows) rows.add(BigInt(row));
   }
@@ -122,8 +129,9 @@ export function rowsOf(files: Files, database: string): Set<bigint> | undefined 
 export function prefixLength(rows: Set<bigint>): bigint {
   const count = BigInt(rows.size);
   for (let row = 1n; row <= count; row++) {
-    if (!rows.has(row))
+    if (!rows.has(row)) {
       throw new Error(`a hole: row ${row} is missing, but there are ${count} rows`);
+    }
   }
   return count;
 }
@@ -171,11 +179,15 @@ function readManifest(bytes: Uint8Array): LiveTables {
     let log: number | undefined;
     while (at < payload.length) {
       const tag = varint();
-      if (tag === 1 || tag === 201) skip();
-      else if (tag === 2) log = varint();
-      else if (tag === 3 || tag === 4 || tag === 10 || tag === 203) varint();
-      else if (tag === 200) family = varint();
-      else if (tag === 6) {
+      if (tag === 1 || tag === 201) {
+        skip();
+      } else if (tag === 2) {
+        log = varint();
+      } else if (tag === 3 || tag === 4 || tag === 10 || tag === 203) {
+        varint();
+      } else if (tag === 200) {
+        family = varint();
+      } else if (tag === 6) {
         varint();
         tables.delete(varint());
       } else if (tag === 103) {
@@ -188,7 +200,9 @@ function readManifest(bytes: Uint8Array): LiveTables {
         varint();
         varint();
         tables.set(number, { number, size });
-      } else throw new Error(`tag ${tag}`);
+      } else {
+        throw new Error(`tag ${tag}`);
+      }
     }
     if (log !== undefined) logNumbers.set(family, log);
   }

@@ -74,10 +74,11 @@ class StubMember implements ServedMember {
   }
 
   resume(reason: string): void {
-    if (reason !== "LogGap")
+    if (reason !== "LogGap") {
       throw new MetaMasterError("ResumeReasonMismatch", "another reason", {
         hint: "say LogGap",
       });
+    }
     this.asked.push(reason);
   }
 

@@ -146,8 +146,9 @@ export class WrittenLog {
     const content = new Map(this.#content);
     for (const each of effective.flatMap((one) => one.operations)) {
       if (each.type === "remove") content.delete(each.file);
-      if (each.type === "append")
+      if (each.type === "append") {
         content.set(each.file, [...(content.get(each.file) ?? []), each.bytes]);
+      }
     }
     this.#content = content;
     this.#contents.set(slot, content);

@@ -6,10 +6,18 @@ import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { dryRunText, lossText, acceptedText, type AcceptLossOptions } from "../loss-plan.ts";
 
-/** The member answers first. */
+/**
+ * The timeout of a quick request. It is also added to the timeout that the member gets, so that the
+ * member answers before this command gives up.
+ */
 const GRACE_SECONDS = 10;
 const POLL_MS = 100;
 
+/**
+ * Runs `metamaster accept-loss`, and returns its exit code. It prints which writes may be lost.
+ * With `--yes` it then tells the member on this machine to give them up, and waits for a new
+ * primary. Throws `AcceptLossUnconfirmed` if the outcome of that request is unknown.
+ */
 export async function acceptLossCommand(
   context: CommandContext,
   { slot, yes, timeout }: AcceptLossOptions,
@@ -22,6 +30,7 @@ export async function acceptLossCommand(
     console.result(withWarning(plan), () => dryRunText("metamaster accept-loss", plan));
     return exitCodes.ok.code;
   }
+
   if (console.format === "text") console.note(lossText(plan));
   context.logger.warn({}, GOING_BACK_WARNING);
   const untilMs = system.clock.monotonicMs() + timeout * 1000;
@@ -33,11 +42,17 @@ export async function acceptLossCommand(
       const message = `It is not known whether the loss was accepted: ${messageOf(error)}`;
       throw new MetaMasterError("AcceptLossUnconfirmed", message, { cause: error });
     });
-  const done = { ...plan, at: Number(at), primary: await next(context, client, plan, untilMs) };
+
+  const done = {
+    ...plan,
+    at: Number(at),
+    primary: await waitForNextPrimary(context, client, plan, untilMs),
+  };
   console.result(done, () => acceptedText(done));
   return done.primary === undefined ? exitCodes.notWorking.code : exitCodes.ok.code;
 }
 
+/** Converts the member's JSON response into a `LossPlan`. */
 function planOf({ slot, epoch, time, waitsFor, tailOf }: Record<string, unknown>): LossPlan {
   return {
     slot: Number(slot),
@@ -48,8 +63,12 @@ function planOf({ slot, epoch, time, waitsFor, tailOf }: Record<string, unknown>
   };
 }
 
-/** Never rejects, because no error may hide that the writes are given up. */
-async function next(
+/**
+ * Polls the member until an epoch after the plan's has begun, and returns the new primary's name.
+ * Returns undefined at the monotonic time `untilMs`, or after an interrupt. Never rejects, because
+ * an error would hide that the writes were already given up.
+ */
+async function waitForNextPrimary(
   { system: { clock }, signal }: CommandContext,
   client: MemberClient,
   plan: LossPlan,

@@ -14,12 +14,17 @@ import { table } from "../text-table.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
 
+/** The parsed options of `metamaster backup create`. */
 export interface BackupCreateOptions {
   readonly name?: string;
   readonly slot?: number;
   readonly verify?: boolean;
 }
 
+/**
+ * Runs `metamaster backup create`, and returns its exit code. It copies the newest state, or the
+ * state at `slot`, from the cluster's bucket to the backup store, and may delete expired backups.
+ */
 export async function backupCreateCommand(
   context: CommandContext,
   { name, slot, verify }: BackupCreateOptions,
@@ -29,6 +34,7 @@ export async function backupCreateCommand(
       hint: "Without a name, the backup of an earlier slot could expire at once.",
     });
   }
+
   const { config } = await context.config();
   const { system, logger, signal } = context;
   const { dataDirectory, databases } = config;
@@ -37,7 +43,8 @@ export async function backupCreateCommand(
     const history = await openHistory(config, system, logger, signal).catch(
       async (error: unknown) => {
         if (!hasCode(error, "BucketNotFound", "HistoryMissing")) throw error;
-        // The usual advice is for a first start. With backups, the cluster has existed before.
+        // The advice of these errors is for a first start. If there are backups, the cluster has
+        // existed before, and this check throws a more fitting error.
         await checkNoBackups(config, context, signal);
         if (error.code === "BucketNotFound") throw error;
         throw new MetaMasterError(
@@ -46,9 +53,10 @@ export async function backupCreateCommand(
         );
       },
     );
+
     const progress = context.progress();
     try {
-      // A backup has all that the log has.
+      // Ignore the setting `exclude`, because a backup contains every file in the log.
       const layout = { dataDirectory, databases, exclude: [] };
       const replica = replicaDeps(history, layout, { system, logger, progress });
       const created = await createBackup(
@@ -57,11 +65,13 @@ export async function backupCreateCommand(
         signal,
       );
       progress.end();
+
       const seconds = (system.clock.monotonicMs() - startMs) / 1000;
       const { url } = prefix.bucket;
       context.console.result({ url, ...created, seconds }, () =>
         createdText(url, created, seconds),
       );
+
       const newer =
         slot === undefined
           ? await newerWritesText(replica.reader, created.slot, signal)
@@ -75,6 +85,7 @@ export async function backupCreateCommand(
   });
 }
 
+/** Formats the result of `backup create`: the new backup, and what was repaired or deleted. */
 function createdText(url: string, created: CreatedBackup, seconds: number): string {
   const { id, time, names, uploadedBytes, reusedBytes, repaired, expired, freedBytes } = created;
   return [
@@ -85,6 +96,7 @@ function createdText(url: string, created: CreatedBackup, seconds: number): stri
   ].join("\n");
 }
 
+/** Runs `metamaster backup list`: prints all backups, and warns about each unreadable one. */
 export function backupListCommand(context: CommandContext): Promise<number> {
   return withPrefix(context, async (prefix) => {
     const { url } = prefix.bucket;
@@ -106,6 +118,11 @@ export function backupListCommand(context: CommandContext): Promise<number> {
   });
 }
 
+/**
+ * Runs `metamaster backup delete`: deletes a backup's name or the backup with an ID, and then the
+ * objects that no backup needs, unless a backup run is in progress or another backup is unreadable.
+ * Throws `UsageInvalid` for the selector `latest`.
+ */
 export async function backupDeleteCommand(
   context: CommandContext,
   selector: string,
@@ -115,6 +132,7 @@ export async function backupDeleteCommand(
       hint: "`metamaster backup list` shows them.",
     });
   }
+
   return await withBackups(context, async (store) => {
     const deps = { store, clock: context.system.clock, logger: context.logger };
     const { id, freedBytes } = await deleteBackup(deps, selector, context.signal);
@@ -123,9 +141,9 @@ export async function backupDeleteCommand(
       [
         name === undefined
           ? `deleted the backup ${id}`
-          : `deleted the name ${name}; only \`backup.keep\` now keeps the backup ${id ?? "?"}`,
+          : `deleted the name ${name}; the backup ${id ?? "?"} now expires according to \`backup.keep\``,
         freedBytes === undefined
-          ? "  a run is in progress, or was killed in the last 5 minutes, so a later one frees the space"
+          ? "  a run is in progress, or was killed in the last 5 minutes, so a later `backup create` will free the space"
           : `  freed ${approximateSize(freedBytes)}`,
       ].join("\n"),
     );
@@ -133,6 +151,10 @@ export async function backupDeleteCommand(
   });
 }
 
+/**
+ * Runs `metamaster backup verify`: reads every object of the selected backup, or of all backups,
+ * and prints a report. Throws `BackupDamaged` if any of them can't be restored.
+ */
 export function backupVerifyCommand(
   context: CommandContext,
   selector: string | undefined,
@@ -144,6 +166,7 @@ export function backupVerifyCommand(
     );
     const { url } = store.bucket;
     context.console.result({ url, ...report }, () => reportText(url, report));
+
     const damaged = report.backups.filter(({ isIntact }) => !isIntact).length;
     if (damaged === 0) return exitCodes.ok.code;
     throw new MetaMasterError(
@@ -153,6 +176,7 @@ export function backupVerifyCommand(
   });
 }
 
+/** Formats the result of `backup verify`: a table of the backups' states, and each problem. */
 function reportText(url: string, { backups, problems, bytes }: BackupsReport): string {
   const rows = backups.map(({ id, isIntact, names }) => [
     id ?? "?",
@@ -166,6 +190,7 @@ function reportText(url: string, { backups, problems, bytes }: BackupsReport): s
   ].join("\n");
 }
 
+/** Connects to `backup.bucket`, runs `work` on its prefix, and closes the connection. */
 async function withPrefix(
   context: CommandContext,
   work: (prefix: BackupPrefix) => Promise<number>,
@@ -178,6 +203,10 @@ async function withPrefix(
   }
 }
 
+/**
+ * Opens the backups in `backup.bucket`, runs `work` on them, and closes the connection. Throws if
+ * the prefix isn't in use for backups.
+ */
 function withBackups(
   context: CommandContext,
   work: (store: BackupStore) => Promise<number>,

@@ -16,6 +16,7 @@ import type { Console } from "../console.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { pastWallMs, wallMsOf, type Moment } from "../option-parsers.ts";
 
+/** The parsed options of `metamaster changes`. */
 export interface ChangesOptions {
   readonly after?: Extract<ChangeStart, { readonly kind: "cursor" | "slot" }>;
   readonly since?: Moment;
@@ -26,13 +27,17 @@ export interface ChangesOptions {
   readonly op?: readonly ChangeOp[];
   readonly key?: Uint8Array;
   readonly prefix?: Uint8Array;
-  /** Milliseconds. */
+  /** The length of the intervals in which to count the changes, in milliseconds. */
   readonly summary?: number;
   readonly listen?: Address;
 }
 
 type Batches = AsyncIterable<readonly Change[]>;
 
+/**
+ * Runs `metamaster changes`, and returns its exit code. It reads the change stream from the bucket
+ * and prints the changes or their counts, or serves them over HTTP with `--listen`.
+ */
 export async function changesCommand(
   context: CommandContext,
   options: ChangesOptions,
@@ -40,12 +45,17 @@ export async function changesCommand(
   const { system, logger, signal, console } = context;
   const request = requestOf(options, system.clock.wallMs());
   for (const hint of hexHints(options)) logger.warn({}, hint);
+
   const { config } = await context.config();
   const history = await openHistory(config, system, logger, signal);
   const progress = context.progress();
   try {
-    if (options.listen !== undefined) return await serve(context, history, request, options.listen);
+    if (options.listen !== undefined) {
+      return await serveChanges(context, history, request, options.listen);
+    }
+
     let last: Resolved | undefined;
+    /** Yields the changes in batches, keeps the last cursor in `last`, and warns if none match. */
     async function* batches(): Batches {
       const deps = changesDeps(history, { system, logger, progress });
       const matches = new MatchCheck(options, logger);
@@ -58,6 +68,7 @@ export async function changesCommand(
       }
       matches.warnIfNone();
     }
+
     const texts =
       options.summary === undefined
         ? changeTexts(batches(), console)
@@ -66,6 +77,7 @@ export async function changesCommand(
       progress.clear();
       if (!(await console.write(text))) return exitCodes.ok.code;
     }
+
     progress.clear();
     if (console.format === "text") console.note(endText(last));
     return exitCodes.ok.code;
@@ -75,8 +87,11 @@ export async function changesCommand(
   }
 }
 
-/** Runs until a signal arrives, or until the bucket has another log. */
-async function serve(
+/**
+ * Serves the change stream as Server-Sent Events at `address` until the command is interrupted, and
+ * returns the exit code. Throws if the log in the bucket is replaced by another one.
+ */
+async function serveChanges(
   { system, logger, signal, console }: CommandContext,
   history: History,
   request: ChangesRequest,
@@ -88,17 +103,20 @@ async function serve(
     const deps = changesDeps(history, { system, logger, progress });
     return readChanges(deps, { ...request, start, follow: true }, inner);
   };
+
   if (slotOfStart(request.start) !== undefined) {
-    // The first batch shows that the start is valid.
+    // Read one batch, so that an invalid start fails before the server listens.
     const checked = new AbortController();
     const batches = read(undefined, AbortSignal.any([signal, checked.signal]));
     await batches.next().finally(() => checked.abort());
     await batches.return();
   }
+
   const replaced = new AbortController();
   const onReplaced = (error: MetaMasterError): void => replaced.abort(error);
   const server = new ChangeEvents({ clock: system.clock, logger, read, onReplaced });
   console.note(`Serving the changes at http://${formatAddress(await server.listen(address))}/`);
+
   const ended = AbortSignal.any([signal, replaced.signal]);
   if (!ended.aborted) await once(ended, "abort");
   await server.close();
@@ -106,11 +124,15 @@ async function serve(
   return exitCodes.ok.code;
 }
 
-/** An empty result looks like proof that nothing has changed, but the filter may have a typo. */
+/**
+ * Warns if the filters match no change. An empty result looks like proof that nothing has changed,
+ * but a filter may have a typo.
+ */
 class MatchCheck {
   readonly #logger: Logger;
   readonly #flags: readonly string[];
   readonly #wantsGaps: boolean;
+  /** True if no warning is needed: there is no filter, a change matched, or it has warned. */
   #isDone: boolean;
 
   constructor({ database, columnFamily, op, key, prefix }: ChangesOptions, logger: Logger) {
@@ -121,10 +143,12 @@ class MatchCheck {
     this.#isDone = this.#flags.length === 0;
   }
 
+  /** Records whether a filtered batch contains a match. A gap counts only with `--op gap`. */
   observe(batch: readonly Change[]): void {
     this.#isDone ||= batch.some(({ op }) => (op === "gap" ? this.#wantsGaps : op !== "resolved"));
   }
 
+  /** Logs a warning, at most once, if filters were given and no change has matched so far. */
   warnIfNone(): void {
     if (this.#isDone) return;
     this.#isDone = true;
@@ -135,7 +159,11 @@ class MatchCheck {
   }
 }
 
-/** `ldb` writes keys like 0x047E. That is also a valid key as text, so it is no error. */
+/**
+ * Returns a warning for each `--key` or `--prefix` that looks like `0x047E`, as `ldb` prints keys,
+ * with the right way to write those bytes. Such a value is no error, because it is also a valid key
+ * as text.
+ */
 function hexHints({ key, prefix }: ChangesOptions): string[] {
   return Object.entries({ key, prefix }).flatMap(([option, bytes = new Uint8Array()]) => {
     const [text, digits] = /^0x((?:[\da-f]{2})+)$/i.exec(Buffer.from(bytes).toString()) ?? [];
@@ -145,29 +173,39 @@ function hexHints({ key, prefix }: ChangesOptions): string[] {
   });
 }
 
+/** Returns the closing line that says how far the log was read, and the cursor to continue with. */
 function endText(last: Resolved | undefined): string {
   if (last === undefined) return "The log is empty.";
   const time = new Date(last.wallTimeMs).toISOString();
   return `Read up to slot ${last.slot} (${time}). To continue: --after ${last.cursor}`;
 }
 
+/** Formats batches of changes as text or JSON lines, and yields the output in non-empty chunks. */
 async function* changeTexts(batches: Batches, { format }: Console): AsyncIterable<string | Buffer> {
   const output = new AsciiWriter();
-  for await (const batch of batches)
-    for (const text of format === "json" ? jsonBytes(batch, output) : [textLines(batch)])
+  for await (const batch of batches) {
+    for (const text of format === "json" ? jsonBytes(batch, output) : [textLines(batch)]) {
       if (text.length > 0) yield text;
+    }
+  }
 }
 
 const SUMMARY_COLUMNS = { TIME: 24, SLOTS: 19, EPOCH: 5, PUTS: 9, DELETES: 9, GAPS: 0 };
 
-/** The columns have fixed widths, because a line is printed before the next one is known. */
+/**
+ * Yields a line of counts for each interval, as JSON or as a table row. The columns have fixed
+ * widths, because a line is printed before the next one is known.
+ */
 async function* summaryTexts(
   intervals: AsyncIterable<IntervalSummary>,
   { format }: Console,
 ): AsyncIterable<string> {
   const widths = Object.values(SUMMARY_COLUMNS);
-  const line = (cells: readonly (string | number)[]): string =>
-    `${cells.map((cell, column) => String(cell).padEnd(widths[column] ?? 0)).join("  ")}\n`;
+  const line = (cells: readonly (string | number)[]): string => {
+    const padded = cells.map((cell, column) => String(cell).padEnd(widths[column] ?? 0));
+    return `${padded.join("  ")}\n`;
+  };
+
   let header = line(Object.keys(SUMMARY_COLUMNS));
   for await (const { wallTimeMs, ...counts } of intervals) {
     const time = new Date(wallTimeMs).toISOString();
@@ -178,27 +216,40 @@ async function* summaryTexts(
   }
 }
 
-/** Throws `UsageInvalid`. */
+/**
+ * Converts the options into a request for the change stream. Throws `UsageInvalid` if `--since` is
+ * in the future, or if `--until` is before the start.
+ */
 function requestOf(options: ChangesOptions, nowMs: number): ChangesRequest {
-  const { after, since, follow, key, prefix } = options;
-  const start: ChangeStart =
-    after ??
-    (since === undefined
-      ? { kind: "oldest" }
-      : { kind: "time", wallMs: pastWallMs("--since", since, nowMs) });
-  const until: ChangesRequest["until"] =
-    options.until === undefined || !("slot" in options.until)
-      ? options.until && { kind: "time", wallMs: wallMsOf(options.until, nowMs) }
-      : { kind: "slot", slot: options.until.slot };
-  const isEmpty =
-    until?.kind === "time"
-      ? start.kind === "time" && until.wallMs < start.wallMs
-      : until !== undefined && until.slot < (slotOfStart(start) ?? 0);
-  if (isEmpty) {
+  const { follow, key, prefix } = options;
+  const start = requestedStart(options, nowMs);
+  const until = requestedEnd(options, nowMs);
+  if (endsBeforeStart(start, until)) {
     throw new MetaMasterError("UsageInvalid", "--until is before the start.", {
-      hint: "A duration counts back from now, so that of --until must be the shorter one.",
+      hint: "A duration counts back from now, so --until needs a shorter duration than --since.",
     });
   }
   const { database: databases, columnFamily: columnFamilies, op: ops } = options;
   return { start, until, follow, filter: { databases, columnFamilies, ops, key, prefix } };
+}
+
+/** Returns where `--after` or `--since` starts the stream. The default is the oldest change. */
+function requestedStart({ after, since }: ChangesOptions, nowMs: number): ChangeStart {
+  if (after !== undefined) return after;
+  if (since === undefined) return { kind: "oldest" };
+  return { kind: "time", wallMs: pastWallMs("--since", since, nowMs) };
+}
+
+/** Returns the slot or the time at which `--until` ends the stream, if the option is given. */
+function requestedEnd({ until }: ChangesOptions, nowMs: number): ChangesRequest["until"] {
+  if (until === undefined) return undefined;
+  if ("slot" in until) return { kind: "slot", slot: until.slot };
+  return { kind: "time", wallMs: wallMsOf(until, nowMs) };
+}
+
+/** Returns whether `until` is before `start`. False if one is a time and the other a slot. */
+function endsBeforeStart(start: ChangeStart, until: ChangesRequest["until"]): boolean {
+  if (until === undefined) return false;
+  if (until.kind === "time") return start.kind === "time" && until.wallMs < start.wallMs;
+  return until.slot < (slotOfStart(start) ?? 0);
 }

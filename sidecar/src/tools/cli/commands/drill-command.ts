@@ -1,6 +1,6 @@
 import { mkdirSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
 import { join, relative } from "node:path";
-import { healthCheck, layoutOf } from "../../../runtime/app/layer-config.ts";
+import { healthCheckOf, layoutOf } from "../../../runtime/app/layer-config.ts";
 import { openRestoreSource } from "../../../runtime/app/open-backups.ts";
 import { replicaDeps } from "../../../runtime/app/open-history.ts";
 import { messageOf, MetaMasterError } from "../../../base/errors.ts";
@@ -23,9 +23,12 @@ import { isWithin } from "../../../base/glob.ts";
 type Config = LoadedConfig["config"];
 
 const STATUS_SECONDS = 10;
-/** The primary may write to the same disk. */
+/**
+ * The share of the free disk space that the copy may use. The primary may write to the same disk.
+ */
 const FREE_SHARE_MAX = 0.8;
 
+/** The parsed options of `metamaster drill`. */
 export interface DrillOptions {
   readonly scratch: string;
   readonly backup?: string;
@@ -35,25 +38,36 @@ export interface DrillOptions {
 interface Report extends DrillResult {
   readonly slot: number;
   readonly databases: readonly string[];
-  /** Undefined for a backup, or if the primary doesn't run on this machine. */
+  /**
+   * The primary's files that the copy lacks. Undefined for a backup, or if the primary doesn't run
+   * on this machine.
+   */
   readonly missing: readonly MissingFile[] | undefined;
 }
 
+/**
+ * Runs `metamaster drill`, and returns its exit code. It restores a copy into a scratch directory,
+ * runs the master's command `words` on it in isolation, prints a report, and deletes the copy.
+ * Throws `DrillFailed` if the master or the user's check fails.
+ */
 export async function drillCommand(
   context: CommandContext,
   words: readonly string[],
   options: DrillOptions,
 ): Promise<number> {
   const command = masterCommand(words, "metamaster drill");
-  if (options.check?.trim() === "")
+  if (options.check?.trim() === "") {
     throw new MetaMasterError("UsageInvalid", "--check is empty, so it would always succeed.");
+  }
+
   const { config } = await context.config();
   const { dataDirectory, member, cluster, exclude, health } = config;
   const ownNames = [member, ...hostNames()];
   const before = survey(dataDirectory);
   const scratch = makeScratch(realPath(options.scratch), dataDirectory, before);
   try {
-    const [copy, stage] = [join(scratch, "copy"), join(scratch, "stage")];
+    const copy = join(scratch, "copy");
+    const stage = join(scratch, "stage");
     mkdirSync(stage);
     const { slot, databases } = await restoreCopy(context, config, options.backup, copy);
     const restored = survey(copy);
@@ -66,6 +80,7 @@ export async function drillCommand(
         hint: "Start the master with `metamaster run`, and wait for a checkpoint in `metamaster status`.",
       });
     }
+
     context.console.note(
       `Starting the master on the copy. It fails after ${approximateDuration(health.startupTimeout / 1000)} without progress.`,
     );
@@ -80,18 +95,20 @@ export async function drillCommand(
         databases,
         layout: layoutOf(config),
         ownNames,
-        health: healthCheck(config),
+        health: healthCheckOf(config),
         check: options.check,
         healthTimeoutMs: health.timeout,
         startupTimeoutMs: health.startupTimeout,
       },
       context.signal,
     );
-    // On another machine, the drill itself would show whether the path depends on the name.
+
+    // Only a drill on another machine would show whether a database's path depends on the machine's
+    // name, so warn if the path contains it.
     const doubt = result.doubt ?? ownNameWarning(result.opened, ownNames);
     const report: Report = { slot, databases, missing, ...result, doubt };
     context.console.result(report, () =>
-      reportText(report, options, healthCheck(config).type !== "None"),
+      reportText(report, options, healthCheckOf(config).type !== "None"),
     );
     throwIfFailed(result);
     return exitCodes.ok.code;
@@ -105,6 +122,7 @@ export async function drillCommand(
   }
 }
 
+/** Throws `DrillFailed` if the master didn't serve from the copy, or if the user's check failed. */
 function throwIfFailed({ failure, checkFailure }: DrillResult): void {
   if (failure !== undefined) {
     const message = `The master does not serve from the copy: ${failure}`;
@@ -113,10 +131,14 @@ function throwIfFailed({ failure, checkFailure }: DrillResult): void {
   if (checkFailure === undefined) return;
   const message = `The master serves from the copy, but the check ${checkFailure}.`;
   throw new MetaMasterError("DrillFailed", message, {
-    hint: "Read the check's output. It runs in /bin/sh and can reach only this master. If it is right, run it against the primary too.",
+    hint: "Read the check's output. The check runs in /bin/sh and can reach only the drill's master. If the check is correct, run it against the primary too.",
   });
 }
 
+/**
+ * Restores the backup `selector` into `directory`, or the newest state if it is undefined. Returns
+ * the restored slot, and the databases' paths relative to `directory`.
+ */
 async function restoreCopy(
   context: CommandContext,
   config: Config,
@@ -143,26 +165,34 @@ async function restoreCopy(
   }
 }
 
+/**
+ * Creates a temporary directory in `parent`, and returns its path. Throws `UsageInvalid` if
+ * `parent` is inside the data directory, or has too little free disk space for a copy of the files
+ * in `data`.
+ */
 function makeScratch(parent: string, dataDirectory: string, data: Survey): string {
   const refuse = (why: string): MetaMasterError =>
     new MetaMasterError("UsageInvalid", `Can't restore below ${parent}: ${why}.`, {
       hint: "Choose another directory with --scratch.",
     });
   if (isWithin(dataDirectory, parent)) throw refuse("it is in the data directory");
+
   const needed = [...data.values()].reduce((sum, { allocatedBytes }) => sum + allocatedBytes, 0);
   try {
     const { bavail, bsize } = statfsSync(parent);
-    if (needed <= bavail * bsize * FREE_SHARE_MAX)
+    if (needed <= bavail * bsize * FREE_SHARE_MAX) {
       return mkdtempSync(join(parent, "metamaster-drill-"));
+    }
   } catch (error) {
     throw fileError(error, "create a directory in", parent);
   }
   throw refuse(`a copy of ${approximateSize(needed)} would leave too little free space`);
 }
 
-/** Only a member on this data directory counts, not another one at the configured address. */
+/** Asks the member that runs on this data directory whether it is primary. False if that fails. */
 async function isPrimaryHere(config: Config): Promise<boolean> {
   try {
+    // Port 0 rules out the configured address, where another member might answer.
     const endpoint = await memberEndpoint({ ...config, http: { address: { host: "", port: 0 } } });
     const status = await new MemberClient(endpoint).get("/v1/status", STATUS_SECONDS);
     return status["role"] === "Primary";
@@ -171,6 +201,7 @@ async function isPrimaryHere(config: Config): Promise<boolean> {
   }
 }
 
+/** Formats the result of a drill: what was restored, and how the master and the checks did. */
 function reportText(
   report: Report,
   { backup, check }: DrillOptions,
@@ -184,7 +215,7 @@ function reportText(
   const start = `opened ${opened.length} of ${databases.length} databases in ${approximateDuration(seconds)}`;
   const checked = checkFailure === undefined ? "exited with code 0" : `FAILED: ${checkFailure}`;
   return labelled([
-    ["restored", [`${backup === undefined ? "" : "the backup of "}slot ${slot}`]],
+    ["restored", [backup === undefined ? `slot ${slot}` : `the backup of slot ${slot}`]],
     ["copy lacks", backup === undefined ? compared : []],
     ["master", [failure === undefined ? start : "FAILED"]],
     ["not opened", databases.filter((path) => !opened.includes(path))],

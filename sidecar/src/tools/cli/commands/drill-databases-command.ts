@@ -3,16 +3,20 @@ import { hostNames } from "../../../base/system/host-names.ts";
 import { inspectCopy } from "../../../replica/disk/database/substitute-in-copy.ts";
 import { databaseIgnored } from "../../../replica/disk/database/substitute-rule.ts";
 import { layoutOf } from "../../../runtime/app/layer-config.ts";
-import { lastingSubstitute } from "../../trial/lasting-substitute.ts";
+import { findLastingSubstitute } from "../../trial/lasting-substitute.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 
-/** The kubelet doesn't wait for a master without probes, and some open a database only on demand. */
+/**
+ * How long to wait for the master to open a database. The kubelet doesn't wait for a master without
+ * probes, and some masters open a database only on demand.
+ */
 const OPEN_SECONDS = 30;
 
 /**
- * Runs in the pod of a drill, after the master has started. Throws `DatabaseIgnored` if the master
- * serves a new database instead of the restored one.
+ * Checks in the pod of a drill that the running master uses the restored databases, and returns the
+ * exit code. Throws `DatabaseIgnored` if the master serves a new database instead. It only prints a
+ * note if that is unclear, or if the master opens no database within 30 s.
  */
 export async function drillDatabasesCommand(context: CommandContext): Promise<number> {
   const { system, signal, console } = context;
@@ -29,7 +33,7 @@ export async function drillDatabasesCommand(context: CommandContext): Promise<nu
     await system.clock.sleep(1000, signal);
   }
 
-  const substitute = await lastingSubstitute(system, layout, ownNames);
+  const substitute = await findLastingSubstitute(system, layout, ownNames);
   if (substitute === undefined) return exitCodes.ok.code;
   const error = databaseIgnored(layout.dataDirectory, substitute);
   if (substitute.evidence !== "Unclear") throw error;

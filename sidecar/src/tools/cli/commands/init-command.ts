@@ -33,16 +33,22 @@ import { removeOwn } from "../../../replica/disk/files/own-folders.ts";
 type Config = LoadedConfig["config"];
 type Command = readonly [string, ...string[]];
 
+/** The parsed options of `metamaster init`. */
 export interface InitOptions {
   readonly data: string;
   readonly bucket: string;
-  /** In milliseconds. */
+  /** How long to watch the master, in milliseconds. If undefined, until the user presses Enter. */
   readonly duration?: number;
   readonly set?: readonly string[];
+  /** True with `-o yaml`, which prints a MetaMasterCluster instead of initializing a cluster. */
   readonly printsResource: boolean;
 }
 
-/** Whatever can be checked is checked before the master starts. */
+/**
+ * Runs `metamaster init`, and returns its exit code. It runs the master's command `words` once and
+ * watches it, writes a configuration file that suits it, and initializes the cluster in the bucket.
+ * With `-o yaml` it prints a MetaMasterCluster instead of the last two steps.
+ */
 export async function initCommand(
   context: CommandContext,
   words: readonly string[],
@@ -52,6 +58,8 @@ export async function initCommand(
   const command = masterCommand(words, "metamaster init --data ./data --bucket URL");
   const { system, logger, signal } = context;
   const { given, config } = givenSettings(context, options, command);
+
+  // Check as much as possible before the master starts.
   if (config.durability !== "Async") checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
   if (options.printsResource && config.bucket.url.startsWith("file:")) {
     throw new MetaMasterError("UsageInvalid", "A MetaMasterCluster can't use a file:// bucket.", {
@@ -63,18 +71,24 @@ export async function initCommand(
     await checkFoundable(config, system, logger, signal);
     context.console.note(`${config.bucket.url} is safe to use, and holds no cluster yet.`);
   }
-  const end = endOfWatch(context, options, signals);
+
+  const end = setUpEndOfWatch(context, options, signals);
   const proposal = await withMasterLog(context, async ({ path, output }) => {
     const endsWithEnter = options.duration === undefined;
     context.console.note(`Starting the master, without replication. Its output is in ${path}`);
-    context.console.note(
-      `Send it typical writes for a few seconds${endsWithEnter ? ", then press Enter" : ""}.`,
+    const thenEnter = endsWithEnter ? ", then press Enter" : "";
+    context.console.note(`Send it typical writes for a few seconds${thenEnter}.`);
+    const observation = await lockAndWatchMaster(
+      context,
+      config,
+      { command, output, endsWithEnter },
+      end,
     );
-    const observation = await watchUnused(context, config, { command, output, endsWithEnter }, end);
     return propose(context, config, given, observation);
   });
   const { observation, recommendation, proxies } = proposal;
   const verdict = verdictOf(proposal, [config.member, ...hostNames()]);
+
   if (options.printsResource) {
     const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
     context.console.note(observationText(observation, recommendation));
@@ -83,13 +97,14 @@ export async function initCommand(
     context.console.note("Set the image in this resource, and give it to `kubectl apply`.");
     return verdict.code;
   }
+
   const { file } = context.configSource;
-  await writeAndFound(context, configText(proposal), end.signal);
+  await writeConfigAndInitialize(context, configText(proposal), end.signal);
   const { cluster, bucket } = config;
   context.console.result({ file, cluster, observation, recommendation, proxies }, () =>
     [
       `\n${observationText(observation, recommendation)}\n`,
-      `Wrote ${file}, and founded the cluster ${cluster} in ${bucket.url}.`,
+      `Wrote ${file}, and initialized the cluster ${cluster} in ${bucket.url}.`,
       verdict.text,
       nextStepsText({ file, command, proxies }),
     ].join("\n"),
@@ -97,15 +112,20 @@ export async function initCommand(
   return verdict.code;
 }
 
-/** `given` goes into the file. `config` is the same as a configuration, to run the master with. */
+/**
+ * Builds and validates the settings from the options of `init`. Returns them twice: `given` goes
+ * into the new file, and `config` is the parsed configuration to run the master with. Throws
+ * `ConfigInvalid` or `UsageInvalid`.
+ */
 function givenSettings(
   { configSource }: CommandContext,
   { data, bucket, set = [] }: InitOptions,
   command: Command,
 ): { readonly given: Proposal["given"]; readonly config: Config } {
-  // In the file a path starts from the file's directory.
+  // A relative path in the configuration file starts from that file's directory.
   const below = relative(dirname(resolve(configSource.file)), resolve(data));
-  const dataDirectory = isAbsolute(data) ? data : below.startsWith("..") ? below : `./${below}`;
+  const relativePath = below.startsWith("..") ? below : `./${below}`;
+  const dataDirectory = isAbsolute(data) ? data : relativePath;
   const cluster = clusterName(command, resolve(data));
   const http = { remoteAddress: "*:8400" };
   const base = { cluster, dataDirectory, bucket: { url: bucket }, http };
@@ -115,7 +135,8 @@ function givenSettings(
       hint: "Leave it out. The cluster begins with the contents of --data.",
     });
   }
-  // The ports are not known yet.
+
+  // `OnReply` needs `proxy`, but the master's ports are not known yet. So validate as `Async`.
   const lacksProxy = given["durability"] === "OnReply" && !("proxy" in given);
   const assignments = lacksProxy ? [...set, "durability=Async"] : set;
   try {
@@ -126,7 +147,10 @@ function givenSettings(
   }
 }
 
-/** The file doesn't exist yet, so each problem comes from an option. */
+/**
+ * Returns a copy of a configuration error in which each problem cites the option that caused it.
+ * The file can't be the cause, because it doesn't exist yet.
+ */
 function citingOptions({ problems }: ConfigInvalid, file: string): ConfigInvalid {
   const options: Record<string, string> = { dataDirectory: "--data", "bucket.url": "--bucket" };
   const cited = problems.map((problem) => ({
@@ -136,6 +160,7 @@ function citingOptions({ problems }: ConfigInvalid, file: string): ConfigInvalid
   return new ConfigInvalid(file, cited);
 }
 
+/** Throws if `file` already exists, or if its directory is not writable. */
 function checkNewFile(file: string): void {
   try {
     accessSync(dirname(resolve(file)), constants.W_OK);
@@ -144,33 +169,45 @@ function checkNewFile(file: string): void {
   }
   if (lstatSync(file, { throwIfNoEntry: false }) === undefined) return;
   throw new MetaMasterError("UsageInvalid", `${resolve(file)} exists already.`, {
-    hint: "To use it, run `metamaster run -- COMMAND`. To write another one, name it with --config.",
+    hint: "To use it, run `metamaster run -- COMMAND`. To write another file, give its path with --config.",
   });
 }
 
-/** The first Ctrl-C only ends the watch, as Enter does. */
-function endOfWatch(
+/**
+ * Sets up the two ways in which `init` stops watching the master, and returns their abort signals.
+ * `done` ends the watch normally: after `--duration`, on Enter if there is no duration, or on the
+ * first Ctrl-C. `signal` cancels the command: on a later Ctrl-C, SIGTERM or SIGHUP.
+ */
+function setUpEndOfWatch(
   context: CommandContext,
   { duration }: InitOptions,
   signals: RunSignals,
 ): EndOfWatch {
   const { system, console } = context;
-  const [done, scope] = [new Scope(), new Scope(context.signal)];
+  const done = new Scope();
+  const scope = new Scope(context.signal);
   signals.onStop((name) => {
-    if (name === "SIGINT" && !done.signal.aborted) done.abort(name);
-    else
+    if (name === "SIGINT" && !done.signal.aborted) {
+      done.abort(name);
+    } else {
       scope.abort(
         new MetaMasterError("Interrupted", `Interrupted by ${name}.`, {
           hint: "Run the same command again.",
         }),
       );
+    }
   });
+
   if (duration === undefined) console.onEnter(() => done.abort("Enter"));
   else done.abortAfter(system.clock, duration, () => "--duration");
   return { done: done.signal, signal: scope.signal };
 }
 
-/** The file stays only if it may explain a failure. */
+/**
+ * Runs `work` with a temporary file for the master's output, and then deletes the file. If `work`
+ * fails other than by an interrupt and there is output, it keeps the file and prints its last
+ * lines.
+ */
 async function withMasterLog<T>(
   { console }: CommandContext,
   work: (log: MasterLog) => Promise<T>,
@@ -188,8 +225,11 @@ async function withMasterLog<T>(
   }
 }
 
-/** Watches the master on a data directory that no member and no other master uses. */
-async function watchUnused(
+/**
+ * Locks the data directory, runs the master on it until `end`, and returns what was observed.
+ * Throws if a member or another master uses the directory.
+ */
+async function lockAndWatchMaster(
   context: CommandContext,
   { dataDirectory, member, cluster, exclude, stop }: Config,
   master: Pick<WatchConfig, "command" | "output" | "endsWithEnter">,
@@ -198,6 +238,7 @@ async function watchUnused(
   const { system, logger, console } = context;
   const folders = new LocalFolders(dataDirectory);
   checkUnused(dataDirectory, folders);
+
   const hadFolder = existsSync(folders.root);
   const deps = { system, logger, folders, waitsForOthers: false };
   const lock = await lockDirectory(deps, end.signal);
@@ -209,10 +250,15 @@ async function watchUnused(
     );
   } finally {
     await lock.release();
+    // Remove the empty folders that the lock has left, but no file.
     if (!hadFolder) await removeOwn(system.fs, folders.root, () => false);
   }
 }
 
+/**
+ * Throws `UsageInvalid` if the data directory already belongs to a cluster, and `DirectoryInUse` if
+ * a process holds the lock of one of its databases.
+ */
 function checkUnused(dataDirectory: string, folders: LocalFolders): void {
   if (existsSync(folders.state)) {
     throw new MetaMasterError("UsageInvalid", `${dataDirectory} belongs to a cluster already.`, {
@@ -227,7 +273,12 @@ function checkUnused(dataDirectory: string, folders: LocalFolders): void {
   });
 }
 
-/** Prints the observation if nothing follows from it. */
+/**
+ * Returns the proposed configuration for the observed master: a `durability`, and free ports for
+ * any proxies. If too little was observed, it prints the observation and throws `NothingObserved`.
+ * It also throws if the choice depends on the master's syncs, and the library that observes them is
+ * unusable.
+ */
 function propose(
   { console }: CommandContext,
   config: Config,
@@ -243,15 +294,21 @@ function propose(
       const hint = "Give --data the directory with all of the master's state, and send it writes.";
       throw new MetaMasterError("NothingObserved", message, { hint });
     }
-    if (hasAnyClient(observation))
+    if (hasAnyClient(observation)) {
       throw new MetaMasterError("NothingObserved", IN_MEMORY.message, { hint: IN_MEMORY.hint });
+    }
     const message = "Too few writes of clients were seen to choose `durability`.";
     throw new MetaMasterError("NothingObserved", message);
   }
-  // Any other choice depends on the syncs, which only the library shows.
-  if (chosen === undefined && !callsBarrier(observation))
+
+  // Unless the master calls the barrier, the recommendation depends on its syncs, which only the
+  // library can observe.
+  if (chosen === undefined && !callsBarrier(observation)) {
     checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
-  const [taken, { min, max }] = [takenPorts(), ephemeralPorts()];
+  }
+
+  const taken = takenPorts();
+  const { min, max } = ephemeralPorts();
   const isFree = (port: number): boolean =>
     !taken.includes(port) && port !== config.http.address.port && (port < min || port > max);
   const needsProxy = recommendation.durability === "OnReply" && !("proxy" in given);
@@ -259,8 +316,12 @@ function propose(
   return { given, observation, recommendation, proxies };
 }
 
-/** The file comes first, so that no cluster is without one. */
-async function writeAndFound(
+/**
+ * Writes `text` as the new configuration file, and then initializes the cluster in the bucket. The
+ * file comes first, so that no cluster exists without one. If the initialization fails, it deletes
+ * the file again.
+ */
+async function writeConfigAndInitialize(
   context: CommandContext,
   text: string,
   signal: AbortSignal,
@@ -273,12 +334,15 @@ async function writeAndFound(
   } catch (error) {
     throw fileError(error, "create", file);
   }
+
   try {
     await foundCluster(config, system, logger, signal);
   } catch (error) {
-    // With the file, `run` could join a cluster that another user has founded in the meantime.
+    // With the file, `run` could join a cluster that another user has initialized in the meantime.
     rmSync(file);
-    context.console.note(`Removed ${file}, because founding has failed: ${messageOf(error)}`);
+    context.console.note(
+      `Removed ${file}, because the cluster could not be initialized: ${messageOf(error)}`,
+    );
     throw error;
   }
 }

@@ -1,6 +1,6 @@
 import { patchBytes } from "../../../log/format/chunks.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
-import { pagesOf } from "../../../bucket/list-pages.ts";
+import { listPages } from "../../../bucket/list-pages.ts";
 import { LOG_PREFIX, logKey, type Operation, type ReadEntry } from "../../../log/format/entry.ts";
 import { slotOfLogKey } from "../../../log/log-reader.ts";
 import { isUnusableObject } from "../../../log/strays.ts";
@@ -10,26 +10,30 @@ import { table } from "../text-table.ts";
 import { targetText } from "../../../log/format/undos.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
-import { plainWal, walOf, walText } from "../wal-text.ts";
+import { walSummaryJson, walSummaryOf, walText } from "../wal-text.ts";
 
 const OPERATIONS_SHOWN = 200;
 
+/** The parsed options of `metamaster log list`. */
 export interface LogListOptions {
   readonly from?: number;
   readonly limit: number;
 }
 
+/**
+ * Runs `metamaster log list`: prints a table of the newest entries, or of those from `--from` on.
+ */
 export async function logListCommand(
   context: CommandContext,
   options: LogListOptions,
 ): Promise<number> {
-  const history = await open(context);
+  const history = await openConfiguredHistory(context);
   try {
     const entries = await entriesToShow(history, options, context);
-    context.console.result(entries.map(summary), () =>
+    context.console.result(entries.map(entrySummaryJson), () =>
       table([
         ["slot", "epoch", "kind", "member", "written", "size", "operations", "sequences"],
-        ...entries.map((entry) => row(entry)),
+        ...entries.map((entry) => entryRow(entry)),
       ]),
     );
     return exitCodes.ok.code;
@@ -38,8 +42,12 @@ export async function logListCommand(
   }
 }
 
+/**
+ * Runs `metamaster log show`: prints the header and the operations of the entry in `slot`. Throws
+ * `HistoryMissing` if there is no such entry.
+ */
 export async function logShowCommand(context: CommandContext, slot: number): Promise<number> {
-  const history = await open(context);
+  const history = await openConfiguredHistory(context);
   try {
     const entry = await history.reader.read(slot, context.signal);
     if (entry === undefined) {
@@ -48,7 +56,7 @@ export async function logShowCommand(context: CommandContext, slot: number): Pro
       });
     }
     const { header, operations, position, size } = entry;
-    const shown = { position, size, header, operations: operations.map(plainOperation) };
+    const shown = { position, size, header, operations: operations.map(operationJson) };
     context.console.result(shown, () => entryText(entry));
     return exitCodes.ok.code;
   } finally {
@@ -56,12 +64,16 @@ export async function logShowCommand(context: CommandContext, slot: number): Pro
   }
 }
 
-async function open(context: CommandContext): Promise<History> {
+/** Loads the configuration, and opens the log in the bucket. The caller must close its store. */
+async function openConfiguredHistory(context: CommandContext): Promise<History> {
   const { config } = await context.config();
   return await openHistory(config, context.system, context.logger, context.signal);
 }
 
-/** Objects that can't be read are named in a warning, and don't count towards the limit. */
+/**
+ * Reads up to `limit` entries, starting at `from` or else the newest ones, and returns them oldest
+ * first. An unusable entry is skipped with a warning, and doesn't count toward the limit.
+ */
 async function entriesToShow(
   history: History,
   { from, limit }: LogListOptions,
@@ -71,7 +83,9 @@ async function entriesToShow(
   for await (const slot of listedSlots(history, from, signal)) {
     try {
       const entry = await history.reader.read(slot, signal);
-      if (entry !== undefined && entries.push(entry) === limit) break;
+      if (entry === undefined) continue;
+      entries.push(entry);
+      if (entries.length === limit) break;
     } catch (error) {
       if (!isUnusableObject(error)) throw error;
       logger.warn({ err: error }, `Skipping slot ${slot}: ${error.message}`);
@@ -80,7 +94,10 @@ async function entriesToShow(
   return from === undefined ? entries.toReversed() : entries;
 }
 
-/** Without `from`, the newest comes first, and the listing goes back one snapshot at a time. */
+/**
+ * Lists the log in the bucket, and yields its slots in ascending order starting at `from`. Without
+ * `from` it yields the newest slot first, and lists backward one snapshot at a time.
+ */
 async function* listedSlots(
   { store: { retrying }, snapshots }: History,
   from: number | undefined,
@@ -91,7 +108,7 @@ async function* listedSlots(
   for (const start of starts) {
     const part: number[] = [];
     const after = start === 0 ? undefined : logKey(start - 1);
-    for await (const page of pagesOf(retrying, LOG_PREFIX, signal, after)) {
+    for await (const page of listPages(retrying, LOG_PREFIX, signal, after)) {
       const slots = page.map(({ key }) => slotOfLogKey(key, retrying.url)).filter((n) => n < end);
       if (from === undefined) part.push(...slots);
       else yield* slots;
@@ -102,7 +119,8 @@ async function* listedSlots(
   }
 }
 
-function summary({ header, operations, position, size }: ReadEntry): object {
+/** Converts an entry for the JSON output of `log list`, with only a count of its operations. */
+function entrySummaryJson({ header, operations, position, size }: ReadEntry): object {
   const { epoch, kind, writer, by, successor, wallTimeMs, more, sequences } = header;
   return {
     slot: position.slot,
@@ -120,7 +138,8 @@ function summary({ header, operations, position, size }: ReadEntry): object {
   };
 }
 
-function row({ header, operations, position, size }: ReadEntry): string[] {
+/** Returns the cells of an entry's row in the table of `log list`. */
+function entryRow({ header, operations, position, size }: ReadEntry): string[] {
   const { epoch, kind, more, writer, by, successor, wallTimeMs } = header;
   const shownKind = kind === "successor" ? `${kind} ${successor?.member ?? "none"}` : kind;
   return [
@@ -135,23 +154,27 @@ function row({ header, operations, position, size }: ReadEntry): string[] {
   ];
 }
 
+/** Formats an entry for `log show`: its header, and its first `OPERATIONS_SHOWN` operations. */
 function entryText({ header, operations, position, size }: ReadEntry): string {
+  const previous = header.previous === "" ? "-" : header.previous;
+  const continues = header.more ? ", continues in the next entry" : "";
+  const settings = header.settings === undefined ? "-" : JSON.stringify(header.settings);
   return [
     `slot      ${position.slot}`,
     `chain     ${position.chain}`,
-    `previous  ${header.previous === "" ? "-" : header.previous}`,
+    `previous  ${previous}`,
     `epoch     ${header.epoch}`,
-    `kind      ${header.kind}${header.more ? ", continues in the next entry" : ""}`,
+    `kind      ${header.kind}${continues}`,
     `writer    ${header.writer.member} (${header.writer.nonce})`,
     ...(header.by === undefined ? [] : [`by        ${header.by.member} (${header.by.nonce})`]),
     `successor ${successorText(header.successor)}`,
-    `settings  ${header.settings === undefined ? "-" : JSON.stringify(header.settings)}`,
+    `settings  ${settings}`,
     `written   ${iso(header.wallTimeMs)}`,
     `size      ${approximateSize(size)}`,
     `sequences ${sequencesText(header.sequences)}`,
-    `operations${operations.length === 0 ? " -" : ""}`,
+    operations.length === 0 ? "operations -" : "operations",
     ...operations.slice(0, OPERATIONS_SHOWN).flatMap((operation) => {
-      const wal = walOf(operation);
+      const wal = walSummaryOf(operation);
       return [`  ${operationText(operation)}`, ...(wal === undefined ? [] : walText(wal))];
     }),
     ...(operations.length > OPERATIONS_SHOWN
@@ -160,6 +183,7 @@ function entryText({ header, operations, position, size }: ReadEntry): string {
   ].join("\n");
 }
 
+/** Describes the successor that an entry's header names, or returns `-` if it names none. */
 function successorText(successor: ReadEntry["header"]["successor"]): string {
   if (successor === undefined) return "-";
   const { member, detectionMs, tails } = successor;
@@ -167,14 +191,18 @@ function successorText(successor: ReadEntry["header"]["successor"]): string {
   return `${member}, takes over after ${detectionMs} ms, ${pieces}`;
 }
 
+/**
+ * Formats an entry's range of RocksDB sequence numbers for each database, or `-` if it has none.
+ */
 function sequencesText(sequences: ReadEntry["header"]["sequences"]): string {
-  // A prepared transaction uses no numbers yet.
+  // Skip empty ranges. A prepared transaction has one, because it uses no sequence numbers yet.
   const used = sequences.filter(({ first, last }) => BigInt(first) <= BigInt(last));
   return used.length === 0
     ? "-"
     : used.map(({ database, first, last }) => `${database} ${first}-${last}`).join(", ");
 }
 
+/** Formats one operation of an entry as a line for `log show`. */
 function operationText(operation: Operation): string {
   switch (operation.type) {
     case "append":
@@ -192,8 +220,10 @@ function operationText(operation: Operation): string {
       return `upload    ${operation.size} bytes, ${operation.key}`;
     case "discard":
       return `discard   ${operation.key}`;
-    case "handover":
-      return `handover  to ${["", "*"].includes(operation.to) ? "any member" : operation.to}, for ${operation.untilMs} ms`;
+    case "handover": {
+      const target = ["", "*"].includes(operation.to) ? "any member" : operation.to;
+      return `handover  to ${target}, for ${operation.untilMs} ms`;
+    }
     case "undo":
       return `undo      to ${targetText(operation)}; slot ${operation.replaced} takes it back`;
     case "failure":
@@ -205,22 +235,26 @@ function operationText(operation: Operation): string {
   return `trim      slots ${fromSlot}-${throughSlot}, ${keys.length} objects, deleted through ${executedThrough}`;
 }
 
-/** With the number of bytes instead of the bytes. */
-function plainOperation(operation: Operation): object {
+/**
+ * Converts an operation for JSON output. It replaces file contents with their size in bytes, and
+ * adds a summary of any WAL data.
+ */
+function operationJson(operation: Operation): object {
   if (operation.type === "patch") {
     const changes = operation.changes.map((each) => ({ ...each, patches: patchBytes(each) }));
     return { ...operation, changes };
   }
-  const wal = walOf(operation);
+  const wal = walSummaryOf(operation);
   return "bytes" in operation
     ? {
         ...operation,
         bytes: operation.bytes.length,
-        ...(wal === undefined ? {} : { wal: plainWal(wal) }),
+        ...(wal === undefined ? {} : { wal: walSummaryJson(wal) }),
       }
     : operation;
 }
 
+/** Formats milliseconds since 1970 as an ISO 8601 time. */
 function iso(wallMs: number): string {
   return new Date(wallMs).toISOString();
 }

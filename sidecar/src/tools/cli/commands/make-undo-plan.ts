@@ -11,35 +11,50 @@ import { changesDeps } from "../../changes/changes-deps.ts";
 import { countLaterWrites } from "../../changes/write-counts.ts";
 import type { CommandContext } from "../command-context.ts";
 import type { UndoPlan } from "../undo-text.ts";
-import { timeOf } from "./restore-command.ts";
+import { readSlotTime } from "./restore-command.ts";
 
-/** A person waits for the plan, perhaps during an outage. */
+/**
+ * The time limit for counting writes. A person is waiting for the plan, perhaps during an outage.
+ */
 const COUNT_MS_MAX = 10_000;
 
-export interface Planning extends Pick<RestoreDeps, "replica" | "snapshots"> {
+/** What is needed to plan an undo. */
+export interface UndoPlanningDeps extends Pick<RestoreDeps, "replica" | "snapshots"> {
   readonly context: CommandContext;
   readonly config: LoadedConfig["config"];
   readonly history: History;
 }
 
-export interface Planned {
+/** The plan of an undo, with the states before and after it. */
+export interface PlanWithStates {
   readonly plan: UndoPlan;
+  /** The state of all files at the end of the log. */
   readonly current: ImageState;
+  /** The state of all files at the target. */
   readonly image: ImageState;
 }
 
-export async function makePlan(planning: Planning, target: UndoTarget): Promise<Planned> {
+/**
+ * Reads the bucket to work out what an undo to `target` would do, and changes nothing. The plan has
+ * no count of discarded writes yet: see `planWithDiscardedWrites`.
+ */
+export async function makePlan(
+  planning: UndoPlanningDeps,
+  target: UndoTarget,
+): Promise<PlanWithStates> {
   const { context, config, replica, snapshots } = planning;
   const { signal } = context;
   const current = await imageAt(planning, { kind: "end" }, signal);
   const { image, to } = await planUndo(planning, target, current, signal);
+
   const entry = await readUnlessDamaged(replica.reader, current.position.slot, signal);
   const last = typeof entry === "object" ? entry.header : undefined;
   const isReleased = last?.kind === "release";
   const time =
     to.backup === undefined
-      ? await timeOf(to.slot, replica, snapshots, signal)
+      ? await readSlotTime(to.slot, replica, snapshots, signal)
       : new Date(to.backup.wallTimeMs).toISOString();
+
   const { window } = config.retention;
   const plan = {
     cluster: config.cluster,
@@ -49,16 +64,22 @@ export async function makePlan(planning: Planning, target: UndoTarget): Promise<
     lastSlot: current.position.slot,
     epoch: current.epoch + (isReleased ? 1 : 0),
     primary: isReleased ? undefined : last?.writer.member,
-    databases: pathsOf(image),
-    removedDatabases: pathsOf(current).filter((path) => !pathsOf(image).includes(path)),
+    databases: databasePathsOf(image),
+    removedDatabases: databasePathsOf(current).filter(
+      (path) => !databasePathsOf(image).includes(path),
+    ),
     window: window === 0 ? undefined : formatDuration(window),
   };
   return { plan, current, image };
 }
 
-export async function withDiscarded(
-  { context, history }: Planning,
-  { plan, image }: Planned,
+/**
+ * Reads the log after the target, and returns the plan with a count of the writes that the undo
+ * would discard. Counting stops after 10 s.
+ */
+export async function planWithDiscardedWrites(
+  { context, history }: UndoPlanningDeps,
+  { plan, image }: PlanWithStates,
 ): Promise<UndoPlan> {
   const { system, logger, signal } = context;
   const progress = { report: () => undefined };
@@ -70,6 +91,7 @@ export async function withDiscarded(
   };
 }
 
-function pathsOf(image: ImageState): string[] {
+/** Returns the paths of the databases in `image`, relative to the data directory. */
+function databasePathsOf(image: ImageState): string[] {
   return databaseNames(image).map((name) => databasePath(name) || ".");
 }

@@ -13,6 +13,7 @@ import type { ReplicaDeps } from "../../../replica/disk/replica-deps.ts";
 import { wallTimeOf } from "../../../log/log-positions.ts";
 import type { SnapshotReader } from "../../../log/log-types.ts";
 import type { System } from "../../../runtime/app/system.ts";
+import { realPath } from "../../../runtime/config/real-path.ts";
 import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -20,12 +21,13 @@ import { newerWritesText } from "../newer-writes.ts";
 import { pastWallMs, type Moment } from "../option-parsers.ts";
 import { removeRestoreFiles } from "../../../replica/disk/files/own-folders.ts";
 
-/** File systems create these. */
-const OF_FRESH_VOLUMES: ReadonlySet<string> = new Set(["lost+found", ".snapshot"]);
+/** The names that file systems create on a new volume. A directory with only these is empty. */
+const FRESH_VOLUME_ENTRIES: ReadonlySet<string> = new Set(["lost+found", ".snapshot"]);
 
-/** In the state, it shows that this command has made the directory, and no member. */
+/** The marker in a directory's state file which shows that this command wrote it, not a member. */
 const RESTORE_RUN = "restore";
 
+/** The parsed options of `metamaster restore --to`. */
 export interface RestoreOptions {
   readonly to: string;
   readonly slot?: number;
@@ -33,6 +35,12 @@ export interface RestoreOptions {
   readonly backup?: string;
 }
 
+/**
+ * Runs `metamaster restore --to`, and returns its exit code. It restores the newest state, a slot,
+ * a time or a backup into a new directory, or continues an interrupted restore there. After
+ * restoring the newest state, it throws `HistoryMissing` if that has no database or lacks a
+ * configured one.
+ */
 export async function restoreCommand(
   context: CommandContext,
   options: RestoreOptions,
@@ -44,11 +52,12 @@ export async function restoreCommand(
   const { config } = await context.config();
   const { system, logger, signal } = context;
   const directory = resolve(options.to);
-  // A person who restores wants all that the log has.
+  // Ignore the setting `exclude`, because a person who restores wants every file in the log.
   const layout = { dataDirectory: directory, exclude: [], databases: [] };
   const folders = new LocalFolders(directory);
   const store = new StateStore(system.fs, folders);
   await checkTarget(directory, config.dataDirectory, store, system);
+
   logger.warn({}, GOING_BACK_WARNING);
   const progress = context.progress();
   const startMs = system.clock.monotonicMs();
@@ -64,9 +73,11 @@ export async function restoreCommand(
     const time =
       target.kind === "backup"
         ? new Date(target.snapshot.wallTimeMs).toISOString()
-        : await timeOf(image.position.slot, replica, history.snapshots, signal);
-    // Without this state, a member that is started on the directory checks it against the log.
+        : await readSlotTime(image.position.slot, replica, history.snapshots, signal);
+    // Remove the restore's state, so that a member that starts on the directory checks it against
+    // the log.
     await removeRestoreFiles(system.fs, folders);
+
     const seconds = (system.clock.monotonicMs() - startMs) / 1000;
     const databases = replica.layout
       .databasesOf(image.files)
@@ -83,14 +94,16 @@ export async function restoreCommand(
       seconds,
       databases,
     };
+    const timeSuffix = time === undefined ? "" : `, ${time}`;
     context.console.result(result, () =>
       [
-        `restored to slot ${image.position.slot} (epoch ${image.epoch}${time === undefined ? "" : `, ${time}`}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
+        `restored to slot ${image.position.slot} (epoch ${image.epoch}${timeSuffix}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
         ...databases.map(({ path, sequence }) => `  ${path}, up to sequence ${sequence ?? "-"}`),
         ...(databases.length === 0 ? ["  The log has no database at this slot."] : []),
         `For later changes: metamaster changes --after ${result.cursor}`,
       ].join("\n"),
     );
+
     if (target.kind === "end") {
       const newer = await newerWritesText(replica.reader, image.position.slot, signal);
       if (newer !== undefined) logger.warn({}, newer);
@@ -98,9 +111,10 @@ export async function restoreCommand(
     const missing = config.databases.filter(
       (path) => !databases.some(({ name }) => name === databaseName(path)),
     );
-    // An earlier target may be before the master created a database.
-    if (target.kind === "end" && (databases.length === 0 || missing.length > 0))
-      throw notInLog(missing);
+    // Only the newest state must have all databases. An earlier one may predate their creation.
+    if (target.kind === "end" && (databases.length === 0 || missing.length > 0)) {
+      throw databaseMissingError(missing);
+    }
     return exitCodes.ok.code;
   } finally {
     progress.end();
@@ -108,8 +122,11 @@ export async function restoreCommand(
   }
 }
 
-/** When the slot was written, ISO 8601. */
-export async function timeOf(
+/**
+ * Reads from the bucket when a slot was written, in ISO 8601. Returns undefined if the slot has
+ * neither a readable entry nor a snapshot.
+ */
+export async function readSlotTime(
   slot: number,
   { reader }: ReplicaDeps,
   snapshots: SnapshotReader,
@@ -120,13 +137,21 @@ export async function timeOf(
   return wallTimeMs === undefined ? undefined : new Date(wallTimeMs).toISOString();
 }
 
-function notInLog(paths: readonly string[]): MetaMasterError {
+/**
+ * Builds the error for a log that lacks the databases `paths`, or has none if the list is empty.
+ */
+function databaseMissingError(paths: readonly string[]): MetaMasterError {
   const which = paths.length === 0 ? "" : ` ${paths.join(" or ")}`;
   return new MetaMasterError("HistoryMissing", `The log has no database${which}.`, {
     hint: "Check that the master writes to the paths in `dataDirectory` and `databases`. All other files were restored.",
   });
 }
 
+/**
+ * Returns the point in the log that `--slot` or `--time` selects, and otherwise the end of the log,
+ * also with `--backup`. Throws `UsageInvalid` if more than one of the three is given, or if the
+ * time is in the future.
+ */
 export function targetOf(
   { slot, time, backup }: Omit<RestoreOptions, "to">,
   nowMs: number,
@@ -142,32 +167,43 @@ export function targetOf(
   return wallMs === undefined ? { kind: "end" } : { kind: "time", wallMs };
 }
 
-/** The directory must be new, empty, or left by an interrupted restore. */
+/**
+ * Throws `TargetNotEmpty` unless `directory` is new, empty, or left by an interrupted restore. It
+ * also must not overlap with the data directory.
+ */
 async function checkTarget(
   directory: string,
   dataDirectory: string,
   store: StateStore,
   { fs }: System,
 ): Promise<void> {
-  const inData =
-    `${directory}/`.startsWith(`${dataDirectory}/`) ||
-    `${dataDirectory}/`.startsWith(`${directory}/`);
-  if (inData) throw notEmpty(directory, "it overlaps with the member's data directory");
+  // The configuration has already resolved the symbolic links in `dataDirectory`.
+  const target = `${realPath(directory)}/`;
+  const data = `${dataDirectory}/`;
+  const inData = target.startsWith(data) || data.startsWith(target);
+  if (inData) throw targetNotEmptyError(directory, "it overlaps with the member's data directory");
+
   const stat = await fs.stat(directory);
   if (stat === undefined) return;
-  if (stat.kind !== "directory") throw notEmpty(directory, "it is not a directory");
-  const entries = (await fs.list(directory)).filter(({ name }) => !OF_FRESH_VOLUMES.has(name));
+  if (stat.kind !== "directory") throw targetNotEmptyError(directory, "it is not a directory");
+  const entries = (await fs.list(directory)).filter(({ name }) => !FRESH_VOLUME_ENTRIES.has(name));
   if (entries.length === 0) return;
-  if ((await fs.stat(new LocalFolders(directory).tail)) !== undefined)
-    throw notEmpty(directory, "it has a member's tail, which may hold acknowledged writes");
+
+  if ((await fs.stat(new LocalFolders(directory).tail)) !== undefined) {
+    throw targetNotEmptyError(
+      directory,
+      "it has a member's tail, which may hold acknowledged writes",
+    );
+  }
   const found = await store.read();
   const state = found.found === "state" ? found.state : undefined;
-  // A member's directory is in the state `restoring` too, while that member restores.
+  // The role alone isn't enough, because a member's directory has it too while that member
+  // restores.
   if (state?.role === "restoring" && state.runs.includes(RESTORE_RUN)) return;
-  throw notEmpty(directory, `it already contains ${entries[0]?.name ?? "files"}`);
+  throw targetNotEmptyError(directory, `it already contains ${entries[0]?.name ?? "files"}`);
 }
 
-function notEmpty(directory: string, why: string): MetaMasterError {
+function targetNotEmptyError(directory: string, why: string): MetaMasterError {
   return new MetaMasterError("TargetNotEmpty", `Can't restore to ${directory}: ${why}.`, {
     details: { path: directory },
   });

@@ -22,16 +22,20 @@ const KILL_MS = 5000;
 const HANGUP_IGNORED =
   "Ignoring SIGHUP. To apply a new configuration, restart this member; to stop it, send SIGTERM";
 
-/** The first signal stops the member gracefully, the second one at once. */
+/** Lets a command handle the process's signals and uncaught errors itself. */
 export interface RunSignals {
+  /** Sets the listener for SIGTERM, SIGINT and SIGHUP, which replaces the default handling. */
   onStop(listener: (name: string) => void): void;
-  /** The listener gets errors that were thrown and not caught. */
+  /** Sets the listener for uncaught errors and unhandled rejections. */
   onDefect(listener: (error: unknown) => void): void;
-  /** Ends the process at once. */
+  /** Exits the process at once. */
   exit(code: number): void;
 }
 
-/** `metamaster run` */
+/**
+ * Runs `metamaster run`: a member that starts `command` as its master in a child process. Returns
+ * the exit code once the member has stopped. Throws `UsageInvalid` if `command` is empty.
+ */
 export async function runCommand(
   context: CommandContext,
   command: readonly string[],
@@ -46,17 +50,26 @@ export async function runCommand(
   return await runUntilStopped(context, signals, (deps) => childMaster(deps, [program, ...args]));
 }
 
-/** `metamaster sidecar` */
+/**
+ * Runs `metamaster sidecar`: a member whose master is in another container of the pod. Returns the
+ * exit code once the member has stopped. As root, it first sets the umask to let the group write.
+ */
 export async function sidecarCommand(
   context: CommandContext,
   signals: RunSignals,
 ): Promise<number> {
-  // The master may run as another user, and writes to files that are created here: both are in the
-  // pod's fsGroup.
+  // The master may run as another user, and must write to files that the sidecar creates. Both are
+  // in the pod's fsGroup.
   if (process.getuid?.() === 0) process.umask(0o002);
   return await runUntilStopped(context, signals, containerMaster);
 }
 
+/**
+ * Loads the configuration, sets up logging and signal handling, and runs a member until it stops.
+ * Returns the exit code. The first signal stops the member gracefully, and the second one at once.
+ * SIGHUP counts only as a first signal, and only on a terminal. An uncaught error kills the master
+ * and exits the process.
+ */
 async function runUntilStopped(
   context: CommandContext,
   signals: RunSignals,
@@ -69,6 +82,7 @@ async function runUntilStopped(
   const logger = await createLogger(loggerConfig, isTerminal, context.system.clock);
   for (const warning of warnings) logger.warn({}, warning);
   keepLastAddresses(context.system.clock, logger);
+
   // The signal may have come while this code was being loaded.
   context.signal.throwIfAborted();
   const stop = new AbortController();
@@ -77,7 +91,8 @@ async function runUntilStopped(
   signals.onStop((name) => {
     const again = stop.signal.aborted;
     if (name === "SIGHUP") {
-      // To a service this signal means "reload". A terminal that is closed may send it twice.
+      // To a service, SIGHUP means "reload", so it stops only a member on a terminal. A terminal
+      // that closes may send it twice, so it never forces a stop.
       if (!isTerminal) logger.warn({ signal: name }, HANGUP_IGNORED);
       if (!isTerminal || again) return;
       isHungUp = true;
@@ -89,7 +104,10 @@ async function runUntilStopped(
     if (again) running?.member.forceStop();
     else stop.abort(new MetaMasterError("MemberStopped", `stopped by ${name}`));
   });
-  signals.onDefect((error) => void dieOf(error, logger, running?.master, signals));
+  signals.onDefect((error) => {
+    void killMasterAndExit(error, logger, running?.master, signals);
+  });
+
   const line = (text: string, fields: object): void => logger.info(fields, text);
   const progress = new ProgressView(context.system.clock, isTerminal ? { line, draw } : { line });
   const live = new LiveConfig(loaded, {
@@ -106,17 +124,20 @@ async function runUntilStopped(
         system: context.system,
         logger,
         progress,
-        onMade: (member, master) => (running = { member, master }),
+        onMade: (member, master) => {
+          running = { member, master };
+        },
       },
       stop.signal,
     );
-    const code = exitCodeOfEnd(end, logger);
+    const code = reportMemberEnd(end, logger);
     return isHungUp && code === exitCodes.ok.code ? exitCodes.hungUp.code : code;
   } finally {
     await flushOutput();
   }
 }
 
+/** Writes a progress bar to standard error. */
 function draw(text: string): void {
   standardError.write(text);
 }
@@ -125,8 +146,11 @@ async function flushOutput(): Promise<void> {
   await Promise.all([standardOutput.flush(), standardError.flush()]);
 }
 
-/** After an unexpected error nothing may continue, least of all the master. */
-async function dieOf(
+/**
+ * Logs an uncaught error, kills the master and exits the process. After such an error nothing may
+ * continue, least of all the master.
+ */
+async function killMasterAndExit(
   error: unknown,
   logger: Logger,
   master: Master | undefined,
@@ -136,15 +160,18 @@ async function dieOf(
   try {
     await master?.kill(KILL_MS);
   } catch (killError) {
-    // The watchdog kills it once this process is gone.
+    // The watchdog kills the master once this process is gone.
     logger.error({ err: killError }, `can't kill the master: ${messageOf(killError)}`);
   }
   await flushOutput();
   signals.exit(exitCodes.defect.code);
 }
 
-/** The master's exit code, unless something went wrong while stopping. */
-function exitCodeOfEnd(end: MemberEnd, logger: Logger): number {
+/**
+ * Logs how the member has stopped, and returns the exit code. That is the master's exit code or 0,
+ * unless the master couldn't be killed or some WAL wasn't uploaded.
+ */
+function reportMemberEnd(end: MemberEnd, logger: Logger): number {
   if (end.reason === "MasterWillNotDie") {
     logger.error({}, "stopped, but the master could not be killed and may still be writing");
     return exitCodes.masterAlive.code;

@@ -8,6 +8,7 @@ import { table } from "../text-table.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 
+/** Runs `metamaster snapshot list`: reads and lists all snapshots, and marks the damaged ones. */
 export async function snapshotListCommand(context: CommandContext): Promise<number> {
   const { config } = await context.config();
   const history = await openHistory(config, context.system, context.logger, context.signal);
@@ -35,6 +36,7 @@ export async function snapshotListCommand(context: CommandContext): Promise<numb
         rows.push([String(slot), "-", `DAMAGED: ${error.message}`, "-", "-"]);
       }
     }
+
     context.console.result(found, () => (found.length === 0 ? "no snapshots yet" : table(rows)));
     return exitCodes.ok.code;
   } finally {
@@ -42,6 +44,10 @@ export async function snapshotListCommand(context: CommandContext): Promise<numb
   }
 }
 
+/**
+ * Runs `metamaster snapshot show`: prints the files of the snapshot at `slot`. Throws
+ * `HistoryMissing` if there is no such snapshot.
+ */
 export async function snapshotShowCommand(context: CommandContext, slot: number): Promise<number> {
   const { config } = await context.config();
   const history = await openHistory(config, context.system, context.logger, context.signal);
@@ -52,13 +58,14 @@ export async function snapshotShowCommand(context: CommandContext, slot: number)
         details: { slot },
       });
     }
+
     const { position, epoch, wallTimeMs, sequences, files } = snapshot;
     const shown = {
       position,
       epoch,
       written: new Date(wallTimeMs).toISOString(),
       sequences,
-      files: Object.fromEntries([...files].map(([path, file]) => [path, plainFile(file)])),
+      files: Object.fromEntries([...files].map(([path, file]) => [path, fileJson(file)])),
     };
     context.console.result(shown, () =>
       [
@@ -81,22 +88,28 @@ export async function snapshotShowCommand(context: CommandContext, slot: number)
   }
 }
 
+/** Returns the total size of the files that a snapshot lists, in bytes. */
 function sizeOf({ files }: Snapshot): number {
   let bytes = 0;
   for (const file of files.values()) bytes += fileSize(file);
   return bytes;
 }
 
+/** Returns the size of a snapshot's file in bytes, or 0 for a directory. */
 function fileSize(file: ImageFile): number {
   if (file.kind === "small") return file.bytes.length;
   return file.kind === "directory" ? 0 : file.size;
 }
 
-function plainFile(file: ImageFile): object {
+/** Converts a snapshot's file for JSON output, with counts in place of its bytes or chunks. */
+function fileJson(file: ImageFile): object {
   if (file.kind === "chunked") return { ...file, chunks: file.chunks.size };
   return file.kind === "small" ? { ...file, bytes: file.bytes.length } : file;
 }
 
+/**
+ * Describes where a file's content is stored: in an object, in chunks, in the log or the snapshot.
+ */
 function whereText(file: ImageFile): string {
   if (file.kind === "table") return file.key;
   if (file.kind === "chunked") return `${file.chunks.size} chunks`;

@@ -70,8 +70,9 @@ test("the timeline of a trimmed, encrypted log reads an entry once, and continue
     oldest: { slot: oldest },
     log: { slot: cluster.end.slot, writes },
   });
-  for (let slot = oldest + 2; slot <= cluster.end.slot; slot++)
+  for (let slot = oldest + 2; slot <= cluster.end.slot; slot++) {
     expect(reads.filter((key) => key === logKey(slot))).toHaveLength(1);
+  }
 
   lost.abort(new Error("The pod is gone."));
   const failed = await until(({ log }) => log.error !== undefined);

@@ -15,13 +15,18 @@ import { statusWithMembers } from "./member-command.ts";
 
 type Config = LoadedConfig["config"];
 
+/** The parsed options of `metamaster ui`. */
 export interface UiOptions extends CommonOptions {
   readonly since: Moment;
   readonly port?: number;
-  /** For the kubectl plugin, which serves the page itself. */
+  /** A request for the page's data from the kubectl plugin, which serves the page itself. */
   readonly feed?: FeedRequest;
 }
 
+/**
+ * Runs `metamaster ui`: serves the read-only web page until the command is interrupted, and returns
+ * the exit code. With `--feed` it only prints the requested data as JSON.
+ */
 export async function uiCommand(context: CommandContext, options: UiOptions): Promise<number> {
   const { system, logger, signal, console } = context;
   const sinceWallMs = pastWallMs("--since", options.since, system.clock.wallMs());
@@ -41,14 +46,15 @@ export async function uiCommand(context: CommandContext, options: UiOptions): Pr
       );
       return exitCodes.ok.code;
     }
+
     const session = new UiSession(sourceOf(context, config, history, feed, options), system.clock);
     const [{ serveUi }, { page }] = await Promise.all([
       import("../../ui/ui-server.ts"),
       import("../../ui/page.ts"),
     ]);
     const server = await serveUi({ session, page }, options.port ?? 0);
-    console.result({ url: server.url }, () => `Open ${server.url}\nCtrl-C ends it.`);
-    // It only ends with Ctrl-C.
+    console.result({ url: server.url }, () => `Open ${server.url}\nPress Ctrl-C to stop.`);
+    // `follow` runs until Ctrl-C, and then rejects.
     await session.follow(sinceWallMs, signal).catch(() => server.close());
     return exitCodes.ok.code;
   } finally {
@@ -56,6 +62,10 @@ export async function uiCommand(context: CommandContext, options: UiOptions): Pr
   }
 }
 
+/**
+ * Builds the object through which the page reads the log, the members and the backups. The commands
+ * that the page suggests get the same `--config` and `--set` as this one.
+ */
 function sourceOf(
   context: CommandContext,
   config: Config,
@@ -79,12 +89,15 @@ function sourceOf(
   };
 }
 
+/**
+ * Reads the list of backups for the page. Adds a note if some are unreadable or `backup` isn't set.
+ */
 async function backupsOf(context: CommandContext, config: Config): Promise<BackupsView> {
   if (config.backup === undefined) return { backups: [], note: "The setting `backup` is not set." };
   const { store, prefix } = await openBackupPrefix(config, context);
   try {
-    const all =
-      (await (await openBackups(prefix, context.signal))?.summaries(context.signal)) ?? [];
+    const backupStore = await openBackups(prefix, context.signal);
+    const all = (await backupStore?.summaries(context.signal)) ?? [];
     const backups = all.flatMap(({ id, time, names }) =>
       time === undefined ? [] : [{ timeMs: Date.parse(time), text: [id, ...names].join(", ") }],
     );

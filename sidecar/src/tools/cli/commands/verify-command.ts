@@ -15,15 +15,24 @@ import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
 
-/** One damaged file starts a repair, which compares all files. */
+/**
+ * How many damaged files are reported to the member. A few are enough, because one damaged file
+ * starts a repair that compares all files.
+ */
 const REPORTED_FILES_MAX = 8;
 const REPORT_SECONDS = 5;
 
+/** The parsed options of `metamaster verify`. */
 export interface VerifyOptions {
   readonly deep?: boolean;
   readonly local?: boolean;
 }
 
+/**
+ * Runs `metamaster verify`: checks the bucket, or with `--local` the data directory, and prints the
+ * findings. It reports damaged local files to the running member, which then repairs them. Returns
+ * the exit code `corrupt` if any finding is an error.
+ */
 export async function verifyCommand(
   context: CommandContext,
   { deep = false, local = false }: VerifyOptions,
@@ -31,6 +40,7 @@ export async function verifyCommand(
   const { config } = await context.config();
   const { system, logger, signal } = context;
   if (local) await checkExists(config.dataDirectory, system);
+
   const progress = context.progress();
   const history = await openHistory(config, system, logger, signal);
   try {
@@ -39,6 +49,7 @@ export async function verifyCommand(
       ? await verifyLocal(history, replica, system, logger, signal)
       : await verifyBucket(replica, history.snapshots, { digests: deep }, signal);
     progress.end();
+
     const strays = [...history.strays.reported].map(([key, why]) => strayFinding(key, why));
     const report = { ...checked, findings: [...checked.findings, ...strays] };
     const subject = local ? config.dataDirectory : history.store.retrying.url;
@@ -47,6 +58,7 @@ export async function verifyCommand(
     context.console.result({ subject, deep, ...report, problems: problems.length }, () =>
       reportText(subject, report, problems.length, { deep, local, isReported }),
     );
+
     const newer = local
       ? undefined
       : await newerWritesText(replica.reader, report.end.slot, signal);
@@ -58,7 +70,10 @@ export async function verifyCommand(
   }
 }
 
-/** False if there is no damaged file, or if no member takes the report. */
+/**
+ * Tells the member on this machine about the first eight damaged files, so that it checks and
+ * repairs them. Returns false if no file is damaged, or if no member accepts the report.
+ */
 async function reportToMember(
   context: CommandContext,
   findings: readonly Finding[],
@@ -77,7 +92,9 @@ async function reportToMember(
   }
 }
 
-/** Opening a directory that doesn't exist would create it. */
+/**
+ * Throws `UsageInvalid` if the data directory doesn't exist, because opening it would create it.
+ */
 async function checkExists(directory: string, { fs }: System): Promise<void> {
   if ((await fs.stat(directory))?.kind === "directory") return;
   throw new MetaMasterError("UsageInvalid", `The data directory ${directory} does not exist.`, {
@@ -87,15 +104,22 @@ async function checkExists(directory: string, { fs }: System): Promise<void> {
 }
 
 const REPAIR_ADVICE =
-  "Let the member run. Its next pass over the files restores them from the bucket; a primary steps down first. `metamaster status` shows the repair.";
+  "Let the member run. Its next check of the files restores the damaged ones from the bucket; a primary steps down first. `metamaster status` shows the repair.";
 
 const REPORTED_ADVICE =
   "The running member checks these files now, and restores them from the bucket; a primary steps down first. `metamaster status` shows the repair.";
 
+/**
+ * Returns whether a finding is an error about a local file that is missing or differs from the log.
+ */
 function isDamagedFile({ severity, code }: Finding): boolean {
   return severity === "error" && (code === "FileDiffers" || code === "FileMissing");
 }
 
+/**
+ * Formats the result of `verify`: what was checked, each finding, and what to do about damaged
+ * files.
+ */
 function reportText(
   subject: string,
   report: VerifyReport,
@@ -107,18 +131,20 @@ function reportText(
   const noProblems = local
     ? "no problems: the directory matches the log"
     : "no problems: the bucket has everything a restore needs";
+  const advice = isReported ? REPORTED_ADVICE : REPAIR_ADVICE;
   return [
     local
       ? `${subject}: ${counted(objects, "file")} (${approximateSize(bytes)}) compared with the log up to slot ${end.slot}`
       : `${subject}: ${counted(entries, "entry", "entries")} up to slot ${end.slot}, ${counted(snapshots, "snapshot")}`,
     ...(local ? [] : [`${counted(objects, "object")} (${approximateSize(bytes)}), ${how}`]),
-    ...findings.map(
-      ({ severity, subject: where, code, message }) =>
-        `${severity === "error" ? "PROBLEM" : "note"} ${where}: ${message} (${code})`,
-    ),
+    ...findings.map(findingText),
     problems === 0 ? noProblems : counted(problems, "problem"),
-    ...(findings.some(isDamagedFile)
-      ? [`what to do: ${isReported ? REPORTED_ADVICE : REPAIR_ADVICE}`]
-      : []),
+    ...(findings.some(isDamagedFile) ? [`what to do: ${advice}`] : []),
   ].join("\n");
+}
+
+/** Formats a finding as one line, which begins with `PROBLEM` for an error and else with `note`. */
+function findingText({ severity, subject, code, message }: Finding): string {
+  const label = severity === "error" ? "PROBLEM" : "note";
+  return `${label} ${subject}: ${message} (${code})`;
 }

@@ -58,8 +58,9 @@ export class StoredCluster {
       writeFileSync(cluster.path(`${name}/1`), randomBytes(32).toString("base64"));
     }
     const identity = encodeCluster({ ...cluster.world.cluster, url: cluster.url });
-    for (const [key, bytes] of cluster.objects)
+    for (const [key, bytes] of cluster.objects) {
       cluster.#sealed.set(key, await cluster.encrypt(key, key === CLUSTER_KEY ? identity : bytes));
+    }
     return cluster;
   }
 
@@ -160,7 +161,8 @@ export class StoredCluster {
       assignments: [`dataDirectory=${path}`],
       environment: {},
     });
-    const [system, logger] = [openSystem(), new RecordingLogger()];
+    const system = openSystem();
+    const logger = new RecordingLogger();
     const { store, cluster } = await openHistory(config, system, logger, deadline());
     await store.once.close();
     // A member's reader has no `HistoryCheck`.

@@ -25,7 +25,7 @@ import { BackupWorld } from "../../../../sidecar/src/tools/backup/testing/backup
 import { sidecarConfig } from "../../objects/sidecar-config.ts";
 import { startsFromOwnBackups } from "../../objects/stores/store-access.ts";
 import { testCluster } from "../../testing/test-cluster.ts";
-import { foundingVerdict, isHeldBack } from "./founding-verdict.ts";
+import { foundingVerdict, needsBackupCheck } from "./founding-verdict.ts";
 
 // A cluster with backups has lost its bucket and its volumes. Where does the next history begin
 // (docs/history.md)? The operator's verdict and a member's start run together, on folders.
@@ -125,7 +125,10 @@ async function startPod(start: Start, hasHadCluster: boolean): Promise<void> {
   const rendered = parse(sidecarConfig(cluster)) as Record<string, unknown>;
   const { bootstrap, election } = rendered;
   const config = configOf(start, { bootstrap, election, backup: rendered["backup"] });
-  await startMember(config, state === "Allowed" || !(hasHadCluster || isHeldBack(cluster.spec)));
+  await startMember(
+    config,
+    state === "Allowed" || !(hasHadCluster || needsBackupCheck(cluster.spec)),
+  );
 }
 
 async function runBootstrap(start: Start, isChosen: boolean, cluster = name): Promise<void> {

@@ -103,8 +103,9 @@ test("a backup has no byte of a discarded group, and follows files that are recr
   let { position, epoch } = primary.writer!;
   for (const term of terms) {
     const writer = await primary.claim(position, ++epoch);
-    for (const [operations, more] of term)
+    for (const [operations, more] of term) {
       await writer.append({ kind: "wal", operations, sequences: [], more }, deadline());
+    }
     ({ position } = writer);
     const { slot } = await backups.create();
     expect(differences(await backups.restore(await latest()), await world.files(slot))).toEqual([]);

@@ -36,7 +36,8 @@ class Cluster {
   constructor(world: World) {
     this.world = this.backups.world = world;
     const options = { fs: this.fs, continuesImage: true, maxDelayMs: 500 };
-    [this.primary, this.standby] = [world.member("a", options), world.member("b", options)];
+    this.primary = world.member("a", options);
+    this.standby = world.member("b", options);
     for (const bucket of [world.bucket, this.backups.target]) this.#count(bucket);
     // Reads take time, so that the check before a start reads little on any machine.
     const now = world.clock.monotonicMs.bind(world.clock);
@@ -87,7 +88,7 @@ class Cluster {
   }
 
   async startMaster(): Promise<void> {
-    this.primary.shipper!.masterStarting();
+    this.primary.shipper!.recordMasterStart();
     this.onStart();
     this.database = this.database.clone(this.path("db"));
     await this.database.reopen();
@@ -102,13 +103,16 @@ class Cluster {
 
   async takeOver(): Promise<void> {
     await this.primary.restart();
-    [this.primary, this.standby] = [this.standby, this.primary];
+    const oldPrimary = this.primary;
+    this.primary = this.standby;
+    this.standby = oldPrimary;
     await this.primary.lead();
     await this.startMaster();
   }
 
   #count(bucket: MemoryBucket): void {
-    const [get, put] = [bucket.get.bind(bucket), bucket.put.bind(bucket)];
+    const get = bucket.get.bind(bucket);
+    const put = bucket.put.bind(bucket);
     const putIfAbsent = bucket.putIfAbsent.bind(bucket);
     bucket.get = async (key, call) => {
       const bytes = await get(key, call);
@@ -132,15 +136,17 @@ async function addTables(database: ModelDatabase): Promise<number> {
 }
 
 function addFiles(it: Cluster, count: number, bytes: number, suffix = ""): number {
-  for (let index = 0; index < count; index++)
+  for (let index = 0; index < count; index++) {
     files.writeFileSync(it.path(`00000${index}${suffix}`), randomBytes(bytes));
+  }
   return count * bytes;
 }
 
 function addCheckpoint(it: Cluster): void {
   const directory = files.mkdtempSync(it.path("checkpoint-"));
-  for (const table of it.database.tableFiles.map((path) => basename(path)))
+  for (const table of it.database.tableFiles.map((path) => basename(path))) {
     files.linkSync(it.path(`db/${table}`), `${directory}/${table}`);
+  }
 }
 
 function rebuild(it: Cluster): void {
@@ -193,7 +199,7 @@ const EVENTS: Record<string, Step> = {
   "a restart of the master": {
     run: async (it) => {
       const { shipper, localReplica } = it.primary;
-      await shipper!.beforeRestart(deadline());
+      await shipper!.shipBeforeRestart(deadline());
       await localReplica.checkBeforeRestart(shipper!.image, true, deadline());
       await it.startMaster();
     },

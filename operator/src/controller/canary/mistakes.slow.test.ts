@@ -162,7 +162,7 @@ describe.each([1, 2, 3])("with %d members", (replicas) => {
     "every symptom stays within the goal, and a correction reaches all pods, if %s",
     (what, disturb) => {
       const failures: object[] = [];
-      for (const [index, symptom] of symptoms.entries())
+      for (const [index, symptom] of symptoms.entries()) {
         for (const afterSeconds of momentsOf(index + replicas + what.length)) {
           const model = new RolloutModel({ replicas, update });
           const cell = { symptom, afterSeconds };
@@ -181,6 +181,7 @@ describe.each([1, 2, 3])("with %d members", (replicas) => {
           const isComplete = revisionsOf(model).join() === allNew(model).join();
           if (!isComplete) failures.push({ ...cell, action: model.action });
         }
+      }
       expect(failures).toEqual([]);
     },
   );

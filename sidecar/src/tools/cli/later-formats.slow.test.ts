@@ -139,7 +139,7 @@ const readers = {
         pinnedKeys: () => [],
       },
     );
-    return () => outcomeOf(collector.round(deadline()));
+    return () => outcomeOf(collector.runRound(deadline()));
   },
   // What a primary checks before it overwrites anything.
   repair: async () => {
@@ -261,7 +261,8 @@ test.each(rows)(
   async (where, format) => {
     const { unreadBy, ...place } = places[where]!;
     const key = place.key();
-    const [found, expected]: [Record<string, string>, Record<string, string>] = [{}, {}];
+    const found: Record<string, string> = {};
+    const expected: Record<string, string> = {};
     for (const [name, reader] of Object.entries(readers)) {
       reset(format === "encryption");
       const run = await reader();
