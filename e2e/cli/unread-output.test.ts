@@ -1,10 +1,9 @@
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { closeSync, constants, openSync } from "node:fs";
-import { createServer } from "node:net";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
-import { listenLocally } from "../tools/local-server.ts";
+import { freePort } from "../tools/free-port.ts";
 import { until } from "../tools/wait.ts";
 import { tryPut } from "./key-value.ts";
 import { KV_MASTER, METAMASTER } from "./member-process.ts";
@@ -44,17 +43,8 @@ test.each(Object.entries(outputs))(
   "a member whose output is %s serves and stops",
   async (_, open) => {
     const member = cluster.member("alpha", { lease: "15s" });
-    const free = createServer();
-    const address = await listenLocally(free);
-    free.close();
-    const master = [
-      process.execPath,
-      KV_MASTER,
-      "--db",
-      member.database,
-      "--port",
-      address.split(":")[1] ?? "",
-    ];
+    const port = await freePort();
+    const master = [process.execPath, KV_MASTER, "--db", member.database, "--port", `${port}`];
     const output = open();
     const child = spawn(
       process.execPath,
@@ -64,7 +54,17 @@ test.each(Object.entries(outputs))(
     if (output !== "pipe") closeSync(output);
     const exited = once(child, "exit");
     cluster.endsWithTest({ end: async () => void (child.kill("SIGKILL"), await exited) });
-    await until("a write", async () => (await tryPut(`http://${address}`, "a", "1", 5000)) === 200);
+
+    // The member's output is lost, so only its status can explain a failure.
+    let status: unknown;
+    const isWritten = async (): Promise<boolean> => {
+      status = await member.status();
+      return (await tryPut(`http://127.0.0.1:${port}`, "a", "1", 5000)) === 200;
+    };
+    await until("a write", isWritten, {
+      details: () => `Exit code: ${child.exitCode}. Status: ${JSON.stringify(status)}`,
+    });
+
     const metrics = await (await fetch(`${member.url}/metrics`)).text();
     const dropped = /^metamaster_output_dropped_lines_total\{source="master"\} (\d+)/m.exec(
       metrics,

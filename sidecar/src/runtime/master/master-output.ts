@@ -111,7 +111,7 @@ function openPipes(): readonly Pipe[] | undefined {
   try {
     folder = mkdtempSync(join(tmpdir(), "metamaster-output-"));
     const paths = [join(folder, "out"), join(folder, "error")];
-    spawnSync("mkfifo", paths, { stdio: "ignore", timeout: 1000 });
+    spawnSync("mkfifo", paths, { stdio: "ignore" });
     return paths.map((path) => ({
       reader: openSync(path, constants.O_RDONLY | constants.O_NONBLOCK),
       writer: openSync(path, constants.O_WRONLY),
