@@ -1,8 +1,9 @@
-import { mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
 import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import type { SuccessorStatus } from "../../sidecar/src/member/successor/successor-status.ts";
+import { slowTest } from "../tools/slow-test.ts";
 import { until } from "../tools/wait.ts";
 import { listKeys, put } from "./key-value.ts";
 import type { MemberProcess } from "./member-process.ts";
@@ -116,4 +117,24 @@ test("a standby accepts the loss of both tails, and a tail that returns goes to 
   await until("the status shows the quarantine", isShown);
   rmSync(quarantine, { recursive: true });
   await until("the status no longer shows it", async () => !(await isShown()));
+});
+
+slowTest("no loss must be accepted if a halted successor still has its tail", async () => {
+  mkdirSync(join(cluster.root, "backups"));
+  const alpha = await start("alpha", "Primary");
+  const beta = await start("beta", "Standby");
+  await untilSuccessor(alpha, ({ member, hasTails }) => member === "beta" && hasTails === true);
+  const gamma = await start("gamma", "Standby");
+  const url = await alpha.masterUrl();
+  await put(url, "logged", "1");
+
+  const row = await freezeWithRow([alpha, beta], url);
+  await beta.end();
+  await alpha.end();
+  const halt = { reason: "LocalUnusable", message: "A database is damaged." };
+  writeFileSync(join(beta.data, ".metamaster/halted.json"), JSON.stringify(halt));
+  beta.startKeyValueMaster();
+
+  expect(await listKeys(await gamma.masterUrl())).toEqual(expect.arrayContaining(["logged", row]));
+  expect(await beta.status()).toMatchObject({ role: "Halted" });
 });

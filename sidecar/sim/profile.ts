@@ -74,7 +74,10 @@ export const apiFaults = [
 ] as const;
 export type ApiFault = (typeof apiFaults)[number];
 
-/** What scenario `Successor` does. `None`: random faults. No seed draws `StoppedClock`. */
+/**
+ * What scenario `Successor` does. `None`: random faults. No seed draws `StoppedClock` or
+ * `FailingOwner`.
+ */
 export type SuccessorScript =
   | "None"
   | "LostPrimary"
@@ -82,6 +85,7 @@ export type SuccessorScript =
   | "LostBoth"
   | "DamagedTail"
   | "LostTails"
+  | "FailingOwner"
   | "SlowNaming"
   | "SlowDrop"
   | "StoppedClock"
@@ -100,6 +104,9 @@ export type SuccessorFault =
 
 export const tailFaults = ["Flip", "Zeros", "Truncate", "Delete", "RollBack", "Wipe"] as const;
 
+/** Why a member that has a tail can't follow the log. */
+export const ownerFaults = ["Full", "ReadOnly", "FullWhileSyncing", "Halted"] as const;
+
 export interface SuccessorPlan {
   readonly detectionMs: number;
   readonly waitFor: "Bucket" | "Standby";
@@ -111,6 +118,11 @@ export interface SuccessorPlan {
   readonly script: SuccessorScript;
   /** For a script that damages a tail. */
   readonly tailFault: (typeof tailFaults)[number];
+  /** For the script `FailingOwner`: the member whose tail is left, and what is wrong with it. */
+  readonly failingOwner?: {
+    readonly owner: "Primary" | "Successor";
+    readonly fault: (typeof ownerFaults)[number];
+  };
   /** Of the barriers, after which `checkDurable` opens the databases twice. */
   readonly checkedShare: number;
 }

@@ -55,7 +55,7 @@ export function aroundSuccessor(plain: Profile, random: SeededRandom): Profile {
       },
     },
   };
-  const script = random.weighted<Exclude<SuccessorScript, "StoppedClock">>({
+  const script = random.weighted<Exclude<SuccessorScript, "StoppedClock" | "FailingOwner">>({
     None: 10,
     LostPrimary: 2,
     LostSuccessor: 2,

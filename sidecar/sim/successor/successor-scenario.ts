@@ -11,6 +11,7 @@ import type { SuccessorFaults } from "./successor-faults.ts";
 const TAKEOVER_MS = 250;
 
 const QUARANTINE = new LocalFolders(dataDirectory).quarantine;
+const HALT_FILE = `${new LocalFolders(dataDirectory).root}/halted.json`;
 
 interface Stage {
   readonly context: ScenarioContext;
@@ -32,6 +33,7 @@ const scripts: Readonly<Record<SuccessorScript, (stage: Stage) => Promise<void>>
   LostBoth: lostBoth,
   DamagedTail: damagedTail,
   LostTails: lostTails,
+  FailingOwner: failingOwner,
   SlowNaming: slowNaming,
   SlowDrop: slowDrop,
   StoppedClock: stoppedClock,
@@ -191,6 +193,43 @@ function hasKept({ disk }: Machine): boolean {
   return (
     disk.exists(QUARANTINE) && disk.list(QUARANTINE).some(({ name }) => name.endsWith("-tail"))
   );
+}
+
+/**
+ * One owner of a tail is lost, and the other can't follow the log. A third member must continue
+ * with all rows before anyone repairs that owner.
+ */
+async function failingOwner(stage: Stage): Promise<void> {
+  const { context, cluster, plan, random } = stage;
+  const { owner = "Successor", fault = "Full" } = plan.failingOwner ?? {};
+  const { primary, successor } = await settled(stage);
+  const [failing, lost] = owner === "Primary" ? [primary, successor] : [successor, primary];
+
+  // The successor misses some entries, and then gets rows that reach only the tails.
+  successor.route.state = "refused";
+  await pass(stage, 600);
+  await withoutBucket(stage, random.float() * 300);
+  lost.powerFailure();
+  const isRestarted = owner === "Primary" || fault === "FullWhileSyncing" || fault === "Halted";
+  if (isRestarted) failing.powerFailure();
+  for (const { route } of cluster.machines) route.state = "open";
+
+  if (fault === "Halted") {
+    const halt = JSON.stringify({ reason: "LocalUnusable", message: "A disk is damaged." });
+    failing.disk.append(failing.disk.create(HALT_FILE), Buffer.from(halt));
+  }
+  if (isRestarted) {
+    failing.start();
+    const role = fault === "Halted" ? "Halted" : "Syncing";
+    const hasStarted = (): boolean =>
+      failing.member?.roles.state.role === role && (fault === "Halted" || failing.isConnected);
+    await context.until("the owner has started", context.recoveryMs, hasStarted);
+  }
+  if (fault !== "Halted") failing.disk.fault = fault === "ReadOnly" ? fault : "Full";
+
+  await acknowledges(stage);
+  failing.disk.fault = undefined;
+  if (fault === "Halted") failing.member?.resume("LocalUnusable");
 }
 
 /** The entry that names the successor is late, or its answer is. Then the two are cut apart. */

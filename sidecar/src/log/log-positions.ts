@@ -145,3 +145,34 @@ export async function membersThatClaimed(
   }
   return [...members];
 }
+
+/**
+ * Finds and reads the log's last entry without reading all entries before it. It searches from the
+ * newest snapshot on, and needs about 2 log2(n) reads for n later entries.
+ *
+ * Returns undefined if the log is empty, or was trimmed during the search. Throws the reader's
+ * errors for a damaged entry or a gap.
+ */
+export async function readLastEntry(
+  reader: LogReader,
+  snapshots: Pick<SnapshotReader, "list">,
+  signal: AbortSignal,
+): Promise<ReadEntry | undefined> {
+  const start = (await snapshots.list(signal)).at(-1) ?? 0;
+  // A snapshot doesn't always need the entry in its own slot, so that entry may be trimmed.
+  let last = (await reader.read(start, signal)) ?? (await reader.read(start + 1, signal));
+  if (last === undefined) return undefined;
+
+  // The step doubles until it hits an empty slot. From then on it halves the remaining range.
+  let empty = Infinity;
+  for (let step = 1; last.position.slot + 1 < empty; step *= 2) {
+    const known: number = last.position.slot;
+    const slot = empty === Infinity ? known + step : Math.floor((known + empty) / 2);
+    const entry = await reader.read(slot, signal);
+    if (entry === undefined) empty = slot;
+    else last = entry;
+  }
+
+  // An empty slot alone doesn't prove that the log ends there.
+  return (await reader.findGap(empty, signal)) === undefined ? last : undefined;
+}

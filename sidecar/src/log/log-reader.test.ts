@@ -6,6 +6,7 @@ import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { ENTRY_OBJECT_BYTES_MAX } from "./format/entry-codec.ts";
 import { CLUSTER_KEY, logKey, snapshotKey, type Position } from "./format/entry.ts";
 import { encodeCluster } from "./cluster-identity.ts";
+import { readLastEntry } from "./log-positions.ts";
 import { BucketLogReader } from "./log-reader.ts";
 import {
   CLUSTER,
@@ -331,5 +332,35 @@ test("a gap below the identity of another cluster is reported as ForeignCluster"
   await expect(log.reader.findGap(2, never)).rejects.toMatchObject({
     code: "ForeignCluster",
     details: { found: "new" },
+  });
+});
+
+const snapshotsAt = (...slots: number[]) => ({ list: async () => slots });
+
+describe("readLastEntry", () => {
+  test.each([1, 2, 3, 4, 7, 8, 9, 100])("finds the last of %i entries", async (count) => {
+    const { reader, positions } = await setUp(count);
+    expect((await readLastEntry(reader, snapshotsAt(), never))?.position).toEqual(positions.at(-1));
+  });
+
+  test("finds nothing in an empty log", async () => {
+    const { reader } = await setUp(0);
+    expect(await readLastEntry(reader, snapshotsAt(), never)).toBeUndefined();
+  });
+
+  test("starts at the newest snapshot, because earlier entries may be trimmed", async () => {
+    const { store, reader, positions } = await setUp(20);
+    for (let slot = 1; slot <= 12; slot++) await store.delete(logKey(slot), {});
+    const last = await readLastEntry(reader, snapshotsAt(3, 12), never);
+    expect(last?.position).toEqual(positions.at(-1));
+  });
+
+  test("doesn't take the entry before a gap for the last one", async () => {
+    const { store, reader } = await setUp(20);
+    store.poke(CLUSTER_KEY, encodeCluster(cluster));
+    await store.delete(logKey(7), {});
+    await expect(readLastEntry(reader, snapshotsAt(), never)).rejects.toMatchObject({
+      code: "LogGap",
+    });
   });
 });

@@ -7,6 +7,7 @@ import type { MemberConfig } from "./member-config.ts";
 import type { MemberDeps, Replication } from "./member-deps.ts";
 import type { RoleBoard } from "./role-board.ts";
 import type { Standby } from "./standby/standby-state.ts";
+import type { TailUploader } from "./standby/tail-uploader.ts";
 import type { StatusRecord } from "./status/status-record.ts";
 import type { Switchovers } from "./switchover/switchover.ts";
 import type { MasterSupervisor } from "./term/master-supervisor.ts";
@@ -28,6 +29,7 @@ export interface MemberContext {
   readonly supervisor: MasterSupervisor;
   readonly switchovers: Switchovers;
   readonly undos: UndoRequests;
+  readonly tailUploader: TailUploader;
   /** See `Member.setProbation`. */
   readonly probation: () => Probation | undefined;
   /** Aborts when the member should stop gracefully. */
@@ -46,6 +48,8 @@ export interface MemberContext {
 export interface MemberMemory {
   /** Set from the first connection to the bucket on. */
   replication?: Replication | undefined;
+  /** Set once this process has become a standby for the first time. */
+  hasSynced?: boolean;
   /** Set when the member becomes a standby, and kept until Syncing begins again. */
   standby?: Standby | undefined;
   /** Set from the claim until all work of the term has finished. */

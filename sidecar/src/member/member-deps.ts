@@ -7,7 +7,7 @@ import type { ClaimAfter } from "./successor/tail-quarantine.ts";
 import type { Tail } from "./successor/tail.ts";
 import type { Random } from "../base/random.ts";
 import type { Problems } from "../base/problems.ts";
-import type { Position } from "../log/format/entry.ts";
+import type { Position, ReadEntry } from "../log/format/entry.ts";
 import type { ImageState } from "../log/format/image-state.ts";
 import type { Claim, LogReader, LogWriter, RecoveryWriter } from "../log/log-types.ts";
 import type { StandbyAnswers } from "../log/standby-answers.ts";
@@ -35,6 +35,8 @@ export interface MemberDeps {
   /** Makes a test write to the disk of the data directory, and returns its size and free space. */
   readonly probeDisk: () => Promise<DiskSpace>;
   readonly election: Election;
+  /** Creates another instance of the election, for the `TailUploader`. */
+  readonly makeElection: () => Election;
   readonly master: Master;
   /** Undefined without `peer.address`. */
   readonly peers: PeerNetwork | undefined;
@@ -79,6 +81,8 @@ export interface Replication {
     signal: AbortSignal,
     willWrite?: boolean,
   ) => Promise<PositionFound>;
+  /** Reads the log's last entry, without using the disk. See `readLastEntry`. */
+  readonly readLastEntry: (signal: AbortSignal) => Promise<ReadEntry | undefined>;
   /**
    * Checks that the cluster still exists. Throws `ClusterDeleted` or `ForeignCluster` (invalid).
    */

@@ -40,6 +40,7 @@ import { runSyncing } from "./roles/syncing.ts";
 import { statusOf, type MemberStatus } from "./status/member-status.ts";
 import { StatusRecord } from "./status/status-record.ts";
 import { acceptLoss, planLoss, type LossAccepted, type LossPlan } from "./standby/accept-loss.ts";
+import { TailUploader } from "./standby/tail-uploader.ts";
 import type { Probation, Term } from "./term/term.ts";
 import type { UndoRequest } from "../replica/undo/undo-watch.ts";
 import { requestUndo } from "./undo/request-undo.ts";
@@ -175,7 +176,12 @@ export class Member {
     const context = await this.#readRecords(signal);
     const life = new Scope();
     void this.#disk.run(this.#deps.probeDisk, life.signal);
-    return await this.#runRoles(context).finally(() => life.abort(CANCELLED));
+    try {
+      return await this.#runRoles(context);
+    } finally {
+      life.abort(CANCELLED);
+      await context.tailUploader.stop();
+    }
   }
 
   /**
@@ -479,6 +485,7 @@ export class Member {
       failures: this.#failures,
       supervisor: this.#supervisor,
       switchovers: this.#switchovers,
+      tailUploader: new TailUploader(this.#shared),
       probation: () => this.#probation(),
       stop,
       forceStop: this.#forceStop.signal,

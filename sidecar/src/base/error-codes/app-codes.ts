@@ -98,7 +98,7 @@ export const appErrorCodes = {
     kind: "transient",
     meaning: "The local member does not answer over HTTP.",
     remedy:
-      "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`. If its data disk has failed, repeat your command in the member's container, with a copy of the configuration file that is on another disk.",
+      "Start it with `metamaster run` and this configuration. If it is running, check that it has the same `dataDirectory` and `http.address`. If its data disk has failed, the configuration file may be unreadable too. In that case, put a copy of that file on another disk, and run your command with it in the member's container.",
   },
   MemoryLow: {
     kind: "invalid",

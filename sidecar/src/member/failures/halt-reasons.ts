@@ -123,6 +123,15 @@ export function mayEndByItself({ code, details }: Halt): boolean {
 }
 
 /**
+ * Returns whether a halted member may still upload its tail. That is safe if only its databases are
+ * at fault. The other reasons cast doubt on the bucket, on the member's identity, or on whether its
+ * master has stopped, so the member must not write to the log.
+ */
+export function mayUploadTail({ reason }: Halt): boolean {
+  return reason === "LocalUnusable" || reason === "ForeignDatabase";
+}
+
+/**
  * Decides for which reason an error halts the member, or returns undefined if it doesn't. Errors of
  * the kind `corrupt` without a code of their own mean damage in the history.
  */

@@ -7,6 +7,7 @@ import {
   haltAdvice,
   haltReasons,
   mayEndByItself,
+  mayUploadTail,
   withDataAtRisk,
   type Halt,
 } from "../failures/halt-reasons.ts";
@@ -70,7 +71,8 @@ function logHalt(halt: Halt, logger: Logger): void {
 /**
  * Runs the role Halted: fails any pending switchover, kills the master, and waits for `metamaster
  * resume` or an automatic retry. Then it clears the halt and returns Syncing. If the member is told
- * to stop first, it returns End, and the halt stays.
+ * to stop first, it returns End, and the halt stays. While it waits, it uploads its tail if the
+ * cluster needs that.
  *
  * The halt is stored on the disk at the beginning, but only if this process has connected to the
  * bucket.
@@ -80,7 +82,8 @@ export async function runHalted(
   found: Halt,
   resumption: Resumption,
 ): Promise<Next> {
-  const { board, deps, memory, stop } = context;
+  const { board, deps, memory, tailUploader, stop } = context;
+  await tailUploader.stop();
   // The halt of an earlier run already describes the data on the disk.
   const halt = found === memory.halt ? found : await withDataAtRisk(found, deps.describeData);
   memory.halt = halt;
@@ -102,12 +105,16 @@ export async function runHalted(
   await memory.term?.settled();
   memory.term = undefined;
 
+  if (mayUploadTail(halt)) tailUploader.start();
   let reason: string;
   try {
     reason = await untilResumed(context, halt, resumption);
   } catch (error) {
     if (!stop.aborted) throw error;
     return stopped(context.status);
+  } finally {
+    // The uploader may be connecting to the bucket, which Syncing must not do at the same time.
+    await tailUploader.stop();
   }
 
   await deps.records.clearHalt();

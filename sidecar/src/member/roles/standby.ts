@@ -4,6 +4,7 @@ import { CANCELLED, pause, Scope } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { MemberContext } from "../member-context.ts";
+import { isLocalFault } from "../rules/decisions.ts";
 import { standbyStep, wantsToLead, type StandbyStep } from "../rules/takeover.ts";
 import { StandbyDuties } from "../standby/standby-duties.ts";
 import type { Standby } from "../standby/standby-state.ts";
@@ -30,6 +31,7 @@ export async function runStandby(
   const problems = deps.problems.childUntil(scope.signal);
   const duties = new StandbyDuties(context, standby, problems);
   standby.successor = () => duties.status;
+  standby.disconnect = () => duties.disconnect();
   watchTakeover(problems, deps.clock, () => standby.facts);
 
   try {
@@ -38,6 +40,7 @@ export async function runStandby(
     scope.abort(CANCELLED);
     await duties.end();
     standby.successor = undefined;
+    standby.disconnect = undefined;
   }
 }
 
@@ -52,7 +55,7 @@ async function follow(
   duties: StandbyDuties,
   problems: Problems,
 ): Promise<Next> {
-  const { deps, config, disk, stop } = context;
+  const { deps, config, disk, tailUploader, stop } = context;
   const { clock, election } = deps;
   const { tracker } = standby;
   const { headStart } = standby.outage;
@@ -81,6 +84,7 @@ async function follow(
         savedMs = nowMs;
       }
 
+      await tailUploader.stop();
       await duties.afterPoll(isAtEnd);
       const step = nextStep(context, standby, duties, isAtEnd);
       if (step.action === "Release") await duties.release(step.as);
@@ -100,6 +104,7 @@ async function follow(
       headStart.markDueSince(clock.monotonicMs());
     } catch (error) {
       if (stop.aborted) break;
+      if (isLocalFault(error)) tailUploader.start();
       const next = afterPollError(deps, tracker.end, error);
       if (next !== undefined) return next;
       disk.recordError(error);

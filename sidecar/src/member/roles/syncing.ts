@@ -3,7 +3,7 @@ import { Backoff } from "../../base/concurrency/backoff.ts";
 import type { MemberContext } from "../member-context.ts";
 import { Standby } from "../standby/standby-state.ts";
 import { stopped, type Next } from "./next-role.ts";
-import { afterSyncError } from "../rules/decisions.ts";
+import { afterSyncError, isLocalFault } from "../rules/decisions.ts";
 import { haltFor } from "../failures/halt-reasons.ts";
 import { pause, untilAborted } from "../../base/concurrency/scope.ts";
 import { FollowingTracker, AheadTracker, type LogTracker } from "../standby/log-tracker.ts";
@@ -18,11 +18,10 @@ export async function runSyncing(
   reason: string,
   pauseMs: number,
 ): Promise<Next> {
-  const { deps, board, config, stop, memory, status } = context;
+  const { deps, board, config, stop, memory, status, tailUploader } = context;
   board.enter("Syncing", reason);
   // The position from before the term no longer applies.
   memory.standby = undefined;
-  const isFirst = memory.replication === undefined;
   const backoff = new Backoff(config.retry, deps.random);
   await pause(deps.clock, pauseMs, stop);
 
@@ -43,9 +42,11 @@ export async function runSyncing(
       deps.problems.clear("Sync", "Follow", "Master");
       const { slot } = tracker.image.position;
       const where = slot < 0 ? "before the first entry" : `at slot ${slot}`;
+      const hasRebooted = memory.hasSynced !== true && memory.replication.hasRebooted;
+      memory.hasSynced = true;
       return {
         to: "Standby",
-        standby: new Standby(context, tracker, isFirst && memory.replication.hasRebooted),
+        standby: new Standby(context, tracker, hasRebooted),
         reason: `the disk is ${how} ${where}`,
       };
     } catch (error) {
@@ -60,6 +61,7 @@ export async function runSyncing(
 
       const what = isConnecting ? "connect to the bucket" : "reconcile the disk with the log";
       deps.problems.set("Sync", error, `Can't ${what}, retrying`);
+      if (memory.replication !== undefined && isLocalFault(error)) tailUploader.start();
       await pause(deps.clock, backoff.nextMs(), stop);
     }
   }

@@ -59,6 +59,14 @@ export function isDiskFailure(error: unknown): boolean {
   return hasCode(error, "DiskFull", "FileDenied", "FileSystemFailure");
 }
 
+/**
+ * Returns whether the error lies with this member's disk or its files, so that other members may
+ * well be able to follow the log.
+ */
+export function isLocalFault(error: unknown): boolean {
+  return isDiskFailure(error) || hasCode(error, "SyncFailed", "LocalDamaged");
+}
+
 /** What a primary knows when its master has failed. */
 export interface FailureFacts {
   readonly nowMs: number;

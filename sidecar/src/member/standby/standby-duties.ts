@@ -1,5 +1,5 @@
 import { withDeadline } from "../../base/concurrency/deadline.ts";
-import { hasCode, isKind, messageOf } from "../../base/errors.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
 import { assert } from "../../base/assert.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { Candidacy } from "../election/election.ts";
@@ -11,10 +11,9 @@ import { problem, type SuccessorStatus } from "../successor/successor-status.ts"
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { Silence, StandbyFacts } from "../rules/takeover.ts";
-import { whileWriting } from "../status/watch-writer.ts";
-import { handoverDraft } from "../term/epoch-writer.ts";
 import { disabledSuccessorStatus } from "../term/make-succession.ts";
 import { quarantineLostTail } from "./accept-loss.ts";
+import { appendRelease } from "./append-release.ts";
 import type { LogTracker } from "./log-tracker.ts";
 import type { Standby } from "./standby-state.ts";
 
@@ -145,7 +144,7 @@ export class StandbyDuties {
   async afterPoll(isAtEnd: boolean): Promise<void> {
     const { last } = this.#standby;
     if (await this.#checkClaims()) this.#dial(last);
-    else this.#endDialer();
+    else this.disconnect();
     this.#dialer?.reportZone();
     if (last !== undefined) await this.#checkTailId(last);
 
@@ -164,6 +163,12 @@ export class StandbyDuties {
     this.#dialer?.forget();
   }
 
+  /** Closes the connection to the primary, and makes no new one until the next `afterPoll`. */
+  disconnect(): void {
+    this.#dialer?.end();
+    this.#dialer = undefined;
+  }
+
   /**
    * Ends the primary's epoch on its behalf: appends the writes that only this member's tail has,
    * and then a release. A `Successor` does so after the pings have stopped. A `Candidate` does so
@@ -177,7 +182,7 @@ export class StandbyDuties {
     const { last } = this.#standby;
     assert(last !== undefined, "a release follows an entry that was not read");
     if (as === "Candidate") {
-      this.#endDialer();
+      this.disconnect();
       await this.#release(last);
       return;
     }
@@ -223,7 +228,7 @@ export class StandbyDuties {
         () => undefined,
       );
     }
-    this.#endDialer();
+    this.disconnect();
     this.#standby.outage.end();
   }
 
@@ -350,7 +355,7 @@ export class StandbyDuties {
    * the tail can't be read, which marks it as unusable.
    */
   async #release(last: EntryHeader): Promise<number | undefined> {
-    const { deps, config, replication, stop } = this.#context;
+    const { deps, config, stop } = this.#context;
     const { end } = this.#tracker;
     const isOwner = this.#owns(last);
     let unlogged: Draft | undefined;
@@ -368,30 +373,8 @@ export class StandbyDuties {
     const to = this.#standby.canTakeOver ? config.member : "";
     const { connection, tails } = last.successor ?? {};
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
-    const release = { ...handoverDraft("release", to, config.switchover.reservedMs), acceptedLoss };
-    try {
-      if (await this.#checkTrimmed()) return undefined;
-      const writer = await replication.recoveryWriter(last, end, stop);
-      const { position } = await whileWriting(deps.problems, writer, async () => {
-        if (unlogged !== undefined) await writer.append(unlogged, stop);
-        return await writer.append(release, stop);
-      });
-
-      const fields = { epoch: last.epoch, slot: position.slot };
-      const message = `Released epoch ${last.epoch} of ${last.writer.member}`;
-      if (acceptedLoss === undefined) {
-        deps.logger.info(fields, message);
-      } else {
-        deps.logger.error(
-          fields,
-          `${message} without its tails. Its last acknowledged writes may be lost`,
-        );
-      }
-      return position.slot;
-    } catch (error) {
-      if (!isKind(error, "fenced")) throw error;
-      return undefined;
-    }
+    if (await this.#checkTrimmed()) return undefined;
+    return await appendRelease(this.#context, { last, end, unlogged, to, acceptedLoss }, stop);
   }
 
   /**
@@ -402,7 +385,7 @@ export class StandbyDuties {
   #dial(last: EntryHeader | undefined): void {
     const { deps, config, replication } = this.#context;
     if (last === undefined) return;
-    if (last.kind === "release" || this.#dialer?.epoch !== last.epoch) this.#endDialer();
+    if (last.kind === "release" || this.#dialer?.epoch !== last.epoch) this.disconnect();
     const { peers: network, election } = deps;
     const to = last.settings?.peer;
     const isOver = last.kind === "release" || last.by !== undefined;
@@ -424,11 +407,5 @@ export class StandbyDuties {
       onSilent: () => election.changed.notify(),
       onPing: (detectionMs) => this.#standby.outage.recordPing(detectionMs),
     });
-  }
-
-  /** Closes the connection to the primary, and stops reconnecting. */
-  #endDialer(): void {
-    this.#dialer?.end();
-    this.#dialer = undefined;
   }
 }

@@ -1,6 +1,6 @@
 import { BEGINNINGS } from "../../replica/testing/beginnings.ts";
 import { KnownDamage } from "../../replica/disk/known-damage.ts";
-import { findPosition } from "../../log/log-positions.ts";
+import { findPosition, readLastEntry } from "../../log/log-positions.ts";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { WriterId } from "../../log/format/entry.ts";
@@ -116,6 +116,11 @@ export class Machine {
       },
     };
     const logger = this.#logger();
+    const makeElection = (): LogElection =>
+      new LogElection(
+        { member: this.name, leaseMs: this.#world.leaseMs },
+        { clock: this.clock, random: random.stream(`${this.self.nonce}/election`), logger },
+      );
     const deps: MemberDeps & Replication = {
       beginning: BEGINNINGS.New,
       connect: async () => {
@@ -138,13 +143,12 @@ export class Machine {
       onAnswer: () => undefined,
       conformance: { within: async () => true },
       standbyAnswers: memoryRollCall(log, this.name, this.clock),
-      election: new LogElection(
-        { member: this.name, leaseMs: this.#world.leaseMs },
-        { clock: this.clock, random: random.stream(`${this.self.nonce}/election`), logger },
-      ),
+      election: makeElection(),
+      makeElection,
       master: this.master,
       reconcile: (signal) => modelReconcile(this.disk, reader, signal),
       findEnd: (end, signal) => findPosition(reader, end, signal),
+      readLastEntry: (signal) => readLastEntry(reader, { list: async () => [] }, signal),
       checkNotDeleted: async () => undefined,
       makeFollower: () => (this.follower = new ModelFollower(this.disk, reader)),
       prepareAhead: async (image, position, epoch) => {

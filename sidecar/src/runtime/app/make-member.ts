@@ -54,6 +54,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     records: new FileRecords(system.fs, folders.root, logger),
     probeDisk: () => probeDisk(system.fs, folders.root),
     election: wrapped(wiring, "election", makeElection(wiring)),
+    makeElection: () => makeElection(wiring),
     master: wiring.master,
     peers: wiring.peers,
     tail: wrapped(wiring, "tail", tail),

@@ -10,6 +10,7 @@ import { keepEndHint } from "../../log/end-hint.ts";
 import { EntrySizer } from "../../log/entry-sizer.ts";
 import { SegmentWriter } from "../../log/segments.ts";
 import type { PutFailure } from "../../log/slot-put.ts";
+import { readLastEntry } from "../../log/log-positions.ts";
 import { BucketStandbyAnswers } from "../../log/standby-answers.ts";
 import { untilConformant } from "../../member/conformance.ts";
 import type { Replication, ShipperInput, Shipping } from "../../member/member-deps.ts";
@@ -179,6 +180,7 @@ export class WiredReplica {
       },
       makeFollower: (image) => this.#setFollower(local.makeFollower(image)),
       findEnd: (...given) => local.findEnd(...given),
+      readLastEntry: (signal) => readLastEntry(history.reader, history.snapshots, signal),
       checkNotDeleted: (signal) => checkNotDeleted(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),

@@ -1,0 +1,208 @@
+/**
+ * Frees a cluster that waits for the tail of a member that can't follow the log
+ * (docs/decisions/0088).
+ *
+ * While the log's last entry lists tails, no member may claim until the owner of one has uploaded
+ * it (rule 30 in docs/protocol.md). An owner normally does that as a standby that has applied the
+ * whole log. But the upload only reads the disk, and needs nothing from the log except its last
+ * entry. So a member whose disk is full, or that has halted, can still do it.
+ *
+ * The upload runs in the background, while the member tries to recover. It obeys the same rule as a
+ * standby: it confirms no more pieces, and waits until the election would let this member claim.
+ */
+import { sleepOrNotified } from "../../base/concurrency/notify.ts";
+import { CANCELLED, pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
+import type { EntryHeader, ReadEntry } from "../../log/format/entry.ts";
+import type { Draft } from "../../log/log-types.ts";
+import { untilConformant } from "../conformance.ts";
+import type { Election } from "../election/election.ts";
+import type { MemberConfig } from "../member-config.ts";
+import type { MemberDeps, Replication } from "../member-deps.ts";
+import { tailOwners, unloggedPieces } from "../successor/named-tails.ts";
+import { appendRelease } from "./append-release.ts";
+import { HeadStart } from "./head-start.ts";
+import type { Standby } from "./standby-state.ts";
+
+interface TailUploaderDeps {
+  readonly config: MemberConfig;
+  readonly deps: MemberDeps;
+  readonly memory: {
+    replication?: Replication | undefined;
+    readonly standby?: Pick<Standby, "disconnect"> | undefined;
+  };
+}
+
+/** Uploads this member's tail while the member can't follow the log. */
+export class TailUploader {
+  readonly #context: TailUploaderDeps;
+  /** Set from `start` until `stop`, even if the work has finished in between. */
+  #task: { readonly scope: Scope; readonly ended: Promise<void> } | undefined;
+
+  constructor(context: TailUploaderDeps) {
+    this.#context = context;
+  }
+
+  /**
+   * Starts the upload in the background, unless it was started already. It begins after a lease,
+   * and does nothing unless the log then lists this member's tail. The member must not be the
+   * primary.
+   */
+  start(): void {
+    if (this.#task !== undefined) return;
+    const scope = new Scope();
+    this.#task = { scope, ended: this.#run(scope.signal) };
+  }
+
+  /**
+   * Cancels the upload, and waits until it has left the election. Call it before the member
+   * connects to a primary or asks for the Lease itself. Never rejects.
+   */
+  async stop(): Promise<void> {
+    const task = this.#task;
+    this.#task = undefined;
+    task?.scope.abort(CANCELLED);
+    await task?.ended;
+  }
+
+  /**
+   * Makes one attempt per lease, until there is nothing left to do or `signal` aborts. Never
+   * rejects.
+   *
+   * The first pause matters too. A short fault may pass, and a standby uploads its tail sooner. An
+   * entry that was about to name this member as the successor also reaches the log in that time.
+   */
+  async #run(signal: AbortSignal): Promise<void> {
+    const { config, deps } = this.#context;
+    let lastFailure: string | undefined;
+    while (await pause(deps.clock, config.leaseMs, signal)) {
+      try {
+        if (await this.#attempt(signal)) return;
+      } catch (error) {
+        const message = messageOf(error);
+        if (!signal.aborted && message !== lastFailure) {
+          deps.logger.warn(
+            { err: error },
+            `This member can't upload its tail, which the cluster needs if it has no primary: ${message}`,
+          );
+        }
+        if (hasCode(error, "TailDamaged")) return;
+        lastFailure = message;
+      }
+    }
+  }
+
+  /**
+   * Uploads the tail and releases the epoch, if the log lists this member's tail and the primary is
+   * gone. Returns false if the end of the log was not found, so that the attempt must be repeated.
+   */
+  async #attempt(signal: AbortSignal): Promise<boolean> {
+    const { config, deps, memory } = this.#context;
+    if ((await untilAborted(deps.tail.id(), signal)) === undefined) return true;
+
+    // From here on, the tail gets no more pieces.
+    memory.standby?.disconnect?.();
+    // A member that was halted by an earlier run has not connected yet.
+    memory.replication ??= await deps.connect(signal);
+    const { replication } = memory;
+    const last = await replication.readLastEntry(signal);
+    if (last === undefined) return false;
+    if (!tailOwners(last.header).includes(config.member)) return true;
+
+    // A member whose tail is unusable must not keep the Lease from the other tail's owner.
+    await this.#readTail(last.header, signal);
+    await untilConformant(replication.conformance, signal);
+    deps.logger.warn(
+      { epoch: last.header.epoch, primary: last.header.writer.member },
+      `This member can't take over, but the log lists its tail. It will upload the tail unless ${last.header.writer.member} writes again`,
+    );
+    return await this.#releaseWhenElected(replication, last, signal);
+  }
+
+  /**
+   * Polls the log from `first` on, and releases the epoch once this member would be allowed to
+   * claim. Returns true when the log lists no tails any more, or the primary turns out to be alive.
+   * Returns false if the log was trimmed.
+   */
+  async #releaseWhenElected(
+    replication: Replication,
+    first: ReadEntry,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { config, deps } = this.#context;
+    const { clock } = deps;
+    // The member's own election stays with its role, which may still be Standby.
+    const election = deps.makeElection();
+    await election.locate(signal);
+    const atMs = clock.monotonicMs();
+    election.startStandby({ slot: first.position.slot, last: first, ownEpoch: false, atMs });
+    // This member may have missed an outage that it shared with the primary, so the primary always
+    // gets its head start (rule 31). That also lets a healthy owner of the other tail go first.
+    const headStart = new HeadStart(config, atMs);
+
+    let last = first;
+    try {
+      while (tailOwners(last.header).length > 0) {
+        const next = await this.#awaitEntry(replication, last, election, headStart, signal);
+        if (next === undefined) {
+          if ((await replication.findEnd(last.position, signal)) === "trimmed") return false;
+          const unlogged = await this.#readTail(last.header, signal);
+          const release = { last: last.header, end: last.position, unlogged, to: "" };
+          await appendRelease({ config, deps, replication }, release, signal);
+          continue;
+        }
+
+        last = next;
+        election.recordEntry(next, clock.monotonicMs());
+        // A primary that lives on doesn't use this tail any more. If the log still lists the tail,
+        // then this disk is a clone, and its tail lacks the original's later pieces.
+        if (next.header.by === undefined) break;
+      }
+      return true;
+    } finally {
+      // While the log lists tails, the Lease is left to expire, because a free Lease tells the
+      // operator that it may delete volumes.
+      await election.endStandby(tailOwners(last.header).length > 0 ? "Expire" : "GiveBack");
+    }
+  }
+
+  /**
+   * Polls the log, and returns the entry after `last`. Returns undefined as soon as there is no
+   * such entry and this member would be allowed to claim.
+   */
+  async #awaitEntry(
+    { reader }: Replication,
+    last: ReadEntry,
+    election: Election,
+    headStart: HeadStart,
+    signal: AbortSignal,
+  ): Promise<ReadEntry | undefined> {
+    const { clock } = this.#context.deps;
+    for (;;) {
+      const since = election.changed.count;
+      const sentMs = clock.monotonicMs();
+      headStart.markDueSince(sentMs);
+      const next = await reader.next(last.position, signal);
+      if (next !== undefined) return next;
+      election.recordEmptyPoll(sentMs);
+
+      const nowMs = clock.monotonicMs();
+      headStart.recordAnswer(nowMs, hasCode(election.ineligibleReason, "LeaseUnreachable"));
+      if (headStart.leftMs(nowMs, undefined) === 0) {
+        election.wantToLead(nowMs);
+        if (election.candidacy(nowMs) !== undefined) return undefined;
+      }
+
+      const delayMs = Math.max(1, election.pollDelayMs(nowMs));
+      headStart.markIdleUntil(nowMs + delayMs, election.isVacant(nowMs));
+      await sleepOrNotified(clock, delayMs, { notify: election.changed, since }, signal);
+      signal.throwIfAborted();
+    }
+  }
+
+  /** Returns the result of `unloggedPieces`. A disk that hangs doesn't delay an abort. */
+  #readTail(last: EntryHeader, signal: AbortSignal): Promise<Draft | undefined> {
+    const { config, deps } = this.#context;
+    return untilAborted(unloggedPieces(deps.tail, config.member, last), signal);
+  }
+}
