@@ -4,7 +4,7 @@ import { CANCELLED, pause, Scope } from "../../base/concurrency/scope.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { MemberContext } from "../member-context.ts";
-import { isLocalFault } from "../rules/decisions.ts";
+import { isDiskFailure, isLocalFault } from "../rules/decisions.ts";
 import { standbyStep, wantsToLead, type StandbyStep } from "../rules/takeover.ts";
 import { StandbyDuties } from "../standby/standby-duties.ts";
 import type { Standby } from "../standby/standby-state.ts";
@@ -104,14 +104,31 @@ async function follow(
       headStart.markDueSince(clock.monotonicMs());
     } catch (error) {
       if (stop.aborted) break;
-      if (isLocalFault(error)) tailUploader.start();
-      const next = afterPollError(deps, tracker.end, error);
+      const next = await handleError(context, standby, error);
       if (next !== undefined) return next;
-      disk.recordError(error);
       await pause(clock, backoff.nextMs(), stop);
     }
   }
   return await stopStandby(context, standby);
+}
+
+/**
+ * Handles an error in the standby's main loop. Returns the next state, or undefined if the standby
+ * should retry.
+ */
+async function handleError(
+  { deps, disk, tailUploader }: MemberContext,
+  standby: Standby,
+  error: unknown,
+): Promise<Next | undefined> {
+  if (isLocalFault(error)) tailUploader.start();
+  const next = afterPollError(deps, standby.tracker.end, error);
+  if (next !== undefined) return next;
+
+  disk.recordError(error);
+  // Polls that still succeed would keep a Lease alive, which this member can't use.
+  if (isDiskFailure(error) && standby.mayHoldLease) await standby.leave();
+  return undefined;
 }
 
 /**

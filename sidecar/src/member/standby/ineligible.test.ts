@@ -312,3 +312,20 @@ test("a standby that is still reading a busy log answers a switchover", async ()
   await world.settle(a.member.barrier(never));
   expect(await world.settle(switched)).toMatchObject({ primary: "b" });
 });
+
+test("a standby that wins the Lease and then can't save its state lets another one take over", async () => {
+  const server = new LeaseServer();
+  a.start({}, { election: leaseElection(a, server) });
+  await world.until(() => a.role === "Primary");
+  b.start({ saveIntervalMs: 0 }, { election: leaseElection(b, server) });
+  await world.until(() => b.role === "Standby");
+  await world.pass(500);
+
+  a.crash();
+  await world.until(() => server.stored?.record.holder.includes("uid-b") === true);
+  const failure = new MetaMasterError("FileSystemFailure", "Input/output error.");
+  if (b.follower !== undefined) b.follower.save = () => Promise.reject(failure);
+  c.start({}, { election: leaseElection(c, server) });
+  await world.until(() => c.role === "Primary", 5 * world.leaseMs);
+  expect(b.master.starts).toBe(0);
+});

@@ -10,6 +10,7 @@
  * The upload runs in the background, while the member tries to recover. It obeys the same rule as a
  * standby: it confirms no more pieces, and waits until the election would let this member claim.
  */
+import { assert } from "../../base/assert.ts";
 import { sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { CANCELLED, pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
@@ -76,45 +77,64 @@ export class TailUploader {
     const { config, deps } = this.#context;
     let lastFailure: string | undefined;
     while (await pause(deps.clock, config.leaseMs, signal)) {
+      let isListed = false;
       try {
-        if (await this.#attempt(signal)) return;
+        const last = await this.#readEntryWithOwnTail(signal);
+        if (last === "NotListed") return;
+        if (last === undefined) continue;
+        isListed = true;
+        if (await this.#upload(last, signal)) return;
       } catch (error) {
+        if (signal.aborted) return;
         const message = messageOf(error);
-        if (!signal.aborted && message !== lastFailure) {
-          deps.logger.warn(
-            { err: error },
-            `This member can't upload its tail, which the cluster needs if it has no primary: ${message}`,
-          );
-        }
+        if (message !== lastFailure) this.#logFailure(error, isListed);
         if (hasCode(error, "TailDamaged")) return;
         lastFailure = message;
       }
     }
   }
 
+  /** Logs a failed attempt. It is a warning only if the log is known to list this member's tail. */
+  #logFailure(error: unknown, isListed: boolean): void {
+    const { logger } = this.#context.deps;
+    const fields = { err: error };
+    const cause = messageOf(error);
+    if (isListed) logger.warn(fields, `This member can't upload its tail: ${cause}`);
+    else logger.info(fields, `This member can't check whether the log lists its tail: ${cause}`);
+  }
+
   /**
-   * Uploads the tail and releases the epoch, if the log lists this member's tail and the primary is
-   * gone. Returns false if the end of the log was not found, so that the attempt must be repeated.
+   * Closes the connection to the primary, and returns the log's last entry if it lists this
+   * member's tail. Returns undefined if the end of the log was not found.
    */
-  async #attempt(signal: AbortSignal): Promise<boolean> {
+  async #readEntryWithOwnTail(signal: AbortSignal): Promise<ReadEntry | "NotListed" | undefined> {
     const { config, deps, memory } = this.#context;
-    if ((await untilAborted(deps.tail.id(), signal)) === undefined) return true;
+    if ((await untilAborted(deps.tail.id(), signal)) === undefined) return "NotListed";
 
     // From here on, the tail gets no more pieces.
     memory.standby?.disconnect?.();
     // A member that was halted by an earlier run has not connected yet.
     memory.replication ??= await deps.connect(signal);
+    const last = await memory.replication.readLastEntry(signal);
+    if (last === undefined) return undefined;
+    return tailOwners(last.header).includes(config.member) ? last : "NotListed";
+  }
+
+  /**
+   * Uploads the tail and releases the epoch, unless the primary is alive. Returns false if the
+   * attempt must be repeated.
+   */
+  async #upload(last: ReadEntry, signal: AbortSignal): Promise<boolean> {
+    const { deps, memory } = this.#context;
     const { replication } = memory;
-    const last = await replication.readLastEntry(signal);
-    if (last === undefined) return false;
-    if (!tailOwners(last.header).includes(config.member)) return true;
+    assert(replication !== undefined, "an entry was read without a connection to the bucket");
 
     // A member whose tail is unusable must not keep the Lease from the other tail's owner.
     await this.#readTail(last.header, signal);
     await untilConformant(replication.conformance, signal);
     deps.logger.warn(
       { epoch: last.header.epoch, primary: last.header.writer.member },
-      `This member can't take over, but the log lists its tail. It will upload the tail unless ${last.header.writer.member} writes again`,
+      "This member can't take over, but the log lists its tail. It will upload the tail if the cluster stays without a primary",
     );
     return await this.#releaseWhenElected(replication, last, signal);
   }
@@ -141,28 +161,32 @@ export class TailUploader {
     const headStart = new HeadStart(config, atMs);
 
     let last = first;
+    let hasTails = true;
+    let entriesOfPrimary = 0;
     try {
-      while (tailOwners(last.header).length > 0) {
+      // One entry of the primary may be a late PUT. A second one that lists this tail shows that the
+      // tail is in use elsewhere: this disk is a clone, and lacks the original's later pieces.
+      while (hasTails && entriesOfPrimary < 2) {
         const next = await this.#awaitEntry(replication, last, election, headStart, signal);
-        if (next === undefined) {
-          if ((await replication.findEnd(last.position, signal)) === "trimmed") return false;
-          const unlogged = await this.#readTail(last.header, signal);
-          const release = { last: last.header, end: last.position, unlogged, to: "" };
-          await appendRelease({ config, deps, replication }, release, signal);
+        if (next !== undefined) {
+          last = next;
+          election.recordEntry(next, clock.monotonicMs());
+          hasTails = tailOwners(next.header).length > 0;
+          if (next.header.by === undefined) entriesOfPrimary++;
           continue;
         }
 
-        last = next;
-        election.recordEntry(next, clock.monotonicMs());
-        // A primary that lives on doesn't use this tail any more. If the log still lists the tail,
-        // then this disk is a clone, and its tail lacks the original's later pieces.
-        if (next.header.by === undefined) break;
+        if ((await replication.findEnd(last.position, signal)) === "trimmed") return false;
+        const unlogged = await this.#readTail(last.header, signal);
+        const release = { last: last.header, end: last.position, unlogged, to: "" };
+        const slot = await appendRelease({ config, deps, replication }, release, signal);
+        if (slot !== undefined) hasTails = false;
       }
       return true;
     } finally {
       // While the log lists tails, the Lease is left to expire, because a free Lease tells the
       // operator that it may delete volumes.
-      await election.endStandby(tailOwners(last.header).length > 0 ? "Expire" : "GiveBack");
+      await election.endStandby(hasTails ? "Expire" : "GiveBack");
     }
   }
 
