@@ -1,5 +1,5 @@
 import { globSync } from "node:fs";
-import { ALL_TESTS, FILES_OF_TURN } from "./e2e/tools/all-tests.ts";
+import { FILES_OF_TURN, IS_ONE_TURN } from "./e2e/tools/all-tests.ts";
 
 /**
  * The name of a test file decides which project runs it, and so what the test may need:
@@ -34,18 +34,25 @@ const root = "\\.root\\.test\\.ts$";
 const kube = "[./]kube\\.test\\.ts$";
 const cluster = "[./]cluster\\.test\\.ts$";
 const timing = "/timing\\.cluster\\.test\\.ts$";
-/** These files have no basic tests, so they run only in their turn and in `make all-tests`. */
+/** These files have no basic tests, so `make test-system` runs them only in their turn. */
 const withoutBasicTests = globSync(
   [
     "e2e/cluster/node-faults.cluster.test.ts",
     "e2e/scenarios/full/*.test.ts",
     "e2e/scenarios/{third-party,outages,changes}.cluster.test.ts",
     "e2e/cli/{damaged-history,shared-outage,backup-store-full}.test.ts",
-    "e2e/failover/binlog.test.ts",
+    "e2e/cli/{strangers,peer-strangers,different-users,crash-dumps,silent-dns}.test.ts",
+    "e2e/failover/{binlog,long-runs,scripted/peak-load}.test.ts",
+    "e2e/{bucket/connections,changes/replayed-stream,ui/page}.test.ts",
+    "e2e/chart/{alerts,rights.kube,statefulset-policy.kube}.test.ts",
+    "kubectl/src/{plugin,commands/adopt}.kube.test.ts",
+    "operator/src/{operator-limits,objects/resource-remedy}.kube.test.ts",
   ],
   { cwd: import.meta.dirname },
 );
-const leftOut = withoutBasicTests.filter((file) => !ALL_TESTS && !FILES_OF_TURN.includes(file));
+const leftOut = IS_ONE_TURN
+  ? withoutBasicTests.filter((file) => !FILES_OF_TURN.includes(file))
+  : [];
 
 export default {
   // More clusters that start at once on two CPUs let their leases expire.
@@ -74,7 +81,12 @@ export default {
         ...leftOut,
       ],
     },
-    { ...common, displayName: "kube", testRegex: kube },
+    {
+      ...common,
+      displayName: "kube",
+      testRegex: kube,
+      testPathIgnorePatterns: ["/node_modules/", ...leftOut],
+    },
     {
       ...common,
       displayName: "cluster",

@@ -8,6 +8,12 @@ export const ALL_TESTS = process.env["METAMASTER_ALL_TESTS"] === "true";
 export const FILES_OF_TURN: readonly string[] =
   process.env["METAMASTER_FILES_OF_TURN"]?.match(/\S+/g) ?? [];
 
+/**
+ * Whether this run is one turn of the rotation. `make all-tests` isn't. Neither are `make
+ * integration` and `make kube`, which run any file that a person names.
+ */
+export const IS_ONE_TURN = !ALL_TESTS && process.env["METAMASTER_FILES_OF_TURN"] !== undefined;
+
 /** Selects the variants of a test: the first ones always, and the others if the file runs in full. */
 export function variants<T>(always: readonly T[], others: readonly T[]): T[] {
   return ALL_TESTS ? [...always, ...others] : [...always];
