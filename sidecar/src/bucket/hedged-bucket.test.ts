@@ -90,6 +90,17 @@ describe("hedged", () => {
     }
   });
 
+  test("a call outlasts a silence of almost two waits, with or without an early repeat", async () => {
+    const store = new Hanging(1000);
+    // The first calls use up the early repeats.
+    for (let call = 0; call < 20; call++) {
+      const silentUntilMs = store.clock.monotonicMs() + 1900;
+      store.hangs = () => store.clock.monotonicMs() < silentUntilMs;
+      const answer = store.bucket.head("a", { signal: AbortSignal.timeout(10_000) });
+      expect(await store.time(answer)).toBeLessThanOrEqual(2200);
+    }
+  });
+
   test("tables and deletes are not repeated", async () => {
     const store = new Hanging();
     store.tookMs = 5000;
@@ -130,7 +141,7 @@ describe("hedged", () => {
     }
     abort.abort(new Error("enough"));
     await expect(call).rejects.toThrow("enough");
-    expect(deadlines).toEqual([1500, 1300, 800]);
+    expect(deadlines).toEqual([1500, 1300, 800, 300]);
   });
 
   test("a response that has begun with a large body is not fetched twice", async () => {

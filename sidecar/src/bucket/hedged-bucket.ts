@@ -43,9 +43,10 @@ const EARLY_SHARE = 0.02;
 const EARLY_AT_ONCE = 10;
 
 /**
- * Wraps a bucket so that a request that takes longer than usual is sent again on another
- * connection, up to twice, while the first one still runs. The first answer counts. The other
- * requests are aborted and their connections are closed, because their answers may still arrive.
+ * Wraps a bucket so that a request that takes longer than usual is sent again on another connection
+ * while the first one still runs: at most once when it is slow, and twice when it is late. The
+ * first answer counts. The other requests are aborted and their connections are closed, because
+ * their answers may still arrive.
  *
  * All of the requests may take effect. So `putIfAbsent` may return `exists` for our own object, as
  * with `retrying`, and the caller must compare the bytes. A delete and a `put` of more than 256 KiB
@@ -78,7 +79,8 @@ export function hedged(bucket: Bucket, { clock, repeatMsMax, onRepeat }: HedgeDe
       {
         clock,
         signal: call.signal,
-        delayMs: (attempt) => (attempt === 1 && mayBeEarly ? slowMs : lateMs),
+        // An early repeat doesn't replace a late one, or a short outage could swallow them all.
+        delaysMs: mayBeEarly ? [slowMs, lateMs, lateMs] : [lateMs, lateMs],
         mayRepeat: () => {
           if (isLargeResponse) return false;
           // Many parallel repeats take the budget below 0, so that the share holds for them, too.

@@ -23,7 +23,7 @@ class Hedged {
     {
       clock: this.clock,
       signal: this.abort.signal,
-      delayMs: (attempt) => attempt * 100,
+      delaysMs: [100, 200],
       mayRepeat: () => this.mayRepeat,
     },
     (signal) => {

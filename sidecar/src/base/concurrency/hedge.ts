@@ -6,26 +6,23 @@ import { CANCELLED, Scope } from "./scope.ts";
 export interface HedgeOptions {
   readonly clock: Clock;
   readonly signal?: AbortSignal | undefined;
-  /** How long to wait for an answer after the n-th attempt, from 1, before the next one starts. */
-  readonly delayMs: (attempt: number) => number;
+  /** For each extra attempt, how long to wait for an answer after the attempt before it. */
+  readonly delaysMs: readonly number[];
   /** Called before each extra attempt. If it returns false, no more attempts are started. */
   readonly mayRepeat?: () => boolean;
 }
 
-/** The most attempts. Three fit into a deadline if each delay is a third of it. */
-const ATTEMPTS = 3;
-
 /**
- * Runs `work` as a hedged request: while there is no answer, it starts up to two more attempts
- * beside the first, because now and then a request is never answered. It returns the first result,
- * and aborts the other attempts.
+ * Runs `work` as a hedged request: while there is no answer, it starts more attempts beside the
+ * first, because now and then a request is never answered. It returns the first result, and aborts
+ * the other attempts.
  *
  * A transient error is thrown only once no other attempt runs, and any other error at once. Use
  * `retry` to repeat work that has failed. Several attempts may take effect, so `work` must be safe
  * to repeat.
  */
 export async function hedge<T>(
-  { clock, signal, delayMs, mayRepeat = () => true }: HedgeOptions,
+  { clock, signal, delaysMs, mayRepeat = () => true }: HedgeOptions,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   signal?.throwIfAborted();
@@ -39,8 +36,9 @@ export async function hedge<T>(
     if (attempt > 1 && (scope.signal.aborted || !mayRepeat())) return;
     const answer = work(scope.signal);
     running += 1;
-    if (attempt < ATTEMPTS) {
-      timer = clock.after(delayMs(attempt), () => {
+    const delayMs = delaysMs[attempt - 1];
+    if (delayMs !== undefined) {
+      timer = clock.after(delayMs, () => {
         start(attempt + 1).catch(reject);
       });
     }

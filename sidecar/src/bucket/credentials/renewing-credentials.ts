@@ -159,7 +159,7 @@ export class RenewingCredentials implements Reloadable<Version | undefined> {
     const clock = this.#clock;
     try {
       return await withDeadline({ clock, ms: DEADLINE_MS, what: "Getting credentials" }, (signal) =>
-        hedge({ clock, signal, delayMs: () => REPEAT_MS }, ask),
+        hedge({ clock, signal, delaysMs: [REPEAT_MS, REPEAT_MS] }, ask),
       );
     } catch (error) {
       this.#recordFailure(error);

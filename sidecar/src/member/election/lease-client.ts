@@ -129,7 +129,7 @@ export class LeaseClient {
     const { clock } = this;
     const ms = callTimeoutMs(this.leaseMs);
     return await withDeadline({ clock, ms, signal, what }, (inner) =>
-      hedge({ clock, signal: inner, delayMs: () => ms / 3 }, work),
+      hedge({ clock, signal: inner, delaysMs: [ms / 3, ms / 3] }, work),
     );
   }
 }

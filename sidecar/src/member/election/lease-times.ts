@@ -22,7 +22,7 @@ export function retryDelayMs(leaseMs: number): number {
 /**
  * Returns the longest wait before an unanswered request to the bucket is sent again. An idle
  * primary sends a heartbeat after a third of the lease, and leads for another third without an
- * answer. Three requests fit into that second third.
+ * answer. The request and two such repeats fit into that second third.
  */
 export function repeatAfterMs(leaseMs: number): number {
   return leaseMs / 9;
