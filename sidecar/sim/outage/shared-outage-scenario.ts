@@ -113,6 +113,7 @@ class SharedOutage {
     const [first, ...rest] = stepsOf[cause];
     const standbys = this.#cluster.machines.filter((each) => each !== this.#primary);
     await this.#wait(5000 * this.#random.float());
+    if (this.#cell.standbys === "Joining") await this.#restartUntilOneJoins(standbys);
     this.#context.environment.trace.line("world", `${JSON.stringify(this.#cell)} begins`);
     for (const machine of this.#cluster.machines) first?.(machine);
     if (cause !== "Pause") await this.#replaceDatabase();
@@ -150,6 +151,16 @@ class SharedOutage {
         }
       }
     }
+  }
+
+  /** Restarts the standbys, and returns in the moment in which the first one could take over. */
+  async #restartUntilOneJoins(standbys: readonly Machine[]): Promise<void> {
+    for (const machine of standbys) {
+      machine.crash();
+      machine.start();
+    }
+    const hasJoined = (): boolean => standbys.some(({ member }) => member?.status.canTakeOver);
+    await this.#context.until("a standby joins", this.#context.recoveryMs, hasJoined);
   }
 
   /** Before or after the shipper has begun to wait for the bucket. */

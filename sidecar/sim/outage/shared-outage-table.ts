@@ -26,16 +26,20 @@ const dimensions = {
   /** With one, the value of `barrier.waitFor`. */
   successor: ["None", "Bucket", "Standby"],
   primary: ["Survives", "Lost"],
+  /** `Joining`: they restart, and the outage begins as soon as one of them could take over. */
+  standbys: ["Following", "Joining"],
 } as const;
 
 export type SharedOutageCell = {
   readonly [Name in keyof typeof dimensions]: (typeof dimensions)[Name][number];
 };
 
-const cells: readonly SharedOutageCell[] = dimensions.primary.flatMap((primary) =>
-  dimensions.successor.flatMap((successor) =>
-    dimensions.election.flatMap((election) =>
-      dimensions.cause.map((cause) => ({ cause, election, successor, primary })),
+const cells: readonly SharedOutageCell[] = dimensions.standbys.flatMap((standbys) =>
+  dimensions.primary.flatMap((primary) =>
+    dimensions.successor.flatMap((successor) =>
+      dimensions.election.flatMap((election) =>
+        dimensions.cause.map((cause) => ({ cause, election, successor, primary, standbys })),
+      ),
     ),
   ),
 );

@@ -98,7 +98,7 @@ async function follow(
 
       if (standby.mayHoldLease && election.wantsHandover) await handoverRequest.send(stop);
       if (step.pollsAtOnce) continue;
-      const delayMs = Math.max(1, election.pollDelayMs(clock.monotonicMs()));
+      const delayMs = pollDelayMs(context, standby);
       headStart.markIdleUntil(clock.monotonicMs() + delayMs);
       await sleepOrNotified(clock, delayMs, { notify: election.changed, since }, stop);
       headStart.markDueSince(clock.monotonicMs());
@@ -110,6 +110,17 @@ async function follow(
     }
   }
   return await stopStandby(context, standby);
+}
+
+/**
+ * Returns how many milliseconds to wait before the next poll. The end of a head start shortens the
+ * wait, because a takeover may be due then.
+ */
+function pollDelayMs({ deps }: MemberContext, standby: Standby): number {
+  const usualMs = deps.election.pollDelayMs(deps.clock.monotonicMs());
+  // While the Lease is unreachable, the head start stands still, and the wait would stay short.
+  const leftMs = standby.canTakeOver ? standby.outage.headStartLeftMs : 0;
+  return Math.max(1, leftMs > 0 ? Math.min(usualMs, leftMs) : usualMs);
 }
 
 /**

@@ -28,6 +28,16 @@ test.each<[string, readonly number[], number, number]>([
   expect(polled(timesMs, vacantMs).leftMs(timesMs.at(-1) ?? 0, NO_PING)).toBe(leftMs);
 });
 
+test.each<[string, readonly number[]]>([
+  ["for the first time", []],
+  ["again, after another member has filled a vacancy", [0]],
+])("an outage that begins just as the standby joins %s gives one", (_name, timesMs) => {
+  const headStart = polled(timesMs, 0);
+  headStart.recordJoin(100, false);
+  headStart.recordAnswer(20_000, false);
+  expect(headStart.leftMs(20_000, NO_PING)).toBe(25_000);
+});
+
 test("a store that needs a minute for each answer doesn't postpone the takeover forever", () => {
   const timesMs = Array.from({ length: 13 }, (_, index) => index * 60_000);
   expect(polled(timesMs, 60_000).leftMs(720_000, NO_PING)).toBe(0);

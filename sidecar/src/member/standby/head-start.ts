@@ -41,6 +41,16 @@ export class HeadStart {
   }
 
   /**
+   * Records that the standby has joined the election, for the first time or again. The election
+   * counts the primary's silence from now on. So an outage must count from now too, even if it
+   * begins before the next poll. `isVacant` says that the election finds no primary.
+   */
+  recordJoin(nowMs: number, isVacant: boolean): void {
+    this.markDueSince(nowMs);
+    if (!this.#isCutOff) this.#wasVacant = isVacant;
+  }
+
+  /**
    * Records that the bucket has answered a request. If this ends an outage, the old primary's head
    * start begins or is extended. With `isCutOff`, a claim would still fail, so the outage
    * continues.

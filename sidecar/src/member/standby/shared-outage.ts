@@ -106,6 +106,12 @@ export class SharedOutage {
     }
   }
 
+  /** Returns for how many milliseconds this standby must still let the old primary go first, or 0. */
+  get headStartLeftMs(): number {
+    if (this.#last === undefined) return 0;
+    return this.headStart.leftMs(this.#deps.deps.clock.monotonicMs(), this.#pingedMs);
+  }
+
   /**
    * Records a successful poll of the log, and returns whether this standby must still let the old
    * primary go first. Logs one warning when that delays a takeover. Call it after each successful
@@ -117,7 +123,7 @@ export class SharedOutage {
     const isVacant = election.isVacant(nowMs);
     this.headStart.markIdleUntil(nowMs, isVacant);
 
-    const seconds = Math.ceil(this.headStart.leftMs(nowMs, this.#pingedMs) / 1000);
+    const seconds = Math.ceil(this.headStartLeftMs / 1000);
     const primary = seconds > 0 ? this.#last?.header.writer.member : undefined;
     if (primary !== undefined && isVacant && !this.#isReported) {
       logger.warn(

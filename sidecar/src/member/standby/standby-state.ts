@@ -184,6 +184,7 @@ export class Standby {
       mayBeClone: tracker.mayBeClone,
       atMs,
     });
+    this.outage.headStart.recordJoin(atMs, deps.election.isVacant(atMs));
     this.isInElection = true;
     this.#hasJoined = true;
     this.#electionError = undefined;
