@@ -799,7 +799,8 @@ spec:
                   default:
                     labels: &a1 {}
                     annotations: &a2 {}
-                    spec: &a3 {}
+                    aliases: &a3 []
+                    spec: &a4 {}
                   type: object
                   properties:
                     labels:
@@ -818,9 +819,20 @@ spec:
                         maxLength: 4096
                       description: annotations are added to the Service.
                       maxProperties: 64
+                    aliases:
+                      default: *a3
+                      description: aliases lists DNS names in this namespace that should resolve to the address of `<name>-primary`, such as `meta-0.peers`. Their Service (here `peers`) must be headless and have no selector. The operator gives it an EndpointSlice. `kubectl metamaster adopt` uses this field to keep the DNS names of a StatefulSet's pods.
+                      x-kubernetes-list-type: set
+                      maxItems: 128
+                      type: array
+                      items:
+                        type: string
+                        maxLength: 127
+                        pattern: ^([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)?[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$
+                        description: A DNS name, as `SERVICE` or `HOSTNAME.SERVICE`.
                     spec:
                       description: spec is added to the Service's spec. Other fields of a Service, such as externalIPs, are not supported. To choose the address of a load balancer, use its annotations.
-                      default: *a3
+                      default: *a4
                       type: object
                       properties:
                         type:
@@ -1147,7 +1159,7 @@ spec:
                     serviceAccount:
                       description: serviceAccount configures the ServiceAccount of the backup's pod. With workload identity it needs to read spec.bucket and to write the backups.
                       default:
-                        annotations: &a4 {}
+                        annotations: &a5 {}
                       x-kubernetes-validations:
                         - rule: "!has(self.name) || size(self.annotations) == 0"
                           message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
@@ -1159,7 +1171,7 @@ spec:
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         annotations:
-                          default: *a4
+                          default: *a5
                           type: object
                           additionalProperties:
                             type: string
@@ -1195,7 +1207,7 @@ spec:
                         serviceAccount:
                           description: serviceAccount configures the ServiceAccount of the drill's pod. With workload identity it needs only to read the backups.
                           default:
-                            annotations: &a5 {}
+                            annotations: &a6 {}
                           x-kubernetes-validations:
                             - rule: "!has(self.name) || size(self.annotations) == 0"
                               message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
@@ -1207,7 +1219,7 @@ spec:
                               maxLength: 253
                               pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                             annotations:
-                              default: *a5
+                              default: *a6
                               type: object
                               additionalProperties:
                                 type: string
@@ -1329,7 +1341,7 @@ spec:
                 serviceAccount:
                   description: serviceAccount configures the pods' ServiceAccount.
                   default:
-                    annotations: &a6 {}
+                    annotations: &a7 {}
                   x-kubernetes-validations:
                     - rule: "!has(self.name) || size(self.annotations) == 0"
                       message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
@@ -1341,7 +1353,7 @@ spec:
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     annotations:
-                      default: *a6
+                      default: *a7
                       type: object
                       additionalProperties:
                         type: string
@@ -1351,12 +1363,12 @@ spec:
                 inheritedMetadata:
                   description: inheritedMetadata holds labels and annotations for all objects that the operator manages, including running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.
                   default:
-                    labels: &a7 {}
-                    annotations: &a8 {}
+                    labels: &a8 {}
+                    annotations: &a9 {}
                   type: object
                   properties:
                     labels:
-                      default: *a7
+                      default: *a8
                       type: object
                       additionalProperties:
                         type: string
@@ -1370,7 +1382,7 @@ spec:
                         - rule: self.all(key, key.startsWith('app.kubernetes.io/') || !key.matches('^(([^/]*[.])?(kubernetes.io|k8s.io|metamaster.io)/|controller-revision-hash$)'))
                           message: must not have keys of kubernetes.io, k8s.io or metamaster.io, except app.kubernetes.io; set them for one kind of object, in template, primaryService or volumeClaimTemplate
                     annotations:
-                      default: *a8
+                      default: *a9
                       type: object
                       additionalProperties:
                         type: string
@@ -1814,6 +1826,50 @@ spec:
                     - epoch
                     - interruptions
                   description: rollout describes the trial of a changed pod template on a canary. It is set until the template has passed that trial.
+                preflight:
+                  type: object
+                  properties:
+                    state:
+                      type: string
+                      enum:
+                        - Running
+                        - Passed
+                        - Failed
+                      description: state is the result of the checks. Failed checks are repeated.
+                    message:
+                      description: message says which check has failed, and what to do.
+                      type: string
+                      maxLength: 1024
+                    time:
+                      type: string
+                      maxLength: 64
+                      description: time is when the checks began or ended.
+                      format: date-time
+                    requestedAt:
+                      description: requestedAt is the value of the annotation metamaster.io/preflight-requested-at for which the checks ran.
+                      type: string
+                      maxLength: 64
+                    digest:
+                      type: string
+                      maxLength: 64
+                      description: digest identifies what was checked. The checks are repeated when it changes.
+                    image:
+                      type: string
+                      maxLength: 1024
+                      description: image is the sidecar's image that was checked.
+                    imagePullSecrets:
+                      description: imagePullSecrets lists the Secrets that the operator adds to pull that image.
+                      maxItems: 64
+                      type: array
+                      items:
+                        type: string
+                        maxLength: 253
+                  required:
+                    - state
+                    - time
+                    - digest
+                    - image
+                  description: preflight reports whether the members could take over from the StatefulSet that has this resource's name. It is set only until that StatefulSet is gone, and no member runs in that time.
                 founding:
                   type: object
                   properties:
@@ -2241,8 +2297,12 @@ rules:
     resources:
       - endpointslices
     verbs:
+      - get
       - list
       - watch
+      - create
+      - patch
+      - delete
   - apiGroups:
       - policy
     resources:
@@ -2585,6 +2645,7 @@ spec:
           - policy
           - rbac.authorization.k8s.io
           - coordination.k8s.io
+          - discovery.k8s.io
           - metamaster.io
         apiVersions:
           - "*"
@@ -2643,6 +2704,8 @@ spec:
       message: the operator may change only the metadata of a pod
     - expression: variables.written != 'Service' || (object.spec.type != 'ExternalName' && object.spec.?externalIPs.orValue([]).all(ip, oldObject != null && ip in oldObject.spec.?externalIPs.orValue([])) && object.spec.?selector[?'metamaster.io/cluster'].orValue('') == variables.cluster)
       message: a Service of the operator must select the pods of its cluster, and may have neither externalIPs nor the type ExternalName
+    - expression: variables.kind != 'EndpointSlice' || variables.versions.all(o, 'service.kubernetes.io/headless' in o.metadata.labels && o.metadata.labels[?'endpointslice.kubernetes.io/managed-by'] == optional.of('metamaster.io'))
+      message: the operator may write only its own EndpointSlices, which must be those of a headless Service
     - expression: "!(variables.written in ['StatefulSet', 'PodDisruptionBudget']) || object.spec.?selector.?matchLabels[?'metamaster.io/cluster'].orValue('') == variables.cluster"
       message: the operator may select only the pods of the object's cluster
     - expression: "!(variables.written in ['CronJob', 'Job']) || (!variables.workload.?manualSelector.orValue(false) && !variables.workload.template.?metadata.?labels[?'metamaster.io/cluster'].hasValue())"

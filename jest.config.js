@@ -42,7 +42,7 @@ const withoutBasicTests = globSync(
     "e2e/scenarios/{third-party,outages,changes}.cluster.test.ts",
     "e2e/cli/{damaged-history,shared-outage,backup-store-full}.test.ts",
     "e2e/cli/{strangers,peer-strangers,different-users,crash-dumps,silent-dns}.test.ts",
-    "e2e/failover/{binlog,long-runs,scripted/peak-load}.test.ts",
+    "e2e/failover/{binlog,long-runs,second-mounts,scripted/peak-load}.test.ts",
     "e2e/{bucket/connections,changes/replayed-stream,ui/page}.test.ts",
     "e2e/chart/{alerts,rights.kube,statefulset-policy.kube}.test.ts",
     "kubectl/src/{plugin,commands/adopt}.kube.test.ts",

@@ -796,7 +796,8 @@ spec:
                   default:
                     labels: &a1 {}
                     annotations: &a2 {}
-                    spec: &a3 {}
+                    aliases: &a3 []
+                    spec: &a4 {}
                   type: object
                   properties:
                     labels:
@@ -815,9 +816,20 @@ spec:
                         maxLength: 4096
                       description: annotations are added to the Service.
                       maxProperties: 64
+                    aliases:
+                      default: *a3
+                      description: aliases lists DNS names in this namespace that should resolve to the address of `<name>-primary`, such as `meta-0.peers`. Their Service (here `peers`) must be headless and have no selector. The operator gives it an EndpointSlice. `kubectl metamaster adopt` uses this field to keep the DNS names of a StatefulSet's pods.
+                      x-kubernetes-list-type: set
+                      maxItems: 128
+                      type: array
+                      items:
+                        type: string
+                        maxLength: 127
+                        pattern: ^([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)?[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$
+                        description: A DNS name, as `SERVICE` or `HOSTNAME.SERVICE`.
                     spec:
                       description: spec is added to the Service's spec. Other fields of a Service, such as externalIPs, are not supported. To choose the address of a load balancer, use its annotations.
-                      default: *a3
+                      default: *a4
                       type: object
                       properties:
                         type:
@@ -1144,7 +1156,7 @@ spec:
                     serviceAccount:
                       description: serviceAccount configures the ServiceAccount of the backup's pod. With workload identity it needs to read spec.bucket and to write the backups.
                       default:
-                        annotations: &a4 {}
+                        annotations: &a5 {}
                       x-kubernetes-validations:
                         - rule: "!has(self.name) || size(self.annotations) == 0"
                           message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
@@ -1156,7 +1168,7 @@ spec:
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         annotations:
-                          default: *a4
+                          default: *a5
                           type: object
                           additionalProperties:
                             type: string
@@ -1192,7 +1204,7 @@ spec:
                         serviceAccount:
                           description: serviceAccount configures the ServiceAccount of the drill's pod. With workload identity it needs only to read the backups.
                           default:
-                            annotations: &a5 {}
+                            annotations: &a6 {}
                           x-kubernetes-validations:
                             - rule: "!has(self.name) || size(self.annotations) == 0"
                               message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
@@ -1204,7 +1216,7 @@ spec:
                               maxLength: 253
                               pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                             annotations:
-                              default: *a5
+                              default: *a6
                               type: object
                               additionalProperties:
                                 type: string
@@ -1326,7 +1338,7 @@ spec:
                 serviceAccount:
                   description: serviceAccount configures the pods' ServiceAccount.
                   default:
-                    annotations: &a6 {}
+                    annotations: &a7 {}
                   x-kubernetes-validations:
                     - rule: "!has(self.name) || size(self.annotations) == 0"
                       message: annotations can't be combined with name, because the operator doesn't change an existing ServiceAccount; annotate it yourself
@@ -1338,7 +1350,7 @@ spec:
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     annotations:
-                      default: *a6
+                      default: *a7
                       type: object
                       additionalProperties:
                         type: string
@@ -1348,12 +1360,12 @@ spec:
                 inheritedMetadata:
                   description: inheritedMetadata holds labels and annotations for all objects that the operator manages, including running pods. The operator's own keys and those of template, primaryService, serviceAccount and volumeClaimTemplate take precedence.
                   default:
-                    labels: &a7 {}
-                    annotations: &a8 {}
+                    labels: &a8 {}
+                    annotations: &a9 {}
                   type: object
                   properties:
                     labels:
-                      default: *a7
+                      default: *a8
                       type: object
                       additionalProperties:
                         type: string
@@ -1367,7 +1379,7 @@ spec:
                         - rule: self.all(key, key.startsWith('app.kubernetes.io/') || !key.matches('^(([^/]*[.])?(kubernetes.io|k8s.io|metamaster.io)/|controller-revision-hash$)'))
                           message: must not have keys of kubernetes.io, k8s.io or metamaster.io, except app.kubernetes.io; set them for one kind of object, in template, primaryService or volumeClaimTemplate
                     annotations:
-                      default: *a8
+                      default: *a9
                       type: object
                       additionalProperties:
                         type: string
@@ -1811,6 +1823,50 @@ spec:
                     - epoch
                     - interruptions
                   description: rollout describes the trial of a changed pod template on a canary. It is set until the template has passed that trial.
+                preflight:
+                  type: object
+                  properties:
+                    state:
+                      type: string
+                      enum:
+                        - Running
+                        - Passed
+                        - Failed
+                      description: state is the result of the checks. Failed checks are repeated.
+                    message:
+                      description: message says which check has failed, and what to do.
+                      type: string
+                      maxLength: 1024
+                    time:
+                      type: string
+                      maxLength: 64
+                      description: time is when the checks began or ended.
+                      format: date-time
+                    requestedAt:
+                      description: requestedAt is the value of the annotation metamaster.io/preflight-requested-at for which the checks ran.
+                      type: string
+                      maxLength: 64
+                    digest:
+                      type: string
+                      maxLength: 64
+                      description: digest identifies what was checked. The checks are repeated when it changes.
+                    image:
+                      type: string
+                      maxLength: 1024
+                      description: image is the sidecar's image that was checked.
+                    imagePullSecrets:
+                      description: imagePullSecrets lists the Secrets that the operator adds to pull that image.
+                      maxItems: 64
+                      type: array
+                      items:
+                        type: string
+                        maxLength: 253
+                  required:
+                    - state
+                    - time
+                    - digest
+                    - image
+                  description: preflight reports whether the members could take over from the StatefulSet that has this resource's name. It is set only until that StatefulSet is gone, and no member runs in that time.
                 founding:
                   type: object
                   properties:

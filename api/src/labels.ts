@@ -12,11 +12,12 @@ export const MANAGED_BY_LABEL = "app.kubernetes.io/managed-by";
 /** The name of the MetaMasterCluster that an object belongs to. */
 export const CLUSTER_LABEL = `${GROUP}/cluster`;
 /**
- * On a Job whose result counts for the status: `backup`, `drill` or `check`. The Job's pod carries
- * only one of our labels, `metamaster.io/backup` or `metamaster.io/drill`, with the cluster's
- * name.
+ * On a Job whose result counts for the status: `backup`, `drill`, `check` or `preflight`. The Job's
+ * pod carries only one of our labels, such as `metamaster.io/backup`, with the cluster's name.
  */
 export const RUN_LABEL = `${GROUP}/run`;
+/** On the pod of a Job that checks, copies or leaves in a member's place: the cluster's name. */
+export const COMMAND_LABEL = `${GROUP}/command`;
 /** On a Job with `RUN_LABEL`: the location of the backups that the Job writes or reads. */
 export const STORE_ANNOTATION = `${GROUP}/store`;
 /** On a backup Job: the name that a user has requested for the backup. */
@@ -78,6 +79,13 @@ export const TRY_PUT_ANNOTATION = `${GROUP}/try-put`;
 export const FENCED_ANNOTATION = `${GROUP}/fenced-by`;
 /** On the resource: a new value replaces all pods. */
 export const RESTARTED_ANNOTATION = `${GROUP}/restarted-at`;
+/** On the resource: a new value makes the operator repeat its preflight checks. */
+export const PREFLIGHT_ANNOTATION = `${GROUP}/preflight-requested-at`;
+/**
+ * On the resource: the pod whose data and name are adopted, and the revision of its StatefulSet, as
+ * `POD REVISION`. `kubectl metamaster adopt` sets it, and `cutover` reads it.
+ */
+export const ADOPTED_ANNOTATION = `${GROUP}/adopted-from`;
 /**
  * On the Lease: its recent holders as `NONCE@MS,...`. The Lease's spec has only the current one.
  */
@@ -107,10 +115,5 @@ export function foundingPermit(source: { readonly url: string } | undefined): st
  * operator doesn't delete such a volume.
  */
 export const QUARANTINE_ANNOTATION = `${GROUP}/quarantine`;
-/**
- * On the first member's PersistentVolumeClaim: `true` if it was the only member when it was last
- * seen, so that the other volumes hold older data.
- */
-export const ONLY_MEMBER_ANNOTATION = `${GROUP}/only-member`;
 /** On a node: its zone. Since 1.35 Kubernetes copies it to pods. Otherwise the operator does. */
 export const ZONE_LABEL = "topology.kubernetes.io/zone";

@@ -29,7 +29,7 @@ export const phaseMeanings = {
   Updating: "A change is in progress.",
   SwitchingOver: "A planned change of the primary is in progress.",
   RecentFailover: "Clients can write again after a failover.",
-  WaitingForUser: "Clients can write, but a change waits for you.",
+  WaitingForUser: "A change waits for you, such as a paused rollout or the cutover of an adoption.",
   SpecNotApplied: "The cluster doesn't follow its spec.",
   BackupsFailing: "The backups or their drills fail, or are overdue.",
   StandbyNotReady: "Clients can write, but a failover would be slow or impossible.",

@@ -31,6 +31,7 @@ export {
   type Condition,
   type FoundingStatus,
   type MemberStatus,
+  type PreflightStatus,
   type RolloutStatus,
   type Status,
 } from "./status.ts";

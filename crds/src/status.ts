@@ -235,6 +235,34 @@ const founding = z
       "founding reports whether the members may initialize a cluster. It is set while the bucket holds no data for the cluster: at the first start, and after that data was lost.",
   });
 
+const preflight = z
+  .object({
+    state: z.enum(["Running", "Passed", "Failed"]).meta({
+      description: "state is the result of the checks. Failed checks are repeated.",
+    }),
+    message: z.string().max(1024).optional().meta({
+      description: "message says which check has failed, and what to do.",
+    }),
+    time: time("time is when the checks began or ended."),
+    requestedAt: z.string().max(64).optional().meta({
+      description:
+        "requestedAt is the value of the annotation metamaster.io/preflight-requested-at for which the checks ran.",
+    }),
+    digest: z.string().max(64).meta({
+      description: "digest identifies what was checked. The checks are repeated when it changes.",
+    }),
+    image: z.string().max(1024).meta({
+      description: "image is the sidecar's image that was checked.",
+    }),
+    imagePullSecrets: z.array(z.string().max(253)).max(64).optional().meta({
+      description: "imagePullSecrets lists the Secrets that the operator adds to pull that image.",
+    }),
+  })
+  .meta({
+    description:
+      "preflight reports whether the members could take over from the StatefulSet that has this resource's name. It is set only until that StatefulSet is gone, and no member runs in that time.",
+  });
+
 /** The schema of the resource's `status`. */
 export const status = z
   .object({
@@ -307,6 +335,7 @@ export const status = z
     }),
     masterStart: masterStart.optional(),
     rollout: rollout.optional(),
+    preflight: preflight.optional(),
     founding: founding.optional(),
     backup: runStatus.meta({ description: "backup describes the runs of spec.backup." }).optional(),
     drill: runStatus
@@ -340,6 +369,8 @@ export type Condition = z.output<typeof condition>;
 export type MemberStatus = z.output<typeof member>;
 /** Whether the members may initialize a cluster in the empty prefix. */
 export type FoundingStatus = z.output<typeof founding>;
+/** The result of the checks before the members take over from a StatefulSet. */
+export type PreflightStatus = z.output<typeof preflight>;
 /** The progress of trying a new pod template on a canary. */
 export type RolloutStatus = z.output<typeof rollout>;
 

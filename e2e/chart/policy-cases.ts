@@ -34,6 +34,17 @@ const claim = (metadata: object): object => {
 const lease = (metadata: object): object => object("coordination.k8s.io/v1", "Lease", {}, metadata);
 const service = (spec: object, metadata: object = {}): object =>
   object("v1", "Service", { spec: { selector: labels, ports: [{ port: 1 }], ...spec } }, metadata);
+const slice = (more: object): object => {
+  const own = { labels: { ...labels, "kubernetes.io/service-name": "other", ...more } };
+  return object(
+    "discovery.k8s.io/v1",
+    "EndpointSlice",
+    { addressType: "IPv4", endpoints: [] },
+    own,
+  );
+};
+const OURS = { "endpointslice.kubernetes.io/managed-by": "metamaster.io" };
+const HEADLESS = { "service.kubernetes.io/headless": "" };
 const role = (group: string, resource: string, verb: string, resourceNames?: string[]): object =>
   object(`${RBAC}/v1`, "Role", {
     rules: [{ apiGroups: [group], resources: [resource], verbs: [verb], resourceNames }],
@@ -88,6 +99,7 @@ export const admitted: readonly PolicyCase[] = [
   run("delete lease own"),
   create("a pod", pod({ name: "own-1" })),
   create("a claim", claim({ name: "own-1" })),
+  create("the slice of an alias", slice({ ...OURS, ...HEADLESS })),
   create("a CronJob", cronJob({}, { name: "own-backup" })),
   create(
     "a sidecar as root",
@@ -118,6 +130,10 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
     run("label pod own-0 metamaster.io/cluster-"),
     run("delete clusterrolebinding strong"),
     create("another name", service({}, { name: "database" })),
+  ],
+  "only its own EndpointSlices": [
+    create("a slice that kube-proxy would use", slice(OURS)),
+    create("a slice in the name of Kubernetes", slice(HEADLESS)),
   ],
   "only as a dry run": [
     create("a pod", pod({ name: "own-1" })),

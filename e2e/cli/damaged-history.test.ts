@@ -234,7 +234,7 @@ test("a member halts at log entries and buckets that a later release has written
     expect(await alpha.cli(...args)).toMatchObject({
       code: 1,
       err: expect.stringMatching(
-        /has version 2 of the cluster format, .* up to 1\.\n +what to do: Upgrade MetaMaster/,
+        /has version 3 of the cluster format, .* up to 2\.\n +what to do: Upgrade MetaMaster/,
       ),
     });
   }
@@ -244,7 +244,7 @@ test("a member halts at log entries and buckets that a later release has written
   await alpha.untilRole("Halted");
   expect(await alpha.cli("status")).toMatchObject({
     code: 3,
-    out: expect.stringMatching(/^HALTED +FormatTooNew: [^]*has version 2 of the cluster format/m),
+    out: expect.stringMatching(/^HALTED +FormatTooNew: [^]*has version 3 of the cluster format/m),
   });
   await alpha.stop();
   writeFileSync(file, known);

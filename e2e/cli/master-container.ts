@@ -16,6 +16,7 @@ export class MasterContainer {
   readonly #member: MemberProcess;
   /** What the operator puts before the command of the master. */
   readonly #hold: readonly string[];
+  readonly #command: readonly string[];
   readonly #over = new AbortController();
   readonly #running: Promise<void>;
   #child: ChildProcess | undefined;
@@ -23,8 +24,17 @@ export class MasterContainer {
   /** The number of starts so far. */
   starts = 0;
 
-  constructor(member: MemberProcess, gate: PodGate = "HoldProcess") {
+  /** `command` replaces the example master. */
+  constructor(member: MemberProcess, gate: PodGate = "HoldProcess", command?: readonly string[]) {
     this.#member = member;
+    this.#command = command ?? [
+      process.execPath,
+      KV_MASTER,
+      "--db",
+      member.database,
+      "--port",
+      "0",
+    ];
     this.#hold = gate === "HoldProcess" ? [join(member.syncDirectory, "hold"), "master"] : [];
     this.#running = this.#run();
   }
@@ -86,8 +96,7 @@ export class MasterContainer {
 
   #life(): Promise<void> {
     const log = openSync(this.#member.log, "a");
-    const master = [process.execPath, KV_MASTER, "--db", this.#member.database, "--port", "0"];
-    const [program = "", ...args] = [...this.#hold, ...master];
+    const [program = "", ...args] = [...this.#hold, ...this.#command];
     const child = spawn(program, args, {
       stdio: ["ignore", log, log],
       env: { ...process.env, METAMASTER_URL: this.#sidecar() },

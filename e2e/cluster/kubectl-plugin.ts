@@ -43,6 +43,11 @@ export class KubectlPlugin {
     return new KubectlPlugin(folder, kubeconfig);
   }
 
+  /** The path of the kubectl that the plugin uses. */
+  get kubectl(): string {
+    return join(this.#folder, "kubectl");
+  }
+
   /** For a command that runs until it is ended. */
   start(...args: string[]): ChildProcessByStdio<null, Readable, Readable> {
     const path = [this.#folder, process.env["PATH"]].join(delimiter);

@@ -23,7 +23,7 @@ import { decodeSnapshot, encodeSnapshot } from "../../sidecar/src/log/format/sna
 import { SEGMENT_SLOTS } from "../../sidecar/src/log/segments.ts";
 import { decodeState, encodeState } from "../../sidecar/src/replica/disk/local-state.ts";
 import { formatShapes, KINDS_AND_OPERATIONS, settingNames } from "./format-shapes.ts";
-import { releases, sampleOf, SAMPLES, unpack } from "./sample-set.ts";
+import { releases, sampleOf, SAMPLED_VERSIONS, SAMPLES, unpack } from "./sample-set.ts";
 import { compression, entriesIn, namesIn, objectsIn, type StoredObject } from "./stored-objects.ts";
 
 // If a test here fails, a format has changed. README.md says what to do.
@@ -83,13 +83,21 @@ const fieldsOf = (state: Uint8Array): object => ({
 });
 
 test("there are samples of today's versions", () => {
-  expect(releases().map((release) => sampleOf(release).versions)).toContainEqual(FORMAT_VERSIONS);
+  expect(releases().map((release) => sampleOf(release).versions)).toContainEqual(SAMPLED_VERSIONS);
+});
+
+test("the cluster.json of an ended cluster has today's version, and is encoded to the same bytes", () => {
+  const bytes = readFileSync(join(SAMPLES, "ended-cluster.txt"));
+  const cluster = decodeCluster(bytes, "the sample");
+  expect(cluster.formatVersion).toBe(FORMAT_VERSIONS.cluster);
+  expect(cluster.ended).toEqual({ at: "2027-01-04T05:00:00.000Z", member: "alpha", slot: 41 });
+  expect(Buffer.from(encodeCluster(cluster)).toString()).toBe(bytes.toString());
 });
 
 describe.each(releases())("in the samples of %s", (release) => {
   const sample = sampleOf(release);
   const isCurrent = (format: Format): boolean =>
-    sample.versions[format] === FORMAT_VERSIONS[format];
+    sample.versions[format] === SAMPLED_VERSIONS[format];
   const objects: StoredObject[] = [];
   let root: string;
 

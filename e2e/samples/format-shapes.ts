@@ -56,7 +56,8 @@ export const KINDS_AND_OPERATIONS = [
 ];
 
 const fields = {
-  cluster: all<keyof ClusterIdentity>()(
+  // Version 2 only adds `ended`, and has a sample of its own (see `SAMPLED_VERSIONS`).
+  cluster: all<Exclude<keyof ClusterIdentity, "ended">>()(
     "formatVersion name uid createdAt url hasFounder restorer hasBackups continues",
   ),
   entry: [

@@ -4,12 +4,11 @@ import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { parseArgs } from "node:util";
 import { stringify } from "yaml";
-import { FORMAT_VERSIONS } from "../../sidecar/src/base/format-versions.ts";
 import { productVersion } from "../../sidecar/src/runtime/app/system.ts";
 import { documentedClusters } from "../docs/documents.ts";
 import { formatShapes, settingNames } from "./format-shapes.ts";
 import { SampleCluster } from "./sample-cluster.ts";
-import { pack, SAMPLES, type History, type Sample } from "./sample-set.ts";
+import { pack, SAMPLED_VERSIONS, SAMPLES, type History, type Sample } from "./sample-set.ts";
 import { crashWithTails, writeHistory } from "./write-history.ts";
 
 const { values } = parseArgs({ options: { force: { type: "boolean" } } });
@@ -61,7 +60,7 @@ try {
   keep(plain, "crashed", ["bucket", ...members]);
   const sample: Sample = {
     root,
-    versions: FORMAT_VERSIONS,
+    versions: SAMPLED_VERSIONS,
     plain: histories[0],
     encrypted: histories[1],
     crashed,

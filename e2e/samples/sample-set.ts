@@ -2,9 +2,15 @@ import { execFileSync } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { constants, zstdCompressSync, zstdDecompressSync } from "node:zlib";
-import type { Format } from "../../sidecar/src/base/format-versions.ts";
+import { FORMAT_VERSIONS, type Format } from "../../sidecar/src/base/format-versions.ts";
+import { VERSION_WITHOUT_END } from "../../sidecar/src/log/cluster-identity.ts";
 
 export const SAMPLES = import.meta.dirname;
+/**
+ * The format versions that today's members write, and that new samples therefore have. Only
+ * `metamaster leave` writes version 2 of `cluster.json`, whose sample is `ended-cluster.txt`.
+ */
+export const SAMPLED_VERSIONS = { ...FORMAT_VERSIONS, cluster: VERSION_WITHOUT_END };
 const ARCHIVE = "files.tar.zst";
 const TAR_BYTES_MAX = 1 << 27;
 

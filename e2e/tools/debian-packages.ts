@@ -31,6 +31,7 @@ const PACKAGES = {
   nftables: "nft",
   openssl: "openssl",
   "libcap2-bin": "setcap",
+  strace: "strace",
   systemd: "systemd-analyze",
   // For MariaDB. libaio-dev brings libaio1, which Debian 13 has renamed to libaio1t64.
   "libaio-dev": "libaio.so.1*",

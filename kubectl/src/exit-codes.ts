@@ -11,4 +11,6 @@ export const healthCodes: Readonly<Record<Health, number>> = {
   NotDurable: 4,
   Down: 4,
   Unknown: 5,
+  // The old StatefulSet may well serve, but nothing here observes it.
+  AwaitingCutover: 5,
 };

@@ -143,6 +143,11 @@ export class KubeApi {
     return JSON.parse(await this.#request("POST", path, {}, JSON.stringify(object))) as T;
   }
 
+  /** Deletes the object at an API path. `options` are Kubernetes' DeleteOptions. */
+  async delete(path: string, options: object): Promise<void> {
+    await this.#request("DELETE", path, {}, JSON.stringify(options));
+  }
+
   /**
    * Sends one HTTP request through the proxy, and returns the response body. Throws `ApiError` for
    * a status of 300 or more, and another `Failure` if no response arrives.
@@ -163,7 +168,11 @@ export class KubeApi {
           signal: AbortSignal.timeout(timeoutMs),
           headers: {
             host: "localhost",
-            ...(body === undefined ? {} : { "content-type": `application/${type}` }),
+            ...(body !== undefined && {
+              "content-type": `application/${type}`,
+              // Node.js would send the body of a DELETE request without its length.
+              "content-length": Buffer.byteLength(body),
+            }),
           },
         },
         (response) => {

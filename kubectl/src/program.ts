@@ -23,9 +23,12 @@ import {
   switchoverCommand,
   type SwitchoverOptions,
 } from "./commands/change-commands.ts";
+import { cutoverCommand, type CutoverOptions } from "./commands/cutover-command.ts";
+import { leaveCommand, type LeaveOptions } from "./commands/leave-command.ts";
 import { logsCommand } from "./commands/logs-command.ts";
 import { podChangesCommand } from "./commands/pod-changes-command.ts";
 import { acceptLossCommand } from "./commands/pod-accept-loss-command.ts";
+import { postRenderCommand } from "./commands/post-render-command.ts";
 import { reportCommand } from "./commands/report-command.ts";
 import { rolloutActions, rolloutCommand, type RolloutAction } from "./commands/rollout-command.ts";
 import { statusCommand } from "./commands/status-command.ts";
@@ -61,7 +64,6 @@ export function buildProgram(invoke: Invoke, version: string): Command {
   addReport(program, invoke, version);
 
   program.commandsGroup("Change:");
-  addAdopt(program, invoke);
   addControlCommands(program, invoke);
   addRollout(program, invoke);
   addRestore(program, invoke);
@@ -73,6 +75,9 @@ export function buildProgram(invoke: Invoke, version: string): Command {
     .action((name: string, options: CommonOptions & AcceptLossOptions) =>
       invoke(options, (context) => acceptLossCommand(context, name, options)),
     );
+
+  program.commandsGroup("Adopt a StatefulSet, or leave:");
+  addAdoption(program, invoke);
 
   program.commandsGroup("Back up:");
   addBackups(program, invoke);
@@ -166,19 +171,65 @@ function addReport(program: Command, invoke: Invoke, version: string): void {
     );
 }
 
-function addAdopt(program: Command, invoke: Invoke): void {
+/** Registers the commands `adopt`, `cutover`, `leave` and `post-render`. */
+function addAdoption(program: Command, invoke: Invoke): void {
   program
     .command("adopt")
-    .description("print the resource and the steps that replace a StatefulSet; change nothing")
-    .argument("<name>", "statefulset/NAME, which runs with one replica")
+    .summary("print the resource that replaces a StatefulSet")
+    .description(
+      "Prints a MetaMasterCluster that runs the master of a StatefulSet with its data and its pod's name. It changes nothing. Apply the output beside the running StatefulSet, and then run `cutover`.",
+    )
+    .argument("<name>", "statefulset/NAME")
     .requiredOption("--bucket <url>", "an empty prefix, such as s3://bucket/prefix")
     .option("--durability <name>", "OnSync, OnReply or Async")
     .option("--secret <name>", "the bucket's credentials; default: workload identity")
     .option("--region <name>", "the S3 region")
     .option("--endpoint <url>", "the address of a compatible store")
-    .option("-c, --container <name>", "the master, if several containers mount the volume")
+    .option("-c, --container <name>", "the master, if several containers mount its data")
+    .option("--pod <name>", "the leader, if the StatefulSet has several pods")
     .action((target: string, options: CommonOptions & AdoptOptions) =>
       invoke(options, (context) => adoptCommand(context, target, options)),
+    );
+
+  program
+    .command("cutover")
+    .summary("replace the StatefulSet by the members")
+    .description(
+      "Checks that the members can take over, while the old master still serves. Then it stops that master, starts the cluster on its data, and switches over once.\n\nIf a check or the copy of the data fails, the StatefulSet runs as before. After an interruption, run the command again.",
+    )
+    .argument("<name>", "the cluster")
+    .option("--leader <name>", "confirm that the adopted pod of a group is still its leader")
+    .addOption(stepTimeout())
+    .action((name: string, options: CommonOptions & CutoverOptions) =>
+      invoke(options, (context) => cutoverCommand(context, name, options)),
+    );
+
+  program
+    .command("leave")
+    .summary("end the cluster, and run the master without MetaMaster")
+    .description(
+      "Stops the members, brings one member's volume up to date, and ends the cluster in its bucket. After an adoption, it then starts the master in a plain StatefulSet. It shows its plan, and changes nothing without --yes.\n\nIt also undoes an adoption that has failed. After an interruption, run the command again.",
+    )
+    .argument("<name>", "the cluster")
+    .option("--yes", "carry out the plan")
+    .option(
+      "--old-volumes",
+      "after a copy: start the old StatefulSet, and give up all later writes",
+    )
+    .addOption(stepTimeout())
+    .action((name: string, options: CommonOptions & LeaveOptions) =>
+      invoke(options, (context) => leaveCommand(context, name, options)),
+    );
+
+  program
+    .command("post-render")
+    .summary("remove the adopted objects from a Helm chart's output")
+    .description(
+      "A post-renderer for `helm upgrade`. It copies manifests from standard input to standard output, without the objects that `cutover` has taken out of the release.",
+    )
+    .argument("<name>", "the cluster")
+    .action((name: string, options: CommonOptions) =>
+      invoke(options, (context) => postRenderCommand(context, name, process.stdin)),
     );
 }
 
@@ -313,6 +364,11 @@ function addBackups(program: Command, invoke: Invoke): void {
     .action((cluster: string, options: CommonOptions & { timeout: number }) =>
       invoke(options, (context) => drillCommand(context, cluster, options)),
     );
+}
+
+/** Builds the `--timeout` option for a command whose steps may take hours. */
+function stepTimeout(): Option {
+  return timeoutOption(600, "how long a step may take without progress");
 }
 
 /** Builds the `--timeout` option for a command that waits, with a default of `seconds`. */

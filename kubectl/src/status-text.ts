@@ -15,6 +15,7 @@ const healthColours: Readonly<Record<Health, Colour>> = {
   NotDurable: "red",
   Down: "red",
   Unknown: "red",
+  AwaitingCutover: "yellow",
 };
 
 const healthTexts: Readonly<Record<Health, string>> = {
@@ -24,6 +25,7 @@ const healthTexts: Readonly<Record<Health, string>> = {
   NotDurable: "WRITES ARE NOT DURABLE",
   Down: "NO WRITES",
   Unknown: "UNKNOWN",
+  AwaitingCutover: "not adopted yet",
 };
 
 const COLUMNS = ["MEMBER", "ROLE", "BEHIND", "SINCE", "NODE", "RESTARTS"];

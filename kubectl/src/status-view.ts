@@ -52,8 +52,16 @@ import { runViews, type RunView } from "./run-view.ts";
  * - `NotDurable`: the primary can't upload its writes, so barriers fail.
  * - `Down`: clients can't write.
  * - `Unknown`: a member that may be primary doesn't answer.
+ * - `AwaitingCutover`: no member runs yet, because the StatefulSet that is to be adopted does.
  */
-export type Health = "Ready" | "Starting" | "Degraded" | "NotDurable" | "Down" | "Unknown";
+export type Health =
+  | "Ready"
+  | "Starting"
+  | "Degraded"
+  | "NotDurable"
+  | "Down"
+  | "Unknown"
+  | "AwaitingCutover";
 
 interface Problem {
   readonly reason: string;
@@ -204,6 +212,7 @@ export function statusView(observation: Observation): StatusView {
 function healthOf(observation: Observation): Health {
   const { members, status, cluster } = observation;
   const ready = findCondition(status, "Ready");
+  if (status.preflight !== undefined && members.length === 0) return "AwaitingCutover";
   if (ready?.reason === "WritesNotDurable") return "NotDurable";
   if (ready?.reason === "NoPrimary" && mayOnlyBeCutOff(observation)) return "Unknown";
   if (ready?.status !== "True") return ready?.status === "False" ? "Down" : "Unknown";
@@ -274,6 +283,9 @@ function summaryOf(observation: Observation, health: Health): string {
       ? `${primary} is primary, but other pods may not reach it`
       : "No member that may be primary answers";
     return `${state}. The operator last reported: ${last}`;
+  }
+  if (health === "AwaitingCutover") {
+    return `No member runs until the StatefulSet ${cluster.metadata.name} is replaced.`;
   }
   if (health === "Down") return outageSummary(observation);
   if (health === "NotDurable") {

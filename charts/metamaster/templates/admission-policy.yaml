@@ -12,7 +12,7 @@ spec:
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
-      - apiGroups: ["", apps, batch, policy, rbac.authorization.k8s.io, coordination.k8s.io, metamaster.io]
+      - apiGroups: ["", apps, batch, policy, rbac.authorization.k8s.io, coordination.k8s.io, discovery.k8s.io, metamaster.io]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE, DELETE]
         resources: ["*", pods/status]
@@ -78,6 +78,12 @@ spec:
         object.spec.?externalIPs.orValue([]).all(ip, oldObject != null && ip in oldObject.spec.?externalIPs.orValue([])) &&
         object.spec.?selector[?'metamaster.io/cluster'].orValue('') == variables.cluster)
       message: a Service of the operator must select the pods of its cluster, and may have neither externalIPs nor the type ExternalName
+    # kube-proxy ignores a slice with the label headless, so such a slice only adds DNS records.
+    - expression: >-
+        variables.kind != 'EndpointSlice' || variables.versions.all(o,
+        'service.kubernetes.io/headless' in o.metadata.labels &&
+        o.metadata.labels[?'endpointslice.kubernetes.io/managed-by'] == optional.of('metamaster.io'))
+      message: the operator may write only its own EndpointSlices, which must be those of a headless Service
     - expression: >-
         !(variables.written in ['StatefulSet', 'PodDisruptionBudget']) ||
         object.spec.?selector.?matchLabels[?'metamaster.io/cluster'].orValue('') == variables.cluster

@@ -40,6 +40,21 @@ export const primaryService = section(
   {
     labels: strings("labels are added to the Service.").default({}),
     annotations: strings("annotations are added to the Service.").default({}),
+    aliases: z
+      .array(
+        z
+          .string()
+          .max(127)
+          .regex(/^([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)?[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/)
+          .meta({ description: "A DNS name, as `SERVICE` or `HOSTNAME.SERVICE`." }),
+      )
+      .max(128)
+      .default([])
+      .meta({
+        description:
+          "aliases lists DNS names in this namespace that should resolve to the address of `<name>-primary`, such as `meta-0.peers`. Their Service (here `peers`) must be headless and have no selector. The operator gives it an EndpointSlice. `kubectl metamaster adopt` uses this field to keep the DNS names of a StatefulSet's pods.",
+        "x-kubernetes-list-type": "set",
+      }),
     spec,
   },
 );

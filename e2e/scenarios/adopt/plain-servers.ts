@@ -16,7 +16,9 @@ export interface PlainServer {
   readonly readKeys: string;
 }
 
-const REDIS = "redis-cli -h kvrocks -p 6666";
+/** The clients' address is in the variable `HOST`. */
+const REDIS = "redis-cli -h $HOST -p 6666";
+const TOOLS = ["redis-cli", "getent"];
 
 /** The nodes can't pull the official image, so this one has its name. */
 export const kvrocks: PlainServer = {
@@ -24,9 +26,11 @@ export const kvrocks: PlainServer = {
   async buildImage(root) {
     const program = await installKvrocks();
     await busyboxRoot(root);
-    for (const path of [program, "/usr/bin/redis-cli"]) await addLibraries(root, path);
+    for (const path of [program, ...TOOLS.map((tool) => `/usr/bin/${tool}`)]) {
+      await addLibraries(root, path);
+    }
     await copyFile(program, join(root, "bin/kvrocks"));
-    await copyFile("/usr/bin/redis-cli", join(root, "bin/redis-cli"));
+    for (const tool of TOOLS) await copyFile(`/usr/bin/${tool}`, join(root, "bin", tool));
     const Env = ["PATH=/bin", `LD_LIBRARY_PATH=${join(dirname(program), "../lib")}`];
     return { names: ["docker.io/apache/kvrocks:2.14.0"], layers: [root], config: { Env } };
   },
@@ -36,7 +40,7 @@ export const kvrocks: PlainServer = {
   readKeys: `${REDIS} keys '*'`,
 };
 
-const SQL = "mariadb --no-defaults -h mariadb -u root -N -e";
+const SQL = "mariadb --no-defaults -h $HOST -u root -N -e";
 
 /** With the labels of a Helm chart, and the image's own entry point. */
 export const mariadb: PlainServer = {

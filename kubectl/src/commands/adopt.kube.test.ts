@@ -1,9 +1,15 @@
+import { once } from "node:events";
 import type { V1PodSpec, V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { parseAllDocuments } from "yaml";
 import { KubectlPlugin } from "../../../e2e/cluster/kubectl-plugin.ts";
 import { textOf } from "../../../e2e/docs/documents.ts";
+import { nameOf } from "../../../operator/src/base/object.ts";
+import { failPodOfJob, jobsOf } from "../../../operator/src/testing/fake-jobs.ts";
 import { OperatorFixture } from "../../../operator/src/testing/operator-fixture.ts";
+import { Objects } from "../adoption/objects.ts";
+import { readWorkload } from "../adoption/workload.ts";
+import { KubeApi } from "../kube-api.ts";
 
 // No controller runs, so the tests create the StatefulSet's pod and claim.
 
@@ -46,25 +52,21 @@ async function adopt(from: string | RegExp = "", to = "", flags = ["--durability
   return await plugin.run("adopt", `statefulset/${name}`, "--bucket=s3://bucket/db", ...flags);
 }
 
-const leftover = object("PersistentVolumeClaim", "storage-kvrocks-2", {
-  spec: { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "1Gi" } } },
-});
-const SET = "  serviceName:";
-const VOLUME = /    - metadata: [^]*/;
-
+// adoption.test.ts has the refusals that need no API server.
 test.each<[string, string | RegExp, string, string[]?]>([
-  ["has 3 replicas", SET, "  replicas: 3\n$&"],
-  ["would be deleted", SET, "  persistentVolumeClaimRetentionPolicy: { whenDeleted: Delete }\n$&"],
-  ["2 volumeClaimTemplates", VOLUME, "$&$&"],
-  ["volumes of earlier pods", VOLUME, `$&---\n${JSON.stringify(leftover)}`],
-  ["without subPath", "mountPath:", "subPath: db, $&"],
-  ["hostNetwork", "      containers:", "      hostNetwork: true\n$&"],
-  ["the name of the Service", "name: kvrocks", "$&-primary"],
+  ["pass it with --pod", "  serviceName:", "  replicas: 3\n$&"],
+  ["has no pod other-0", "", "", ["--pod=other-0"]],
+  ["which the sidecar uses", "containerPort: 6666", "containerPort: 8400"],
   ["Add --durability", "", "", []],
-  ['"wrong" not found', "", "", ["--durability=OnSync", "--secret=wrong"]],
+  ["no Secret wrong", "", "", ["--durability=OnSync", "--secret=wrong"]],
 ])("adopt refuses with: %s", async (...[reason, from, to, flags]) => {
   const result = await adopt(from, to, flags);
   expect(result).toEqual({ code: 1, out: "", err: expect.stringContaining(reason) });
+});
+
+test("a Deployment is refused with a pointer to the steps by hand", async () => {
+  const { code, err } = await plugin.run("adopt", "deployment/db", "--bucket=s3://bucket/db");
+  expect([code, err]).toEqual([1, expect.stringContaining("docs/guides/existing-data.md")]);
 });
 
 test.each<[string, string | RegExp, string, object]>([
@@ -77,13 +79,63 @@ test.each<[string, string | RegExp, string, object]>([
   ["a gRPC probe", "tcpSocket: { port: redis", "grpc: { port: 6666", { gate: "HoldStart" }],
   ["no listed port", / {10}ports:.*\n.*\n/, "", { health: { tcp: "127.0.0.1:6666" } }],
 ])("adopt takes a master with %s", async (_name, from, to, spec) => {
-  const route = { ports: [{ port: 6666, targetPort: 8402 }] };
-  expect(objectsOf((await adopt(from, to)).out)).toMatchObject([{ spec }, { spec: route }]);
+  expect(objectsOf((await adopt(from, to)).out)).toMatchObject([{ spec }]);
+});
+
+test("beside the old StatefulSet, the operator only checks, and reports a name that is taken", async () => {
+  const { name, server } = fixture;
+  const [resource = {}] = objectsOf((await adopt()).out);
+  await fixture.create(object("Service", `${name}-primary`, { spec: { ports: [{ port: 1 }] } }));
+  await fixture.create(resource);
+  await fixture.untilCondition("Degraded", /^True SpecNotApplied .*the operator did not create it/);
+  expect(await plugin.run("status", name)).toMatchObject({
+    code: 5,
+    out: expect.stringContaining("not adopted yet"),
+  });
+
+  await server.kubectl(["delete", `service/${name}-primary`]);
+  await server.kubectl(["annotate", `mmc/${name}`, "metamaster.io/preflight-requested-at=now"]);
+  await fixture.untilCondition("Progressing", /^True Updating .*checks are running/);
+  // The operator reads only the pod, and may delete the Job before that has a status.
+  await failPodOfJob(fixture, "preflight", "ClusterExists");
+  await fixture.untilCondition("Degraded", /^True SpecNotApplied .*ClusterExists/);
+  await fixture.until(
+    "the Job is deleted",
+    async () => (await jobsOf(fixture, "preflight")).length === 0,
+  );
+  await fixture.expectNoWrites(3000);
+  expect((await fixture.statefulSet()).metadata?.ownerReferences).toBeUndefined();
+
+  // An accident, such as `helm uninstall`, doesn't start the members. The label of a cutover does.
+  await server.kubectl(["delete", `sts/${name}`, `pod/${name}-0`]);
+  await fixture.untilCondition("Degraded", /was deleted without a cutover/);
+  await server.kubectl(["label", `pvc/storage-${name}-0`, `metamaster.io/cluster=${name}`]);
+  await fixture.until("the members start", async () => !(await fixture.isGone("statefulset")));
+});
+
+test("aliases get a slice, and a Service that can't serve them is reported", async () => {
+  const { name, server } = fixture;
+  const slice = ["get", "endpointslices", "-l", `kubernetes.io/service-name=${name}-peers`];
+  const read = () => server.kubectl([...slice, "-o=jsonpath={..addresses[*]} {..hostname}"]);
+  await fixture.apply({ primaryService: { aliases: [`a.${name}-peers`, `b.${name}-peers`] } });
+  await fixture.startMembers(3);
+  await fixture.untilCondition("Degraded", /peers, which is missing or not headless/);
+
+  const spec = { clusterIP: "None", selector: { app: "other" } };
+  await fixture.create(object("Service", `${name}-peers`, { spec }));
+  await fixture.untilCondition("Degraded", /whose selector lets clients bypass the sidecar/);
+  await fixture.patch("service", { spec: { selector: null } }, `${name}-peers`);
+  await fixture.untilCondition("Degraded", /^False/);
+  const address = ((await fixture.get("service", `${name}-primary`)) as V1Service).spec?.clusterIP;
+  expect(await read()).toBe(`${address} ${address} a b`);
+
+  await fixture.patch("mmc", { spec: { primaryService: { aliases: [] } } });
+  await fixture.until("the slice is deleted", async () => (await read()).trim() === "");
 });
 
 test("the adopted member starts alone, and a forgotten Service is named", async () => {
   const { name, server } = fixture;
-  const [resource = {}, service = {}] = objectsOf((await adopt()).out);
+  const [resource = {}] = objectsOf((await adopt()).out);
   expect(await fixture.isGone("mmc")).toBe(true);
   await server.kubectl(["delete", `sts/${name}`, `pod/${name}-0`]);
   await fixture.create(resource);
@@ -100,7 +152,8 @@ test("the adopted member starts alone, and a forgotten Service is named", async 
     "metamaster.io/proxied-ports=6666",
   ]);
   await fixture.untilCondition("Degraded", /The Service meta\d+ can lead to standbys/);
-  await fixture.create(service);
+  const selector = { "metamaster.io/serving": "true" };
+  await fixture.patch("service", { spec: { selector, ports: [{ port: 6666, targetPort: 8402 }] } });
   await fixture.untilCondition("Degraded", /^False/);
   await fixture.patch("mmc", { spec: { durability: "OnSync" } });
   await fixture.untilCondition("Stalled", /First set its targetPort/);
@@ -108,11 +161,35 @@ test("the adopted member starts alone, and a forgotten Service is named", async 
   await expect(fixture.patch("mmc", renamed)).rejects.toThrow("metadata.name is immutable");
 });
 
+test("leave waits for a first member that doesn't answer, and stops nothing in that time", async () => {
+  const { name, pods } = fixture;
+  await fixture.apply();
+  await fixture.startMembers(3);
+  pods.silence(0);
+  pods.setRole(1, "Primary", 10, 2);
+  await fixture.untilCondition("Ready", /^True .*-1 is primary/);
+  expect(await plugin.run("leave", name, "--yes", "--timeout=1s")).toMatchObject({
+    code: 1,
+    err: expect.stringMatching(/-0 doesn't answer.*Nothing was changed/s),
+  });
+
+  const leaving = plugin.start("leave", name, "--yes");
+  const nextNote = async () => String(await once(leaving.stderr, "data"));
+  try {
+    expect(await nextNote()).toContain("-0 doesn't answer");
+    expect((await fixture.cluster()).spec.replicas).toBe(3);
+    pods.setRole(0, "Standby", 10, 2);
+    expect(await nextNote()).toContain("Checking that a Job can reach the bucket");
+  } finally {
+    leaving.kill();
+  }
+});
+
 function requiring(key: string, operator: string, ...values: string[]): object {
   return { matchExpressions: [{ key, operator, values }] };
 }
 
-test("adopt warns only of the budgets and network policies that select the master", async () => {
+test("only the budgets and network policies that select the master belong to its workload", async () => {
   const app = fixture.name;
   const matching = {
     empty: {},
@@ -142,12 +219,13 @@ test("adopt warns only of the budgets and network policies that select the maste
     }),
   ]);
   await fixture.create({ apiVersion: "v1", kind: "List", items });
+  await adopt();
 
-  const { err } = await adopt();
-  const reported = (kind: string): string[] =>
-    Object.keys(selectors).filter((name) => err.includes(`The ${kind} ${name} `));
-
-  expect(reported("PodDisruptionBudget")).toEqual(Object.keys(matching));
+  const api = await KubeApi.open({ kubeconfig: fixture.server.kubeconfig }, plugin.kubectl);
+  const { budgets, policies } = await readWorkload(new Objects(api), app, undefined).finally(
+    api.close,
+  );
+  expect(budgets.map(nameOf)).toEqual(Object.keys(matching).toSorted());
   // Unlike a budget, a NetworkPolicy without a selector applies to all pods.
-  expect(reported("NetworkPolicy")).toEqual([...Object.keys(matching), "missing"]);
+  expect(policies.map(nameOf)).toEqual([...Object.keys(matching), "missing"].toSorted());
 });

@@ -50,20 +50,33 @@ export async function switchoverCommand(
   checkTarget(cluster, target);
 
   const sinceMs = clock.monotonicMs();
-  const requestedAt = new Date(clock.wallMs()).toISOString();
-  await api.patch(clusterPath(api.namespace, name), {
-    spec: { switchover: { target, requestedAt } },
-  });
-  const instead = before === undefined ? "" : ` instead of ${before}`;
-  context.printNote(`Requested ${target} as primary${instead}.`);
-
-  await waitForSwitchover(context, name, { target, requestedAt }, timeout);
+  await switchOver(context, cluster, target, timeout);
   const seconds = Math.round((clock.monotonicMs() - sinceMs) / 1000);
   context.printResult(
     { primary: target, changed: true },
     () => `${target} is primary after ${seconds} s. ${evidenceText(cluster)}`,
   );
   return exitCodes.ok;
+}
+
+/**
+ * Sets `spec.switchover` to the standby `target`, and waits until its master serves. Throws if the
+ * switchover fails, or after `timeout` seconds.
+ */
+export async function switchOver(
+  context: CommandContext,
+  { metadata: { name }, status }: MetaMasterCluster,
+  target: string,
+  timeout: number,
+): Promise<void> {
+  const api = await context.api();
+  const requestedAt = new Date(context.clock.wallMs()).toISOString();
+  await api.patch(clusterPath(api.namespace, name), {
+    spec: { switchover: { target, requestedAt } },
+  });
+  const instead = status?.primary === undefined ? "" : ` instead of ${status.primary}`;
+  context.printNote(`Requested ${target} as primary${instead}.`);
+  await waitForSwitchover(context, name, { target, requestedAt }, timeout);
 }
 
 /**

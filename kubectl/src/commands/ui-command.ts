@@ -27,6 +27,7 @@ const levels: Readonly<Record<Health, MembersView["level"]>> = {
   NotDurable: "Bad",
   Down: "Bad",
   Unknown: "Unknown",
+  AwaitingCutover: "Unknown",
 };
 
 /**

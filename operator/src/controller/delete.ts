@@ -6,6 +6,7 @@ import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
+import { isAliasSlice } from "../objects/aliases.ts";
 import { wasUsed } from "../objects/founding-lease.ts";
 import { namespaceOf, selectorLabels } from "../objects/metadata.ts";
 import { clusterRoleBindingName } from "../objects/rbac.ts";
@@ -42,6 +43,7 @@ export async function continueDeletion(
   const isReleased = set !== undefined && (set.metadata?.ownerReferences ?? []).length === 0;
   if (isReleased || cluster.metadata.finalizers?.includes("orphan") === true) return undefined;
 
+  await deleteAliases(cluster, { store, writer });
   if (set !== undefined && !isDeleting(set)) await writer.delete(set);
   // While the StatefulSet is recreated for new volumes, the pods have no owner for a moment.
   for (const pod of store.listOf("Pod", cluster)) if (isOrphan(pod)) await writer.delete(pod);
@@ -82,6 +84,19 @@ export async function continueDeletion(
   const binding = store.get("ClusterRoleBinding", clusterRoleBindingName(cluster));
   if (binding !== undefined) await writer.delete(binding);
   return undefined;
+}
+
+/**
+ * Deletes the EndpointSlices of the aliases at once. A pod on a lost node can keep the resource for
+ * long, and a plain master may need these DNS names.
+ */
+async function deleteAliases(
+  cluster: MetaMasterCluster,
+  { store, writer }: Pick<DeletionDeps, "store" | "writer">,
+): Promise<void> {
+  for (const slice of store.listOf("EndpointSlice", cluster).filter(isAliasSlice)) {
+    await writer.delete(slice);
+  }
 }
 
 /**

@@ -7,6 +7,7 @@ import {
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
+import { nameOf } from "../base/object.ts";
 import { RejectedError, statusCodeOf } from "../kube/api-errors.ts";
 import type { ApiLookup } from "../kube/api-lookup.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
@@ -18,6 +19,7 @@ import { NodeCheck, type NodeCheckDeps } from "../members/node-check.ts";
 import type { OperatorReach } from "../members/operator-reach.ts";
 import { ReplicationLag } from "../members/replication-lag.ts";
 import type { ReadMemberReport } from "../members/status-client.ts";
+import { aliasSlices, isAliasSlice } from "../objects/aliases.ts";
 import { clusterObjects, render } from "../objects/cluster-objects.ts";
 import { FINALIZER, namespaceOf } from "../objects/metadata.ts";
 import { outdatedSidecar, restartedAt, type Rendering } from "../objects/rendering.ts";
@@ -40,6 +42,7 @@ import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, EssentialObjects } from "./essential-objects.ts";
 import { FoundingGate } from "./founding/founding-gate.ts";
+import { Preflight, reportOf, type AwaitedSet } from "./founding/preflight.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
@@ -106,6 +109,7 @@ interface Memory {
   readonly essentials: EssentialObjects;
   readonly backups: Backups;
   readonly founding: FoundingGate;
+  readonly preflight: Preflight;
   /** The switchovers that were tried. The status has a copy, which survives an operator restart. */
   attempts: Attempts;
   /** The last result of `replaceStalledPrimary`. */
@@ -114,6 +118,9 @@ interface Memory {
   /** When the status last changed in more than the position of the log. */
   statusChangedMs: number;
 }
+
+/** What a reconciliation has found out. The rest of the state is read when the status is written. */
+type ObservedState = Omit<ClusterState, "nowMs" | "service" | "slices">;
 
 /** The inputs of one reconciliation. */
 interface Context {
@@ -177,9 +184,11 @@ export class Reconciler {
     const set = store.get("StatefulSet", name, namespace);
     const context: Context = { cluster, members, set, memory };
     try {
-      return cluster.metadata.deletionTimestamp === undefined
+      if (cluster.metadata.deletionTimestamp !== undefined) return await this.#delete(context);
+      const awaited = await memory.preflight.awaitedSet(context);
+      return awaited === undefined
         ? await this.#reconcileSpec(context)
-        : await this.#delete(context);
+        : await this.#awaitCutover(context, awaited);
     } catch (error) {
       // An object has changed since it was read. The watch delivers the change soon.
       if (statusCodeOf(error) === 409) return this.#config.busyMs;
@@ -212,10 +221,26 @@ export class Reconciler {
       essentials: new EssentialObjects(this.#deps),
       backups: new Backups(this.#config.image, this.#deps),
       founding: new FoundingGate(this.#config.image, this.#deps, this.#config.pullSecrets),
+      preflight: new Preflight(this.#config, this.#deps),
       stall: {},
       statusUpdatedMs: -Infinity,
       statusChangedMs: -Infinity,
     };
+  }
+
+  /**
+   * Advances the preflight checks of a cluster that waits to replace a StatefulSet, and reports
+   * their result. Returns the milliseconds until the next reconciliation.
+   */
+  async #awaitCutover({ cluster, memory }: Context, awaited: AwaitedSet): Promise<number> {
+    const preflight = await memory.preflight.advance(cluster);
+    const state = { cluster, members: [], replicas: 0, runs: { preflight } };
+    await this.#writeStatus(memory, { ...state, ...reportOf(cluster, preflight, awaited) });
+
+    // The operator doesn't watch other people's StatefulSets. Once this one is scaled to zero, the
+    // service is down until the operator notices its deletion.
+    const isBusy = preflight.state === "Running" || awaited === "Stopped";
+    return isBusy ? this.#config.busyMs : this.#config.steadyMs;
   }
 
   /**
@@ -430,7 +455,26 @@ export class Reconciler {
         if (manifest.kind === "StatefulSet") await this.#deps.writer.dryRun(manifest, set);
       }
     }
-    return await applyObjects(clusterObjects(cluster, { ...config, canary }), this.#deps);
+    const changed = await applyObjects(clusterObjects(cluster, { ...config, canary }), this.#deps);
+    await this.#applyAliases(cluster);
+    return changed;
+  }
+
+  /**
+   * Applies the EndpointSlices for `spec.primaryService.aliases`, and deletes those of removed
+   * ones.
+   */
+  async #applyAliases(cluster: MetaMasterCluster): Promise<void> {
+    const { store, writer } = this.#deps;
+    const { service, slices } = this.#networkFacts(cluster);
+    // Without the Service, its address is unknown. The watch reports its creation in a moment.
+    if (service === undefined) return;
+
+    const wanted = aliasSlices(cluster, service, store.userServices(namespaceOf(cluster)));
+    await applyObjects(wanted, this.#deps);
+    for (const slice of slices.filter(isAliasSlice)) {
+      if (!wanted.some((each) => nameOf(each) === nameOf(slice))) await writer.delete(slice);
+    }
   }
 
   /**
@@ -538,26 +582,28 @@ export class Reconciler {
     }
   }
 
-  /**
-   * Reconciles the cluster's initialization and its backups, then writes the status if it has
-   * changed, and records events for the changes. If only the position of the log has changed, it
-   * writes at most once per minute.
-   */
-  async #updateStatus(
-    memory: Memory,
-    state: Omit<ClusterState, "nowMs" | "service" | "slices">,
-  ): Promise<void> {
-    const { writer, recorder, clock } = this.#deps;
+  /** Reconciles the cluster's initialization and its backups, and then writes the status. */
+  async #updateStatus(memory: Memory, state: ObservedState): Promise<void> {
     const { cluster } = state;
     const founding = await memory.founding.reconcile(state);
     const forJobs = { ...state, cluster: withPullSecrets(cluster, this.#config.pullSecrets) };
     const runs = { ...(await memory.backups.reconcile(forJobs, founding)), founding };
+    await this.#writeStatus(memory, { ...state, runs });
+  }
+
+  /**
+   * Writes the status if it has changed, and records events for the changes. If only the position
+   * of the log has changed, it writes at most once per minute.
+   */
+  async #writeStatus(memory: Memory, state: ObservedState): Promise<void> {
+    const { writer, recorder, clock } = this.#deps;
+    const { cluster } = state;
     const known = {
       ...state,
       ...this.#networkFacts(cluster),
       replacement: memory.stall.replacement,
     };
-    const status = statusOf({ ...known, runs, attempts: memory.attempts, nowMs: clock.wallMs() });
+    const status = statusOf({ ...known, attempts: memory.attempts, nowMs: clock.wallMs() });
 
     const change = statusChangeOf(cluster.status, status);
     const nowMs = clock.monotonicMs();

@@ -61,7 +61,7 @@ export function statusOf(observed: ClusterState): Status {
   const { metadata, spec, status: before } = cluster;
   const primary = primaryOf(members);
   const ship = primary?.report?.ship;
-  const runs = state.runs ?? before;
+  const runs: Status = state.runs ?? before ?? {};
   const current = conditionTypes
     .filter((type) => type !== "BackupsHealthy" || spec.backup !== undefined)
     .map((type) => conditionOf(type, state));
@@ -100,9 +100,10 @@ export function statusOf(observed: ClusterState): Status {
     ),
     ...optionalField("masterStart", masterStartOf(state)),
     ...optionalField("rollout", rolloutStatusOf(state)),
-    ...optionalField("founding", runs?.founding),
-    ...optionalField("backup", runs?.backup),
-    ...optionalField("drill", runs?.drill),
+    ...optionalField("preflight", runs.preflight),
+    ...optionalField("founding", runs.founding),
+    ...optionalField("backup", runs.backup),
+    ...optionalField("drill", runs.drill),
     ...optionalField(
       "switchover",
       completedSwitchover(spec.switchover, before?.switchover, result, nowMs),

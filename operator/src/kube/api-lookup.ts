@@ -5,6 +5,7 @@ import type {
   V1Lease,
   V1PersistentVolume,
   V1Pod,
+  V1StatefulSet,
 } from "@kubernetes/client-node";
 import { heapBytes } from "../base/heap-bytes.ts";
 import type { Manifest } from "../base/object.ts";
@@ -55,6 +56,11 @@ export class ApiLookup {
    */
   async pod(name: string, namespace: string): Promise<V1Pod | undefined> {
     return await this.#find(`/api/v1/namespaces/${namespace}/pods/${name}`);
+  }
+
+  /** Fetches a StatefulSet, also one that isn't the operator's. Undefined if it doesn't exist. */
+  async statefulSet(name: string, namespace: string): Promise<V1StatefulSet | undefined> {
+    return await this.#find(`/apis/apps/v1/namespaces/${namespace}/statefulsets/${name}`);
   }
 
   /** Fetches a Lease. Returns undefined if it doesn't exist. */

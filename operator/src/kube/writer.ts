@@ -66,7 +66,7 @@ export class Writer {
   /**
    * Tests `apply` with a dry run, which changes nothing. Throws `RejectedError` if `apply` would.
    */
-  async dryRun(manifest: Manifest, current: KubeObject): Promise<void> {
+  async dryRun(manifest: Manifest, current: KubeObject | undefined): Promise<void> {
     if (!this.#isUpToDate(manifest, current)) await this.#apply(manifest, current, true);
   }
 

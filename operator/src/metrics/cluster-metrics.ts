@@ -87,8 +87,8 @@ const metrics: readonly ClusterMetric[] = [
   },
   {
     name: "metamaster_cluster_members_desired",
-    help: "Desired number of members.",
-    samples: ({ spec }) => [[spec.replicas]],
+    help: "Desired number of members. 0 while the StatefulSet that is to be adopted still exists.",
+    samples: ({ spec, status }) => [[status?.preflight === undefined ? spec.replicas : 0]],
   },
   {
     name: "metamaster_cluster_members_ready",

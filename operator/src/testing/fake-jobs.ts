@@ -26,13 +26,27 @@ export async function jobsOf({ server, name }: OperatorFixture, run: string): Pr
   return (JSON.parse(text) as { items: V1Job[] }).items;
 }
 
-/** Waits for a Job without a result, and lets its command end with this error. */
+/** Waits for a Job without a result, and lets its command and then the Job fail with this error. */
 export async function failJob(
   fixture: OperatorFixture,
   run: string,
   code: string,
   details: object = {},
 ): Promise<void> {
+  const job = await failPodOfJob(fixture, run, code, details);
+  await finishJob(fixture, job, new Date().toISOString(), "BackoffLimitExceeded");
+}
+
+/**
+ * Waits for a Job without a result, and gives it a pod whose command has failed with this error.
+ * Returns the Job's name. The Job's own status stays unchanged.
+ */
+export async function failPodOfJob(
+  fixture: OperatorFixture,
+  run: string,
+  code: string,
+  details: object = {},
+): Promise<string> {
   let job: V1Job | undefined;
   await fixture.until(`a ${run} runs`, async () => {
     job = (await jobsOf(fixture, run)).find(({ status }) => status?.conditions === undefined);
@@ -47,10 +61,5 @@ export async function failJob(
   await fixture.patchStatus("pod", name, {
     containerStatuses: [{ ...container, state: { terminated: { exitCode: 1, message } } }],
   });
-  await finishJob(
-    fixture,
-    job?.metadata?.name ?? "",
-    new Date().toISOString(),
-    "BackoffLimitExceeded",
-  );
+  return job?.metadata?.name ?? "";
 }

@@ -32,7 +32,7 @@ const startOf: Readonly<Record<string, number>> = {
   skipFsync: 11,
   shipPartialRecords: 13,
   trustLeaseTimestamps: 34,
-  unreachableMeansDead: 120,
+  unreachableMeansDead: 164,
   dropPreparedTransactions: 27,
   shipBeforeCheckpointAfterReopen: 476,
   trustObjectNames: 2,

@@ -5,7 +5,7 @@ import { MetaMasterError } from "./errors.ts";
  * a format needs a new number here, and new samples (docs/decisions/0071).
  */
 export const FORMAT_VERSIONS = {
-  cluster: 1,
+  cluster: 2,
   entry: 1,
   snapshot: 1,
   encryption: 1,

@@ -142,7 +142,7 @@ test("fetches a corrupt identity again, and refuses an object that is too large"
 
 test("refuses a newer format", async () => {
   const each = parts();
-  each.store.poke(CLUSTER_KEY, encodeCluster({ ...identity, formatVersion: 2 }));
+  each.store.poke(CLUSTER_KEY, encodeCluster({ ...identity, formatVersion: 3 }));
   await expect(openCluster(each, none, never)).rejects.toMatchObject({
     code: "FormatTooNew",
     kind: "invalid",

@@ -1,7 +1,7 @@
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError, hasCode, isKind } from "../base/errors.ts";
 import { KEEP_DISK } from "../base/only-copy.ts";
-import { checkVersion, FORMAT_VERSIONS } from "../base/format-versions.ts";
+import { checkVersion } from "../base/format-versions.ts";
 import type { Random } from "../base/random.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
@@ -10,7 +10,7 @@ import { CLUSTER_KEY, LOG_PREFIX, logKey, SNAPSHOT_PREFIX, type WriterId } from 
 import { Check, parseJson } from "./format/image-json.ts";
 import { isSealed, sealJson } from "./format/sealed-json.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-location.ts";
-import type { ClusterIdentity, Continuation, LogReader } from "./log-types.ts";
+import type { ClusterEnd, ClusterIdentity, Continuation, LogReader } from "./log-types.ts";
 import { isOurs } from "./own-objects.ts";
 
 /**
@@ -20,6 +20,15 @@ import { isOurs } from "./own-objects.ts";
 const CLUSTER_BYTES_MAX = 65_536;
 const NAME_PATTERN = /^[A-Za-z0-9._-]{1,63}$/;
 const URL_PATTERN = /^[a-z0-9]+:\/\/[\x21-\x7e]{1,2000}$/;
+const TIME_PATTERN = /^[0-9TZ:.+-]{1,40}$/;
+
+/**
+ * The format version of a `cluster.json` without the field `ended`. Every release can read it, so
+ * members can be upgraded and downgraded one at a time.
+ */
+export const VERSION_WITHOUT_END = 1;
+/** The format version with `ended`. It stops the releases that would ignore that field. */
+const VERSION_WITH_END = 2;
 
 /** Where the first data of a new cluster comes from. */
 export type ClusterOrigin = Pick<ClusterIdentity, "hasFounder" | "restorer" | "continues">;
@@ -58,6 +67,7 @@ export interface ClusterExpectation {
  *   URL is not the expected one.
  * - `ClusterMissing` (invalid) if `cluster.json` is missing, although a uid is expected or the bucket
  *   has a log.
+ * - `ClusterEnded` (invalid) if `metamaster leave` has ended the cluster.
  * - `ClusterFileCorrupt`, `FormatTooNew`, and the bucket's own errors.
  */
 export async function openCluster(
@@ -69,15 +79,57 @@ export async function openCluster(
     (await readCluster(deps.bucket, signal, expected.uid)) ??
     (await createCluster(deps, expected, signal)).cluster;
 
+  checkNameAndLocation(found, expected, deps.bucket.url);
+  checkNotEnded(found, deps.bucket.url);
+  return found;
+}
+
+/**
+ * Throws `ClusterCopied` or `ClusterNameDiffers` (invalid) unless the cluster that was found at
+ * `url` has the expected location and name.
+ */
+export function checkNameAndLocation(
+  found: ClusterIdentity,
+  expected: Omit<ClusterExpectation, "uid">,
+  url: string,
+): void {
   checkLocation(found, expected.location);
   if (found.name !== expected.name) {
     throw new MetaMasterError(
       "ClusterNameDiffers",
-      `${deps.bucket.url} belongs to the cluster ${found.name}, but this member's cluster is named ${expected.name}.`,
+      `${url} belongs to the cluster ${found.name}, but this member's cluster is named ${expected.name}.`,
       { details: { found: found.name, expected: expected.name } },
     );
   }
-  return found;
+}
+
+/** Throws `ClusterEnded` (invalid) if the cluster that was found at `url` has ended. */
+export function checkNotEnded(found: ClusterIdentity | undefined, url: string): void {
+  if (found?.ended !== undefined) throw clusterEndedError(found.name, found.ended, url);
+}
+
+/** Builds the error for an attempt to use the cluster `name` at `url` after it has ended. */
+export function clusterEndedError(name: string, ended: ClusterEnd, url: string): MetaMasterError {
+  return new MetaMasterError(
+    "ClusterEnded",
+    `The cluster ${name} in ${url} was ended by \`metamaster leave\` at ${ended.at}. Its newest data was left in the data directory of ${ended.member}.`,
+    { details: { ...ended } },
+  );
+}
+
+/**
+ * Overwrites `cluster.json` to record that the cluster has ended. If `ended` is undefined, it
+ * removes that record instead.
+ */
+export async function storeEnd(
+  bucket: Bucket,
+  cluster: ClusterIdentity,
+  ended: ClusterEnd | undefined,
+  signal: AbortSignal,
+): Promise<void> {
+  const formatVersion = ended === undefined ? VERSION_WITHOUT_END : VERSION_WITH_END;
+  const bytes = encodeCluster({ ...cluster, formatVersion, ended });
+  await bucket.put(CLUSTER_KEY, bytesSource(bytes), { signal });
 }
 
 function foreignClusterError(url: string, found: string, expected: string): MetaMasterError {
@@ -163,7 +215,7 @@ export async function createCluster(
   }
 
   const mine: ClusterIdentity = {
-    formatVersion: FORMAT_VERSIONS.cluster,
+    formatVersion: VERSION_WITHOUT_END,
     name,
     uid: Buffer.from(random.bytes(16)).toString("hex"),
     createdAt: new Date(clock.wallMs()).toISOString(),
@@ -181,6 +233,15 @@ export async function createCluster(
     "SlotVanished",
     `${CLUSTER_KEY} in ${bucket.url} existed, and was gone a moment later.`,
   );
+}
+
+/**
+ * Throws `ClusterMissing` (invalid) if the prefix has entries or snapshots, as `createCluster`
+ * would. Call it for a prefix without `cluster.json`.
+ */
+export async function checkNoRemains(bucket: Bucket, signal: AbortSignal): Promise<void> {
+  const known = await findEntryOrSnapshot(bucket, signal);
+  if (known !== undefined) throw identityLostError(bucket, known);
 }
 
 /**
@@ -218,7 +279,8 @@ function identityLostError({ url }: Bucket, key: string): MetaMasterError {
  *
  * Only a primary may call this. It passes its own claim, whose presence proves that the prefix was
  * not emptied. If the claim is missing too, this throws `ClusterMissing` (invalid) and stores
- * nothing. Throws `ForeignCluster` (invalid) if another cluster has started in the prefix.
+ * nothing. Throws `ForeignCluster` (invalid) if another cluster has started in the prefix, and
+ * `ClusterEnded` (invalid) if this one has ended.
  */
 export async function restoreIdentity(
   bucket: Bucket,
@@ -234,6 +296,7 @@ export async function restoreIdentity(
     if (!isDamaged) throw error;
     return undefined;
   });
+  checkNotEnded(found, bucket.url);
   if (found !== undefined) return false;
 
   const header = (await reader.read(claim.slot, signal))?.header;
@@ -267,6 +330,21 @@ export async function checkNotDeleted(
   if ((await readCluster(bucket, signal, uid)) === undefined) {
     throw await clusterDeletedError(bucket, signal);
   }
+}
+
+/**
+ * Reads `cluster.json` to check that a member may still write to the log. Throws like
+ * `checkNotDeleted`, and also `ClusterEnded` (invalid). Readers use `checkNotDeleted` instead,
+ * because an ended cluster stays readable.
+ */
+export async function checkNotDeletedOrEnded(
+  bucket: Bucket,
+  { uid }: ClusterIdentity,
+  signal: AbortSignal,
+): Promise<void> {
+  const found = await readCluster(bucket, signal, uid);
+  if (found === undefined) throw await clusterDeletedError(bucket, signal);
+  checkNotEnded(found, bucket.url);
 }
 
 /**
@@ -307,6 +385,7 @@ export function encodeCluster(identity: ClusterIdentity): Uint8Array {
     restorer: identity.restorer,
     hasBackups,
     continues,
+    ended: identity.ended,
   });
 }
 
@@ -329,7 +408,7 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     formatVersion,
     name: check.text(raw["name"], "name", NAME_PATTERN),
     uid: check.text(raw["uid"], "uid", /^[\x21-\x7e]{1,128}$/),
-    createdAt: check.text(raw["createdAt"], "createdAt", /^[0-9TZ:.+-]{1,40}$/),
+    createdAt: check.text(raw["createdAt"], "createdAt", TIME_PATTERN),
     ...(raw["url"] === undefined ? {} : { url: check.text(raw["url"], "url", URL_PATTERN) }),
     ...(raw["hasFounder"] === true ? { hasFounder: true } : {}),
     ...(raw["restorer"] === undefined
@@ -339,6 +418,17 @@ export function decodeCluster(bytes: Uint8Array, url: string): ClusterIdentity {
     ...(raw["continues"] === undefined
       ? {}
       : { continues: parseContinuation(raw["continues"], check) }),
+    ...(raw["ended"] === undefined ? {} : { ended: parseEnd(raw["ended"], check) }),
+  };
+}
+
+/** Validates and returns the field `ended` of `cluster.json`. */
+function parseEnd(value: unknown, check: Check): ClusterEnd {
+  const { at, member, slot } = check.object(value, "ended");
+  return {
+    at: check.text(at, "ended.at", TIME_PATTERN),
+    member: check.text(member, "ended.member", NAME_PATTERN),
+    slot: check.count(slot, "ended.slot", 0),
   };
 }
 

@@ -5,7 +5,7 @@ import { MetaMasterError } from "../base/errors.ts";
 import { sha256Hex } from "../base/sha256.ts";
 import type { Bucket } from "../bucket/bucket.ts";
 import type { Position } from "./format/entry.ts";
-import { checkNotDeleted, readCluster } from "./cluster-identity.ts";
+import { checkNotDeletedOrEnded, checkNotEnded, readCluster } from "./cluster-identity.ts";
 import type { ClusterIdentity } from "./log-types.ts";
 import { putDefaults, readSlot } from "./slot-put.ts";
 
@@ -21,7 +21,12 @@ const AFTER_CLAIM_MS = 5000;
  * The errors that say that the cluster is gone. All others, also wrong credentials, say nothing
  * about it.
  */
-const GONE: readonly string[] = ["ClusterDeleted", "ForeignCluster", "FormatTooNew"];
+const GONE: readonly string[] = [
+  "ClusterDeleted",
+  "ClusterEnded",
+  "ForeignCluster",
+  "FormatTooNew",
+];
 
 export interface DeletionCheckDeps {
   readonly bucket: Bucket;
@@ -32,11 +37,11 @@ export interface DeletionCheckDeps {
 }
 
 /**
- * Notices that the cluster was deleted while this member slept or was cut off.
+ * Notices that the cluster was deleted or ended while this member slept or was cut off.
  *
  * A put-if-absent proves nothing in an emptied log, because the entry that would have fenced the
  * member is deleted too. So the member also reads `cluster.json`. Every method throws what
- * `checkNotDeleted` throws.
+ * `checkNotDeletedOrEnded` throws.
  */
 export class DeletionCheck {
   readonly #deps: DeletionCheckDeps;
@@ -141,8 +146,9 @@ export class DeletionCheck {
   }
 
   /**
-   * Throws if the prefix has another cluster, or if both `cluster.json` and this member's claim are
-   * gone. Otherwise it records the time of the check and clears `lastError`.
+   * Throws if the cluster has ended, if the prefix has another cluster, or if both `cluster.json`
+   * and this member's claim are gone. Otherwise it records the time of the check and clears
+   * `lastError`.
    */
   async #checkClusterOrClaim(signal: AbortSignal): Promise<void> {
     const startedMs = this.#deps.clock.monotonicMs();
@@ -150,6 +156,7 @@ export class DeletionCheck {
     // it again.
     const { bucket, cluster } = this.#deps;
     const found = await readCluster(bucket, signal, cluster.uid);
+    checkNotEnded(found, bucket.url);
     if (found === undefined && !(await this.#hasClaim(signal))) await this.#checkNotDeleted(signal);
     this.#lastError = undefined;
     this.#checkedMs = startedMs;
@@ -164,13 +171,13 @@ export class DeletionCheck {
   }
 
   async #checkNotDeleted(signal: AbortSignal): Promise<void> {
-    await checkNotDeleted(this.#deps.bucket, this.#deps.cluster, signal);
+    await checkNotDeletedOrEnded(this.#deps.bucket, this.#deps.cluster, signal);
   }
 }
 
 /**
- * Whether the error means that this member's cluster is gone from the prefix: it was deleted or
- * replaced, or its format is now too new.
+ * Whether the error means that this member's cluster is gone from the prefix: it was deleted, ended
+ * or replaced, or its format is now too new.
  */
 export function isClusterGone(error: unknown): error is MetaMasterError {
   return error instanceof MetaMasterError && GONE.includes(error.code);

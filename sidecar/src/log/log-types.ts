@@ -13,7 +13,10 @@ import type {
 } from "./format/entry.ts";
 import type { Snapshot } from "./format/snapshot.ts";
 
-/** The content of `cluster.json`, which is created once with put-if-absent. */
+/**
+ * The content of `cluster.json`. It is created with put-if-absent, and changes only when the
+ * cluster ends.
+ */
 export interface ClusterIdentity {
   readonly formatVersion: number;
   /** The setting `cluster` of the process that initialized the cluster. */
@@ -32,6 +35,18 @@ export interface ClusterIdentity {
   readonly url?: string | undefined;
   /** The cluster was started from backups, and may add its own to their prefix. */
   readonly continues?: Continuation | undefined;
+  /** `metamaster leave` has ended the cluster. Its log can be read, but no member may serve it. */
+  readonly ended?: ClusterEnd | undefined;
+}
+
+/** When and where a cluster was ended (docs/decisions/0089). */
+export interface ClusterEnd {
+  /** The time, in ISO 8601. */
+  readonly at: string;
+  /** The member whose data directory has the newest data. */
+  readonly member: string;
+  /** The last slot that a member has written. The next one has the claim that closes the log. */
+  readonly slot: number;
 }
 
 /** The place of a recovered cluster in a prefix of backups (docs/decisions/0066). */

@@ -84,7 +84,8 @@ export interface Replication {
   /** Reads the log's last entry, without using the disk. See `readLastEntry`. */
   readonly readLastEntry: (signal: AbortSignal) => Promise<ReadEntry | undefined>;
   /**
-   * Checks that the cluster still exists. Throws `ClusterDeleted` or `ForeignCluster` (invalid).
+   * Checks that the cluster still exists. Throws `ClusterDeleted`, `ClusterEnded` or
+   * `ForeignCluster` (invalid).
    */
   readonly checkNotDeleted: (signal: AbortSignal) => Promise<void>;
   readonly makeFollower: (image: ImageState) => Follower | Promise<Follower>;

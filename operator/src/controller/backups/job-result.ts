@@ -179,6 +179,18 @@ export function commandError(pod: V1Pod | undefined): CommandError | undefined {
   return errorIn(status?.state?.terminated?.message ?? "");
 }
 
+/**
+ * Describes why MetaMaster's command in this pod has failed, with advice on the Secrets of `store`.
+ * Returns undefined if the command has succeeded, or has not exited yet.
+ */
+export function commandFailure(pod: V1Pod, store: Store): string | undefined {
+  const status = pod.status?.containerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
+  if (status === undefined || (status.state?.terminated?.exitCode ?? 0) === 0) return undefined;
+  const error = commandError(pod);
+  if (error === undefined) return exitText(status);
+  return `${error.message} ${secretAdvice(pod, store) ?? error.hint} (${error.code})`;
+}
+
 /** Parses the JSON error that a MetaMaster command has printed. Returns undefined without one. */
 function errorIn(log: string): CommandError | undefined {
   // The JSON begins and ends with a brace on a line of its own.

@@ -126,22 +126,3 @@ test.each<[string, Member, keyof typeof CLAIMS, string[], object[]]>([
   await updateVolumeMarks([each], [CLAIMS[own]], new Set(outdated), { patch });
   expect(patches).toEqual(expected.map((annotations) => ({ metadata: { annotations } })));
 });
-
-test.each<[string, Member[], boolean | undefined]>([
-  ["it serves alone", [primary(false)], true],
-  ["it has a standby", [primary(false), MEMBERS.clean], false],
-  ["another pod is silent", [primary(false), MEMBERS.silent], false],
-  ["it has halted alone", [testMember(0, "Halted")], undefined],
-  ["no member runs", [], undefined],
-])("the first claim says whether its member is the only one, if %s", async (_what, all, isOnly) => {
-  const key = "metamaster.io/only-member";
-  for (const wasOnly of [true, false]) {
-    const annotations = wasOnly ? { [key]: "true" } : {};
-    const first = { metadata: { ...CLAIMS.old.metadata, name: "data-m-0", annotations } };
-    const patches: unknown[] = [];
-    const patch = async (_object: unknown, body: unknown): Promise<void> => void patches.push(body);
-    await updateVolumeMarks(all, [first, CLAIMS.old], new Set(), { patch });
-    const change = { metadata: { annotations: { [key]: wasOnly ? null : "true" } } };
-    expect(patches).toEqual(isOnly === !wasOnly ? [change] : []);
-  }
-});

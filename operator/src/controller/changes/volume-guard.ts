@@ -1,7 +1,6 @@
 import type { V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import {
   NEW_VOLUME_ANNOTATION,
-  ONLY_MEMBER_ANNOTATION,
   QUARANTINE_ANNOTATION,
   VOLUME_OUTDATED_ANNOTATION,
 } from "../../../../api/src/labels.ts";
@@ -110,16 +109,10 @@ export function quarantineOf(
   return reported.count === 0 ? undefined : (reported.newest ?? "its quarantine");
 }
 
-/** Returns whether the claim's member was last seen as the only one, so other volumes are older. */
-export function wasOnlyMember({ metadata }: V1PersistentVolumeClaim): boolean {
-  return metadata?.annotations?.[ONLY_MEMBER_ANNOTATION] !== undefined;
-}
-
 /**
- * Annotates each claim with its newest quarantine, and with whether its member runs alone, because
- * a claim outlives the pod and the resource. It also removes the annotation of `MarkVolume` from
- * pods that are not in `outdated` or have a quarantine. Returns a message if the API server rejects
- * a patch.
+ * Annotates each claim with its newest quarantine, because a claim outlives the pod and the
+ * resource. It also removes the annotation of `MarkVolume` from pods that are not in `outdated` or
+ * have a quarantine. Returns a message if the API server rejects a patch.
  */
 export async function updateVolumeMarks(
   members: readonly Member[],
@@ -148,14 +141,6 @@ export async function updateVolumeMarks(
     const path = quarantineOf(member, claim);
     if (claim !== undefined && path !== claim.metadata?.annotations?.[QUARANTINE_ANNOTATION]) {
       await annotate(claim, QUARANTINE_ANNOTATION, path ?? null);
-    }
-
-    const isOnly = members.length === 1 && member.ordinal === 0 && member.role === "Primary";
-    if (claim !== undefined) {
-      const isMarkOutdated = wasOnlyMember(claim)
-        ? members.length > 1
-        : isOnly && claims.length > 1;
-      if (isMarkOutdated) await annotate(claim, ONLY_MEMBER_ANNOTATION, isOnly ? "true" : null);
     }
 
     const isMarked = pod.metadata?.annotations?.[VOLUME_OUTDATED_ANNOTATION] !== undefined;

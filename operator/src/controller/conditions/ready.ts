@@ -2,7 +2,7 @@ import type { Spec } from "../../../../crds/src/index.ts";
 import { canTakeOver, primaryOf, type Member } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { masterStartOf, startTexts } from "../master-start.ts";
-import type { ConditionValue } from "./condition.ts";
+import { consequence, type ConditionValue } from "./condition.ts";
 import { describeMember, isUnreachable, hasKnownFailure, sentences } from "./member-text.ts";
 import { keepVolumesAdvice, noPrimaryCondition, waitingForTails } from "./no-primary.ts";
 import { closedPorts, outageOf } from "./outage.ts";
@@ -27,7 +27,7 @@ export function isStarting(member: Member): boolean {
  */
 export function ready(state: ClusterState): ConditionValue<"Ready"> {
   const { members, replicas } = state;
-  const outage = replicas === 0 ? scaledToZero(state) : outageOf(state);
+  const outage = awaitingCutover(state) ?? (replicas === 0 ? scaledToZero(state) : outageOf(state));
   if (outage !== undefined) return outage;
 
   const count = members.filter(isReady).length;
@@ -61,6 +61,19 @@ function primaryText(state: ClusterState): string {
       ? ". With internalTrafficPolicy: Local, only pods on its node reach it"
       : "";
   return `${primary?.name} is primary${note}${local}`;
+}
+
+/**
+ * Computes the condition `Ready`, which is always False, while the StatefulSet that is to be
+ * adopted still exists. Returns undefined at other times.
+ */
+function awaitingCutover(state: ClusterState): ConditionValue<"Ready"> | undefined {
+  const { cluster, members, runs } = state;
+  const { preflight } = runs ?? cluster.status ?? {};
+  if (preflight === undefined || members.length > 0) return undefined;
+
+  const fact = `No member runs until the StatefulSet ${cluster.metadata.name} is replaced`;
+  return consequence("False", fact, preflight.state === "Failed" ? "Degraded" : "Progressing");
 }
 
 /**

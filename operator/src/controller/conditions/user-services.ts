@@ -4,6 +4,7 @@ import { PROXY_PORT_FIRST, type Spec } from "../../../../crds/src/index.ts";
 import { nameOf } from "../../base/object.ts";
 import { covers } from "../../kube/covers.ts";
 import type { Member } from "../../members/member.ts";
+import { aliasesByService, canServeAliases } from "../../objects/aliases.ts";
 import {
   isTarget,
   portsThroughProxy,
@@ -32,7 +33,7 @@ export function selects({ spec }: V1Service, { metadata }: V1Pod): boolean {
  * Whether a Service targets a port of the master or of its proxy. Also true for a Service without
  * ports, because clients can reach any port through its DNS name.
  */
-export function hasMasterPort(service: V1Service, spec: Spec): boolean {
+function hasMasterPort(service: V1Service, spec: Spec): boolean {
   const targets = service.spec?.ports?.map(targetOf);
   const proxied = proxiedPorts(spec).map(({ proxyPort }) => ({ containerPort: proxyPort }));
   const ports = [...(masterContainerOf(spec)?.ports ?? []), ...proxied];
@@ -40,13 +41,27 @@ export function hasMasterPort(service: V1Service, spec: Spec): boolean {
 }
 
 /**
- * Returns a message if a user's Service bypasses the sidecar's proxy, or can send clients to
- * standbys whose master isn't running. Otherwise returns undefined.
+ * Returns a message if a user's Service can't serve an alias, bypasses the sidecar's proxy, or can
+ * send clients to standbys whose master isn't running. Otherwise returns undefined.
  */
 export const serviceProblem: Check = (spec, members, services) => {
-  const checks = [bypassProblem, standbyProblem];
+  const checks = [aliasProblem, bypassProblem, standbyProblem];
   const problems = checks.flatMap((check) => check(spec, members, services) ?? []);
   return problems.length === 0 ? undefined : problems.join(" ");
+};
+
+/** Returns a message about the first Service of `spec.primaryService.aliases` that is unusable. */
+const aliasProblem: Check = (spec, _members, services) => {
+  for (const name of aliasesByService(spec).keys()) {
+    const service = services.find((each) => nameOf(each) === name);
+    if (service !== undefined && canServeAliases(service)) continue;
+
+    const subject = `spec.primaryService.aliases needs the Service ${name}`;
+    return service?.spec?.clusterIP === "None"
+      ? `${subject}, whose selector lets clients bypass the sidecar and reach standbys. Run: kubectl patch service ${name} -p '{"spec":{"selector":null}}'`
+      : `${subject}, which is missing or not headless. Create it with clusterIP: None and without a selector, or remove its aliases.`;
+  }
+  return undefined;
 };
 
 /**

@@ -21,7 +21,6 @@ import { inputsDigestOf, offeredRevision, storedRendering } from "../../objects/
 import { runOf } from "../../objects/stores/cron-jobs.ts";
 import { sourceStore, startsFromOwnBackups } from "../../objects/stores/store-access.ts";
 import { withPullSecrets } from "../../objects/user-pod.ts";
-import { wasOnlyMember } from "../changes/volume-guard.ts";
 import { hasHadPrimary } from "../failover.ts";
 import { podNameOf } from "../volumes.ts";
 import { BackupCheck, type BackupCheckDeps, type CheckResult } from "./backup-check.ts";
@@ -80,21 +79,18 @@ export class FoundingGate {
 
   /**
    * Returns how many members may run: `wanted`, or at most one while existing data is being
-   * adopted. The limit doesn't apply once there is a snapshot, if several members already exist, or
-   * if the cluster waits for tails. Nor does it apply if there are several volumes and none is
-   * marked as that of the only member.
+   * adopted. The limit doesn't apply once there is a snapshot, if several members or volumes
+   * already exist, or if the cluster waits for tails.
    *
    * The member with the adopted volume runs alone until the bucket has its data. On a new volume,
-   * one file from an init container would also count as data to adopt. A member with an old volume
-   * would serve the bucket's data, although a master without MetaMaster may have written newer data
-   * to the first volume.
+   * one file from an init container would also count as data to adopt.
    */
   allowedReplicas({ cluster, members }: Observed, wanted: number): number {
     const { spec, status } = cluster;
     if (spec.bootstrap.type !== "Adopt" || status?.lastSnapshot !== undefined) return wanted;
     if (members.length > 1 || hasSnapshot(members) || tailsOf(members).waitsFor) return wanted;
     const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
-    return claims.length > 1 && !claims.some(wasOnlyMember) ? wanted : Math.min(wanted, 1);
+    return claims.length > 1 ? wanted : Math.min(wanted, 1);
   }
 
   /**

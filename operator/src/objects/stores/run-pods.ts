@@ -111,7 +111,12 @@ function databasesCheck(spec: Spec, image: string): V1Container {
 /**
  * Builds a container that runs MetaMaster's command line with `args`, and has access to `stores`.
  */
-function commandContainer(spec: Spec, image: string, stores: Stores, args: string[]): V1Container {
+export function commandContainer(
+  spec: Spec,
+  image: string,
+  stores: Stores,
+  args: string[],
+): V1Container {
   return withoutUnset({
     ...metamasterContainer(spec, image),
     args,
@@ -126,11 +131,11 @@ function commandContainer(spec: Spec, image: string, stores: Stores, args: strin
 }
 
 /**
- * Returns the pod settings that backups and drills share. Most are copied from the user's template,
- * so that the pod can run where members can. The members' priority is left out, and so are rules
- * about other pods, because those refer to the members' labels.
+ * Returns the pod settings that all Jobs share. Most are copied from the user's template, so that
+ * the pod can run where members can. The members' priority is left out, and so are rules about
+ * other pods, because those refer to the members' labels.
  */
-function commonPodSettings(spec: Spec): Omit<V1PodSpec, "containers"> {
+export function commonPodSettings(spec: Spec): Omit<V1PodSpec, "containers"> {
   const pod = userPodSpec(spec);
   const nodeAffinity = pod.affinity?.nodeAffinity ?? undefined;
   return withoutUnset({

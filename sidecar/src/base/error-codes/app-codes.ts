@@ -30,6 +30,30 @@ export const appErrorCodes = {
     remedy:
       "Give its path with --config FILE or the variable METAMASTER_CONFIG; the default is ./metamaster.yaml. For a new cluster, `metamaster init` writes it. To join one, copy the file from a member.",
   },
+  CopySourceInUse: {
+    kind: "conflict",
+    meaning: "The old volumes were not copied, because a process still uses them.",
+    remedy: "Stop the old master and anything else that writes to its volumes, and copy again.",
+  },
+  CopySourceInvalid: {
+    kind: "invalid",
+    meaning:
+      "The volumes to adopt have no RocksDB database, or a file whose name is not valid UTF-8.",
+    remedy:
+      "Check that these are the volumes with the master's data, and that the master has created its database.",
+  },
+  CopyTargetTooSmall: {
+    kind: "invalid",
+    meaning: "The new volume has too little space or too few inodes for the old volumes' data.",
+    remedy: "Use a larger volume. Leave room for the data to grow, and for compactions.",
+  },
+  CopyUnfinished: {
+    kind: "invalid",
+    meaning:
+      "A member refuses its data directory, because the copy of the old volumes into it failed or was interrupted.",
+    remedy:
+      "Repeat the adoption, which copies the data again. The old volumes are unchanged. Don't remove the folder by hand, because the member would then start with a part of the data.",
+  },
   DirectoryRemoved: {
     kind: "invalid",
     meaning: "`.metamaster` or the whole data directory was removed while the member was running.",
@@ -89,6 +113,13 @@ export const appErrorCodes = {
     remedy:
       "Install util-linux and mount, and run the drill as root on a machine or in a privileged container. The master was not started.",
   },
+  LeaveRefused: {
+    kind: "conflict",
+    meaning:
+      "`metamaster leave` has not ended the cluster, because it can't be sure that this data directory would have the newest data.",
+    remedy:
+      "Stop all members, the primary last. Then run `metamaster leave` on the member that was primary last.",
+  },
   MasterUnreachable: {
     kind: "transient",
     meaning: "The master refuses the connections of the sidecar's proxy.",
@@ -146,7 +177,7 @@ export const appErrorCodes = {
   },
   TargetNotEmpty: {
     kind: "invalid",
-    meaning: "The directory to restore into is not empty.",
+    meaning: "The directory to restore or copy into is not empty.",
     remedy: "Give --to an empty or new directory.",
   },
   TaskStalled: {

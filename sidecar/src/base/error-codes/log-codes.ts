@@ -21,6 +21,13 @@ export const logErrorCodes = {
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
     remedy: `If you deleted the cluster, stop the member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${emptyDirectoryAdvice("For a new cluster under the same prefix")}`,
   },
+  ClusterEnded: {
+    kind: "invalid",
+    meaning:
+      "The prefix holds a cluster that `metamaster leave` has ended, so no member may serve it.",
+    remedy:
+      "The master now runs without MetaMaster, on the data directory that the message names. Stop any remaining members. For a new cluster, use another prefix. `metamaster restore` can still read the ended cluster and its backups.",
+  },
   ClusterExists: {
     kind: "invalid",
     meaning: "A cluster can't be initialized, because the prefix already holds one.",

@@ -19,6 +19,11 @@ export const haltReasons = {
     meaning: "The cluster's prefix was emptied, or the bucket has lost its objects.",
     remedy: `If you deleted the cluster, stop this member. Otherwise stop all members, and restore the bucket's objects. ${KEEP_DISK} ${emptyDirectoryAdvice("For a new cluster under the same prefix")}`,
   },
+  ClusterEnded: {
+    meaning: "`metamaster leave` has ended the cluster, so its data in the bucket is outdated.",
+    remedy:
+      "Stop this member. For a new cluster, use another prefix. If `metamaster leave` has failed, run it again or follow its advice, and then restart this member.",
+  },
   LogGap: {
     meaning: "An entry in the middle of the log is missing, and no snapshot covers the gap.",
     remedy:
@@ -88,6 +93,7 @@ export const haltCodes: Readonly<Partial<Record<ErrorCode, HaltCode>>> = {
   ClusterNameDiffers: { reason: "ForeignCluster", clearedByRestart: true },
   BackupPrefixRefused: { reason: "ForeignCluster", clearedByRestart: true },
   ClusterDeleted: { reason: "ClusterDeleted", clearedByRestart: false },
+  ClusterEnded: { reason: "ClusterEnded", clearedByRestart: true },
   DuplicateIdentity: { reason: "DuplicateIdentity", clearedByRestart: false },
   LogGap: { reason: "LogGap", clearedByRestart: false },
   FormatTooNew: { reason: "FormatTooNew", clearedByRestart: true },

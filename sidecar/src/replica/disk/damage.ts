@@ -182,10 +182,10 @@ async function readDatabases(
  * Returns whether the last change of an extra file is certainly in the image, judging by its
  * modification time. A missing file gives false, unless all changes were shipped.
  */
-async function isShipped(
+export async function isShipped(
   { fs, layout, clock }: Deps,
   extraFile: ImagePath,
-  { shippedThroughMs }: Expectation,
+  { shippedThroughMs }: Pick<Expectation, "shippedThroughMs">,
 ): Promise<boolean> {
   if (shippedThroughMs === Infinity) return true;
   // The clock was set back, so a later change has an earlier time.

@@ -184,7 +184,8 @@ export class Quarantine {
       ? await findObsoleteFiles(this.#replica, files, image)
       : new Set<ImagePath>();
 
-    for (const file of files) {
+    for (const [index, file] of files.entries()) {
+      this.#replica.progress.report("compare", index + 1, files.length);
       const known = image.files.get(file.path);
       const keep = (from: number): unknown => kept.push({ ...file, from });
       if (known === undefined && obsolete.has(file.path)) continue;

@@ -48,18 +48,20 @@ describe("with an empty log", () => {
     expect(rowCount(await world.files())).toBe(10n);
   });
 
-  test("a rehearsal on a copy doesn't replace the database that is adopted later", async () => {
+  test("after a rehearsal on a copy, the newer writes of the real database go to quarantine", async () => {
     const config = { beginning: BEGINNINGS.Adopt };
     const real = world.member("a", { config });
     const database = await real.create();
     await database.put(10);
-    await writeFile(`${database.path}/LOG`, "RocksDB version: 9.0.0");
     const directory = `${real.directory}-copy`;
     await cp(real.directory, directory, { recursive: true });
     await world.member("a", { config, directory }).lead();
     await database.put(5);
-    expect(await codeOf(real.reconcile())).toBe("ForeignDatabase");
-    expect(rowCount(await real.disk())).toBe(15n);
+    expect(await real.reconcile()).toMatchObject({
+      how: "Repaired",
+      quarantine: { databases: [{ records: 5 }] },
+    });
+    expect(rowCount(await real.disk())).toBe(10n);
   });
 
   test("a disk that belongs to another log is not changed", async () => {

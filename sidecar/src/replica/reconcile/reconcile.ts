@@ -29,7 +29,6 @@ import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Beginning, Reconciled } from "./reconciled.ts";
 import { imageAt } from "../restore/image-at.ts";
 import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
-import { refuseSecondAdoption } from "./second-adoption.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import { identitiesIn, RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
@@ -450,9 +449,8 @@ export class Reconciler {
 
   /**
    * Reconciles a disk that has files but no readable local state. If they are this cluster's
-   * databases, it quarantines what the log lacks and restores the disk. It throws if they are not,
-   * or if they look like a second adoption (see `refuseSecondAdoption`). If the log has no files
-   * yet, `#reconcileUnshipped` decides.
+   * databases, it quarantines what the log lacks and restores the disk. It throws if they are not.
+   * If the log has no files yet, `#reconcileUnshipped` decides.
    */
   async #reconcileUnknown(
     data: readonly LocalFile[],
@@ -466,8 +464,6 @@ export class Reconciler {
     // wrong.
     if (!isCopyOf(replica.layout, data, image)) throw foreignFiles(data);
     await this.#checkSameDatabase(image);
-    const { mayAdopt, mayBeEmpty } = this.#config.beginning;
-    if (mayAdopt && !mayBeEmpty) await refuseSecondAdoption(this.#deps, image, signal);
 
     replica.logger.warn(
       { slot: image.position.slot },

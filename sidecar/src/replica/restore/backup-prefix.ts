@@ -2,7 +2,7 @@ import type { Compression } from "../../base/compression.ts";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { CLUSTER_KEY, SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
-import { encodeCluster, readIdentity } from "../../log/cluster-identity.ts";
+import { encodeCluster, readIdentity, VERSION_WITHOUT_END } from "../../log/cluster-identity.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "../../log/cluster-location.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
 import { timelineIn } from "./backup-id.ts";
@@ -53,7 +53,9 @@ export async function claimBackups(
   const { bucket, location } = prefix;
   let found = await readPrefixIdentity(prefix, signal);
   if (found === undefined) {
-    const { formatVersion, name, createdAt, continues } = cluster;
+    const { name, createdAt, continues } = cluster;
+    // Backups don't end with their cluster.
+    const formatVersion = VERSION_WITHOUT_END;
     const url = location && canonicalUrl(location.originalUrl ?? location.url);
     // If only `cluster.json` is lost, the prefix may have the uid of an earlier cluster.
     const stores = [cluster.uid, ...(continues === undefined ? [] : [continues.backups])].map(

@@ -19,6 +19,7 @@ import { ConformanceCheck } from "./conformance-check.ts";
 import { beginningOf, checkMayFound, checkNoBackups, clusterExistsError } from "./founding.ts";
 import { isFounder, readOrigin, readCloneSource } from "./founding.ts";
 import { layerConfigOf } from "./layer-config.ts";
+import { haltingAtClosingClaim } from "./leave/closing-claim.ts";
 import { lockDirectory } from "./lock-directory.ts";
 import { historyOf, replicaDeps, type History } from "./open-history.ts";
 import { isRetryable, openStore, type Store, type StoreDeps } from "./store.ts";
@@ -62,7 +63,8 @@ export async function connectBucket(
       signal,
     );
 
-    const history = historyOf(store, cluster, system, logger, config.segmentSlots);
+    const opened = historyOf(store, cluster, system, logger, config.segmentSlots);
+    const history = { ...opened, reader: haltingAtClosingClaim(opened.reader, store.retrying.url) };
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
 
     const lastBootId = local.found === "state" ? local.state.bootId : undefined;

@@ -3,9 +3,12 @@ import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts"
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import { probeBucket } from "../../bucket/probe.ts";
+import { retryDefaults, retrying } from "../../bucket/retrying-bucket.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
 import { approximateDuration } from "../config/units.ts";
 import {
+  checkNotEnded,
+  checkNoRemains,
   createCluster,
   readCluster,
   readIdentity,
@@ -49,9 +52,9 @@ interface FoundingDeps extends Pick<Wiring, "config" | "lease" | "checkNoBackups
  * marks the directory as the cluster's founder. It uploads no data yet. A second call for the same
  * directory returns the same cluster.
  *
- * Throws `ClusterExists` (invalid) if the prefix holds another cluster, and `ClusterMissing`
- * (invalid) if the directory already belongs to a cluster. Also throws if `backup.bucket` has
- * backups (`HistoryLost`), or if the bucket fails its conformance check.
+ * Throws `ClusterExists` or `ClusterEnded` (invalid) if the prefix holds another cluster, and
+ * `ClusterMissing` (invalid) if the directory already belongs to a cluster. Also throws if
+ * `backup.bucket` has backups (`HistoryLost`), or if the bucket fails its conformance check.
  */
 export async function foundCluster(
   config: Config,
@@ -67,6 +70,7 @@ export async function foundCluster(
   const { once, retrying: bucket, onRetry } = await openStore(config, system, logger);
   try {
     const found = await readCluster(bucket, signal);
+    checkNotEnded(found, bucket.url);
     if (found?.name === config.cluster && (await isFounder(fs, folders, found))) return found;
     if (found !== undefined) throw clusterExistsError(bucket.url, found);
 
@@ -90,21 +94,26 @@ export async function foundCluster(
 }
 
 /**
- * Checks that a cluster could be initialized, without doing so: the prefix holds no cluster, there
- * are no backups, and the bucket passes the conformance check. Throws what `foundCluster` would
- * throw because of the bucket.
+ * Checks that a cluster could be initialized, without doing so: the prefix holds no cluster and no
+ * remains of one, there are no backups, and the bucket passes the conformance check. Throws what
+ * `foundCluster` would throw because of the bucket. A failing read is retried for `retryMs`.
  */
 export async function checkFoundable(
   config: Config,
   system: System,
   logger: Logger,
   signal: AbortSignal,
+  retryMs = retryDefaults.totalMs,
 ): Promise<void> {
-  const { once, retrying: bucket, onRetry } = await openStore(config, system, logger);
+  const { once, hedged, onRetry } = await openStore(config, system, logger);
+  const policy = { ...retryDefaults, totalMs: retryMs };
+  const bucket = retrying(hedged, { ...system, onRetry, policy });
   try {
     const found = await readCluster(bucket, signal);
+    checkNotEnded(found, bucket.url);
     if (found !== undefined) throw clusterExistsError(bucket.url, found);
-    await checkNoBackups(config, { system, logger }, signal);
+    await checkNoRemains(bucket, signal);
+    await checkNoBackups(config, { system, logger }, signal, retryMs);
     await probeBucket(once, { ...system, onRetry }, signal);
   } finally {
     await once.close();
@@ -194,15 +203,16 @@ export async function checkMayFound(
 /**
  * Throws `HistoryLost` (transient) if `backup.bucket` has a backup. Call it when `bucket` holds no
  * cluster: a backup shows that there was one, which must be recovered and not replaced by a new
- * cluster. Does nothing without the setting `backup`.
+ * cluster. Does nothing without the setting `backup`. A failing request is retried for `retryMs`.
  */
 export async function checkNoBackups(
   config: Config,
   deps: OpenDeps,
   signal: AbortSignal,
+  retryMs?: number,
 ): Promise<void> {
   if (config.backup === undefined) return;
-  const { store, prefix } = await openBackupPrefix(config, deps);
+  const { store, prefix } = await openBackupPrefix(config, deps, retryMs);
   try {
     const newest = await (await openBackups(prefix, signal))?.newest(signal);
     if (newest === undefined) return;

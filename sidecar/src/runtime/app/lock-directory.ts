@@ -23,9 +23,30 @@ export interface LockDirectoryDeps {
 /**
  * Locks the data directory against other MetaMaster processes, and returns the lock for the caller
  * to release. Creates the lock's folder if needed. If another process holds the lock, it waits
- * (`waitsForOthers`) or throws `DirectoryInUse`. Rejects with the signal's reason.
+ * (`waitsForOthers`) or throws `DirectoryInUse`. Throws `CopyUnfinished` if the directory has only
+ * a part of the data from `metamaster copy-volumes`. Rejects with the signal's reason.
  */
 export async function lockDirectory(
+  deps: LockDirectoryDeps,
+  signal: AbortSignal,
+): Promise<InstanceLock> {
+  const lock = await lockUnfinishedDirectory(deps, signal);
+  try {
+    const path = deps.folders.unfinishedCopy;
+    if ((await deps.system.fs.stat(path)) === undefined) return lock;
+    throw new MetaMasterError(
+      "CopyUnfinished",
+      `The data directory can't be used, because a copy into it has not finished: ${path} exists.`,
+      { details: { path } },
+    );
+  } catch (error) {
+    await lock.release();
+    throw error;
+  }
+}
+
+/** Like `lockDirectory`, but accepts an unfinished copy. Only the copying command may call it. */
+export async function lockUnfinishedDirectory(
   { system, logger, folders, waitsForOthers }: LockDirectoryDeps,
   signal: AbortSignal,
 ): Promise<InstanceLock> {

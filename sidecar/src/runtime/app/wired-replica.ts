@@ -4,7 +4,7 @@ import type { Problems } from "../../base/problems.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import { makeClaim, makeRecoveryWriter } from "../../log/claim.ts";
 import { Collector } from "../../log/collector.ts";
-import { checkNotDeleted } from "../../log/cluster-identity.ts";
+import { checkNotDeletedOrEnded, checkNotEnded, readCluster } from "../../log/cluster-identity.ts";
 import { DeletionCheck } from "../../log/deletion-check.ts";
 import { keepEndHint } from "../../log/end-hint.ts";
 import { EntrySizer } from "../../log/entry-sizer.ts";
@@ -175,13 +175,16 @@ export class WiredReplica {
       standbyAnswers: new BucketStandbyAnswers(history.store.retrying),
       reconcile: async (signal) => {
         this.#setFollower(undefined);
+        // A primary that has slept may be several epochs behind. It would then rewind its disk
+        // before it reads the closing claim of an ended cluster.
+        if (local.shipper !== undefined) await this.#checkNotEnded(signal);
         await checkDirectories(replica.fs, config.ship.layout);
         return await local.reconcile(signal);
       },
       makeFollower: (image) => this.#setFollower(local.makeFollower(image)),
       findEnd: (...given) => local.findEnd(...given),
       readLastEntry: (signal) => readLastEntry(history.reader, history.snapshots, signal),
-      checkNotDeleted: (signal) => checkNotDeleted(replica.bucket, history.cluster, signal),
+      checkNotDeleted: (signal) => checkNotDeletedOrEnded(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       suspectDamage: (reason) => this.verifier.verifyAfterMasterFailure(reason),
@@ -194,6 +197,16 @@ export class WiredReplica {
           signal,
         ),
     };
+  }
+
+  /**
+   * Throws `ClusterEnded` if `cluster.json` says so. Any other trouble with that object is ignored
+   * here, because the reconciliation or the next claim reports it.
+   */
+  async #checkNotEnded(signal: AbortSignal): Promise<void> {
+    const { bucket, reader } = this.#replica;
+    const found = await readCluster(bucket, signal, reader.cluster.uid).catch(() => undefined);
+    checkNotEnded(found, bucket.url);
   }
 
   /**

@@ -3,6 +3,9 @@ import { redact } from "../../bucket/store-errors.ts";
 import { toProblem } from "../../runtime/http/problem.ts";
 import { shortTime } from "../../runtime/http/short-time.ts";
 
+/** Kubernetes keeps the last 2048 bytes of a failed container's output as its termination message. */
+const ERROR_JSON_BYTES_MAX = 2000;
+
 /** The value of `--output`. */
 export type OutputFormat = "text" | "json";
 
@@ -71,7 +74,7 @@ export class Console {
   /** Prints an error to standard error, as text or as JSON according to the output format. */
   error(error: unknown): void {
     if (this.format === "json") {
-      this.#streams.err(`${JSON.stringify({ error: toProblem(error).body }, jsonValue, 2)}\n`);
+      this.#streams.err(`${errorJson(error)}\n`);
       return;
     }
     this.#streams.err(`${errorText(error, this.#verbose)}\n`);
@@ -85,6 +88,21 @@ export class Console {
 function jsonValue(key: string, value: unknown): unknown {
   if (typeof value === "bigint") return value.toString();
   return value instanceof Map ? Object.fromEntries(value) : shortTime(key, value);
+}
+
+/** Formats an error as JSON, and shortens its longest texts until it fits `ERROR_JSON_BYTES_MAX`. */
+function errorJson(error: unknown): string {
+  const { body } = toProblem(error);
+  let json = "";
+  for (const length of [Infinity, 500, 250, 100]) {
+    const shorten = (key: string, value: unknown): unknown =>
+      typeof value === "string" && value.length > length
+        ? `${value.slice(0, length)}...`
+        : jsonValue(key, value);
+    json = JSON.stringify({ error: body }, shorten, 2);
+    if (Buffer.byteLength(json) <= ERROR_JSON_BYTES_MAX) break;
+  }
+  return json;
 }
 
 /**

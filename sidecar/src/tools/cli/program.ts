@@ -5,7 +5,9 @@ import { addChanges, listenOption } from "./changes-options.ts";
 import { addBackup, addBootstrap } from "./backup-program.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import type { ChangesOptions } from "./commands/changes-command.ts";
+import type { CopyVolumesOptions } from "./commands/copy-volumes-command.ts";
 import type { InitOptions } from "./commands/init-command.ts";
+import type { LeaveOptions } from "./commands/leave-command.ts";
 import type { LogListOptions } from "./commands/log-command.ts";
 import type { SwitchoverOptions } from "./commands/member-command.ts";
 import type { DrillOptions } from "./commands/drill-command.ts";
@@ -41,9 +43,12 @@ export type Invoke = (
 const commands = {
   changes: () => import("./commands/changes-command.ts"),
   config: () => import("./commands/config-command.ts"),
+  copyVolumes: () => import("./commands/copy-volumes-command.ts"),
   init: () => import("./commands/init-command.ts"),
+  leave: () => import("./commands/leave-command.ts"),
   log: () => import("./commands/log-command.ts"),
   member: () => import("./commands/member-command.ts"),
+  preflight: () => import("./commands/preflight-command.ts"),
   probe: () => import("./commands/probe-command.ts"),
   drill: () => import("./commands/drill-command.ts"),
   drillDatabases: () => import("./commands/drill-databases-command.ts"),
@@ -106,10 +111,13 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addCheckpoint(program, invoke);
   addLog(program, invoke);
   addSnapshot(program, invoke);
+  addLeave(program, invoke);
 
   // Only a pod calls these, so the help leaves them out.
   addSidecar(program, invoke, signals);
   addWatchdog(program);
+  addPreflight(program, invoke);
+  addCopyVolumes(program, invoke);
 
   addCommonParts(program, "metamaster");
   return program;
@@ -203,6 +211,46 @@ function addWatchdog(program: Command): void {
     });
 }
 
+/** Declares the hidden command `metamaster preflight`. */
+function addPreflight(program: Command, invoke: Invoke): void {
+  program
+    .command("preflight", { hidden: true })
+    .summary("check that a new cluster could be initialized")
+    .description(
+      "A Job runs this before a StatefulSet is adopted, while the old master still serves. It checks that the credentials work, that the bucket is safe to use, and that the prefix holds no cluster and no remains of one. It needs no data directory, and gives up on an unreachable store after about 20 seconds.",
+    )
+    .action(
+      actionOf(invoke)<object>(async (context) =>
+        (await commands.preflight()).preflightCommand(context),
+      ),
+    );
+}
+
+/** Declares the hidden command `metamaster copy-volumes`. */
+function addCopyVolumes(program: Command, invoke: Invoke): void {
+  program
+    .command("copy-volumes", { hidden: true })
+    .summary("copy a stopped master's volumes to a member's volume")
+    .description(
+      "A Job runs this when a StatefulSet is adopted. It copies everything below --source to --to, and keeps modes, modification times, links, holes and, where permitted, owners. It never changes --source, and reads no configuration.\n\nThe new volume must be empty, or hold only an earlier copy, which is then replaced. Members refuse the volume until the copy is complete.",
+    )
+    .requiredOption("--source <directory>", "the directory in which the old volumes are mounted")
+    .option("--to <directory>", "the root of the new volume")
+    .option(
+      "--check",
+      "copy nothing; check that the data has a database, is readable, is within a member's limits, and fits into --to if that is given. The master may still run",
+    )
+    .option(
+      "--exclude <glob...>",
+      "the member's `exclude`, relative to --source. These files don't count for the limits, but are copied",
+    )
+    .action(
+      actionOf(invoke)<CopyVolumesOptions>(async (context, options) =>
+        (await commands.copyVolumes()).copyVolumesCommand(context, options),
+      ),
+    );
+}
+
 /** Declares `metamaster status`. */
 function addStatus(program: Command, invoke: Invoke): void {
   const action = actionOf(invoke);
@@ -265,13 +313,31 @@ function addResume(program: Command, invoke: Invoke): void {
     );
 }
 
+/** Declares `metamaster leave`. */
+function addLeave(program: Command, invoke: Invoke): void {
+  program
+    .command("leave")
+    .summary("end the cluster, and keep its newest data for the master alone")
+    .description(
+      "Prepares this member's data directory for a master that runs without MetaMaster, and ends the cluster in its bucket, so that no member can serve outdated data later. Stop all members first, the primary last. The command refuses if another member may have newer data.\n\nIt shows its plan, and changes nothing without --yes. If it is interrupted, run it again. The ended cluster and its backups can still be restored.\n\nIf the data directory has never joined a cluster, as after a failed adoption, the command only removes MetaMaster's own files, and changes nothing in the bucket.",
+    )
+    .option("--yes", "carry out the plan")
+    // The kubectl plugin passes this, so that it can't end the cluster of another namespace.
+    .addOption(new Option("--namespace-uid <name>").hideHelp())
+    .action(
+      actionOf(invoke)<LeaveOptions>(async (context, options) =>
+        (await commands.leave()).leaveCommand(context, options),
+      ),
+    );
+}
+
 /** Declares `metamaster probe`. */
 function addProbe(program: Command, invoke: Invoke): void {
   program
     .command("probe")
     .summary("check that the bucket is safe to use")
     .description(
-      "Checks that the bucket gives the guarantees that MetaMaster relies on: if several requests create the same key concurrently, exactly one succeeds, and every write is visible at once. `metamaster run` makes the same check.",
+      "Checks that the bucket gives the guarantees that MetaMaster relies on: if several requests create the same key concurrently, exactly one succeeds, and every write is visible at once. `metamaster run` makes the same check. The command also reports if the prefix already holds a cluster, which is not an error.",
     )
     .action(
       actionOf(invoke)<object>(async (context) => (await commands.probe()).probeCommand(context)),

@@ -58,6 +58,10 @@ export interface ListOptions {
   readonly isLocked?: (path: string) => boolean;
   /** Decides whether a new database counts as one. Otherwise its files are listed as extra files. */
   readonly admit?: (database: DatabaseLocation) => Promise<boolean>;
+  /** Accepts other file systems below the directory, for data that will be copied to one volume. */
+  readonly mayCrossDevices?: boolean;
+  /** Called for each file or directory that may be an extra file. It may throw to stop the scan. */
+  readonly onFile?: () => void;
 }
 
 /** The inputs and the collected results of one pass over the data directory. */
@@ -115,7 +119,12 @@ export class DataDirectory {
    */
   async list(
     known: readonly DatabaseLocation[],
-    { isLocked = () => false, admit = async () => true }: ListOptions = {},
+    {
+      isLocked = () => false,
+      admit = async () => true,
+      mayCrossDevices = false,
+      onFile = () => undefined,
+    }: ListOptions = {},
   ): Promise<DataListing> {
     const { fs, dataDirectory } = this.#deps;
     const found: DatabaseLocation[] = [];
@@ -126,6 +135,8 @@ export class DataDirectory {
         hasKnown: known.length > 0,
         isLocked,
         admit,
+        mayCrossDevices,
+        onFile,
         unreadable: [],
         extraFiles: [],
         crashDumps: [],
@@ -177,6 +188,7 @@ export class DataDirectory {
 
     walk.skipped.push(...sorted.skipped);
     for (const path of sorted.paths) {
+      walk.onFile();
       const local = below(dataDirectory, path);
       const stat = await fs.stat(local);
       if (stat?.kind !== "file" && stat?.kind !== "directory") continue;
@@ -186,7 +198,7 @@ export class DataDirectory {
       if (await this.#isEmptyLock(local, stat)) continue;
 
       if (stat.kind === "directory") {
-        checkDevice(local, stat, directory.stat);
+        if (!walk.mayCrossDevices) checkDevice(local, stat, directory.stat);
         await this.#walk(file, walk);
         continue;
       }

@@ -32,6 +32,10 @@ export class LocalFolders {
   readonly undo: string;
   /** Acknowledged writes that the log may lack, with `barrier.waitFor: Standby`. */
   readonly tail: string;
+  /** The files of `metamaster copy-volumes` (tools/copy/target-volume.ts). */
+  readonly copy: string;
+  /** This folder exists until that command has finished. Until then, no member may start. */
+  readonly unfinishedCopy: string;
 
   constructor(dataDirectory: string) {
     this.root = `${dataDirectory}/.metamaster`;
@@ -51,5 +55,7 @@ export class LocalFolders {
     this.excluded = `${this.root}/excluded`;
     this.undo = `${this.root}/undo`;
     this.tail = `${this.root}/tail`;
+    this.copy = `${this.root}/copy`;
+    this.unfinishedCopy = `${this.copy}/unfinished`;
   }
 }

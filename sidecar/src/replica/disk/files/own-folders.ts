@@ -104,6 +104,52 @@ export async function removeRestoreFiles(
   await removeOwn(fs, folders.root, () => false);
 }
 
+/** The names that a member uses directly in `.metamaster/`, for files that nothing needs later. */
+const MEMBER_NAMES: ReadonlySet<string> = new Set([
+  "000000.dbtmp",
+  "clone",
+  "cloned.json",
+  "covered",
+  "disk-check",
+  "excluded",
+  "founder",
+  "halted.json",
+  "http.json",
+  "incoming",
+  "links",
+  "locks",
+  "member.json",
+  "own-files",
+  "staging",
+  "sync.sock",
+  "undo",
+  "verified.json",
+  "writes",
+]);
+
+/**
+ * Durably removes a member's files from `.metamaster/`, when the directory leaves its cluster. The
+ * quarantine, the lock in `alive/` and entries with unknown names stay, and with `keepsTail` the
+ * tail stays too. The local state goes last, so that an interrupted removal can be recognized.
+ */
+export async function removeMemberFiles(
+  fs: FileSystem,
+  { root, tail, state }: LocalFolders,
+  { keepsTail }: { readonly keepsTail: boolean },
+): Promise<void> {
+  const lastNames = keepsTail ? [basename(state)] : [basename(tail), basename(state)];
+  const isTemporary = (name: string): boolean =>
+    name.endsWith(".tmp") &&
+    [...MEMBER_NAMES, ...lastNames].some((own) => name.startsWith(`${own}.`));
+  await removeNamed(fs, root, { test: (name) => MEMBER_NAMES.has(name) || isTemporary(name) });
+
+  for (const last of lastNames) {
+    await fs.syncDirectory(root);
+    await removeNamed(fs, root, { test: (name) => name === last });
+  }
+  await fs.syncDirectory(root);
+}
+
 /**
  * Removes the downloads of an undo from the disk. An undo downloads WALs, MANIFESTs and tables. The
  * tables with a digest in `kept` stay.

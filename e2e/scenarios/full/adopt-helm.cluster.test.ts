@@ -1,0 +1,75 @@
+import { expect } from "@jest/globals";
+import { setUpAdoptions, tutorial, type Adoption } from "../adopt/adoption.ts";
+import * as shapes from "../adopt/shapes.ts";
+
+// The rule: after the cutover, no command of Helm disturbs the members or their clients, whether
+// the StatefulSet came from a release of its own or from a subchart.
+
+const { scenario, inNamespace } = setUpAdoptions();
+
+const chart = (name: string, more = ""): string =>
+  `apiVersion: v2\nname: ${name}\nversion: 1.0.0\n${more}`;
+const SUBCHART = "dependencies: [{ name: kvrocks, version: 1.0.0, condition: kvrocks.enabled }]";
+/** An object of the release that has nothing to do with the master. */
+const OTHER =
+  "{ apiVersion: v1, kind: ConfigMap, metadata: { name: other }, data: { revision: '{{ .Release.Revision }}' } }";
+
+/** Installs the release `storage` with two revisions, and adopts its master. */
+async function installAndAdopt(user: Adoption, folder: string): Promise<void> {
+  await user.write(`${folder}/templates/all.yaml`, shapes.manifestWith(shapes.needsSecret));
+  await user.write("storage/templates/other.yaml", OTHER);
+  await user.shell("helm install storage ./storage --wait; helm upgrade storage ./storage");
+  await user.startClient("kvrocks");
+
+  expect(await user.adopt()).toContain(
+    "StatefulSet/kvrocks, Service/kvrocks, Secret/kvrocks-settings.",
+  );
+  await user.shell(tutorial.apply);
+  await user.served("cutover", () => user.shell(tutorial.cutover));
+}
+
+/** Runs Helm's commands. `upgrade` is the tutorial's way to upgrade the rest of the release. */
+async function useHelm(user: Adoption, upgrade: string): Promise<void> {
+  const members = "kubectl get statefulset/kvrocks secret/kvrocks-settings service/kvrocks";
+  const versions = `${members} -o jsonpath='{..uid} {..generation} {..selector} {..targetPort}'`;
+  const before = await user.shell(versions);
+  const revision = (): Promise<string> => user.field("configmap/other", ".data.revision");
+
+  await user.undisturbed(async () => {
+    await expect(user.shell("helm upgrade storage ./storage")).rejects.toThrow(
+      "cannot be imported",
+    );
+    await user.shell(upgrade);
+    expect(await revision()).toBe("3");
+    await user.shell("helm rollback storage 1");
+    expect(await revision()).toBe("1");
+  });
+  expect(await user.shell(versions)).toEqual(before);
+}
+
+scenario("a release of its own is upgraded and rolled back, and takes its objects back", () =>
+  inNamespace("own-release", async (user) => {
+    await user.write("storage/Chart.yaml", chart("storage"));
+    await installAndAdopt(user, "storage");
+    await useHelm(user, tutorial.postRenderer);
+
+    await user.served("leave", () => user.shell(tutorial.leave));
+    await user.served("upgrade", () => user.shell("helm upgrade storage ./storage --wait"));
+    await user.undisturbed(() => user.shell("helm rollback storage 1 --wait"));
+    await user.shell("helm upgrade storage ./storage; helm uninstall storage --wait");
+    expect((await user.shell("kubectl get statefulsets,services -o name")).stdout).toBe("");
+  }),
+);
+
+scenario("a subchart is turned off, rolled back and uninstalled", () =>
+  inNamespace("subchart", async (user) => {
+    await user.write("storage/Chart.yaml", chart("storage", SUBCHART));
+    await user.write("storage/charts/kvrocks/Chart.yaml", chart("kvrocks"));
+    await installAndAdopt(user, "storage/charts/kvrocks");
+    await useHelm(user, tutorial.withoutSubchart);
+
+    await user.undisturbed(() => user.shell("helm uninstall storage --wait"));
+    await user.loseNode();
+    await user.served("leave", () => user.shell(tutorial.leave));
+  }),
+);

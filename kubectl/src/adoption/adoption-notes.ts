@@ -1,0 +1,184 @@
+/** What `adopt` tells the user about a StatefulSet that it accepts. */
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { nameOf } from "../../../operator/src/base/object.ts";
+import { hasLabels } from "../../../operator/src/controller/placement/node-filter.ts";
+import { isTarget, proxiedPorts, targetOf } from "../../../operator/src/objects/reply-proxy.ts";
+import { sidecarSecurity } from "../../../operator/src/objects/security-context.ts";
+import { masterPorts, whyHoldStart } from "./cluster-spec.ts";
+import { findRelease, laterHooks, type HelmRelease } from "./helm-release.ts";
+import type { Objects } from "./objects.ts";
+import type { Candidate } from "./obstacles.ts";
+import { isHeadless, masterServices } from "./services.ts";
+import { sourceTemplates } from "./volume-layout.ts";
+import { allContainers, referencesOf, type Workload } from "./workload.ts";
+
+/**
+ * Returns the notes to print, each with its prefix. A `warning` asks the user to act before the
+ * cutover, and a `note` says what will happen. Throws if Helm's records of the release are
+ * unusable.
+ */
+export async function adoptionNotes(
+  objects: Objects,
+  candidate: Candidate,
+  cluster: MetaMasterCluster,
+): Promise<string[]> {
+  const { workload } = candidate;
+  const release = await findRelease(objects, workload, cluster.spec);
+  const hooks = release === undefined ? [] : await laterHooks(objects, release);
+
+  const notes = [
+    ...copyNotes(candidate),
+    ...gateNotes(candidate),
+    ...(release === undefined ? [manifestNote(candidate)] : [releaseNote(release, cluster)]),
+    ...policyNotes(workload),
+  ];
+  const warnings = [
+    ...groupWarnings(workload),
+    ...exporterWarnings(candidate, cluster),
+    ...addressWarnings(candidate, cluster),
+    ...headlessWarnings(candidate),
+    ...volumeWarnings(workload),
+    ...userWarnings(cluster),
+    ...sharedBudgets(workload).map(
+      (name) =>
+        `The PodDisruptionBudget ${name} also counts other pods, so it stays. Change its selector, because Kubernetes can't evict a member that has two budgets.`,
+    ),
+    ...hooks.map(
+      (name) =>
+        `Helm will still run the hook ${name}. If it touches the master or its volumes, pass --no-hooks to Helm.`,
+    ),
+  ];
+  return [...notes.map((text) => `note: ${text}`), ...warnings.map((text) => `warning: ${text}`)];
+}
+
+/** Returns the names of the workload's PodDisruptionBudgets that also count other pods. */
+export function sharedBudgets({ budgets, otherPods }: Workload): string[] {
+  return budgets
+    .filter(({ spec }) =>
+      otherPods.some(({ metadata }) => hasLabels(spec?.selector ?? {}, metadata?.labels)),
+    )
+    .map(nameOf);
+}
+
+/** Returns the flags with which Helm leaves out the objects that a cluster has taken over. */
+export function postRendererFlags({ metadata }: MetaMasterCluster): string {
+  const args = ["post-render", metadata.name, `--namespace=${metadata.namespace}`];
+  const flags = args.map((each) => `--post-renderer-args=${each}`);
+  return ["--post-renderer=kubectl-metamaster", ...flags].join(" ");
+}
+
+function copyNotes({ workload, layout }: Candidate): string[] {
+  if (!layout.isCopy) return [];
+  const claims = sourceTemplates(layout).map((template) => `${template}-${workload.podName}`);
+  const copy = `The cutover copies the data of ${claims.join(" and ")} to a new volume. The master is stopped during the copy, and the old volumes stay untouched.`;
+  if (layout.sources.length === 1) return [copy];
+  const folders = layout.sources.map(({ folder }) => folder).join(", ");
+  return [
+    `${copy} The new volume has the folders ${folders}. If one holds only text logs, list it in spec.exclude.`,
+  ];
+}
+
+function gateNotes(candidate: Candidate): string[] {
+  const reason = whyHoldStart(candidate);
+  if (reason === undefined) return [];
+  return [
+    `The resource has gate: HoldStart, because ${reason}. The pods of standbys therefore stay in Init, and start your containers only when they take over.`,
+  ];
+}
+
+function manifestNote({ workload, master }: Candidate): string {
+  const services = masterServices(workload, master).map((each) => `Service/${nameOf(each)}`);
+  const changed = [`StatefulSet/${workload.name}`, ...services].join(", ");
+  return `The cutover replaces or changes ${changed}. If a tool such as Argo CD applies their manifests, first make it stop doing so, without deleting them.`;
+}
+
+function releaseNote(release: HelmRelease, cluster: MetaMasterCluster): string {
+  const objects = release.objects.map(({ kind, name }) => `${kind}/${name}`).join(", ");
+  return `The cutover takes these objects out of the Helm release ${release.name}, because the members need or replace them: ${objects}. \`helm uninstall\` and \`helm rollback\` then leave them alone. \`helm upgrade\` refuses to run while the chart renders one of them, so turn the subchart off, or add: ${postRendererFlags(cluster)}`;
+}
+
+function policyNotes({ name, policies }: Workload): string[] {
+  if (policies.length === 0) return [];
+  return [
+    `The NetworkPolicy ${policies.map(nameOf).join(", ")} would block the sidecar. The output therefore has the NetworkPolicy ${name}-members, which opens only the ports that the members need. Please review it.`,
+  ];
+}
+
+function groupWarnings({ name, set, podName, podNames }: Workload): string[] {
+  if (podNames.length === 1) return [];
+  const alone = `The master will run alone, as ${podName}. Configure it as a group of one in ${name}-cluster.yaml, which also has copies of its ConfigMaps. Don't change the originals or a Secret of the old pods, because those pods start again if the cutover fails. The DNS names of all ${podNames.length} pods will lead to the master.`;
+  const hasProbe = set.spec?.template.spec?.containers.some(({ readinessProbe }) => readinessProbe);
+  if (set.spec?.podManagementPolicy === "Parallel" || hasProbe !== true) return [alone];
+  return [
+    alone,
+    `Kubernetes starts the old pods one after the other. If a pod is ready only with a quorum, the group can't start again after a failed cutover. In that case, delete the StatefulSet with --cascade=orphan, create it again with podManagementPolicy: Parallel, and run this command again.`,
+  ];
+}
+
+/** With `OnReply`, a connection to the master's own port counts as an unprotected client. */
+function exporterWarnings({ workload, master }: Candidate, { spec }: MetaMasterCluster): string[] {
+  const ports = proxiedPorts(spec).map(({ port, proxyPort }) => `${proxyPort} instead of ${port}`);
+  if (ports.length === 0) return [];
+  const { containers, initContainers = [] } = workload.template;
+  return [
+    ...containers,
+    ...initContainers.filter(({ restartPolicy }) => restartPolicy === "Always"),
+  ]
+    .filter(({ name }) => name !== master.name)
+    .map(
+      ({ name }) =>
+        `If the container ${name} stays connected to the master, as an exporter does, the status will be WritesUnprotected. To cure that, let it connect to the sidecar's proxy in the printed template: port ${ports.join(", and ")}.`,
+    );
+}
+
+/** The pod's address changes with each restart anyway, but it doesn't lead through the proxy. */
+function addressWarnings({ master }: Candidate, { spec }: MetaMasterCluster): string[] {
+  const variable = master.env?.find(({ valueFrom }) =>
+    valueFrom?.fieldRef?.fieldPath.startsWith("status.podIP"),
+  );
+  if (variable === undefined || spec.durability !== "OnReply") return [];
+  return [
+    `The master gets its pod's IP address in ${variable.name}. If it advertises that address, its clients bypass the sidecar, and the status will be WritesUnprotected. To cure that, let it advertise its pod's DNS name.`,
+  ];
+}
+
+/** A headless Service will lead to `<name>-primary`, which has only the master's ports. */
+function headlessWarnings(candidate: Candidate): string[] {
+  const { workload, master } = candidate;
+  const own = masterPorts(candidate);
+  const listed = allContainers(workload.template).flatMap(({ ports = [] }) => ports);
+  return masterServices(workload, master)
+    .filter(isHeadless)
+    .flatMap((service) => {
+      const lost = (service.spec?.ports ?? []).filter((port) => {
+        const target = listed.find((each) => isTarget(each, targetOf(port)));
+        return target !== undefined && !own.includes(target);
+      });
+      return lost.map(
+        ({ port }) =>
+          `The Service ${nameOf(service)} will lead only to the master, and no longer to port ${port} of another container. Give that port a Service of its own.`,
+      );
+    });
+}
+
+function volumeWarnings({ template }: Workload): string[] {
+  const claims = referencesOf(template).filter(({ kind }) => kind === "PersistentVolumeClaim");
+  const hostPaths = (template.volumes ?? []).filter(({ hostPath }) => hostPath !== undefined);
+  return [
+    ...claims.map(
+      ({ name }) => `All members will mount the claim ${name}, which is not replicated.`,
+    ),
+    ...hostPaths.map(
+      ({ name }) =>
+        `The volume ${name} is a hostPath, which is not replicated, and has other files on each node. The namespace needs the label metamaster.io/host-access=true.`,
+    ),
+  ];
+}
+
+function userWarnings({ spec }: MetaMasterCluster): string[] {
+  const { runAsUser, runAsGroup } = sidecarSecurity(spec);
+  if (runAsUser !== 0 && runAsGroup !== undefined) return [];
+  return [
+    "The template doesn't set both runAsUser and runAsGroup to the master's user. Without them, the sidecar runs as root, or can't inspect the master's open files.",
+  ];
+}

@@ -1,0 +1,189 @@
+/** The reasons for which a StatefulSet is refused. All of them can be read from its objects. */
+import type { V1Container } from "@kubernetes/client-node";
+import { nameOf } from "../../../operator/src/base/object.ts";
+import { selects } from "../../../operator/src/controller/conditions/user-services.ts";
+import { findHostnameUse } from "./pod-identity.ts";
+import { masterServices } from "./services.ts";
+import type { VolumeLayout } from "./volume-layout.ts";
+import {
+  allContainers,
+  claimOf,
+  claimsFrom,
+  referencesOf,
+  refusal,
+  type Workload,
+} from "./workload.ts";
+
+/** A workload, with the decisions about its master and its volumes. */
+export interface Candidate {
+  readonly workload: Workload;
+  readonly master: V1Container;
+  readonly layout: VolumeLayout;
+}
+
+/** Why a workload can't be adopted, and what to do about it. */
+type Obstacle = readonly [reason: string, remedy: string];
+
+const MESH_PROXIES: ReadonlySet<string> = new Set([
+  "istio-proxy",
+  "linkerd-proxy",
+  "kuma-sidecar",
+  "consul-dataplane",
+]);
+
+const checks: readonly ((candidate: Candidate) => Obstacle | undefined)[] = [
+  ownerObstacle,
+  hostObstacle,
+  hostnameObstacle,
+  retentionObstacle,
+  rolloutObstacle,
+  groupObstacle,
+  meshObstacle,
+  claimObstacle,
+  sharedVolumeObstacle,
+  sharedServiceObstacle,
+];
+
+/** Throws a `Failure` with the first reason why the workload would lose its data or its clients. */
+export function refuseObstacles(candidate: Candidate): void {
+  for (const check of checks) {
+    const obstacle = check(candidate);
+    if (obstacle !== undefined) throw refusal(candidate.workload, ...obstacle);
+  }
+}
+
+function ownerObstacle({ workload: { set } }: Candidate): Obstacle | undefined {
+  const [owner] = set.metadata?.ownerReferences ?? [];
+  if (owner?.kind === "MetaMasterCluster") {
+    return ["It is adopted already.", `See: kubectl metamaster status ${owner.name}`];
+  }
+  if (owner !== undefined) {
+    return [
+      `The ${owner.kind} ${owner.name} owns it, and would create it again.`,
+      "Delete that owner with --cascade=orphan first, if its operator allows that.",
+    ];
+  }
+  if (set.metadata?.namespace?.startsWith("kube-") !== true) return undefined;
+  return ["The operator may not write to a kube-* namespace.", "Move the StatefulSet first."];
+}
+
+function hostObstacle({ workload: { template } }: Candidate): Obstacle | undefined {
+  if (template.hostNetwork === true || template.hostPID === true) {
+    return [
+      "It uses hostNetwork or hostPID, but a member needs a network and a process namespace of its own.",
+      "Turn both off, and let the clients connect through a Service.",
+    ];
+  }
+  const ports = allContainers(template).flatMap((container) => container.ports ?? []);
+  if (ports.every(({ hostPort }) => hostPort === undefined)) return undefined;
+  return [
+    "It has a hostPort, whose clients would not follow the master to another node.",
+    "Remove the hostPort, and let the clients connect through a Service.",
+  ];
+}
+
+function hostnameObstacle({ workload }: Candidate): Obstacle | undefined {
+  const use = findHostnameUse(workload);
+  if (use === undefined) return undefined;
+  return [
+    `${use.place} reads the host name from the kernel, so the master would get another name after a failover: ${use.text}`,
+    "Use the variable $HOSTNAME instead, which keeps the adopted pod's name on all members.",
+  ];
+}
+
+function retentionObstacle({ workload: { name, set } }: Candidate): Obstacle | undefined {
+  const { whenDeleted, whenScaled } = set.spec?.persistentVolumeClaimRetentionPolicy ?? {};
+  if (whenDeleted !== "Delete" && whenScaled !== "Delete") return undefined;
+  return [
+    "Its volumes would be deleted when it stops, because of its persistentVolumeClaimRetentionPolicy.",
+    `Run: kubectl patch statefulset ${name} -p '{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain","whenScaled":"Retain"}}}'`,
+  ];
+}
+
+function rolloutObstacle({
+  workload: { name, set, pod, podName },
+}: Candidate): Obstacle | undefined {
+  const revision = pod?.metadata?.labels?.["controller-revision-hash"];
+  if (pod?.status?.phase === "Running" && revision === set.status?.updateRevision) return undefined;
+  return [
+    `The pod ${podName} doesn't run with the current template, so that template may not work.`,
+    `Complete the rollout first. See: kubectl rollout status statefulset/${name}`,
+  ];
+}
+
+/** A pod on a lost node could not be stopped, and the others would have been stopped in vain. */
+function groupObstacle({ workload: { podNames, pods } }: Candidate): Obstacle | undefined {
+  const ready = pods.filter(
+    ({ metadata, status }) =>
+      metadata?.deletionTimestamp === undefined &&
+      status?.conditions?.some((each) => each.type === "Ready" && each.status === "True"),
+  );
+  const missing = podNames.filter((name) => !ready.some((pod) => nameOf(pod) === name));
+  if (podNames.length === 1 || missing.length === 0) return undefined;
+  return [
+    `Not all of its pods are ready: ${missing.join(", ")}.`,
+    "Repair the group first, so that it can be stopped, and started again if the cutover fails.",
+  ];
+}
+
+/** The sidecar is an init container, and has no network until the proxy of a mesh has started. */
+function meshObstacle({ workload: { pod } }: Candidate): Obstacle | undefined {
+  const proxy = pod?.spec?.containers.find(({ name }) => MESH_PROXIES.has(name));
+  if (proxy === undefined) return undefined;
+  return [
+    `Its pod has the container ${proxy.name}, which would start after the sidecar and leave that without a network.`,
+    "Let the mesh inject its proxy as a native sidecar, as docs/guides/kubernetes-environments.md explains.",
+  ];
+}
+
+function claimObstacle({ workload, layout }: Candidate): Obstacle | undefined {
+  if (allContainers(workload.template).some(({ volumeDevices = [] }) => volumeDevices.length > 0)) {
+    return ["It uses a block device, but MetaMaster replicates files.", "Use a file system."];
+  }
+  for (const { template } of layout.sources) {
+    const { metadata } = claimOf(workload, template) ?? {};
+    const isOwned = (metadata?.ownerReferences ?? []).length > 0;
+    if (metadata === undefined || isOwned || metadata.deletionTimestamp !== undefined) {
+      const claim = `${template}-${workload.podName}`;
+      return [
+        `The claim ${claim} has an owner or is being deleted, so its volume may go with the pod.`,
+        `See: kubectl describe pvc ${claim}`,
+      ];
+    }
+  }
+
+  const leftovers = claimsFrom(workload.claims, layout.volume, workload.name).filter(
+    (claim) => layout.isCopy || claim !== `${layout.volume}-${workload.podName}`,
+  );
+  if (leftovers.length === 0) return undefined;
+  return [
+    "The members would get the volumes of earlier pods, whose data could become primary.",
+    `Save what you need from them, and run: kubectl delete pvc ${leftovers.join(" ")}`,
+  ];
+}
+
+function sharedVolumeObstacle({ workload: { template, claims } }: Candidate): Obstacle | undefined {
+  const mounted = referencesOf(template).filter(({ kind }) => kind === "PersistentVolumeClaim");
+  const single = claims.find(
+    (claim) =>
+      mounted.some(({ name }) => name === nameOf(claim)) &&
+      !claim.spec?.accessModes?.some((mode) => mode.endsWith("Many")),
+  );
+  if (single === undefined) return undefined;
+  return [
+    `All members would mount the claim ${nameOf(single)}, but only one node can.`,
+    "Move its files to a volume from volumeClaimTemplates, or to a ReadWriteMany volume.",
+  ];
+}
+
+function sharedServiceObstacle({ workload, master }: Candidate): Obstacle | undefined {
+  for (const service of masterServices(workload, master)) {
+    const other = workload.otherPods.find((pod) => selects(service, pod));
+    if (other === undefined) continue;
+    return [
+      `The Service ${nameOf(service)} also selects the pod ${nameOf(other)}, but must lead only to the primary.`,
+      "Give the other pods a Service of their own, or wait until they have finished.",
+    ];
+  }
+  return undefined;
+}

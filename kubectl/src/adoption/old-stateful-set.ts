@@ -1,0 +1,184 @@
+/** Stops the StatefulSet that is adopted, and restores it. */
+import type { V1StatefulSet } from "@kubernetes/client-node";
+import { CLUSTER_LABEL, SERVICE_NAME_LABEL } from "../../../api/src/labels.ts";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { nameOf } from "../../../operator/src/base/object.ts";
+import type { CommandContext } from "../command-context.ts";
+import { Failure } from "../failure.ts";
+import { firstClaim } from "./adopted-data.ts";
+import { returnToRelease } from "./helm-release.ts";
+import { unlessRefused, type Objects } from "./objects.ts";
+import { recordName, type Cutover, type Original } from "./record.ts";
+import { applyRoute, portsWithoutProxy } from "./services.ts";
+import { deleteVolumeJobs } from "./volume-job.ts";
+import { waitUntilDone } from "./wait.ts";
+import { ordinalOf, podNamesOf } from "./workload.ts";
+
+/** The time that a pod may take to disappear, in addition to its grace period. */
+const STOP_MARGIN_SECONDS = 60;
+
+/**
+ * Scales the StatefulSet to zero, and waits until its pods are gone. The adopted pod stops last.
+ * Otherwise the rest of a Raft group would elect a new leader, and accept writes that the adopted
+ * data lacks.
+ */
+export async function stopOldPods(
+  context: CommandContext,
+  objects: Objects,
+  { set, pod }: Pick<Original, "set" | "pod">,
+): Promise<void> {
+  const name = nameOf(set);
+  const others = podNamesOf(set).filter((each) => each !== pod);
+  const isRunning = (await objects.find("StatefulSet", name))?.spec?.replicas !== 0;
+  if (others.length > 0 && isRunning) {
+    const ordinals = { start: ordinalOf(pod) };
+    await objects.patch("StatefulSet", name, { spec: { replicas: 1, ordinals } });
+    await removePods(context, objects, set, others);
+  }
+
+  // With the old ordinals, anyone who scales the StatefulSet up by hand gets the old pods back.
+  await objects.patch("StatefulSet", name, {
+    spec: { replicas: 0, ordinals: set.spec?.ordinals ?? null },
+  });
+  await removePods(context, objects, set, [pod, ...others]);
+}
+
+/**
+ * Deletes pods that their StatefulSet no longer wants, and waits until they are gone. Kubernetes
+ * itself would stop them one by one, and not at all once a pod has lost its quorum and is unready.
+ */
+async function removePods(
+  context: CommandContext,
+  objects: Objects,
+  set: V1StatefulSet,
+  names: readonly string[],
+): Promise<void> {
+  const grace = set.spec?.template.spec?.terminationGracePeriodSeconds ?? 30;
+  await waitUntilDone(context, { seconds: grace + STOP_MARGIN_SECONDS }, async () => {
+    // Until the controller has seen the change, it would create a deleted pod again.
+    const { metadata, status } = (await objects.find("StatefulSet", nameOf(set))) ?? {};
+    if (status?.observedGeneration !== metadata?.generation) {
+      return { text: "Waiting for Kubernetes to scale the StatefulSet." };
+    }
+
+    const found = await Promise.all(names.map((name) => objects.find("Pod", name)));
+    const pods = found.filter((pod) => pod !== undefined);
+    for (const pod of pods.filter((each) => each.metadata?.deletionTimestamp === undefined)) {
+      await objects.delete("Pod", nameOf(pod));
+    }
+    if (pods.length === 0) return undefined;
+    return { text: `Waiting for ${pods.map(nameOf).join(", ")} to stop.` };
+  });
+}
+
+/**
+ * Waits until Kubernetes has removed the stopped pods from the endpoints of these Services. It
+ * stops updating a Service that has no selector, so the old addresses would stay in DNS forever.
+ */
+export async function waitForNoEndpoints(
+  context: CommandContext,
+  objects: Objects,
+  services: readonly string[],
+): Promise<void> {
+  await waitUntilDone(context, { seconds: STOP_MARGIN_SECONDS }, async () => {
+    for (const name of services) {
+      const slices = await objects.list("EndpointSlice", `${SERVICE_NAME_LABEL}=${name}`);
+      const hasPods = slices.some(({ endpoints }) => endpoints?.some(({ targetRef }) => targetRef));
+      const subsets = (await objects.find("Endpoints", name))?.subsets ?? [];
+      if (hasPods || subsets.length > 0) {
+        return { text: `The Service ${name} still has endpoints.` };
+      }
+    }
+    return undefined;
+  });
+}
+
+/**
+ * Returns whether the operator may have started a member: the old StatefulSet is gone, and a claim
+ * has the cluster's label. Without that label the operator keeps waiting.
+ */
+export async function isHandedOver(
+  objects: Objects,
+  { cluster, original }: Cutover,
+): Promise<boolean> {
+  const { name } = cluster.metadata;
+  if ((await objects.find("StatefulSet", name))?.metadata?.uid === original.uid) return false;
+  return (await objects.list("PersistentVolumeClaim", `${CLUSTER_LABEL}=${name}`)).length > 0;
+}
+
+/**
+ * Undoes a cutover that has not started a member yet. It deletes an unfinished copy and the record,
+ * and leaves the resource. Throws a `Failure` if it is too late for that.
+ */
+export async function abandonCutover(
+  context: CommandContext,
+  objects: Objects,
+  cutover: Cutover,
+): Promise<void> {
+  const { cluster, original, isStopping } = cutover;
+  const { name } = cluster.metadata;
+  if (await isHandedOver(objects, cutover)) {
+    throw new Failure(`The old StatefulSet ${name} is deleted already.`);
+  }
+  if (isStopping === true) await restoreOriginal(objects, original, cluster);
+  else if (original.release !== undefined) await returnToRelease(objects, original.release);
+  await deleteVolumeJobs(context, objects, name);
+
+  const claim = firstClaim(cluster);
+  if (original.isCopy) {
+    await objects.delete("PersistentVolumeClaim", claim);
+    await waitUntilDone(context, { seconds: STOP_MARGIN_SECONDS }, async () => {
+      const found = await objects.find("PersistentVolumeClaim", claim);
+      return found && { text: `Waiting for the unfinished copy ${claim} to be deleted.` };
+    });
+  } else {
+    const labels = { [CLUSTER_LABEL]: null };
+    await objects.patch("PersistentVolumeClaim", claim, { metadata: { labels } });
+  }
+  await objects.delete("ConfigMap", recordName(name));
+}
+
+/**
+ * Makes the StatefulSet run as it did, and gives the Services, the budgets and the Helm release
+ * back what the adoption has taken. It creates that StatefulSet if it is gone.
+ */
+export async function restoreOriginal(
+  objects: Objects,
+  original: Original,
+  cluster: MetaMasterCluster,
+): Promise<void> {
+  await ensureStatefulSet(objects, original.set);
+  await restoreSurroundings(objects, original, cluster);
+  if (original.release !== undefined) await returnToRelease(objects, original.release);
+}
+
+/**
+ * Gives the Services their old selectors, and creates the budgets again. A Service keeps the ports
+ * that it has now, because they may have changed since, but no longer targets the sidecar's proxy.
+ */
+export async function restoreSurroundings(
+  objects: Objects,
+  { routes, budgets }: Original,
+  cluster: MetaMasterCluster,
+): Promise<void> {
+  for (const route of routes) {
+    const live = await objects.find("Service", route.name);
+    await applyRoute(objects, {
+      ...route,
+      ports: portsWithoutProxy(live?.spec?.ports, cluster, route.ports),
+    });
+  }
+  for (const budget of budgets) {
+    await unlessRefused(409, objects.create("PodDisruptionBudget", budget));
+  }
+}
+
+/** Creates a StatefulSet. If one has its name, that one only gets its number of pods. */
+export async function ensureStatefulSet(objects: Objects, set: V1StatefulSet): Promise<void> {
+  if ((await objects.find("StatefulSet", nameOf(set))) === undefined) {
+    await objects.create("StatefulSet", set);
+    return;
+  }
+  const { replicas, ordinals = null } = set.spec ?? {};
+  await objects.patch("StatefulSet", nameOf(set), { spec: { replicas, ordinals } });
+}

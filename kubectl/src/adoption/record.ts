@@ -1,0 +1,82 @@
+/**
+ * `cutover` saves what it changes in the ConfigMap `<name>-adoption`, before it changes anything.
+ * With that record, both `cutover` and `leave` can continue after an interruption, and `leave` can
+ * restore what the adoption has replaced. The ConfigMap has no owner, so it outlives the resource.
+ */
+import type { V1PodDisruptionBudget, V1StatefulSet } from "@kubernetes/client-node";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import type { HelmRelease } from "./helm-release.ts";
+import type { Objects } from "./objects.ts";
+import type { Route } from "./services.ts";
+import type { SidecarImage } from "./volume-job.ts";
+import type { Source } from "./volume-layout.ts";
+
+const KEY = "record.json";
+
+/** What an adoption has replaced. */
+export interface Original {
+  readonly set: V1StatefulSet;
+  /** The UID of that StatefulSet. While it exists, no member has started. */
+  readonly uid: string;
+  /** The pod whose data and name were adopted. */
+  readonly pod: string;
+  readonly isCopy: boolean;
+  readonly sources: readonly Source[];
+  readonly routes: readonly Route[];
+  /** The PodDisruptionBudgets that the operator's budgets replace. */
+  readonly budgets: readonly V1PodDisruptionBudget[];
+  readonly release: HelmRelease | undefined;
+}
+
+/** Where the data is after a cluster has ended. */
+export interface Left {
+  /** The member whose volume has the newest data. */
+  readonly member: string;
+  /** The user has chosen the volumes from before the copy instead. */
+  readonly usesOldVolumes: boolean;
+}
+
+/** The content of the ConfigMap. */
+export interface AdoptionRecord {
+  /** The resource as it was last seen, for when it has been deleted. */
+  readonly cluster: MetaMasterCluster;
+  readonly sidecar: SidecarImage;
+  /** Undefined if `leave` has written the record for a cluster that `cutover` didn't start. */
+  readonly original: Original | undefined;
+  /** Set once `cutover` has passed all checks, just before it stops the first old pod. */
+  readonly isStopping?: boolean;
+  /** Set once `leave` has ended the cluster. A plain master may be running from then on. */
+  readonly left?: Left;
+}
+
+/** The record of a cluster that `cutover` starts. */
+export type Cutover = AdoptionRecord & { readonly original: Original };
+
+/** Returns the name of the ConfigMap with the record of the cluster `name`. */
+export function recordName(name: string): string {
+  return `${name}-adoption`;
+}
+
+/** Fetches the record of the cluster `name`. Returns undefined if there is none. */
+export async function readRecord(
+  objects: Objects,
+  name: string,
+): Promise<AdoptionRecord | undefined> {
+  const text = (await objects.find("ConfigMap", recordName(name)))?.data?.[KEY];
+  return text === undefined ? undefined : (JSON.parse(text) as AdoptionRecord);
+}
+
+/** Creates or replaces a record. */
+export async function writeRecord(objects: Objects, record: AdoptionRecord): Promise<void> {
+  const { cluster } = record;
+  const { name, namespace } = cluster.metadata;
+  const saved = { ...record, cluster: { ...cluster, metadata: { name, namespace } } };
+  const data = { [KEY]: JSON.stringify(saved) };
+
+  // A ConfigMap of that name without our key is the user's, so its creation must fail.
+  if ((await readRecord(objects, name)) === undefined) {
+    await objects.create("ConfigMap", { metadata: { name: recordName(name) }, data });
+  } else {
+    await objects.patch("ConfigMap", recordName(name), { data });
+  }
+}

@@ -1,0 +1,140 @@
+/**
+ * A member has one data volume. The only pod of a StatefulSet keeps its volume if it has just one,
+ * and mounts all of it. In every other case, one pod's data is copied to a new volume, where each
+ * container finds it under the same paths as before.
+ */
+import type { V1Container, V1VolumeMount } from "@kubernetes/client-node";
+import { posix } from "node:path";
+import { allContainers, claimTemplatesOf, refusal, type Workload } from "./workload.ts";
+
+/** The name of the new volume. It differs from the old names, so that the old claims stay. */
+const COPY_VOLUME = "replicated";
+/** Where the whole new volume is mounted, if the master mounts only parts of it. */
+const COPY_DIRECTORY = "/metamaster/data";
+
+/** A directory of an old volume, and its place on the members' volume. */
+export interface Source {
+  /** The name of the claim template. */
+  readonly template: string;
+  /** The directory on the old volume, or "" for all of it. */
+  readonly subPath: string;
+  /** The directory on the members' volume, or "" for its root. */
+  readonly folder: string;
+}
+
+/** Where the members keep the data of the old volumes. */
+export interface VolumeLayout {
+  /** The name of the members' volume. */
+  readonly volume: string;
+  readonly dataDirectory: string;
+  /** Whether the members' first volume is a copy. If not, it is the adopted pod's own volume. */
+  readonly isCopy: boolean;
+  readonly sources: readonly Source[];
+}
+
+/**
+ * Returns the container that runs the master: the one named `wanted`, or else the only one that
+ * mounts a claim. Throws a `Failure` if there is none, or if there are several.
+ */
+export function findMaster(workload: Workload, wanted: string | undefined): V1Container {
+  const templates = claimTemplatesOf(workload.set);
+  const candidates = workload.template.containers.filter(
+    (container) => claimMounts(container, templates).length > 0,
+  );
+  if (candidates.length === 0) {
+    throw refusal(
+      workload,
+      "None of its containers mounts a volume from volumeClaimTemplates.",
+      "If the data is on another kind of volume, follow the steps by hand in docs/guides/existing-data.md.",
+    );
+  }
+
+  const [master, other] = candidates.filter(({ name }) => name === (wanted ?? name));
+  if (master !== undefined && other === undefined) return master;
+  const names = candidates.map(({ name }) => name).join(", ");
+  throw refusal(
+    workload,
+    `These containers mount its data: ${names}.`,
+    "Pass the one that runs the master with --container.",
+  );
+}
+
+/** Decides where the members keep the data, and whether it must be copied. */
+export function volumeLayout(workload: Workload, master: V1Container): VolumeLayout {
+  const templates = claimTemplatesOf(workload.set);
+  const own = claimMounts(master, templates);
+  const all = allContainers(workload.template).flatMap((each) => claimMounts(each, templates));
+  const outermost = withoutContained([...own, ...all]);
+  // The value of an expression is unknown, so such a mount counts as one of the whole volume.
+  const isMastersPath = (mount: V1VolumeMount): boolean =>
+    own.includes(mount) && mount.subPathExpr === undefined;
+
+  const [root, second] = outermost;
+  if (root === undefined || second !== undefined || !isMastersPath(root)) {
+    // The sidecar finds the `wal_dir` of a database only in a folder that is named after its path.
+    const sources = outermost.map((mount) => {
+      const part = partOf(mount);
+      const path = isMastersPath(mount)
+        ? mount.mountPath
+        : `volumes/${part.template}/${part.subPath}`;
+      return { ...part, folder: posix.resolve("/", path).slice(1) };
+    });
+    return { volume: COPY_VOLUME, dataDirectory: COPY_DIRECTORY, isCopy: true, sources };
+  }
+
+  const isOnlyPod = workload.podNames.join() === `${workload.name}-0`;
+  const isCopy = !isOnlyPod || templates.length > 1 || subPathOf(root) !== "";
+  return {
+    volume: isCopy ? COPY_VOLUME : root.name,
+    dataDirectory: root.mountPath.replace(/\/+$/, ""),
+    isCopy,
+    sources: [{ ...partOf(root), folder: "" }],
+  };
+}
+
+/** Returns the mount that shows the same files on the members' volume. Other mounts stay. */
+export function movedMount({ volume, sources }: VolumeLayout, mount: V1VolumeMount): V1VolumeMount {
+  const source = sources.find((each) => contains(each, partOf(mount)));
+  if (source === undefined) return mount;
+
+  const { subPath: _subPath, subPathExpr, ...rest } = mount;
+  const below = posix.relative(`/${source.subPath}`, `/${subPathExpr ?? subPathOf(mount)}`);
+  const path = posix.join(source.folder, below);
+  if (path === ".") return { ...rest, name: volume };
+  return { ...rest, name: volume, [subPathExpr === undefined ? "subPath" : "subPathExpr"]: path };
+}
+
+/** Returns the names of the claim templates whose data the members get. */
+export function sourceTemplates({ sources }: Pick<VolumeLayout, "sources">): string[] {
+  return [...new Set(sources.map(({ template }) => template))];
+}
+
+function claimMounts({ volumeMounts = [] }: V1Container, templates: string[]): V1VolumeMount[] {
+  return volumeMounts.filter(({ name }) => templates.includes(name));
+}
+
+/** Leaves out each mount whose files another one shows too. Of two equal mounts, the first stays. */
+function withoutContained(mounts: readonly V1VolumeMount[]): V1VolumeMount[] {
+  let kept: V1VolumeMount[] = [];
+  for (const mount of mounts) {
+    if (kept.some((each) => contains(partOf(each), partOf(mount)))) continue;
+    kept = [...kept.filter((each) => !contains(partOf(mount), partOf(each))), mount];
+  }
+  return kept;
+}
+
+type Part = Omit<Source, "folder">;
+
+function partOf(mount: V1VolumeMount): Part {
+  return { template: mount.name, subPath: subPathOf(mount) };
+}
+
+function contains(outer: Part, inner: Part): boolean {
+  if (outer.template !== inner.template) return false;
+  return outer.subPath === "" || `${inner.subPath}/`.startsWith(`${outer.subPath}/`);
+}
+
+/** Returns a mount's `subPath` without dots and extra slashes, or "" if it has none. */
+function subPathOf({ subPath = "" }: V1VolumeMount): string {
+  return posix.resolve("/", subPath).slice(1);
+}

@@ -1,0 +1,383 @@
+/**
+ * `cutover` replaces a StatefulSet by the members of the MetaMasterCluster with the same name.
+ *
+ * The operator starts the first member as soon as the old StatefulSet is gone. Until that deletion,
+ * a failure restores the StatefulSet. After it, `leave` is the way back. The command can be run
+ * again after an interruption at any step.
+ */
+import { ADOPTED_ANNOTATION, CLUSTER_LABEL } from "../../../api/src/labels.ts";
+import { dataVolume, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { nameOf } from "../../../operator/src/base/object.ts";
+import { aliasesByService } from "../../../operator/src/objects/aliases.ts";
+import { messageOf } from "../../../sidecar/src/base/errors.ts";
+import { postRendererFlags, sharedBudgets } from "../adoption/adoption-notes.ts";
+import { checkData, copyData, firstClaim } from "../adoption/adopted-data.ts";
+import { findRelease, takeFromRelease } from "../adoption/helm-release.ts";
+import {
+  waitForHealthy,
+  waitForPreflight,
+  waitForPrimary,
+  waitForStandby,
+} from "../adoption/milestones.ts";
+import { Objects, ownMetadata, unlessRefused } from "../adoption/objects.ts";
+import { refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
+import { abandonCutover, stopOldPods, waitForNoEndpoints } from "../adoption/old-stateful-set.ts";
+import {
+  readRecord,
+  recordName,
+  writeRecord,
+  type AdoptionRecord,
+  type Cutover,
+  type Original,
+} from "../adoption/record.ts";
+import {
+  applyRoute,
+  isHeadless,
+  masterServices,
+  routeOf,
+  routeToPrimary,
+} from "../adoption/services.ts";
+import { isPlain, waitUntilReady } from "../adoption/plain-master.ts";
+import { waitUntilDone } from "../adoption/wait.ts";
+import { deleteVolumeJobs } from "../adoption/volume-job.ts";
+import { findMaster, sourceTemplates, volumeLayout } from "../adoption/volume-layout.ts";
+import { podNamesOf, readWorkload, refusal } from "../adoption/workload.ts";
+import type { CommandContext } from "../command-context.ts";
+import { exitCodes } from "../exit-codes.ts";
+import { Failure } from "../failure.ts";
+import { findCluster } from "../find-cluster.ts";
+import { switchOver } from "./change-commands.ts";
+
+/** The options of `cutover`. `timeout` is how many seconds each step may take without progress. */
+export interface CutoverOptions {
+  readonly leader?: string;
+  readonly timeout: number;
+}
+
+/**
+ * Checks that the members can take over, stops the old master, starts the cluster on its data, and
+ * proves with a switchover that another member can serve. Returns the exit code 0 once the cluster
+ * is healthy, or throws a `Failure` that says which master is running.
+ */
+export async function cutoverCommand(
+  context: CommandContext,
+  name: string,
+  options: CutoverOptions,
+): Promise<number> {
+  const { timeout } = options;
+  const objects = new Objects(await context.api());
+  const cluster = await findCluster(objects.api, name);
+  const record = await readRecord(objects, name);
+  if (record?.left !== undefined) {
+    throw new Failure(
+      `The ConfigMap ${recordName(name)} shows that \`leave\` has not finished for the cluster in ${record.cluster.spec.bucket.url}.`,
+      "If the plain master runs, delete that ConfigMap, and run this command again. Otherwise run `leave` again.",
+    );
+  }
+
+  const set = await objects.find("StatefulSet", name);
+  if (isPlain(set)) {
+    await replaceStatefulSet(
+      context,
+      objects,
+      { cluster, record, uid: set.metadata?.uid },
+      options,
+    );
+  } else if (record === undefined) {
+    throw new Failure(
+      `${name} has no StatefulSet to replace.`,
+      `See: kubectl metamaster status ${name} ${objects.api.flags}`,
+    );
+  }
+  await deleteVolumeJobs(context, objects, name);
+
+  await waitForPrimary(context, name, timeout);
+  context.printNote(`The master serves again, in the member ${name}-0.`);
+  const saved = await readRecord(objects, name);
+  // If the resource is deleted later, `leave` still learns from the record that it has served.
+  if (saved !== undefined) {
+    await writeRecord(objects, { ...saved, cluster: await findCluster(objects.api, name) });
+  }
+  const primary = await proveFailover(context, cluster, timeout);
+  await waitForHealthy(context, name, timeout);
+
+  context.printResult({ primary }, () => summary(cluster, primary, saved?.original));
+  return exitCodes.ok;
+}
+
+/**
+ * Runs all steps up to the deletion of the old StatefulSet, which has this `uid`. If one fails, it
+ * restores that StatefulSet.
+ */
+async function replaceStatefulSet(
+  context: CommandContext,
+  objects: Objects,
+  found: {
+    readonly cluster: MetaMasterCluster;
+    readonly record: AdoptionRecord | undefined;
+    readonly uid: string | undefined;
+  },
+  options: CutoverOptions,
+): Promise<void> {
+  const { cluster, record, uid } = found;
+  const { name } = cluster.metadata;
+  if (record !== undefined && record.original?.uid !== uid) {
+    throw new Failure(
+      `An earlier adoption of ${name} was neither completed nor undone.`,
+      `Run: kubectl metamaster leave ${name} --yes ${objects.api.flags}`,
+    );
+  }
+
+  const interrupted = record?.original && { ...record, original: record.original };
+  const isResumed = interrupted !== undefined && (await isBeingStopped(objects, interrupted));
+  // While the old master still serves, everything is checked again, because days may have passed.
+  if (interrupted !== undefined && !isResumed) await abandonCutover(context, objects, interrupted);
+  let cutover = isResumed ? interrupted : await prepare(context, objects, cluster, options);
+
+  try {
+    if (!isResumed) {
+      await checkWithoutStopping(context, objects, cutover, options.timeout);
+      cutover = { ...cutover, isStopping: true };
+      await writeRecord(objects, cutover);
+    }
+    await handOver(context, objects, cutover, options.timeout);
+  } catch (error) {
+    await restoreAfter(error, context, objects, cutover, options.timeout);
+  }
+}
+
+/** Whether an earlier run has scaled the old StatefulSet down, and nobody has scaled it up again. */
+async function isBeingStopped(
+  objects: Objects,
+  { original, isStopping }: Cutover,
+): Promise<boolean> {
+  const live = await objects.find("StatefulSet", nameOf(original.set));
+  if (isStopping !== true || live === undefined) return false;
+  const wanted = podNamesOf(live);
+  return (
+    wanted.length === 0 || (podNamesOf(original.set).length > 1 && wanted.join() === original.pod)
+  );
+}
+
+/**
+ * Checks the workload, has the operator repeat its checks, and saves the record. It changes nothing
+ * of the workload.
+ */
+async function prepare(
+  context: CommandContext,
+  objects: Objects,
+  applied: MetaMasterCluster,
+  { leader, timeout }: CutoverOptions,
+): Promise<Cutover> {
+  const candidate = await readCandidate(objects, applied, leader);
+  const { workload, master, layout } = candidate;
+  context.printNote(
+    "Checking the bucket, the images and the permissions, while the master serves.",
+  );
+  const { cluster, sidecar } = await waitForPreflight(context, objects, applied, timeout);
+
+  const shared = sharedBudgets(workload);
+  const original: Original = {
+    set: {
+      metadata: ownMetadata(workload.set),
+      ...(workload.set.spec && { spec: workload.set.spec }),
+    },
+    uid: workload.set.metadata?.uid ?? "",
+    pod: workload.podName,
+    isCopy: layout.isCopy,
+    sources: layout.sources,
+    routes: masterServices(workload, master).map(routeOf),
+    budgets: workload.budgets
+      .filter((budget) => !shared.includes(nameOf(budget)))
+      .map((budget) => ({ metadata: ownMetadata(budget), spec: budget.spec ?? {} })),
+    release: await findRelease(objects, workload, cluster.spec),
+  };
+  const cutover = { cluster, sidecar, original };
+  await writeRecord(objects, cutover);
+  return cutover;
+}
+
+/** Reads the workload again, and throws a `Failure` unless the resource still fits it. */
+async function readCandidate(
+  objects: Objects,
+  { metadata, spec }: MetaMasterCluster,
+  leader: string | undefined,
+): Promise<Candidate> {
+  const { name, annotations } = metadata;
+  const again = `Remove the resource with \`kubectl metamaster leave ${name} --yes\`, and run \`kubectl metamaster adopt\` again.`;
+  const [pod, revision = ""] = annotations?.[ADOPTED_ANNOTATION]?.split(" ") ?? [];
+  if (pod === undefined) {
+    throw new Failure(`The MetaMasterCluster ${name} was not printed by \`adopt\`.`, again);
+  }
+
+  const workload = await readWorkload(objects, name, pod);
+  const master = findMaster(workload, spec.masterContainer);
+  const layout = volumeLayout(workload, master);
+  const aliases = aliasesByService(spec);
+  const isCurrent =
+    (workload.set.status?.updateRevision ?? "") === revision &&
+    layout.volume === dataVolume(spec) &&
+    layout.dataDirectory === spec.dataDirectory &&
+    masterServices(workload, master).every(
+      (each) => isHeadless(each) === aliases.has(nameOf(each)),
+    );
+  if (!isCurrent) {
+    const reason = "Its template, its volumes or its Services no longer match the resource.";
+    throw refusal(workload, reason, again);
+  }
+
+  if (workload.podNames.length > 1 && leader !== pod) {
+    throw refusal(
+      workload,
+      `Only the data of ${pod} is adopted, and a follower may lack the newest writes.`,
+      `Ask your master whether ${pod} is the leader now. If so, add --leader ${pod}. Otherwise move the leadership there, or adopt the leader instead.`,
+    );
+  }
+  const candidate = { workload, master, layout };
+  refuseObstacles(candidate);
+  return candidate;
+}
+
+/** Tries the later changes in dry runs, checks the data, and takes the objects from Helm. */
+async function checkWithoutStopping(
+  context: CommandContext,
+  objects: Objects,
+  cutover: Cutover,
+  timeout: number,
+): Promise<void> {
+  const { dryRun } = objects;
+  const { original } = cutover;
+  const name = nameOf(original.set);
+  await dryRun.patch("StatefulSet", name, { spec: { replicas: 0 } });
+  await dryRun.delete("StatefulSet", name);
+  await dryRun.delete("Pod", original.pod);
+
+  await checkData(context, objects, cutover, timeout);
+  await redirect(dryRun, cutover);
+  if (original.release !== undefined) {
+    await takeFromRelease(dryRun, original.release);
+    await takeFromRelease(objects, original.release);
+  }
+}
+
+/** Stops the old master, copies its data if necessary, and lets the operator start a member. */
+async function handOver(
+  context: CommandContext,
+  objects: Objects,
+  cutover: Cutover,
+  timeout: number,
+): Promise<void> {
+  const { cluster, original } = cutover;
+  const { name } = cluster.metadata;
+  context.printNote(
+    `Stopping the master. If this command is interrupted, run it again, or go back with: kubectl metamaster leave ${name} --yes ${objects.api.flags}`,
+  );
+  await stopOldPods(context, objects, original);
+  const stopped = (await objects.find("StatefulSet", name))?.metadata?.generation ?? 0;
+  if (original.isCopy) await copyData(context, objects, cutover, { timeout, generation: stopped });
+
+  await waitForNoEndpoints(context, objects, [...aliasesByService(cluster.spec).keys()]);
+  await redirect(objects, cutover);
+  await deleteIfUnchanged(context, objects, name, stopped);
+}
+
+/**
+ * Deletes the stopped StatefulSet, which lets the operator start a member. Throws a `Failure` if it
+ * no longer has this `generation`.
+ */
+async function deleteIfUnchanged(
+  context: CommandContext,
+  objects: Objects,
+  name: string,
+  generation: number,
+): Promise<void> {
+  await waitUntilDone(context, { seconds: 60 }, async () => {
+    const set = await objects.find("StatefulSet", name);
+    if (!isPlain(set) || set.metadata?.deletionTimestamp !== undefined) return undefined;
+    if (set.spec?.replicas !== 0 || set.metadata?.generation !== generation) {
+      throw new Failure(
+        `Something has changed the StatefulSet ${name} during the cutover, so its master may have run again.`,
+        "Make sure that no tool, such as Argo CD, applies its manifest.",
+      );
+    }
+    // With the version, a request that arrives late can't delete a StatefulSet that was restored.
+    const { resourceVersion = "" } = set.metadata;
+    await unlessRefused(409, objects.delete("StatefulSet", name, { resourceVersion }));
+    return { text: `Deleting the StatefulSet ${name}.` };
+  });
+}
+
+/** Makes the Services, the budgets and the first claim those of the cluster. */
+async function redirect(objects: Objects, { cluster, original }: Cutover): Promise<void> {
+  for (const route of original.routes) await applyRoute(objects, routeToPrimary(route, cluster));
+  for (const budget of original.budgets) {
+    await objects.delete("PodDisruptionBudget", nameOf(budget));
+  }
+  const labels = { [CLUSTER_LABEL]: cluster.metadata.name };
+  await objects.patch("PersistentVolumeClaim", firstClaim(cluster), { metadata: { labels } });
+}
+
+/** Restores the old StatefulSet after `error`, and throws a `Failure` that says so. */
+async function restoreAfter(
+  error: unknown,
+  context: CommandContext,
+  objects: Objects,
+  cutover: Cutover,
+  timeout: number,
+): Promise<never> {
+  const { name } = cutover.cluster.metadata;
+  const hint = error instanceof Failure ? [error.hint ?? []].flat() : [];
+  let outcome = `The StatefulSet ${name} runs as it did before. Remove the cause, and run this command again.`;
+  try {
+    if (cutover.isStopping === true) {
+      context.printNote(`${messageOf(error)}\nStarting the old master again.`);
+    }
+    await abandonCutover(context, objects, cutover);
+    if (cutover.isStopping === true) await waitUntilReady(context, objects, name, timeout);
+  } catch (second) {
+    outcome = `The old master may not be serving: ${messageOf(second)} Run this command again, or: kubectl metamaster leave ${name} --yes ${objects.api.flags}`;
+  }
+  throw new Failure(messageOf(error), [...hint, outcome].join(" "), error);
+}
+
+/**
+ * Switches over from the first member to a standby, so that the first takeover doesn't happen in a
+ * real outage. Returns the primary's name.
+ */
+async function proveFailover(
+  context: CommandContext,
+  { metadata: { name }, spec }: MetaMasterCluster,
+  timeout: number,
+): Promise<string> {
+  const cluster = await findCluster(await context.api(), name);
+  const primary = cluster.status?.primary ?? `${name}-0`;
+  if (spec.replicas < 2 || primary !== `${name}-0`) return primary;
+
+  const target = await waitForStandby(context, name, timeout);
+  context.printNote("Switching over, to show that the master also works on another member.");
+  await switchOver(context, cluster, target, timeout).catch((error: unknown) => {
+    const hint = `The cluster stays adopted, but may not survive the loss of ${primary}. Remove the cause, and run this command again. To see how to return to the plain master, run: kubectl metamaster leave ${name}`;
+    throw new Failure(`The switchover has failed. ${messageOf(error)}`, hint, error);
+  });
+  return target;
+}
+
+function summary(
+  cluster: MetaMasterCluster,
+  primary: string,
+  original: Original | undefined,
+): string {
+  const lines = [`${cluster.metadata.name} is adopted and healthy. Its primary is ${primary}.`];
+  if (original?.isCopy === true) {
+    const claims = sourceTemplates(original).map(
+      (template) => `${template}-${cluster.metadata.name}-*`,
+    );
+    lines.push(`The old claims (${claims.join(", ")}) are untouched, and outdated from now on.`);
+  }
+  if (original?.release !== undefined) {
+    lines.push(
+      `To upgrade the rest of the Helm release ${original.release.name}, turn the subchart off, or add: ${postRendererFlags(cluster)}`,
+    );
+  }
+  return lines.join("\n");
+}
