@@ -352,7 +352,6 @@ export const publicFiles = {
   ],
   // The kubectl plugin uses these, so that it judges a cluster exactly as the operator does.
   "operator/src": [
-    "base/digest",
     "base/duration",
     "base/object",
     "base/quantity",

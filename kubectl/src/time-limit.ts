@@ -14,7 +14,7 @@ export class TimeLimit {
   /** When `extendIfProgressing` was last called. */
   #seenMs: number;
   /** The value that `extendIfProgressing` last got, and since when it has been unchanged. */
-  #start: { readonly elapsed: number | undefined; readonly sinceMs: number } | undefined;
+  #last: { readonly progress: number | string | undefined; readonly sinceMs: number } | undefined;
 
   constructor(clock: Pick<Clock, "monotonicMs">, seconds: number) {
     this.#clock = clock;
@@ -28,17 +28,17 @@ export class TimeLimit {
   }
 
   /**
-   * Extends the deadline by the time since the previous call if a master is starting. `elapsed` is
-   * how long it has been starting, in any unit, or undefined if no master is starting. A value that
-   * has not changed for 30 s no longer extends the deadline. Callers also report other progress
-   * this way.
+   * Extends the deadline by the time since the previous call if the work advances. `progress` is
+   * any value that changes with the work, such as the duration of a master's start, or undefined if
+   * no such work is under way. A value that has not changed for 30 s no longer extends the
+   * deadline.
    */
-  extendIfProgressing(elapsed: number | undefined): void {
+  extendIfProgressing(progress: number | string | undefined): void {
     const nowMs = this.#clock.monotonicMs();
-    if (this.#start === undefined || this.#start.elapsed !== elapsed) {
-      this.#start = { elapsed, sinceMs: nowMs };
+    if (this.#last === undefined || this.#last.progress !== progress) {
+      this.#last = { progress, sinceMs: nowMs };
     }
-    if (elapsed !== undefined && nowMs - this.#start.sinceMs < STALE_MS) {
+    if (progress !== undefined && nowMs - this.#last.sinceMs < STALE_MS) {
       this.#untilMs += nowMs - this.#seenMs;
     }
     this.#seenMs = nowMs;

@@ -4,13 +4,15 @@ import { nameOf } from "../../../operator/src/base/object.ts";
 import { hasLabels } from "../../../operator/src/controller/placement/node-filter.ts";
 import { isTarget, proxiedPorts, targetOf } from "../../../operator/src/objects/reply-proxy.ts";
 import { sidecarSecurity } from "../../../operator/src/objects/security-context.ts";
+import { allContainers } from "../../../operator/src/objects/user-pod.ts";
+import { isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { masterPorts, whyHoldStart } from "./cluster-spec.ts";
 import { findRelease, laterHooks, type HelmRelease } from "./helm-release.ts";
 import type { Objects } from "./objects.ts";
 import type { Candidate } from "./obstacles.ts";
-import { isHeadless, masterServices } from "./services.ts";
+import { masterServices } from "./services.ts";
 import { sourceTemplates } from "./volume-layout.ts";
-import { allContainers, referencesOf, type Workload } from "./workload.ts";
+import { referencesOf, type Workload } from "./workload.ts";
 
 /**
  * Returns the notes to print, each with its prefix. A `warning` asks the user to act before the
@@ -115,7 +117,10 @@ function groupWarnings({ name, set, podName, podNames }: Workload): string[] {
   ];
 }
 
-/** With `OnReply`, a connection to the master's own port counts as an unprotected client. */
+/**
+ * Warns of each other container that may stay connected to the master. With `OnReply`, a connection
+ * to the master's own port counts as an unprotected client.
+ */
 function exporterWarnings({ workload, master }: Candidate, { spec }: MetaMasterCluster): string[] {
   const ports = proxiedPorts(spec).map(({ port, proxyPort }) => `${proxyPort} instead of ${port}`);
   if (ports.length === 0) return [];
@@ -131,7 +136,7 @@ function exporterWarnings({ workload, master }: Candidate, { spec }: MetaMasterC
     );
 }
 
-/** The pod's address changes with each restart anyway, but it doesn't lead through the proxy. */
+/** Warns if the master knows its pod's IP address, because clients of that bypass the proxy. */
 function addressWarnings({ master }: Candidate, { spec }: MetaMasterCluster): string[] {
   const variable = master.env?.find(({ valueFrom }) =>
     valueFrom?.fieldRef?.fieldPath.startsWith("status.podIP"),
@@ -142,7 +147,10 @@ function addressWarnings({ master }: Candidate, { spec }: MetaMasterCluster): st
   ];
 }
 
-/** A headless Service will lead to `<name>-primary`, which has only the master's ports. */
+/**
+ * Warns of other containers' ports in a headless Service. That Service will lead to
+ * `<name>-primary`, which has only the master's ports.
+ */
 function headlessWarnings(candidate: Candidate): string[] {
   const { workload, master } = candidate;
   const own = masterPorts(candidate);

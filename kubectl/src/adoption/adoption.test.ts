@@ -3,7 +3,7 @@ import type * as k8s from "@kubernetes/client-node";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import * as shapes from "../../../e2e/scenarios/adopt/shapes.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
-import { userPodSpec } from "../../../operator/src/objects/user-pod.ts";
+import { allContainers, userPodSpec } from "../../../operator/src/objects/user-pod.ts";
 import { adoptedSpec } from "./cluster-spec.ts";
 import { membersPolicies } from "./network-policy.ts";
 import { refuseObstacles, type Candidate } from "./obstacles.ts";
@@ -11,7 +11,7 @@ import { plainStatefulSet, servesClaim } from "./plain-master.ts";
 import { routeOf, routeToPlainMaster, routeToPrimary } from "./services.ts";
 import { configMapCopies } from "./settings-copies.ts";
 import { findMaster, volumeLayout } from "./volume-layout.ts";
-import { allContainers, claimTemplatesOf, podNamesOf, type Workload } from "./workload.ts";
+import { claimTemplatesOf, podNamesOf, type Workload } from "./workload.ts";
 
 type Trait = shapes.Trait;
 

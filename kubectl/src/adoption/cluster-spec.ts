@@ -3,13 +3,14 @@ import type * as k8s from "@kubernetes/client-node";
 import { parseQuantity } from "../../../operator/src/base/quantity.ts";
 import { portOf } from "../../../operator/src/objects/held-master.ts";
 import { isTarget, targetOf } from "../../../operator/src/objects/reply-proxy.ts";
-import { isTcp } from "../../../operator/src/objects/user-pod.ts";
+import { allContainers, isTcp } from "../../../operator/src/objects/user-pod.ts";
+import { isHeadless } from "../../../operator/src/objects/aliases.ts";
 import type { Candidate } from "./obstacles.ts";
 import { withPodIdentity } from "./pod-identity.ts";
-import { aliasesOf, isHeadless, masterServices } from "./services.ts";
+import { aliasesOf, masterServices } from "./services.ts";
 import { referToCopies } from "./settings-copies.ts";
 import { movedMount, sourceTemplates } from "./volume-layout.ts";
-import { allContainers, claimOf, refusal } from "./workload.ts";
+import { claimOf, refusal } from "./workload.ts";
 
 const GIB = 1024 ** 3;
 

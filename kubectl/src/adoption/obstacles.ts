@@ -1,18 +1,12 @@
 /** The reasons for which a StatefulSet is refused. All of them can be read from its objects. */
 import type { V1Container } from "@kubernetes/client-node";
-import { nameOf } from "../../../operator/src/base/object.ts";
+import { isPodReady, nameOf } from "../../../operator/src/base/object.ts";
 import { selects } from "../../../operator/src/controller/conditions/user-services.ts";
+import { allContainers } from "../../../operator/src/objects/user-pod.ts";
 import { findHostnameUse } from "./pod-identity.ts";
 import { masterServices } from "./services.ts";
 import type { VolumeLayout } from "./volume-layout.ts";
-import {
-  allContainers,
-  claimOf,
-  claimsFrom,
-  referencesOf,
-  refusal,
-  type Workload,
-} from "./workload.ts";
+import { claimOf, claimsFrom, referencesOf, refusal, type Workload } from "./workload.ts";
 
 /** A workload, with the decisions about its master and its volumes. */
 export interface Candidate {
@@ -111,12 +105,13 @@ function rolloutObstacle({
   ];
 }
 
-/** A pod on a lost node could not be stopped, and the others would have been stopped in vain. */
+/**
+ * Refuses a group with a pod that is not ready. If that pod's node is lost, the cutover could not
+ * stop it, and would have stopped the other pods in vain.
+ */
 function groupObstacle({ workload: { podNames, pods } }: Candidate): Obstacle | undefined {
   const ready = pods.filter(
-    ({ metadata, status }) =>
-      metadata?.deletionTimestamp === undefined &&
-      status?.conditions?.some((each) => each.type === "Ready" && each.status === "True"),
+    (pod) => pod.metadata?.deletionTimestamp === undefined && isPodReady(pod),
   );
   const missing = podNames.filter((name) => !ready.some((pod) => nameOf(pod) === name));
   if (podNames.length === 1 || missing.length === 0) return undefined;
@@ -126,7 +121,10 @@ function groupObstacle({ workload: { podNames, pods } }: Candidate): Obstacle | 
   ];
 }
 
-/** The sidecar is an init container, and has no network until the proxy of a mesh has started. */
+/**
+ * Refuses a pod in which the proxy of a service mesh is an ordinary container. The sidecar is an
+ * init container, and would have no network until that proxy has started.
+ */
 function meshObstacle({ workload: { pod } }: Candidate): Obstacle | undefined {
   const proxy = pod?.spec?.containers.find(({ name }) => MESH_PROXIES.has(name));
   if (proxy === undefined) return undefined;

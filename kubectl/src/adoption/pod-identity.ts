@@ -6,7 +6,8 @@
 import type * as k8s from "@kubernetes/client-node";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { selects } from "../../../operator/src/controller/conditions/user-services.ts";
-import { allContainers, ordinalOf, type Workload } from "./workload.ts";
+import { allContainers } from "../../../operator/src/objects/user-pod.ts";
+import { ordinalOf, type Workload } from "./workload.ts";
 
 /** The labels that Kubernetes gives each pod of a StatefulSet, with its name and its ordinal. */
 const POD_NAME_LABEL = "statefulset.kubernetes.io/pod-name";

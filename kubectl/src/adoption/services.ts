@@ -7,16 +7,16 @@ import type { V1Container, V1Service, V1ServiceSpec } from "@kubernetes/client-n
 import { CLUSTER_LABEL, SERVING_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
-import { aliasesByService } from "../../../operator/src/objects/aliases.ts";
+import { aliasesByService, isHeadless } from "../../../operator/src/objects/aliases.ts";
 import {
   isTarget,
   portsThroughProxy,
   proxiedPorts,
   targetOf,
 } from "../../../operator/src/objects/reply-proxy.ts";
-import { isTcp, masterContainerOf } from "../../../operator/src/objects/user-pod.ts";
+import { allContainers, isTcp, masterContainerOf } from "../../../operator/src/objects/user-pod.ts";
 import type { Objects } from "./objects.ts";
-import { allContainers, type Workload } from "./workload.ts";
+import type { Workload } from "./workload.ts";
 
 /** The fields of a Service that an adoption changes. */
 export interface Route {
@@ -42,11 +42,6 @@ export function masterServices(workload: Workload, master: V1Container): V1Servi
     // Clients can reach any port through the DNS name of a Service without ports.
     return hasPodNames || targets.length === 0 || !isForOthers;
   });
-}
-
-/** Whether a Service has no cluster IP, so that its DNS name resolves to the pods' addresses. */
-export function isHeadless({ spec }: V1Service): boolean {
-  return spec?.clusterIP === "None";
 }
 
 /** Lists the DNS names that these headless Services give to the old pods. */

@@ -5,7 +5,8 @@
  */
 import type { V1ConfigMap, V1PodSpec } from "@kubernetes/client-node";
 import { nameOf } from "../../../operator/src/base/object.ts";
-import { allContainers, type Workload } from "./workload.ts";
+import { allContainers } from "../../../operator/src/objects/user-pod.ts";
+import type { Workload } from "./workload.ts";
 
 /** Returns the copies of the ConfigMaps of a group. A single pod's ConfigMaps are not copied. */
 export function configMapCopies(workload: Workload): V1ConfigMap[] {

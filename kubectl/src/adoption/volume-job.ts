@@ -2,17 +2,17 @@
 import type { V1Affinity, V1Job, V1Pod, V1VolumeMount } from "@kubernetes/client-node";
 import { GROUP } from "../../../api/src/group.ts";
 import { SIDECAR_CONTAINER, type MetaMasterCluster } from "../../../crds/src/index.ts";
-import { digestOf } from "../../../operator/src/base/digest.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import {
   commandError,
   commandFailure,
+  commandStatus,
+  jsonIn,
   podProblem,
 } from "../../../operator/src/controller/backups/job-result.ts";
 import { newestPod, podSelectorOf } from "../../../operator/src/kube/job-pods.ts";
 import { commandPod } from "../../../operator/src/objects/stores/command-pods.ts";
 import { withPullSecrets } from "../../../operator/src/objects/user-pod.ts";
-import { tryParseJson } from "../../../sidecar/src/base/text/json.ts";
 import type { CommandContext } from "../command-context.ts";
 import { Failure } from "../failure.ts";
 import { unlessRefused, type Objects } from "./objects.ts";
@@ -80,12 +80,9 @@ export async function runVolumeJob(
     const pod = newestPod(await objects.list("Pod", podSelectorOf(job)));
     if (pod === undefined) return await waitForPod(objects, job);
 
-    const state = pod.status?.containerStatuses?.find(
-      (each) => each.name === SIDECAR_CONTAINER,
-    )?.state;
+    const state = commandStatus(pod)?.state;
     if (state?.terminated?.exitCode === 0) {
-      const log = await readLog(objects, pod, RESULT_LINES);
-      result = tryParseJson(/^\{$[^]*^\}$/m.exec(log)?.[0] ?? "");
+      result = jsonIn(await readLog(objects, pod, RESULT_LINES));
       return undefined;
     }
     const failure = commandFailure(pod, cluster.spec.bucket);
@@ -99,7 +96,7 @@ export async function runVolumeJob(
     // Lines of progress begin with a word, unlike the lines of a plan or of the JSON result.
     const last = (await readLog(objects, pod, 1)).trimEnd();
     const line = /^\w/.test(last) ? last : `The pod ${nameOf(pod)} is running.`;
-    return { text: line, progress: Number.parseInt(digestOf(line).slice(0, 8), 16) };
+    return { text: line, progress: line };
   });
   return result;
 }
@@ -128,7 +125,7 @@ export async function deleteVolumeJobs(
   });
 }
 
-/** Whether a pod should have disappeared by now, as it doesn't on a lost node. */
+/** Whether a deleted pod has outlasted its grace period, which happens on a lost node. */
 export function isOverdue({ metadata }: V1Pod, { clock }: CommandContext): boolean {
   return Date.parse(String(metadata?.deletionTimestamp)) < clock.wallMs();
 }

@@ -4,8 +4,9 @@
  * container finds it under the same paths as before.
  */
 import type { V1Container, V1VolumeMount } from "@kubernetes/client-node";
+import { allContainers } from "../../../operator/src/objects/user-pod.ts";
 import { posix } from "node:path";
-import { allContainers, claimTemplatesOf, refusal, type Workload } from "./workload.ts";
+import { claimTemplatesOf, refusal, type Workload } from "./workload.ts";
 
 /** The name of the new volume. It differs from the old names, so that the old claims stay. */
 const COPY_VOLUME = "replicated";
@@ -82,7 +83,7 @@ export function volumeLayout(workload: Workload, master: V1Container): VolumeLay
     return { volume: COPY_VOLUME, dataDirectory: COPY_DIRECTORY, isCopy: true, sources };
   }
 
-  const isOnlyPod = workload.podNames.join() === `${workload.name}-0`;
+  const isOnlyPod = workload.podNames.length === 1 && workload.podName === `${workload.name}-0`;
   const isCopy = !isOnlyPod || templates.length > 1 || subPathOf(root) !== "";
   return {
     volume: isCopy ? COPY_VOLUME : root.name,

@@ -23,8 +23,8 @@ interface WaitOptions {
 export interface Pending {
   /** A sentence for the user. */
   readonly text: string;
-  /** Any number that changes while the step advances, such as the bytes copied. */
-  readonly progress?: number | undefined;
+  /** Any value that changes while the step advances, such as the bytes copied. */
+  readonly progress?: number | string | undefined;
 }
 
 /**
@@ -61,7 +61,10 @@ export async function waitUntilDone(
   }
 }
 
-/** A copy may take hours, and must survive a restart of the API server. Rethrows other errors. */
+/**
+ * Turns a request that the API server has not answered into a reason to keep waiting, and rethrows
+ * other errors. A copy may take hours, and must survive a restart of the API server.
+ */
 function pendingIfUnanswered(error: unknown): Pending {
   const isUnanswered =
     error instanceof TimeoutFailure || (error instanceof ApiError && error.status >= 500);

@@ -2,6 +2,7 @@ import type * as k8s from "@kubernetes/client-node";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { selects } from "../../../operator/src/controller/conditions/user-services.ts";
 import { hasLabels } from "../../../operator/src/controller/placement/node-filter.ts";
+import { allContainers } from "../../../operator/src/objects/user-pod.ts";
 import { Failure } from "../failure.ts";
 import type { Objects, Reference } from "./objects.ts";
 
@@ -114,11 +115,6 @@ function choosePod(name: string, podNames: readonly string[], wanted: string | u
     `${name} has ${podNames.length} pods, and the data of only one can be adopted.`,
     `Ask your master which of ${all} is the leader, and pass it with --pod. A follower may lack the newest writes, and would serve without them and without an error. If each pod holds another shard of the data, this StatefulSet can't be adopted.`,
   );
-}
-
-/** Returns the init containers and the containers of a pod. */
-export function allContainers(pod: k8s.V1PodSpec): k8s.V1Container[] {
-  return [...(pod.initContainers ?? []), ...pod.containers];
 }
 
 /** Lists the Secrets, ConfigMaps and claims that a pod needs, each once. */

@@ -8,7 +8,7 @@
 import { ADOPTED_ANNOTATION, CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import { dataVolume, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
-import { aliasesByService } from "../../../operator/src/objects/aliases.ts";
+import { aliasesByService, isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { postRendererFlags, sharedBudgets } from "../adoption/adoption-notes.ts";
 import { checkData, copyData, firstClaim } from "../adoption/adopted-data.ts";
@@ -30,13 +30,7 @@ import {
   type Cutover,
   type Original,
 } from "../adoption/record.ts";
-import {
-  applyRoute,
-  isHeadless,
-  masterServices,
-  routeOf,
-  routeToPrimary,
-} from "../adoption/services.ts";
+import { applyRoute, masterServices, routeOf, routeToPrimary } from "../adoption/services.ts";
 import { isPlain, waitUntilReady } from "../adoption/plain-master.ts";
 import { waitUntilDone } from "../adoption/wait.ts";
 import { deleteVolumeJobs } from "../adoption/volume-job.ts";
@@ -154,9 +148,11 @@ async function isBeingStopped(
   const live = await objects.find("StatefulSet", nameOf(original.set));
   if (isStopping !== true || live === undefined) return false;
   const wanted = podNamesOf(live);
-  return (
-    wanted.length === 0 || (podNamesOf(original.set).length > 1 && wanted.join() === original.pod)
-  );
+  if (wanted.length === 0) return true;
+
+  // A group is stopped in two steps, and the first leaves only the adopted pod.
+  const wasGroup = podNamesOf(original.set).length > 1;
+  return wasGroup && wanted.length === 1 && wanted[0] === original.pod;
 }
 
 /**
@@ -307,7 +303,7 @@ async function deleteIfUnchanged(
   });
 }
 
-/** Makes the Services, the budgets and the first claim those of the cluster. */
+/** Points the Services at the primary, deletes the old budgets, and labels the first claim. */
 async function redirect(objects: Objects, { cluster, original }: Cutover): Promise<void> {
   for (const route of original.routes) await applyRoute(objects, routeToPrimary(route, cluster));
   for (const budget of original.budgets) {
@@ -326,7 +322,7 @@ async function restoreAfter(
   timeout: number,
 ): Promise<never> {
   const { name } = cutover.cluster.metadata;
-  const hint = error instanceof Failure ? [error.hint ?? []].flat() : [];
+  const hint = error instanceof Failure && error.hint !== undefined ? [error.hint] : [];
   let outcome = `The StatefulSet ${name} runs as it did before. Remove the cause, and run this command again.`;
   try {
     if (cutover.isStopping === true) {

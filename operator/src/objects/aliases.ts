@@ -28,9 +28,14 @@ export function aliasesByService({ primaryService }: Spec): ReadonlyMap<string, 
   return groups;
 }
 
+/** Whether a Service has no cluster IP, so that its DNS name resolves to the pods' addresses. */
+export function isHeadless({ spec }: V1Service): boolean {
+  return spec?.clusterIP === "None";
+}
+
 /** Whether a Service is headless and has no selector, so that only our slice gives it addresses. */
-export function canServeAliases({ spec }: V1Service): boolean {
-  return spec?.clusterIP === "None" && Object.keys(spec.selector ?? {}).length === 0;
+export function canServeAliases(service: V1Service): boolean {
+  return isHeadless(service) && Object.keys(service.spec?.selector ?? {}).length === 0;
 }
 
 /** Whether the operator has written this slice, and not Kubernetes. */
@@ -50,7 +55,7 @@ export function aliasSlices(
   const aliases = aliasesByService(cluster.spec);
   const addresses = (primary.spec?.clusterIPs ?? []).filter((address) => address !== "None");
   return userServices
-    .filter((service) => aliases.has(nameOf(service)) && service.spec?.clusterIP === "None")
+    .filter((service) => aliases.has(nameOf(service)) && isHeadless(service))
     .flatMap((service) => {
       const hostnames = aliases.get(nameOf(service)) ?? [];
       return addresses.map((address) => aliasSlice(cluster, service, hostnames, address));

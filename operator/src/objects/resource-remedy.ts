@@ -1,6 +1,7 @@
 import type { V1Container, V1PodSpec } from "@kubernetes/client-node";
 import { SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "../../../crds/src/index.ts";
 import { parseQuantity } from "../base/quantity.ts";
+import { allContainers } from "./user-pod.ts";
 
 const STORAGE = "spec.volumeClaimTemplate.spec.resources.requests.storage";
 const RESOURCE = "(cpu|memory|ephemeral-storage)";
@@ -41,7 +42,7 @@ export function resourceRemedy(refusal: string, pod: V1PodSpec | undefined): str
   }
 
   if (pod === undefined) return undefined;
-  const all = [...(pod.initContainers ?? []), ...pod.containers];
+  const all = allContainers(pod);
   const lower = [...requested.matchAll(EXCEEDED)].flatMap(([, kind = "requests", resource]) =>
     all.map((each) => fieldOf(each, kind, resource)),
   );

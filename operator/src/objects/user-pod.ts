@@ -8,6 +8,11 @@ export function userPodSpec({ template }: Spec): V1PodSpec {
   return template.spec as V1PodSpec;
 }
 
+/** Returns the init containers and the containers of a pod. */
+export function allContainers(pod: V1PodSpec): V1Container[] {
+  return [...(pod.initContainers ?? []), ...pod.containers];
+}
+
 /** Returns the template's container with the name `spec.masterContainer`, if there is one. */
 export function masterContainerOf(spec: Spec): V1Container | undefined {
   return userPodSpec(spec).containers.find(({ name }) => name === spec.masterContainer);

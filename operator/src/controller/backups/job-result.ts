@@ -175,8 +175,12 @@ type CommandError = z.output<typeof errorOutput>["error"];
  * termination message, in which the kubelet keeps the end of the output.
  */
 export function commandError(pod: V1Pod | undefined): CommandError | undefined {
-  const status = pod?.status?.containerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
-  return errorIn(status?.state?.terminated?.message ?? "");
+  return errorIn(commandStatus(pod)?.state?.terminated?.message ?? "");
+}
+
+/** Returns the status of the container that runs MetaMaster's command in a Job's pod. */
+export function commandStatus(pod: V1Pod | undefined): V1ContainerStatus | undefined {
+  return pod?.status?.containerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
 }
 
 /**
@@ -184,7 +188,7 @@ export function commandError(pod: V1Pod | undefined): CommandError | undefined {
  * Returns undefined if the command has succeeded, or has not exited yet.
  */
 export function commandFailure(pod: V1Pod, store: Store): string | undefined {
-  const status = pod.status?.containerStatuses?.find(({ name }) => name === SIDECAR_CONTAINER);
+  const status = commandStatus(pod);
   if (status === undefined || (status.state?.terminated?.exitCode ?? 0) === 0) return undefined;
   const error = commandError(pod);
   if (error === undefined) return exitText(status);
@@ -193,9 +197,13 @@ export function commandFailure(pod: V1Pod, store: Store): string | undefined {
 
 /** Parses the JSON error that a MetaMaster command has printed. Returns undefined without one. */
 function errorIn(log: string): CommandError | undefined {
+  return errorOutput.safeParse(jsonIn(log)).data?.error;
+}
+
+/** Parses the JSON result or error in the log of a MetaMaster command. Undefined without one. */
+export function jsonIn(log: string): unknown {
   // The JSON begins and ends with a brace on a line of its own.
-  const json = /^\{$[^]*^\}$/m.exec(log)?.[0] ?? "";
-  return errorOutput.safeParse(tryParseJson(json)).data?.error;
+  return tryParseJson(/^\{$[^]*^\}$/m.exec(log)?.[0] ?? "");
 }
 
 /**

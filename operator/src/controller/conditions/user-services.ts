@@ -4,7 +4,7 @@ import { PROXY_PORT_FIRST, type Spec } from "../../../../crds/src/index.ts";
 import { nameOf } from "../../base/object.ts";
 import { covers } from "../../kube/covers.ts";
 import type { Member } from "../../members/member.ts";
-import { aliasesByService, canServeAliases } from "../../objects/aliases.ts";
+import { aliasesByService, canServeAliases, isHeadless } from "../../objects/aliases.ts";
 import {
   isTarget,
   portsThroughProxy,
@@ -57,7 +57,7 @@ const aliasProblem: Check = (spec, _members, services) => {
     if (service !== undefined && canServeAliases(service)) continue;
 
     const subject = `spec.primaryService.aliases needs the Service ${name}`;
-    return service?.spec?.clusterIP === "None"
+    return service !== undefined && isHeadless(service)
       ? `${subject}, whose selector lets clients bypass the sidecar and reach standbys. Run: kubectl patch service ${name} -p '{"spec":{"selector":null}}'`
       : `${subject}, which is missing or not headless. Create it with clusterIP: None and without a selector, or remove its aliases.`;
   }

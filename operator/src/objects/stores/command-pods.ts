@@ -9,7 +9,7 @@ import { COMMAND_LABEL, CONFIG_ANNOTATION } from "../../../../api/src/labels.ts"
 import { dataVolume, type MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { identityLabels, podName, serviceAccountName } from "../metadata.ts";
 import { sidecarVolumes } from "../metamaster-container.ts";
-import { userPodSpec } from "../user-pod.ts";
+import { allContainers, userPodSpec } from "../user-pod.ts";
 import { commandContainer, commonPodSettings } from "./run-pods.ts";
 import { storeSettings } from "./store-access.ts";
 
@@ -78,7 +78,7 @@ export function preflightPod(cluster: MetaMasterCluster, image: string): Command
   const { metadata, spec } = commandPod(cluster, image, ["preflight"]);
   const user = userPodSpec(cluster.spec);
   const data = dataVolume(cluster.spec);
-  const idle = [...(user.initContainers ?? []), ...user.containers].map(
+  const idle = allContainers(user).map(
     ({ name, image: own, imagePullPolicy, env, envFrom, securityContext, volumeMounts }) =>
       ({
         name,

@@ -8,8 +8,14 @@ import { tryParseJson } from "../../base/text/json.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { approximateSize } from "../../runtime/config/units.ts";
 import { TreeSize } from "./survey-source.ts";
-import { fileCall, inodeKey, isReserved, listInBatches } from "./walk-tree.ts";
-import { unlessMissing, walkTree } from "./walk-tree.ts";
+import {
+  fileCall,
+  inodeKey,
+  isReserved,
+  listInBatches,
+  unlessMissing,
+  walkTree,
+} from "./walk-tree.ts";
 
 // The new volume of `metamaster copy-volumes`. The command keeps two things in `.metamaster/copy/`:
 //
