@@ -29,7 +29,7 @@ spec:
           ports:
             - name: rpc
               containerPort: 8080
-  durability: OnSync # OnReply if the master replies before it syncs
+  durability: OnSync # for a master that syncs; see docs/guides/choose-a-durability.md
   health:
     tcp: 127.0.0.1:8080
   volumeClaimTemplate:

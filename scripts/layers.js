@@ -341,6 +341,7 @@ export const publicFiles = {
     "cli/loss-plan",
     "cli/requests-text",
     "cli/status-text",
+    "cli/successor-text",
     "cli/takeover-text",
     "cli/text-table",
     "cli/ui-options",

@@ -62,6 +62,8 @@ export const shipSchema = z.object({
   durable: position.optional(),
   durableLagSeconds: z.number(),
   durableLagBytes: z.number().optional(),
+  /** How far the successor's tail may be behind the master. Set only while there are tails. */
+  successorLagSeconds: z.number().optional(),
   tableLagBytes: z.number().optional(),
   tableSecondsLeft: z.number().optional(),
   /** The progress of the first upload. Set while the bucket has no database, so barriers wait. */

@@ -22,6 +22,7 @@ import { checkpoint } from "./checkpoint.ts";
 import { compaction } from "./compaction.ts";
 import { collection } from "./collection.ts";
 import { DISTANT_MS, nearAndDistant } from "./distant-store.ts";
+import { durability } from "./durability.ts";
 import { failover } from "./failover.ts";
 import { history } from "./history.ts";
 import { hotStandby } from "./hot-standby.ts";
@@ -45,6 +46,7 @@ const { values } = parseArgs({
     only: { type: "string" },
     quick: { type: "boolean", default: false },
     events: { type: "string" },
+    choices: { type: "string" },
     summary: { type: "string" },
     "history-entries": { type: "string", default: "20000" },
     "backup-gb": { type: "string", default: "10" },
@@ -200,6 +202,16 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
         values.quick
           ? { rounds: 1, roundMs: 300, losses: 1, outageMs: 500 }
           : { rounds: 5, roundMs: 1500, losses: 30, outageMs: 8000 },
+      ),
+    ),
+  durability: () =>
+    withMinio((createBucket) =>
+      durability(
+        root,
+        createBucket,
+        values.quick
+          ? { choices: ["OnReply/Bucket"], rounds: 1, roundMs: 200, losses: 1 }
+          : { choices: values.choices?.split(","), rounds: 5, roundMs: 2000, losses: 10 },
       ),
     ),
   requests: () =>

@@ -1,13 +1,12 @@
 import { Agent } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
-import { estimatedCostUsd } from "../../sidecar/src/tools/cli/requests-text.ts";
 import { isAcknowledged } from "./http-load.ts";
 import { withMembers, type Subject } from "./replicated-subjects.ts";
+import { watchRequests } from "./request-costs.ts";
 import type { Row } from "./rows.ts";
 import { StoreLink } from "./store-link.ts";
 
-const MONTH_SECONDS = 730 * 3600;
 const CLIENTS = 200;
 const USD_GOAL = 60;
 const GETS_PER_PUT_GOAL = 2.5;
@@ -75,22 +74,13 @@ async function sample(
       if (waiting < CLIENTS) void write();
     }
   }, 1);
-  const counts = (): Record<"ms" | "writes" | "puts" | "gets", number> => {
-    const { PUT = 0, POST = 0, LIST = 0, GET = 0, HEAD = 0 } = link.traffic().requests;
-    return { ms: performance.now(), writes, puts: PUT + POST + LIST, gets: GET + HEAD };
-  };
   try {
     await sleep(seconds * 250);
-    const before = counts();
+    const costsSoFar = watchRequests(link);
+    const writesBefore = writes;
     await sleep(seconds * 1000);
-    const after = counts();
     if (rate > 0 && writes === 0) throw new Error("No write was acknowledged.");
-    const perSecond = (name: keyof typeof after): number =>
-      (1000 * (after[name] - before[name])) / (after.ms - before.ms);
-    const puts = perSecond("puts");
-    const gets = perSecond("gets");
-    const usd = estimatedCostUsd({ puts: puts * MONTH_SECONDS, gets: gets * MONTH_SECONDS });
-    return { rate, writes: perSecond("writes"), puts, gets, usd };
+    return { rate, writes: (writes - writesBefore) / seconds, ...costsSoFar() };
   } finally {
     clearInterval(timer);
     agent.destroy();

@@ -1,13 +1,19 @@
-# Kvrocks, with --dir /data/kvrocks. Put these lines into its configuration file:
+# Kvrocks, with --dir /data/kvrocks. Put this line into its configuration file:
 #
-# rocksdb.write_options.sync yes
-#     By default Kvrocks doesn't sync. Without this line it needs `durability: OnReply`.
 # repl-namespace-enabled yes
 #     Otherwise it stores namespaces in its configuration file, which is not replicated.
+#
+# With these settings Kvrocks keeps its speed, and a lost machine costs a few milliseconds of writes,
+# as it does with Kvrocks' own replicas. To lose none, use `durability: OnReply` and a `proxy`. Don't
+# use OnSync, which makes pipelines very slow (docs/guides/choose-a-durability.md).
 cluster: kvrocks
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/kvrocks
-durability: OnSync
+durability: Async
+barrier:
+  waitFor: Standby
+peer:
+  address: 10.0.0.5:8399 # this member's own address
 health:
   tcp: 127.0.0.1:6666

@@ -182,6 +182,7 @@ function addAdoption(program: Command, invoke: Invoke): void {
     .argument("<name>", "statefulset/NAME")
     .requiredOption("--bucket <url>", "an empty prefix, such as s3://bucket/prefix")
     .option("--durability <name>", "OnSync, OnReply or Async")
+    .option("--wait-for <name>", "where a write is durable: Standby, or Bucket (default)")
     .option("--secret <name>", "the bucket's credentials; default: workload identity")
     .option("--region <name>", "the S3 region")
     .option("--endpoint <url>", "the address of a compatible store")

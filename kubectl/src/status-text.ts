@@ -3,6 +3,7 @@ import { startTexts } from "../../operator/src/controller/master-start.ts";
 import { approximateDuration } from "../../sidecar/src/runtime/config/units.ts";
 import { table } from "../../sidecar/src/tools/cli/text-table.ts";
 import { requestsRows } from "../../sidecar/src/tools/cli/requests-text.ts";
+import { successorLagText } from "../../sidecar/src/tools/cli/successor-text.ts";
 import { TAKEOVER_PHASES } from "../../sidecar/src/tools/cli/takeover-text.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";
 import type { RunView } from "./run-view.ts";
@@ -130,6 +131,7 @@ function lagText(seconds: number | undefined): string {
 /** Returns the labeled rows below the table of members, from "Master" to "Last failover". */
 function detailRows(view: StatusView, { nowMs }: TextOptions): Row[] {
   const { bucket, durability, restorable, lastFailover } = view;
+  const { lagSeconds } = view.successor;
   const master = [
     ...startTexts(view.masterStart),
     ...(view.hasHealthCheck ? [] : [NO_HEALTH_CHECK]),
@@ -137,6 +139,7 @@ function detailRows(view: StatusView, { nowMs }: TextOptions): Row[] {
   return [
     ...(master.length === 0 ? [] : [["Master", `${master.join(". ")}.`] satisfies Row]),
     ["Successor", successorText(view)],
+    ...(lagSeconds === undefined ? [] : [["", successorLagText(lagSeconds)] satisfies Row]),
     ["Durability", durabilityText(durability)],
     ...durability.cautions.map((each): Row => ["Caution", each]),
     ...view.quarantines.map((each): Row => ["Quarantine", each]),

@@ -88,8 +88,11 @@ export interface StatusView {
   readonly masterStart: Status["masterStart"];
   /** Whether the master has a health check. Without one, a hang may go unnoticed. */
   readonly hasHealthCheck: boolean;
-  /** `status.successor`, plus the reason and the message of the condition SuccessorReady. */
-  readonly successor: Partial<Status["successor"] & Problem>;
+  /**
+   * `status.successor`, plus the reason and the message of the condition SuccessorReady, and how
+   * far the successor may be behind the master.
+   */
+  readonly successor: Partial<Status["successor"] & Problem & { lagSeconds: number | undefined }>;
   readonly durability: {
     readonly mode: string;
     readonly isInForce: boolean;
@@ -174,6 +177,7 @@ export function statusView(observation: Observation): StatusView {
       ...status.successor,
       reason: successor?.reason ?? "",
       message: successor?.message ?? "",
+      lagSeconds: ship?.successorLagSeconds,
     },
     durability: {
       mode: spec.durability,

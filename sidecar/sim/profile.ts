@@ -75,8 +75,8 @@ export const apiFaults = [
 export type ApiFault = (typeof apiFaults)[number];
 
 /**
- * What scenario `Successor` does. `None`: random faults. No seed draws `StoppedClock` or
- * `FailingOwner`.
+ * What scenario `Successor` does. `None`: random faults. No seed draws `StoppedClock`,
+ * `FailingOwner` or `Streaming`.
  */
 export type SuccessorScript =
   | "None"
@@ -90,7 +90,20 @@ export type SuccessorScript =
   | "SlowDrop"
   | "StoppedClock"
   | "Leaving"
-  | "Rollout";
+  | "Rollout"
+  | "Streaming";
+
+/** One case of the script `Streaming`. */
+export interface StreamingCell {
+  /**
+   * What the master writes for each row. A binlog grows, and a ring changes in place. A fast binlog
+   * keeps filling chunks, which become objects in the bucket and so can't be pieces.
+   */
+  readonly files: "OneDatabase" | "TwoDatabases" | "Binlog" | "FastBinlog" | "Ring";
+  /** With `TooSmall`, no write can be a piece. With `None`, barriers wait for the bucket. */
+  readonly tails: "Usable" | "TooSmall" | "None";
+  readonly writeEveryMs: number;
+}
 
 export type SuccessorFault =
   | "peerPartition"
@@ -123,6 +136,8 @@ export interface SuccessorPlan {
     readonly owner: "Primary" | "Successor";
     readonly fault: (typeof ownerFaults)[number];
   };
+  /** For the script `Streaming`. */
+  readonly streaming?: StreamingCell;
   /** Of the barriers, after which `checkDurable` opens the databases twice. */
   readonly checkedShare: number;
 }

@@ -12,7 +12,7 @@ import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { installKvrocks } from "../../../e2e/failover/kvrocks.ts";
 import { StoreServer } from "../../../e2e/servers/server.ts";
 import { newBucket } from "../../../e2e/servers/stores.ts";
-import { KvrocksCluster } from "./kvrocks-cluster.ts";
+import { KvrocksCluster } from "../kvrocks/kvrocks-cluster.ts";
 import { ScaleRun, type ScaleEvent, type ScalePlan } from "./scale-run.ts";
 
 /**
@@ -88,7 +88,18 @@ const root = mkdtempSync(join(tmpdir(), "metamaster-scale-"));
 // Three minutes, and the time to copy the database at 10 MB/s.
 const timeoutMs = 180_000 + plan.bytes / 10_000;
 const bucket = await newBucket(store);
-const cluster = await KvrocksCluster.create({ root, bucket, program, timeoutMs });
+const cluster = await KvrocksCluster.create({
+  root,
+  bucket,
+  program,
+  timeoutMs,
+  durability: "OnReply",
+  settings: [
+    `backup: { bucket: { url: "file://${join(root, "backup")}" } }`,
+    // The bucket must fit on the same disk as the members.
+    "retention: { window: 3m, snapshots: 1, gracePeriod: 30s }",
+  ],
+});
 const run = new ScaleRun(plan, cluster);
 let leastFreeBytes = freeAtStart;
 

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { RedisConnection } from "./redis-connection.ts";
+import { RedisConnection } from "../kvrocks/redis-connection.ts";
 import { VALUE_BYTES, type RowHistory } from "./row-history.ts";
 
 const BATCHES_PER_SECOND = 10;

@@ -1,5 +1,5 @@
 import { randomBytes, randomInt } from "node:crypto";
-import { RedisConnection } from "./redis-connection.ts";
+import { RedisConnection } from "../kvrocks/redis-connection.ts";
 
 export const VALUE_BYTES = 4000;
 const ROWS_PER_CALL = 250;

@@ -4,9 +4,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { metamaster } from "../bench-member.ts";
 import { timed } from "../rows.ts";
-import type { KvrocksCluster, Machine } from "./kvrocks-cluster.ts";
+import type { KvrocksCluster, Machine } from "../kvrocks/kvrocks-cluster.ts";
 import { Overwriter } from "./overwriter.ts";
-import { RedisConnection } from "./redis-connection.ts";
+import { RedisConnection } from "../kvrocks/redis-connection.ts";
 import { RowHistory, VALUE_BYTES } from "./row-history.ts";
 
 export type ScaleEvent = "switchover" | "backup" | "undo" | "lost machine" | "new member";

@@ -26,6 +26,7 @@ import { ApiError } from "../kube-api.ts";
 export interface AdoptOptions {
   readonly bucket: string;
   readonly durability?: string;
+  readonly waitFor?: string;
   readonly secret?: string;
   readonly region?: string;
   readonly endpoint?: string;
@@ -87,7 +88,7 @@ async function checkOptions(objects: Objects, { durability, secret }: AdoptOptio
   if (durability === undefined) {
     throw new Failure(
       "Choose how the master's writes are protected.",
-      "Add --durability OnSync if the master syncs its WAL before it replies, as MariaDB does. Otherwise add --durability OnReply, as for Kvrocks. With Async, a lost node can cost the last writes.",
+      "To keep the master's speed, and lose a few milliseconds of writes with a node, add --durability Async --wait-for Standby. To lose no write, add --durability OnReply instead of Async, or OnSync if the master already syncs each write. docs/guides/choose-a-durability.md compares them.",
     );
   }
   if (secret !== undefined && (await objects.find("Secret", secret)) === undefined) {
@@ -100,7 +101,7 @@ async function checkOptions(objects: Objects, { durability, secret }: AdoptOptio
 
 function resourceFor(candidate: Candidate, options: AdoptOptions): object {
   const { name, set, podName } = candidate.workload;
-  const { bucket: url, region, endpoint, secret, durability } = options;
+  const { bucket: url, region, endpoint, secret, durability, waitFor } = options;
   const credentials = secret === undefined ? undefined : { secretRef: { name: secret } };
   const annotations = { [ADOPTED_ANNOTATION]: `${podName} ${set.status?.updateRevision ?? ""}` };
   return {
@@ -112,6 +113,7 @@ function resourceFor(candidate: Candidate, options: AdoptOptions): object {
       bootstrap: { type: "Adopt" },
       bucket: { url, region, endpoint, credentials },
       durability,
+      barrier: waitFor === undefined ? undefined : { waitFor },
       ...adoptedSpec(candidate),
     },
   };

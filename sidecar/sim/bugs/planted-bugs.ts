@@ -101,6 +101,7 @@ import {
   neverAskForHandover,
 } from "./api-outage-bugs.ts";
 import { streamFromEmptyState, streamWithoutGaps } from "./stream-bugs.ts";
+import { streamingBugs } from "./streaming-bugs.ts";
 import { successorBugs } from "./successor-bugs.ts";
 import { uploadBugs } from "./upload-bugs.ts";
 import { tailBugs } from "./tail-bugs.ts";
@@ -200,5 +201,6 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   overlookRemovedDatabase,
   ...successorBugs,
   ...tailBugs,
+  ...streamingBugs,
   ...uploadBugs,
 };

@@ -102,8 +102,8 @@ function countEveryPiece(): () => void {
     inQueue(
       "offer",
       (offer) =>
-        function (this: PieceQueue, draft) {
-          const piece = offer.call(this, draft);
+        function (this: PieceQueue, draft, dueMs) {
+          const piece = offer.call(this, draft, dueMs);
           return piece && { ...piece, synced: synced.then(() => 0) };
         },
     ),

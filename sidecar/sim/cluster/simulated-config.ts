@@ -68,7 +68,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
 
 function memberConfigOf(deps: Simulated): MemberConfig {
   const { name, nonce, profile } = deps;
-  const { leaseMs, successor, ship } = profile;
+  const { leaseMs, successor } = profile;
   const defaults = defaultMemberConfig({ member: name, nonce }, leaseMs);
   // Only a master that waits for barriers makes the primary track its adoption.
   const durability =
@@ -83,7 +83,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             detectionMs: successor.detectionMs,
             waitFor: successor.waitFor,
             topology: topologyOf(successor, name),
-            pieces: { bodyBytesMax: successor.tailBytes, maxDelayMs: ship.maxDelayMs },
+            pieces: { bodyBytesMax: successor.tailBytes },
           },
   };
   if (profile.compaction !== undefined || profile.sharedOutage !== undefined) return common;

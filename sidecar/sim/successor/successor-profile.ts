@@ -10,6 +10,8 @@ const BUCKET_ONLY: ReadonlySet<Scenario> = new Set(["Bootstrap"]);
 /** Only here may a fault between members cost the leadership. */
 const CHAOTIC: ReadonlySet<Scenario> = new Set(["Cluster", "Successor", "Suspension", "Retention"]);
 
+type DrawnScript = Exclude<SuccessorScript, "StoppedClock" | "FailingOwner" | "Streaming">;
+
 /** Gives the members of any scenario a successor. */
 export function withSuccessor(profile: Profile, random: SeededRandom): Profile {
   const { scenario, leaseMs, chaosMs } = profile;
@@ -55,7 +57,7 @@ export function aroundSuccessor(plain: Profile, random: SeededRandom): Profile {
       },
     },
   };
-  const script = random.weighted<Exclude<SuccessorScript, "StoppedClock" | "FailingOwner">>({
+  const script = random.weighted<DrawnScript>({
     None: 10,
     LostPrimary: 2,
     LostSuccessor: 2,

@@ -5,6 +5,7 @@ import { wakeMs, type Machine } from "../cluster/machine.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { dataDirectory, type SuccessorPlan, type SuccessorScript } from "../profile.ts";
 import type { ScenarioContext } from "../scenario.ts";
+import { checkStreaming } from "./streaming-script.ts";
 import type { SuccessorFaults } from "./successor-faults.ts";
 
 /** From the detection to the claim: a dozen requests of up to 8 ms, and the rest of the log. */
@@ -39,6 +40,7 @@ const scripts: Readonly<Record<SuccessorScript, (stage: Stage) => Promise<void>>
   StoppedClock: stoppedClock,
   Leaving: leaving,
   Rollout: rollout,
+  Streaming: streaming,
 };
 
 /** Random faults around a successor, or one script whose outcome is known. */
@@ -310,6 +312,14 @@ async function rollout(stage: Stage): Promise<void> {
       throw new Violation("HealthyPrimaryStays", `a stop fenced it: ${cluster.describe()}`);
     }
   }
+}
+
+/** Writes without a barrier reach the successor and the bucket in time. */
+async function streaming(stage: Stage): Promise<void> {
+  const cell = stage.plan.streaming;
+  if (cell === undefined) throw new Error("the profile has no cell of the script Streaming");
+  const { primary } = await settled(stage);
+  await checkStreaming({ ...stage, primary, cell });
 }
 
 /** Primary and successor lose power after `outageMs` in which only their tails got the rows. */

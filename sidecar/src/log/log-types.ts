@@ -164,13 +164,16 @@ export interface SentPiece {
 
 /** Sends drafts to the tails of primary and successor first, and appends them later. */
 export interface PieceWriter {
+  /** Whether a successor with a tail is named, so that small drafts can become pieces. */
+  readonly hasTails: boolean;
   /** Whether `offer` would take the draft now, if all earlier data were durable or in pieces. */
   accepts(draft: Draft): boolean;
   /**
    * Sends the draft to both tails as a piece. Returns undefined if that is not possible now, and
-   * the caller must then append the draft to the log itself.
+   * the caller must then append the draft to the log itself. The piece's upload to the bucket
+   * begins by the monotonic time `dueMs`, unless an earlier upload is still in flight then.
    */
-  offer(draft: Draft): SentPiece | undefined;
+  offer(draft: Draft, dueMs: number): SentPiece | undefined;
   /** Appends the pieces that the log lacks without further delay. */
   flush(): void;
 }

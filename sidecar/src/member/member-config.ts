@@ -93,7 +93,7 @@ export function defaultMemberConfig(
       detectionMs: 0,
       waitFor: "Bucket",
       topology: { node: identity.member },
-      pieces: { bodyBytesMax: ENTRY_BODY_BYTES_MAX, maxDelayMs: 500 },
+      pieces: { bodyBytesMax: ENTRY_BODY_BYTES_MAX },
     },
     health: { intervalMs: 2000, timeoutMs: 2000, failureThreshold: 3 },
     failover: { restartGraceMs: 10_000, openTimeoutMs: 120_000, triesAfterRestart: true },

@@ -25,7 +25,7 @@ function world(bodyBytesMax = 1 << 20, bodyBytesTarget?: number) {
   const puts: { draft: Draft; result: PromiseWithResolvers<Appended> }[] = [];
   const sent: { logged: number; confirm: () => void }[] = [];
   const queue = new PieceQueue(
-    { bodyBytesMax, maxDelayMs: 500 },
+    { bodyBytesMax },
     {
       clock,
       writer: { bodyBytesTarget },
@@ -39,8 +39,9 @@ function world(bodyBytesMax = 1 << 20, bodyBytesTarget?: number) {
   queue.follow({ kind: "successor", ...empty, successor });
   const begin = (): void =>
     queue.begin((_piece, logged) => new Promise((confirm) => sent.push({ logged, confirm })));
+  const offer = (draft: Draft) => queue.offer(draft, clock.monotonicMs() + 500);
   const confirmed = async (draft: Draft): Promise<void> => {
-    const piece = queue.offer(draft);
+    const piece = offer(draft);
     expect(piece).toBeDefined();
     sent.at(-1)?.confirm();
     await piece?.synced;
@@ -52,45 +53,45 @@ function world(bodyBytesMax = 1 << 20, bodyBytesTarget?: number) {
   /** Begins, and makes piece 1 durable. Only later puts and pieces are listed. */
   const witnessed = async (): Promise<void> => {
     begin();
-    queue.offer(wal(0));
+    offer(wal(0));
     sent.pop()?.confirm();
     await setImmediate();
     await store(0);
     puts.length = 0;
   };
-  return { clock, puts, sent, queue, begin, witnessed, confirmed, store };
+  return { clock, puts, sent, queue, offer, begin, witnessed, confirmed, store };
 }
 
 test("pieces are sent only from when the naming is durable until the drop is decided", () => {
-  const { queue, begin } = world();
-  expect(queue.offer(wal(0))).toBeUndefined();
+  const { queue, offer, begin } = world();
+  expect(offer(wal(0))).toBeUndefined();
   begin();
-  expect(queue.offer(wal(0))).toBeDefined();
+  expect(offer(wal(0))).toBeDefined();
   expect(queue.follow({ kind: "successor", ...empty }).successor).toBeUndefined();
   begin();
-  expect(queue.offer(wal(1))).toBeUndefined();
+  expect(offer(wal(1))).toBeUndefined();
 });
 
 test("no piece counts until the log says that both tails have synced one", async () => {
-  const { clock, puts, sent, queue, begin, store } = world();
+  const { clock, puts, sent, offer, begin, store } = world();
   const counted: number[] = [];
-  const offer = (offset: number): unknown =>
-    queue.offer(wal(offset))?.synced.then(() => counted.push(offset));
+  const count = (offset: number): unknown =>
+    offer(wal(offset))?.synced.then(() => counted.push(offset));
   begin();
-  offer(0);
+  count(0);
   clock.advance(20);
-  offer(1);
+  count(1);
   for (const { confirm } of sent) confirm();
   await store(0);
   expect(counted).toEqual([]);
-  offer(2);
+  count(2);
   sent.at(-1)?.confirm();
   await store(1);
   expect(puts.slice(0, 2).map(({ draft }) => draft.successor?.tails?.synced)).toEqual([0, 2]);
   expect(counted).toEqual([0, 1, 2]);
 });
 
-test("confirmed pieces become one entry after wal.maxDelay", async () => {
+test("confirmed pieces become one entry when the first of them is due", async () => {
   const { clock, puts, sent, witnessed, confirmed, store } = world();
   await witnessed();
   for (const [offset, text] of ["a", "b", "c"].entries()) await confirmed(wal(offset, text));
@@ -111,10 +112,10 @@ test("confirmed pieces become one entry after wal.maxDelay", async () => {
 });
 
 test("an unconfirmed piece is put after 20 ms, and later ones gather behind that put", async () => {
-  const { clock, puts, queue, begin, store } = world();
+  const { clock, puts, offer, begin, store } = world();
   begin();
   for (let offset = 0; offset < 4; offset++) {
-    queue.offer(wal(offset));
+    offer(wal(offset));
     clock.advance(20);
   }
   await store(0);
@@ -131,18 +132,18 @@ test.each([
 ])(
   "after tails took %i ms, a piece is late after %i ms, for up to two minutes",
   async (ms, lateMs) => {
-    const { clock, puts, sent, queue, witnessed, store } = world();
+    const { clock, puts, sent, queue, offer, witnessed, store } = world();
     await witnessed();
     const msUntilPut = async (offset: number): Promise<number> => {
       const before = puts.length;
       const sinceMs = clock.monotonicMs();
-      queue.offer(wal(offset));
+      offer(wal(offset));
       while (puts.length === before) clock.advance(1);
       const waitedMs = clock.monotonicMs() - sinceMs;
       await store(before);
       return waitedMs;
     };
-    const slow = queue.offer(wal(0));
+    const slow = offer(wal(0));
     clock.advance(ms);
     sent.at(-1)?.confirm();
     await slow?.synced;
@@ -168,17 +169,17 @@ test.each(["heartbeat", "checkpoint", "successor", "release", "trim"] as const)(
 );
 
 test("no piece overtakes an entry with data, or is a part of a group", () => {
-  const { queue, begin } = world();
+  const { queue, offer, begin } = world();
   begin();
   const first = { ...wal(0), more: true };
   const last = wal(1);
-  expect(queue.offer(first)).toBeUndefined();
+  expect(offer(first)).toBeUndefined();
   queue.markDurable(queue.follow(first));
-  expect(queue.offer(last)).toBeUndefined();
+  expect(offer(last)).toBeUndefined();
   queue.follow(last);
-  expect(queue.offer(wal(2))).toBeUndefined();
+  expect(offer(wal(2))).toBeUndefined();
   queue.markDurable(last);
-  expect(queue.offer(wal(2))).toBeDefined();
+  expect(offer(wal(2))).toBeDefined();
 });
 
 const object = { key: "tables/1", size: 1, sha256: "0".repeat(64) };
@@ -218,13 +219,13 @@ test("the pieces outside the log fit into one entry, and none is older than 10 s
 });
 
 test("no piece follows an entry that has failed", async () => {
-  const { puts, queue, begin } = world();
+  const { puts, queue, offer, begin } = world();
   begin();
-  const piece = queue.offer(wal(0));
+  const piece = offer(wal(0));
   queue.flush();
   puts[0]?.result.reject(new Error("fenced"));
   await expect(piece?.entry).rejects.toThrow("fenced");
-  expect(queue.offer(wal(1))).toBeUndefined();
+  expect(offer(wal(1))).toBeUndefined();
 });
 
 test("pieces become several entries if one would be too large for the link", async () => {
@@ -235,4 +236,20 @@ test("pieces become several entries if one would be too large for the link", asy
   }
   queue.flush();
   expect(puts.map(({ draft }) => draft.successor?.tails?.logged)).toEqual([3, 5, 6]);
+});
+
+test("a piece that is overdue is uploaded at once", async () => {
+  const { clock, puts, queue, witnessed } = world();
+  await witnessed();
+  queue.offer(wal(0), clock.monotonicMs() - 1);
+  clock.advance(0);
+  expect(puts).toHaveLength(1);
+});
+
+test("a batch is uploaded when it fills half of the tail, so that more pieces still fit", async () => {
+  const { puts, queue, witnessed, confirmed } = world(100_000);
+  await witnessed();
+  for (let index = 0; index < 5; index++) await confirmed(wal(index, "x".repeat(10_000)));
+  expect(puts).toHaveLength(1);
+  expect(queue.accepts(wal(5, "x".repeat(40_000)))).toBe(true);
 });

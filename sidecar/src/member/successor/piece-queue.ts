@@ -43,8 +43,6 @@ const OUTSIDE_LOG_MS_MAX = 10_000;
 export interface PieceQueueConfig {
   /** The largest body of an entry. The pieces that the log lacks must always fit into one entry. */
   readonly bodyBytesMax: number;
-  /** How long a batch waits for more pieces (`wal.maxDelay`). */
-  readonly maxDelayMs: number;
 }
 
 export interface PieceQueueDeps {
@@ -156,6 +154,11 @@ export class PieceQueue implements PieceWriter {
     if (this.#naming?.successor.tails !== undefined) this.#naming.send = send;
   }
 
+  /** Whether pieces can be sent, which they can from `begin` until the successor changes. */
+  get hasTails(): boolean {
+    return this.#naming?.send !== undefined;
+  }
+
   /**
    * Returns whether the draft qualifies to go to the tails as a piece. `offer` still refuses it
    * while an earlier entry with data is not durable.
@@ -169,8 +172,10 @@ export class PieceQueue implements PieceWriter {
    * buffers. Returns promises for the sync and for that entry. With a new successor, the first
    * promise also waits until the log records that both tails have synced a piece. Returns undefined
    * and changes nothing if the draft can't be a piece now.
+   *
+   * A batch is flushed at the monotonic time `dueMs` of its first piece, or earlier.
    */
-  offer(draft: Draft): SentPiece | undefined {
+  offer(draft: Draft, dueMs: number): SentPiece | undefined {
     const naming = this.#naming;
     const cost = this.#costOf(draft);
     if (naming?.send === undefined || cost === undefined || this.#entriesAhead > 0) {
@@ -182,12 +187,9 @@ export class PieceQueue implements PieceWriter {
     const content = decodePiece(piece.bytes);
     draft.release?.();
 
-    // On a slow link, a batch would otherwise grow until its PUT request outlasts the lease.
-    if ((this.#open?.cost ?? 0) + cost > (this.#deps.writer.bodyBytesTarget ?? Infinity)) {
-      this.flush();
-    }
+    if ((this.#open?.cost ?? 0) + cost > this.#batchBytesMax) this.flush();
     naming.sent = piece.number;
-    this.#open ??= this.#newBatch();
+    this.#open ??= this.#newBatch(dueMs);
     const batch = this.#open;
     batch.contents.push(content);
     batch.cost += cost;
@@ -219,6 +221,15 @@ export class PieceQueue implements PieceWriter {
   }
 
   /**
+   * The size at which a batch is flushed early. It leaves half of the tails free for the pieces
+   * that arrive during its PUT request. On a slow link it is smaller still, because that request
+   * would otherwise outlast the lease.
+   */
+  get #batchBytesMax(): number {
+    return Math.min(this.#config.bodyBytesMax / 2, this.#deps.writer.bodyBytesTarget ?? Infinity);
+  }
+
+  /**
    * Returns the draft's size as a piece, in bytes. Returns undefined if it can't be a piece, or if
    * too much is outside the log already. The draft then goes only to the bucket, and its barriers
    * wait for that.
@@ -241,15 +252,15 @@ export class PieceQueue implements PieceWriter {
    * Creates an empty batch, adds it to those that the log lacks, and starts the timer for its
    * flush.
    */
-  #newBatch(): Batch {
+  #newBatch(dueMs: number): Batch {
     const { clock } = this.#deps;
+    const sinceMs = clock.monotonicMs();
+    const waitMs = Math.min(Math.max(0, dueMs - sinceMs), OUTSIDE_LOG_MS_MAX);
     const batch: Batch = {
       contents: [],
       entry: Promise.withResolvers(),
-      sinceMs: clock.monotonicMs(),
-      timer: clock.after(Math.min(this.#config.maxDelayMs, OUTSIDE_LOG_MS_MAX), () =>
-        this.#markDue(batch),
-      ),
+      sinceMs,
+      timer: clock.after(waitMs, () => this.#markDue(batch)),
       cost: 0,
       isDue: false,
     };

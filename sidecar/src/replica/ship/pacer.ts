@@ -2,6 +2,8 @@ import type { Clock } from "../../base/clock.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
+import type { AppendedWrites } from "./append/append-queue.ts";
+import { Streaming } from "./streaming.ts";
 
 /** This much unread WAL starts a round before `wal.maxDelay` is over. */
 const EARLY_BYTES = 4 * 1024 * 1024;
@@ -25,16 +27,24 @@ export interface PacerDeps {
   readonly dueInMs: () => number;
   /** Returns whether a round is needed at once, for example because a barrier waits. */
   readonly isUrgent: () => boolean;
+  /** Returns whether small writes currently go to the tails of the primary and the successor. */
+  readonly hasTails: () => boolean;
 }
 
-/** The result of a round. */
-export type Outcome = "shipped" | "nothing" | "failed";
+/** What the pacer needs to know of a round that has ended. */
+export interface Round extends AppendedWrites {
+  /** A round is `interrupted` if a checkpoint became required before it had shipped its cut. */
+  readonly outcome: "completed" | "interrupted" | "failed";
+  /** The monotonic time just before the round measured the files. */
+  readonly startedMs: number;
+}
 
 /**
  * Decides when the shipper's next round begins:
  *
  * - at once, if a caller waits;
  * - after `wal.maxDelay`, while the master keeps writing;
+ * - after a few milliseconds instead, while those writes are streamed to the successor;
  * - when a file watcher reports a change, while the master is idle.
  */
 export class Pacer {
@@ -46,12 +56,29 @@ export class Pacer {
   #seenWakes = 0;
   /** The number of rounds in a row without new data. */
   #quietRounds = 0;
+  /** The monotonic time of the last new data, or of the last change that the watcher reported. */
+  #activeMs: number;
+  /** See `unseenSinceMs`. It is undefined while the file watcher has reported no change. */
+  #unseenSinceMs: number | undefined;
+  readonly #streaming: Streaming;
   readonly #backoff = new Backoff({ minMs: 100, maxMs: 5_000 });
 
   constructor(fs: FileSystem, clock: Clock, deps: PacerDeps) {
     this.#fs = fs;
     this.#clock = clock;
     this.#deps = deps;
+    this.#activeMs = clock.monotonicMs();
+    this.#unseenSinceMs = this.#activeMs;
+    this.#streaming = new Streaming(deps.wal);
+  }
+
+  /**
+   * The earliest monotonic time at which the master may have written something that no completed
+   * round has seen. That is the start of the last completed round, or the last moment at which the
+   * file watcher showed that the master was idle.
+   */
+  get unseenSinceMs(): number {
+    return this.#unseenSinceMs ?? this.#clock.monotonicMs();
   }
 
   /** Interrupts the current or next sleep of `pause`, so that an urgent round can begin at once. */
@@ -60,23 +87,38 @@ export class Pacer {
   }
 
   /**
-   * Waits until the next round should begin, with a backoff after a failure. `outcome` and
-   * `startedMs` (monotonic) describe the last round. Rejects if `signal` aborts.
+   * Waits until the next round should begin, with a backoff if the last round has failed. Rejects
+   * if `signal` aborts.
    */
-  async pause(outcome: Outcome, startedMs: number, signal: AbortSignal): Promise<void> {
-    if (outcome === "failed") {
-      await this.#sleep(this.#backoff.nextMs(), signal);
+  async pause(last: Round, signal: AbortSignal): Promise<void> {
+    if (last.outcome === "failed") {
+      await this.backOff(signal);
       return;
     }
 
+    const nowMs = this.#clock.monotonicMs();
     this.#backoff.reset();
-    this.#quietRounds = outcome === "shipped" ? 0 : this.#quietRounds + 1;
+    if (last.outcome === "completed") this.#unseenSinceMs = last.startedMs;
+    this.#streaming.recordRound({ ...last, endedMs: nowMs, hasTails: this.#deps.hasTails() });
+    if (last.hasWrites || last.outcome === "interrupted") this.#recordActivity();
+    else this.#quietRounds++;
+
     if (this.#deps.isUrgent()) return;
     if (this.#quietRounds < QUIET_ROUNDS) {
-      await this.#waitForDelay(startedMs + this.#deps.wal.maxDelayMs, signal);
+      await this.#waitForDelay(last.startedMs + this.#streaming.roundIntervalMs, signal);
     } else {
       await this.#waitForChange(signal);
     }
+  }
+
+  /** Waits after a failure, and longer after each further one. Rejects if `signal` aborts. */
+  async backOff(signal: AbortSignal): Promise<void> {
+    await this.#sleep(this.#backoff.nextMs(), signal);
+  }
+
+  #recordActivity(): void {
+    this.#quietRounds = 0;
+    this.#activeMs = this.#clock.monotonicMs();
   }
 
   /**
@@ -90,12 +132,13 @@ export class Pacer {
       if (leftMs <= 0) return;
       await this.#sleep(Math.min(tickMs, leftMs), signal);
       // The caller that woke us may have been served by the round before.
-      if (this.#deps.isUrgent() || (await this.#deps.peek()) >= EARLY_BYTES) return;
+      if (this.#deps.isUrgent() || this.#clock.monotonicMs() >= untilMs) return;
+      if ((await this.#deps.peek()) >= EARLY_BYTES) return;
     }
   }
 
   /**
-   * Waits until a file changes, `wake` is called or a round is due, for at most `POLL_MS`. The file
+   * Waits until a file changes, `wake` is called or a round is due, for at most `#pollMs`. The file
    * watcher exists only during this wait, because it would slow down a busy master.
    */
   async #waitForChange(signal: AbortSignal): Promise<void> {
@@ -110,22 +153,43 @@ export class Pacer {
       if ((await this.#deps.peek()) > 0) {
         changed = true;
       } else if (!this.#deps.isUrgent()) {
-        await this.#sleep(Math.min(POLL_MS, this.#deps.dueInMs()), signal);
+        await this.#sleepWhileIdle(signal);
       }
     } finally {
       watch.close();
     }
-    if (changed) this.#quietRounds = 0;
+    if (changed) this.#recordActivity();
+  }
+
+  /** Sleeps while the file watcher runs, and keeps `unseenSinceMs` up to date. */
+  async #sleepWhileIdle(signal: AbortSignal): Promise<void> {
+    const beforeMs = this.#unseenSinceMs;
+    this.#unseenSinceMs = undefined;
+    const wasWoken = await this.#sleep(Math.min(this.#pollMs, this.#deps.dueInMs()), signal);
+    // If a poll finds new data, the watcher has missed it, so it can be as old as the last round.
+    this.#unseenSinceMs = wasWoken ? this.#clock.monotonicMs() : beforeMs;
   }
 
   /**
-   * Sleeps for `ms`, or until `wake` has been called since the last sleep. Rejects if `signal`
-   * aborts.
+   * The longest wait for the file watcher. The watcher misses writes through a memory mapping. A
+   * master that was active a moment ago is therefore still polled after each `wal.maxDelay`, even
+   * if streaming has had its quiet rounds much sooner.
    */
-  async #sleep(ms: number, signal: AbortSignal): Promise<void> {
+  get #pollMs(): number {
+    const { maxDelayMs } = this.#deps.wal;
+    const idleMs = this.#clock.monotonicMs() - this.#activeMs;
+    return idleMs < (QUIET_ROUNDS - 1) * maxDelayMs ? Math.min(maxDelayMs, POLL_MS) : POLL_MS;
+  }
+
+  /**
+   * Sleeps for `ms`, or until `wake` has been called since the last sleep. Returns true in the
+   * second case. Rejects if `signal` aborts.
+   */
+  async #sleep(ms: number, signal: AbortSignal): Promise<boolean> {
     const since = { notify: this.#wakes, since: this.#seenWakes };
     await sleepOrNotified(this.#clock, ms, since, signal);
     signal.throwIfAborted();
     this.#seenWakes = this.#wakes.count;
+    return this.#seenWakes !== since.since;
   }
 }

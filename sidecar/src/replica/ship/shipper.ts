@@ -33,7 +33,7 @@ import { Image } from "../../log/format/image.ts";
 import { FailedRounds, type LocalFailure } from "./failed-rounds.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
-import { Pacer, type Outcome } from "./pacer.ts";
+import { Pacer, type Round } from "./pacer.ts";
 import type { ShipConfig, ShipDeps } from "./ship-config.ts";
 import { makeShipParts, type ShipParts } from "./ship-parts.ts";
 import { barrierFailed } from "./ship-errors.ts";
@@ -81,6 +81,11 @@ export class PrimaryShipper implements Shipper {
   readonly #saver: StateSaver;
   readonly #coveredSaver: CoveredSaver;
   readonly #lag = new Lag();
+  /**
+   * For each round that is not acknowledged yet, oldest first: the earliest monotonic time at which
+   * its data may have been written.
+   */
+  readonly #unacknowledgedSinceMs: number[] = [];
   readonly #failedRounds = new FailedRounds();
   readonly #startedMs: number;
   #shippedBytes = 0;
@@ -152,6 +157,7 @@ export class PrimaryShipper implements Shipper {
         this.#shippedBytes += bytes;
       },
       onUploaded: () => this.#pacer.wake(),
+      uploadDueMs: () => this.#pacer.unseenSinceMs + config.wal.maxDelayMs,
     }));
 
     this.#pacer = new Pacer(fs, clock, {
@@ -160,6 +166,7 @@ export class PrimaryShipper implements Shipper {
       peek: () => this.#files.peek(),
       dueInMs: () => this.#saver.roundDueInMs(),
       isUrgent: () => this.#isUrgent,
+      hasTails: () => this.#hasTails,
     });
 
     this.#required.require({ reason: "Start", message: `epoch ${writer.epoch} begins` });
@@ -401,6 +408,7 @@ export class PrimaryShipper implements Shipper {
       durable: this.writer.position,
       durableLagSeconds: this.#lag.seconds(this.#deps.clock.monotonicMs()),
       durableLagBytes: this.#lag.bytes + tables.tableLagBytes,
+      successorLagSeconds: this.#successorLagSeconds,
       ...tables,
       awaitedFile: this.#uploader.awaited.largest,
       unprotectedFiles: this.#files.unprotected,
@@ -409,6 +417,18 @@ export class PrimaryShipper implements Shipper {
       lastCheckpointWallMs: this.#checkpoints.lastWallMs,
       gaps: this.#required.gaps,
     };
+  }
+
+  /** Whether small writes currently go to the tails of the primary and the successor. */
+  get #hasTails(): boolean {
+    return this.writer.pieces?.hasTails === true;
+  }
+
+  /** See `ShipStatus.successorLagSeconds`. */
+  get #successorLagSeconds(): number | undefined {
+    if (!this.#hasTails) return undefined;
+    const sinceMs = this.#unacknowledgedSinceMs[0] ?? this.#pacer.unseenSinceMs;
+    return Math.round(this.#deps.clock.monotonicMs() - sinceMs) / 1000;
   }
 
   /**
@@ -546,11 +566,10 @@ export class PrimaryShipper implements Shipper {
 
     try {
       while (!this.#isFinishing) {
-        const startedMs = this.#deps.clock.monotonicMs();
-        const outcome = await this.#runRound();
+        const round = await this.#runRound();
         if (this.#isFinishing) break;
-        if (outcome !== "failed") this.#newTables.recordRoundEnd();
-        await this.#pacer.pause(outcome, startedMs, signal);
+        if (round.outcome !== "failed") this.#newTables.recordRoundEnd();
+        await this.#pacer.pause(round, signal);
       }
     } finally {
       ended.abort(new Error("the master has exited"));
@@ -562,11 +581,10 @@ export class PrimaryShipper implements Shipper {
   }
 
   /**
-   * Runs one round: takes a cut and hands it to the log writer. The barriers that were called
-   * before the cut are answered in the background once it is durable, or rejected if the round
-   * fails. Throws only if the shipper can't continue.
+   * Runs one round, as soon as the log writer has room and the barriers that are expected have been
+   * called. Throws only if the shipper can't continue.
    */
-  async #runRound(): Promise<Outcome> {
+  async #runRound(): Promise<Round> {
     await this.#appendQueue.ready();
 
     // Wait for more callers, because a later cut serves more of them. With much unread WAL, it is
@@ -577,6 +595,17 @@ export class PrimaryShipper implements Shipper {
       await this.#groupCommit.gather(this.#life.signal);
     }
 
+    const startedMs = this.#deps.clock.monotonicMs();
+    const outcome = await this.#shipCut();
+    return { outcome, startedMs, ...this.#appendQueue.takeWrites() };
+  }
+
+  /**
+   * Takes a cut and hands it to the log writer. The barriers that were called before the cut are
+   * answered in the background once it is durable, or rejected if this fails. Throws only if the
+   * shipper can't continue.
+   */
+  async #shipCut(): Promise<Round["outcome"]> {
     this.#checkAlive();
     const callers = this.#barriers.take();
     const restart = this.#restart;
@@ -589,7 +618,7 @@ export class PrimaryShipper implements Shipper {
       if (cut === undefined) {
         // A checkpoint became required, so the next round must serve these callers.
         this.#barriers.putBack(callers);
-        return "shipped";
+        return "interrupted";
       }
 
       // Only a round that began after the master exited has all of its writes.
@@ -603,7 +632,7 @@ export class PrimaryShipper implements Shipper {
       this.#deps.problems.clear("Shipping");
       this.#failedRounds.recordSuccess();
       this.#suspicion.clear();
-      return isNew ? "shipped" : "nothing";
+      return "completed";
     } catch (error) {
       await this.#handleFailure(error, "Can't ship the master's files, retrying").finally(() =>
         rejectAll(callers, barrierFailed(error)),
@@ -655,7 +684,9 @@ export class PrimaryShipper implements Shipper {
         () => true,
         () => false,
       );
+      this.#unacknowledgedSinceMs.push(this.#pacer.unseenSinceMs);
       await this.#appendQueue.acknowledged();
+      this.#unacknowledgedSinceMs.shift();
       this.#lag.recordSettled(extraBytes);
       round.remember(shipped);
       if (callers.length > 0) this.#groupCommit.recordAnswered(callers.length);
@@ -704,9 +735,9 @@ export class PrimaryShipper implements Shipper {
     this.#files.extraFiles.compareAll();
     for (;;) {
       this.#files.recordMasterExit();
-      const outcome = await this.#runRound();
-      if (outcome !== "failed" && this.#required.cause === undefined) break;
-      await this.#pacer.pause(outcome, this.#deps.clock.monotonicMs(), this.#life.signal);
+      const round = await this.#runRound();
+      if (round.outcome !== "failed" && this.#required.cause === undefined) break;
+      await this.#pacer.pause(round, this.#life.signal);
     }
     await this.#appendQueue.stored();
 
@@ -729,7 +760,7 @@ export class PrimaryShipper implements Shipper {
         return;
       } catch (error) {
         await this.#handleFailure(error, "The last checkpoint failed, retrying");
-        await this.#pacer.pause("failed", this.#deps.clock.monotonicMs(), signal);
+        await this.#pacer.backOff(signal);
       }
     }
   }

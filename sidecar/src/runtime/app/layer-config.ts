@@ -160,12 +160,7 @@ function memberConfigOf(live: Live, nonce: string, pod?: () => PodPlacement): Me
       get isLeaving() {
         return pod?.().isLeaving;
       },
-      pieces: {
-        bodyBytesMax: shipDefaults.entryBodyBytesMax,
-        get maxDelayMs() {
-          return live.config.wal.maxDelay;
-        },
-      },
+      pieces: { bodyBytesMax: shipDefaults.entryBodyBytesMax },
     },
     health: {
       intervalMs: health.interval,

@@ -284,6 +284,11 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
       () => (wantsTails ? onPrimary(status().successor?.hasTails === true) : undefined),
     );
     this.#addOptionalGauge(
+      "successor_lag_seconds",
+      "Upper bound for the age of the oldest write that the successor doesn't have yet. Present only while barriers wait for the tails",
+      () => status().ship?.successorLagSeconds,
+    );
+    this.#addOptionalGauge(
       "grant_age_max_seconds",
       "Longest time in the last 1 to 2 minutes since the primary sent a ping that the successor answered. If this time reaches 2/3 of `failover.detection`, the primary kills its master",
       () => this.#grantAges.at(wallMs()),

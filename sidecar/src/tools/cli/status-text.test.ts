@@ -73,6 +73,9 @@ test.each([
   [{ successor: { hasTails: false } }, /^successor +none$/m],
   [{ successor: { member: "b" } }, /^successor +b$/m],
   [{ successor: { member: "b", hasTails: true } }, /^successor +b, whose disk/m],
+  [{ successor: { member: "b" }, ship: { successorLagSeconds: 0 } }, /^ +It has every write/m],
+  [{ successor: { member: "b" }, ship: { successorLagSeconds: 0.012 } }, /at most 12 ms behind/],
+  [{ successor: { member: "b" }, ship: { successorLagSeconds: 75 } }, /at most 1 min 15 s behind/],
   [{ successor: { problem: problem("NoPeerAddress") } }, /^successor +none. NoPeerAddress: `peer/m],
   [{ successor: { member: "b", problem: problem("SameNode") } }, /b\nwarning +SameNode: /],
   [

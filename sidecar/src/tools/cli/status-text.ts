@@ -16,6 +16,7 @@ import { isObject } from "../../base/text/json.ts";
 import { approximateDuration, approximateSize } from "../../runtime/config/units.ts";
 import { exitCodes } from "./exit-codes.ts";
 import { requestsRows, sumRequests, type ClusterRequests } from "./requests-text.ts";
+import { successorLagText } from "./successor-text.ts";
 import { TAKEOVER_PHASES } from "./takeover-text.ts";
 
 type Fields = Record<string, unknown>;
@@ -379,7 +380,7 @@ export function lacksProof(acknowledgedWrites: unknown): boolean {
  * Builds the rows about the successor and its problem. If the cluster is waiting for a member with
  * a tail, the rows say for which.
  */
-function successorRows({ successor }: Fields): Row[] {
+function successorRows({ successor, ship }: Fields): Row[] {
   if (!isObject(successor)) return [];
   const { member, hasTails, problem, waitsFor } = successor;
   const why = isObject(problem)
@@ -396,6 +397,8 @@ function successorRows({ successor }: Fields): Row[] {
   if (member === undefined) return [["successor", why === undefined ? "none" : `none. ${why}`]];
   const tails = hasTails === true ? ", whose disk also makes writes durable" : "";
   const rows: Row[] = [["successor", `${fieldText(member)}${tails}`]];
+  const lagSeconds = isObject(ship) ? ship["successorLagSeconds"] : undefined;
+  if (typeof lagSeconds === "number") rows.push(["", successorLagText(lagSeconds)]);
   return why === undefined ? rows : [...rows, ["warning", why]];
 }
 

@@ -2,6 +2,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { ownNameIn } from "../../replica/disk/database/substitute-rule.ts";
 import { formatAddress } from "../../runtime/config/address.ts";
+import type { Config } from "../../runtime/config/config-schema.ts";
 import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";
 import { hiddenProcessWarnings, noWalWarning } from "../../runtime/durability/protection.ts";
 import type { Port } from "../trial/listeners.ts";
@@ -148,6 +149,30 @@ export function verdictOf(
       : "";
   const text = `Writes will be protected, if ${ASSUMPTIONS[durability]}${outside}.`;
   return { text, code: exitCodes.ok.code };
+}
+
+/**
+ * Says what the chosen settings cost, and which setting changes that. The texts summarize
+ * docs/guides/choose-a-durability.md.
+ */
+export function costText(durability: Durability, waitFor: Config["barrier"]["waitFor"]): string {
+  const guide = "docs/guides/choose-a-durability.md compares the choices.";
+  const standby = "`barrier.waitFor: Standby` and a `peer.address` on each member";
+  if (durability === "Async") {
+    const loss =
+      waitFor === "Standby"
+        ? "about 10 ms of the writes without a barrier."
+        : `up to \`wal.maxDelay\` of the writes without a barrier, or about 10 ms with ${standby}.`;
+    return `A lost machine costs ${loss} ${guide}`;
+  }
+
+  const waiting =
+    durability === "OnSync" ? "Each sync" : "Each reply after a write, also to a read,";
+  const wait =
+    waitFor === "Standby"
+      ? "waits a few milliseconds for a standby's disk."
+      : `waits for an upload. It waits only a few milliseconds with ${standby}.`;
+  return `${waiting} ${wait} ${guide}`;
 }
 
 /**

@@ -114,7 +114,7 @@ export function risksOf(durability: Durability, behavior: Behavior): string[] {
       (path) => `${path} is lost in a failover. Move it into the data directory.`,
     );
     const lost =
-      "The last writes are lost if the primary's machine is lost. Turn on the master's synchronous writes.";
+      "The last writes are lost if the primary's machine is lost. To keep them, use `OnReply`, or `OnSync` if the master syncs each write.";
     const { reason, message } = protectionOf({ reason: "Barrier" }, inspection);
     const risks = reason === "NotInspected" ? [message] : outside;
     return callsBarrier(behavior) ? risks : [...risks, lost];

@@ -1,4 +1,6 @@
 import { untilAborted } from "../../../base/concurrency/scope.ts";
+import { patchBytes } from "../../../log/format/chunks.ts";
+import type { Operation } from "../../../log/format/entry.ts";
 import { withChecksum } from "../../../log/format/image.ts";
 import type { Appended, Draft, LogWriter, SentPiece } from "../../../log/log-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
@@ -7,6 +9,18 @@ import type { ShippedImage } from "../source/shipped-image.ts";
  * The most drafts that may await their acknowledgement. One is uploaded while the next is encoded.
  */
 const IN_FLIGHT_MAX = 2;
+
+/** A summary of some `wal` drafts, which carry the master's new writes. */
+export interface AppendedWrites {
+  /** Whether there was any such draft. */
+  readonly hasWrites: boolean;
+  /** Whether one of them went straight to the bucket, and not to the tails first. */
+  readonly hasBypassedTails: boolean;
+  /** The bytes of whole files and of patches in them. WALs and MANIFESTs don't count. */
+  readonly extraFileBytes: number;
+}
+
+const NO_WRITES: AppendedWrites = { hasWrites: false, hasBypassedTails: false, extraFileBytes: 0 };
 
 export interface AppendQueueDeps {
   /** Cancels everything in flight. It aborts when the epoch ends, never for a single caller. */
@@ -18,6 +32,8 @@ export interface AppendQueueDeps {
   readonly onStored: (draft: Draft, appended: Appended) => void;
   /** Called with the milliseconds that it took to sync a piece to both tails. */
   readonly onSynced?: (ms: number) => void;
+  /** Returns the monotonic time at which the upload of the data that is appended now must begin. */
+  readonly uploadDueMs: () => number;
 }
 
 /**
@@ -42,6 +58,7 @@ export class AppendQueue {
    * to `onStored`, or has failed.
    */
   #pieces: { readonly entry: SentPiece["entry"]; readonly settled: Promise<void> } | undefined;
+  #writes = NO_WRITES;
   #groups = 0;
   #failure: { readonly error: unknown } | undefined;
 
@@ -59,6 +76,13 @@ export class AppendQueue {
   /** Returns the size of an entry body that can be uploaded in time, if the writer estimates it. */
   get bodyBytesTarget(): number | undefined {
     return this.#writer.bodyBytesTarget;
+  }
+
+  /** Returns a summary of the `wal` drafts that were appended since the last call. */
+  takeWrites(): AppendedWrites {
+    const writes = this.#writes;
+    this.#writes = NO_WRITES;
+    return writes;
   }
 
   /** Returns true while a call of `group` runs. The files that it reads must be kept until then. */
@@ -113,7 +137,9 @@ export class AppendQueue {
     if (isPiece && this.#entries > 0) await this.idle();
 
     for (const operation of draft.operations) this.#shipped.apply(operation);
-    const piece = isPiece && !this.signal.aborted ? pieces.offer(draft) : undefined;
+    const piece =
+      isPiece && !this.signal.aborted ? pieces.offer(draft, this.#deps.uploadDueMs()) : undefined;
+    if (draft.kind === "wal") this.#recordWrites(draft, piece !== undefined);
     this.#inFlight.push(
       piece === undefined
         ? this.#send({ ...draft, operations: draft.operations.map(withChecksum) })
@@ -146,6 +172,15 @@ export class AppendQueue {
   /** Throws the error of the first entry that has failed, if there is one. */
   throwIfFailed(): void {
     if (this.#failure !== undefined) throw this.#failure.error;
+  }
+
+  #recordWrites({ operations }: Draft, isPiece: boolean): void {
+    const { hasBypassedTails, extraFileBytes } = this.#writes;
+    this.#writes = {
+      hasWrites: true,
+      hasBypassedTails: hasBypassedTails || !isPiece,
+      extraFileBytes: operations.reduce((sum, each) => sum + extraBytesOf(each), extraFileBytes),
+    };
   }
 
   /**
@@ -190,4 +225,10 @@ export class AppendQueue {
     if (typeof ms === "number") this.#deps.onSynced?.(ms);
     void this.#inFlight.shift();
   }
+}
+
+function extraBytesOf(operation: Operation): number {
+  if (operation.type === "write") return operation.bytes.length;
+  if (operation.type !== "patch") return 0;
+  return operation.changes.reduce((sum, change) => sum + patchBytes(change), 0);
 }

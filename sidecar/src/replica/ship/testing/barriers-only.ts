@@ -15,8 +15,8 @@ const pause = Reflect.get(Pacer.prototype, "pause");
 
 /** Keeps the pacer from going idle, until `allowIdleRounds` is called. */
 export function preventIdleRounds(): void {
-  Pacer.prototype.pause = function (outcome, ...rest) {
-    return pause.call(this, outcome === "nothing" ? "shipped" : outcome, ...rest);
+  Pacer.prototype.pause = function (round, signal) {
+    return pause.call(this, { ...round, hasWrites: true }, signal);
   };
 }
 

@@ -26,7 +26,13 @@ import { databasesIn, survey } from "../../trial/survey.ts";
 import { watchMaster, type EndOfWatch } from "../../trial/watch.ts";
 import type { Observation, WatchConfig } from "../../trial/watch.ts";
 import type { CommandContext } from "../command-context.ts";
-import { masterCommand, nextStepsText, observationText, verdictOf } from "../trial-text.ts";
+import {
+  masterCommand,
+  costText,
+  nextStepsText,
+  observationText,
+  verdictOf,
+} from "../trial-text.ts";
 import type { RunSignals } from "./run-command.ts";
 import { removeOwn } from "../../../replica/disk/files/own-folders.ts";
 
@@ -88,12 +94,13 @@ export async function initCommand(
   });
   const { observation, recommendation, proxies } = proposal;
   const verdict = verdictOf(proposal, [config.member, ...hostNames()]);
+  const cost = costText(recommendation.durability, config.barrier.waitFor);
 
   if (options.printsResource) {
     const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
     context.console.note(observationText(observation, recommendation));
     context.console.result(undefined, () => resourceText(proposal, container).trimEnd());
-    context.console.note(`\n${verdict.text}`);
+    context.console.note(`\n${verdict.text}\n${cost}`);
     context.console.note("Set the image in this resource, and give it to `kubectl apply`.");
     return verdict.code;
   }
@@ -106,6 +113,7 @@ export async function initCommand(
       `\n${observationText(observation, recommendation)}\n`,
       `Wrote ${file}, and initialized the cluster ${cluster} in ${bucket.url}.`,
       verdict.text,
+      cost,
       nextStepsText({ file, command, proxies }),
     ].join("\n"),
   );

@@ -21,9 +21,17 @@ export class RedisConnection {
       return [Buffer.from(`$${bytes.length}\r\n`), bytes, END_OF_LINE];
     });
     this.#socket.write(Buffer.concat([Buffer.from(`*${words.length}\r\n`), ...parts]));
-    const line = await this.#line();
-    if (line.startsWith("-")) throw new Error(`${String(words[0])} failed: ${line}`);
-    return line;
+    return await this.#reply(String(words[0]));
+  }
+
+  /**
+   * Sends all commands at once, and returns their number once each has a reply. Throws if a reply
+   * is an error. The words must have no spaces, and each reply must be one line.
+   */
+  async pipeline(commands: readonly (readonly string[])[]): Promise<number> {
+    this.#socket.write(commands.map((words) => `${words.join(" ")}\r\n`).join(""));
+    for (const [name = ""] of commands) await this.#reply(name);
+    return commands.length;
   }
 
   /** A missing key has the value undefined. */
@@ -41,6 +49,12 @@ export class RedisConnection {
 
   end(): void {
     this.#socket.destroy();
+  }
+
+  async #reply(command: string): Promise<string> {
+    const line = await this.#line();
+    if (line.startsWith("-")) throw new Error(`${command} failed: ${line}`);
+    return line;
   }
 
   async #line(): Promise<string> {

@@ -7,8 +7,6 @@ import { until } from "../../../e2e/tools/wait.ts";
 import { BenchMember, residentBytes, type BenchBucket } from "../bench-member.ts";
 import { RedisConnection } from "./redis-connection.ts";
 
-/** The bucket must fit on the same disk as the members. */
-const RETENTION = "retention: { window: 3m, snapshots: 1, gracePeriod: 30s }";
 const ENDS_WITH_THIS_PROCESS = ["setpriv", "--pdeathsig=KILL"];
 
 const remove = (path: string): Promise<void> =>
@@ -29,9 +27,18 @@ export interface KvrocksClusterConfig {
   readonly program: string;
   /** The longest wait for anything. */
   readonly timeoutMs: number;
+  /** With `OnSync`, Kvrocks syncs each write. */
+  readonly durability: "Async" | "OnReply" | "OnSync";
+  /** More lines for each member's configuration. */
+  readonly settings: readonly string[];
 }
 
-/** Three machines for unmodified Kvrocks with `durability: OnReply`. None runs at first. */
+/** Returns the command that runs Kvrocks with its data in `directory`. */
+export function kvrocksCommand(program: string, directory: string, port: number): string[] {
+  return [program, "--dir", directory, "--port", `${port}`, "--log-dir", "stdout"];
+}
+
+/** Three machines for unmodified Kvrocks. None runs at first. */
 export class KvrocksCluster {
   readonly machines: readonly [Machine, Machine, Machine];
   readonly backupDirectory: string;
@@ -52,15 +59,16 @@ export class KvrocksCluster {
 
   static async create(config: KvrocksClusterConfig): Promise<KvrocksCluster> {
     const create = async (name: string): Promise<Machine> => {
-      const port = await freePort();
+      const hasProxy = config.durability === "OnReply";
       const masterPort = await freePort();
+      const port = hasProxy ? await freePort() : masterPort;
+      const proxy = `proxy: [{ listen: "127.0.0.1:${port}", master: "127.0.0.1:${masterPort}" }]`;
       const member = await BenchMember.create(name, config.root, config.bucket, [
-        "durability: OnReply",
-        `proxy: [{ listen: "127.0.0.1:${port}", master: "127.0.0.1:${masterPort}" }]`,
+        `durability: ${config.durability}`,
+        ...(hasProxy ? [proxy] : []),
         `health: { tcp: "127.0.0.1:${masterPort}" }`,
         `peer: { address: "127.0.0.1:0", node: ${name} }`,
-        `backup: { bucket: { url: "file://${join(config.root, "backup")}" } }`,
-        RETENTION,
+        ...config.settings,
       ]);
       return { member, dataDirectory: join(member.directory, "data"), port, masterPort };
     };
@@ -150,6 +158,8 @@ export class KvrocksCluster {
   }
 
   #command(directory: string, port: number): string[] {
-    return [this.#config.program, "--dir", directory, "--port", `${port}`, "--log-dir", "stdout"];
+    const { program, durability } = this.#config;
+    const sync = durability === "OnSync" ? ["--rocksdb.write_options.sync", "yes"] : [];
+    return [...kvrocksCommand(program, directory, port), ...sync];
   }
 }

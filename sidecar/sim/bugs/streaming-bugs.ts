@@ -1,0 +1,56 @@
+import { PieceQueue } from "../../src/member/successor/piece-queue.ts";
+import { Streaming } from "../../src/replica/ship/streaming.ts";
+import type { StreamingCell } from "../profile.ts";
+import { inStreamingCell } from "../successor/streaming-table.ts";
+import { patched } from "./patching.ts";
+import type { PlantedBug } from "./planted-bug.ts";
+
+function withBusyMaster(tails: StreamingCell["tails"]): PlantedBug {
+  return inStreamingCell({ files: "OneDatabase", tails, writeEveryMs: 4 });
+}
+
+/** The successor gets new writes only after each `wal.maxDelay`, as in version 0.2. */
+function neverStream(): PlantedBug {
+  return {
+    ...withBusyMaster("Usable"),
+    install: () => patched(Streaming.prototype, "recordRound", () => () => undefined),
+  };
+}
+
+/** Rounds stay frequent although each of them needs a PUT request. */
+function streamPastTails(): PlantedBug {
+  return {
+    ...withBusyMaster("TooSmall"),
+    install: () =>
+      patched(
+        Streaming.prototype,
+        "recordRound",
+        (recordRound) =>
+          function (this: Streaming, round) {
+            recordRound.call(this, { ...round, hasBypassedTails: false });
+          },
+      ),
+  };
+}
+
+/** A piece waits for the bucket for longer than what is left of its `wal.maxDelay`. */
+function uploadPiecesLate(): PlantedBug {
+  return {
+    ...withBusyMaster("Usable"),
+    install: () =>
+      patched(
+        PieceQueue.prototype,
+        "offer",
+        (offer) =>
+          function (this: PieceQueue, draft, dueMs) {
+            return offer.call(this, draft, dueMs + 100);
+          },
+      ),
+  };
+}
+
+export const streamingBugs: Readonly<Record<string, () => PlantedBug>> = {
+  neverStream,
+  streamPastTails,
+  uploadPiecesLate,
+};

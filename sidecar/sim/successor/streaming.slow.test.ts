@@ -1,0 +1,12 @@
+import { test } from "@jest/globals";
+import { simulate } from "../simulation.ts";
+import { inStreamingCell, streamingCells } from "./streaming-table.ts";
+
+test.each(streamingCells.map((cell, index) => ({ ...cell, seed: index + 1 })))(
+  "writes without a barrier are shipped in time, with few PUTs ($files, tails: $tails, a write every $writeEveryMs ms)",
+  async ({ seed, ...cell }) => {
+    const bug = inStreamingCell(cell);
+    const { violation, recent } = await simulate({ seed, scenario: "Successor", bug });
+    if (violation !== undefined) throw new Error(recent.join("\n"), { cause: violation });
+  },
+);
