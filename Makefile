@@ -103,9 +103,9 @@ all-tests: ### `test` and `test-system`, with all turns of CI's rotation (four h
 bench: test-tools ### measure the figures of docs/performance.md
 	@node dist/bench/src/main.js $(ARGS)
 
-etcd-chart: deps ### draw the comparison with etcd (ARGS=bench/results/FILE for new samples)
+bench-charts: deps ### draw the charts of the documentation (ARGS=bench/results/FILE for new samples)
 	@node bench/src/chart/main.ts $(ARGS)
-	@oxfmt bench/etcd-samples.json
+	@oxfmt bench/*-samples.json docs/guides/choose-a-durability.md
 
 soak: test-tools ### look for needless failovers under load (over four hours, root; bench/README.md)
 	@node dist/bench/src/soak/main.js $(ARGS)

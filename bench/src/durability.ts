@@ -6,6 +6,7 @@ import { mkdtempSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { installKvrocks } from "../../e2e/failover/kvrocks.ts";
+import { signalEach } from "../../e2e/tools/processes.ts";
 import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { CHOICES, LOADS, OWN_REPLICAS, STREAMING, type Choice } from "./durability-choices.ts";
 import type { Figures, LoadName } from "./durability-choices.ts";
@@ -16,6 +17,9 @@ import type { ReplicatedKvrocks } from "./kvrocks/replicated-kvrocks.ts";
 import { watchRequests } from "./request-costs.ts";
 import { median, type Row } from "./rows.ts";
 import { StoreLink } from "./store-link.ts";
+
+/** How many machines a choice loses that should lose no write. `make faults` loses a hundred. */
+const SAFE_LOSSES = 3;
 
 export interface DurabilitySizes {
   /** The names of the choices to measure. The own replicas and `STREAMING` are always measured. */
@@ -74,7 +78,8 @@ export async function durability(
   const subjects = [own, streaming];
   for (const choice of CHOICES) {
     if (choice === STREAMING || sizes.choices?.includes(choice.name) === false) continue;
-    subjects.push(await withChoice(choice, (ours) => measure([ours], sizes)));
+    const losses = Math.min(sizes.losses, choice.durability === "Async" ? Infinity : SAFE_LOSSES);
+    subjects.push(await withChoice(choice, (ours) => measure([ours], { ...sizes, losses })));
   }
   return [...subjects.map(summaryRow), ...goalRows(streaming.figures, own.figures)];
 }
@@ -150,7 +155,7 @@ async function measureLoss({ kvrocks, figures }: Subject, ms: number): Promise<v
   await sleep(ms + 1000 * Math.random());
 
   // Stopped processes get no last word, as on a machine without power.
-  for (const pid of processes) process.kill(pid, "SIGSTOP");
+  signalEach(processes, "SIGSTOP");
   await sleep(100);
   await writer.stop();
   await kvrocks.replacePrimary();

@@ -44,7 +44,12 @@ export function killTree(root: number): void {
 
 /** Sends a signal to a process and its descendants. */
 export function signalTree(root: number, signal: NodeJS.Signals): void {
-  for (const pid of processTree(root)) {
+  signalEach(processTree(root), signal);
+}
+
+/** Sends the signal to each of the processes that still exists. */
+export function signalEach(pids: readonly number[], signal: NodeJS.Signals): void {
+  for (const pid of pids) {
     try {
       process.kill(pid, signal);
     } catch {

@@ -3,9 +3,9 @@
 # repl-namespace-enabled yes
 #     Otherwise it stores namespaces in its configuration file, which is not replicated.
 #
-# With these settings Kvrocks keeps its speed, and a lost machine costs a few milliseconds of writes,
-# as it does with Kvrocks' own replicas. To lose none, use `durability: OnReply` and a `proxy`. Don't
-# use OnSync, which makes pipelines very slow (docs/guides/choose-a-durability.md).
+# With these settings Kvrocks keeps its speed, and a lost machine costs about 20 ms of writes.
+# To lose none, use `durability: OnReply` and a `proxy`.
+# Don't use OnSync, which makes pipelines very slow (docs/guides/choose-a-durability.md).
 cluster: kvrocks
 dataDirectory: /data
 bucket:

@@ -1,12 +1,25 @@
-/** `make etcd-chart` draws the saved samples. A file of `bench/results/` first replaces them. */
+/**
+ * `make bench-charts` draws the charts of the documentation, and one table, from the saved samples.
+ * A file of `bench/results/` first replaces the samples of each chart whose group it has run.
+ */
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
-import { CHART, etcdChart, SAMPLES, type SavedRun } from "./etcd-chart.ts";
+import type { SavedRun } from "./bar-chart.ts";
+import { CHARTS, DURABILITY_GUIDE, DURABILITY_ROWS, DURABILITY_SAMPLES } from "./charts.ts";
+import { durabilityTable } from "./durability-chart.ts";
 
-const [, , file = SAMPLES] = process.argv;
-const run: SavedRun = {
-  date: basename(file).slice(0, 10),
-  ...JSON.parse(readFileSync(file, "utf8")),
-};
-writeFileSync(CHART, etcdChart(run));
-writeFileSync(SAMPLES, JSON.stringify(run));
+function readRun(file: string): SavedRun {
+  return { date: basename(file).slice(0, 10), ...JSON.parse(readFileSync(file, "utf8")) };
+}
+
+const [, , results] = process.argv;
+const latest = results === undefined ? undefined : readRun(results);
+for (const { image, samples, firstRow, draw } of CHARTS) {
+  const run = latest?.rows.some(({ what }) => what === firstRow) ? latest : readRun(samples);
+  writeFileSync(image, draw(run));
+  writeFileSync(samples, JSON.stringify(run));
+}
+
+const rows = durabilityTable(readRun(DURABILITY_SAMPLES)).map((row) => `| ${row.join(" | ")} |\n`);
+const guide = readFileSync(DURABILITY_GUIDE, "utf8");
+writeFileSync(DURABILITY_GUIDE, guide.replace(DURABILITY_ROWS, rows.join("")));

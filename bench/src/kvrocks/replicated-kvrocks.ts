@@ -75,9 +75,11 @@ export async function startOwnReplicas(root: string, program: string): Promise<R
   async function attachReplicas(): Promise<void> {
     const token = String(Math.random());
     await untilAnswered(primary.port, ["SET", token, "yes"]);
-    for (const { port } of replicas) {
+    for (const { port, process } of replicas) {
       await untilAnswered(port, ["SLAVEOF", "127.0.0.1", String(primary.port)]);
-      await untilAnswered(port, ["EXISTS", token], ":1");
+      await untilAnswered(port, ["EXISTS", token], ":1").catch((cause: unknown) => {
+        throw new Error(`A replica of Kvrocks doesn't follow:\n${process.output}`, { cause });
+      });
     }
   }
 
@@ -93,8 +95,10 @@ export async function startOwnReplicas(root: string, program: string): Promise<R
     processes: () => [primary.process.pid],
     async replacePrimary() {
       await primary.process.stop("remove");
+      // The other replica may be ahead of the new primary, so it starts again with no data.
+      await replicas[1].process.stop("remove");
       [primary] = replicas;
-      replicas = [replicas[1], await startServer()];
+      replicas = [await startServer(), await startServer()];
       await untilAnswered(primary.port, ["SLAVEOF", "NO", "ONE"]);
       await attachReplicas();
     },

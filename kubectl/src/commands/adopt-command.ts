@@ -88,7 +88,7 @@ async function checkOptions(objects: Objects, { durability, secret }: AdoptOptio
   if (durability === undefined) {
     throw new Failure(
       "Choose how the master's writes are protected.",
-      "To keep the master's speed, and lose a few milliseconds of writes with a node, add --durability Async --wait-for Standby. To lose no write, add --durability OnReply instead of Async, or OnSync if the master already syncs each write. docs/guides/choose-a-durability.md compares them.",
+      "To keep the master's speed, and lose about 20 ms of writes with a node, add --durability Async --wait-for Standby. To lose no write, add --durability OnReply instead of Async, or OnSync if the master already syncs each write. docs/guides/choose-a-durability.md compares them.",
     );
   }
   if (secret !== undefined && (await objects.find("Secret", secret)) === undefined) {

@@ -10,15 +10,15 @@ const OBSERVED_DELAYS = 20;
 /** A round, a PUT request of up to 8 ms, and the file watcher's delay. */
 const UPLOAD_MS = 30;
 /**
- * The longest lag of the successor. The goal is 25 ms. A ring ships a block of 16 KiB in each
- * round, which makes the rounds rarer. Streaming pauses for a fast binlog, which keeps needing the
- * bucket.
+ * The longest lag of the successor: one interval of rounds, and the way to its tail. A ring ships a
+ * block of 16 KiB in each round, which makes the rounds rarer. Streaming pauses for a fast binlog,
+ * which keeps needing the bucket.
  */
 const LAG_MS_MAX: Readonly<Record<StreamingCell["files"], number>> = {
-  OneDatabase: 25,
-  TwoDatabases: 25,
-  Binlog: 25,
-  Ring: 150,
+  OneDatabase: 30,
+  TwoDatabases: 30,
+  Binlog: 30,
+  Ring: 80,
   FastBinlog: 550,
 };
 /** The status rounds to milliseconds, and the file watcher reports up to 1 ms late. */

@@ -253,3 +253,25 @@ test("a batch is uploaded when it fills half of the tail, so that more pieces st
   expect(puts).toHaveLength(1);
   expect(queue.accepts(wal(5, "x".repeat(40_000)))).toBe(true);
 });
+
+test("a database counts once, and only while the log lacks one of its pieces", async () => {
+  const { queue, witnessed, confirmed, store } = world();
+  await witnessed();
+  for (let count = 0; count < 128; count++) await confirmed(wal(0, "x", `shard${count}`));
+  queue.flush();
+  await confirmed(wal(1, "x", "shard0"));
+  expect(queue.accepts(wal(0))).toBe(false);
+  await store(0);
+  expect(queue.accepts(wal(0))).toBe(true);
+});
+
+test("with the longest wal.maxDelay, pieces are still accepted during a batch's upload", async () => {
+  const { clock, puts, queue, sent, witnessed } = world();
+  await witnessed();
+  const piece = queue.offer(wal(0), clock.monotonicMs() + 10_000);
+  sent.at(-1)?.confirm();
+  await piece?.synced;
+  while (puts.length === 0) clock.advance(100);
+  clock.advance(1000);
+  expect(queue.accepts(wal(1))).toBe(true);
+});

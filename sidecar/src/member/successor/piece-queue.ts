@@ -39,6 +39,8 @@ const LATE_MS_MAX = 400;
  * what `accept-loss` can lose.
  */
 const OUTSIDE_LOG_MS_MAX = 10_000;
+/** The longest wait of a batch. It leaves time for the PUT request before that limit is reached. */
+const BATCH_WAIT_MS_MAX = OUTSIDE_LOG_MS_MAX - 2000;
 
 export interface PieceQueueConfig {
   /** The largest body of an entry. The pieces that the log lacks must always fit into one entry. */
@@ -61,6 +63,8 @@ export type SendPiece = (piece: Piece, logged: number) => Promise<void>;
 /** Consecutive pieces that become one entry. */
 interface Batch {
   readonly contents: PieceContent[];
+  /** The databases whose WAL is in these pieces. */
+  readonly databases: Set<string>;
   readonly entry: PromiseWithResolvers<StoredDraft>;
   readonly sinceMs: number;
   readonly timer: Timer;
@@ -102,8 +106,6 @@ export class PieceQueue implements PieceWriter {
   readonly #outside: Batch[] = [];
   /** The newest batch, which takes more pieces until it goes to the log writer. */
   #open: Batch | undefined;
-  /** The databases that have had pieces since the log last had all pieces. */
-  readonly #databases = new Set<string>();
   /**
    * The number of entries with data that aren't durable yet and aren't made of pieces. No piece is
    * sent while there are any. A failed entry counts forever.
@@ -193,7 +195,7 @@ export class PieceQueue implements PieceWriter {
     const batch = this.#open;
     batch.contents.push(content);
     batch.cost += cost;
-    for (const { database } of draft.sequences) this.#databases.add(database);
+    for (const { database } of draft.sequences) batch.databases.add(database);
 
     const { clock } = this.#deps;
     const sentMs = clock.monotonicMs();
@@ -241,9 +243,13 @@ export class PieceQueue implements PieceWriter {
 
     const nowMs = this.#deps.clock.monotonicMs();
     const outside = this.#outside.reduce((sum, batch) => sum + batch.cost, cost);
+    const databases = new Set([
+      ...this.#outside.flatMap((batch) => [...batch.databases]),
+      ...draft.sequences.map(({ database }) => database),
+    ]);
     const fits =
       outside <= this.#config.bodyBytesMax &&
-      this.#databases.size + draft.sequences.length <= PIECE_DATABASES_MAX &&
+      databases.size <= PIECE_DATABASES_MAX &&
       nowMs - (this.#outside[0]?.sinceMs ?? nowMs) < OUTSIDE_LOG_MS_MAX;
     return fits ? cost : undefined;
   }
@@ -255,9 +261,10 @@ export class PieceQueue implements PieceWriter {
   #newBatch(dueMs: number): Batch {
     const { clock } = this.#deps;
     const sinceMs = clock.monotonicMs();
-    const waitMs = Math.min(Math.max(0, dueMs - sinceMs), OUTSIDE_LOG_MS_MAX);
+    const waitMs = Math.min(Math.max(0, dueMs - sinceMs), BATCH_WAIT_MS_MAX);
     const batch: Batch = {
       contents: [],
+      databases: new Set(),
       entry: Promise.withResolvers(),
       sinceMs,
       timer: clock.after(waitMs, () => this.#markDue(batch)),
@@ -299,7 +306,6 @@ export class PieceQueue implements PieceWriter {
       naming.unwitnessed = undefined;
     }
     this.#outside.shift();
-    if (this.#outside.length === 0) this.#databases.clear();
     if (this.#open?.isDue === true) this.#markDue(this.#open);
   }
 

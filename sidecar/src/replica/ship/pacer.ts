@@ -58,8 +58,11 @@ export class Pacer {
   #quietRounds = 0;
   /** The monotonic time of the last new data, or of the last change that the watcher reported. */
   #activeMs: number;
-  /** See `unseenSinceMs`. It is undefined while the file watcher has reported no change. */
-  #unseenSinceMs: number | undefined;
+  #unseenSinceMs: number;
+  /** The file watcher. It exists only while the master is idle, because it slows down a busy one. */
+  #watch: ReturnType<FileSystem["watch"]> | undefined;
+  /** Whether the file watcher has reported a change since the last pause began. */
+  #hasChanged = false;
   readonly #streaming: Streaming;
   readonly #backoff = new Backoff({ minMs: 100, maxMs: 5_000 });
 
@@ -74,11 +77,16 @@ export class Pacer {
 
   /**
    * The earliest monotonic time at which the master may have written something that no completed
-   * round has seen. That is the start of the last completed round, or the last moment at which the
-   * file watcher showed that the master was idle.
+   * round has seen. That is the start of the last completed round, or the later moment at which the
+   * file watcher reported the first change.
    */
   get unseenSinceMs(): number {
-    return this.#unseenSinceMs ?? this.#clock.monotonicMs();
+    return this.#unseenSinceMs;
+  }
+
+  /** Whether a round has found nothing new, and the file watcher has reported no change since. */
+  get isIdle(): boolean {
+    return this.#watch !== undefined && this.#quietRounds >= QUIET_ROUNDS;
   }
 
   /** Interrupts the current or next sleep of `pause`, so that an urgent round can begin at once. */
@@ -100,23 +108,36 @@ export class Pacer {
     this.#backoff.reset();
     if (last.outcome === "completed") this.#unseenSinceMs = last.startedMs;
     this.#streaming.recordRound({ ...last, endedMs: nowMs, hasTails: this.#deps.hasTails() });
-    if (last.hasWrites || last.outcome === "interrupted") this.#recordActivity();
+    const isActive = last.hasWrites || last.outcome === "interrupted" || this.#hasChanged;
+    if (isActive) this.#recordActivity();
     else this.#quietRounds++;
 
     if (this.#deps.isUrgent()) return;
-    if (this.#quietRounds < QUIET_ROUNDS) {
-      await this.#waitForDelay(last.startedMs + this.#streaming.roundIntervalMs, signal);
-    } else {
-      await this.#waitForChange(signal);
+    if (this.#watch !== undefined) {
+      await this.#sleep(Math.min(this.#pollMs, this.#deps.dueInMs()), signal);
+      return;
     }
+
+    await this.#waitForDelay(last.startedMs + this.#streaming.roundIntervalMs, signal);
+    // The watcher starts before the last quiet round, so that no write falls between the two.
+    if (this.#quietRounds >= QUIET_ROUNDS - 1) this.#startWatching();
+  }
+
+  /** Ends the file watcher. Call it when no more rounds will follow. */
+  stopWatching(): void {
+    this.#watch?.close();
+    this.#watch = undefined;
   }
 
   /** Waits after a failure, and longer after each further one. Rejects if `signal` aborts. */
   async backOff(signal: AbortSignal): Promise<void> {
+    this.stopWatching();
     await this.#sleep(this.#backoff.nextMs(), signal);
   }
 
   #recordActivity(): void {
+    this.stopWatching();
+    this.#hasChanged = false;
     this.#quietRounds = 0;
     this.#activeMs = this.#clock.monotonicMs();
   }
@@ -137,37 +158,15 @@ export class Pacer {
     }
   }
 
-  /**
-   * Waits until a file changes, `wake` is called or a round is due, for at most `#pollMs`. The file
-   * watcher exists only during this wait, because it would slow down a busy master.
-   */
-  async #waitForChange(signal: AbortSignal): Promise<void> {
-    let changed = false;
-    const watch = this.#fs.watch(this.#deps.directories(), () => {
-      changed = true;
+  /** Starts a file watcher, which ends the current sleep and itself at the first change. */
+  #startWatching(): void {
+    this.#quietRounds = QUIET_ROUNDS - 1;
+    this.#watch = this.#fs.watch(this.#deps.directories(), () => {
+      if (this.isIdle) this.#unseenSinceMs = this.#clock.monotonicMs();
+      this.stopWatching();
+      this.#hasChanged = true;
       this.#wakes.notify();
     });
-
-    try {
-      // Look for writes from before the watcher existed.
-      if ((await this.#deps.peek()) > 0) {
-        changed = true;
-      } else if (!this.#deps.isUrgent()) {
-        await this.#sleepWhileIdle(signal);
-      }
-    } finally {
-      watch.close();
-    }
-    if (changed) this.#recordActivity();
-  }
-
-  /** Sleeps while the file watcher runs, and keeps `unseenSinceMs` up to date. */
-  async #sleepWhileIdle(signal: AbortSignal): Promise<void> {
-    const beforeMs = this.#unseenSinceMs;
-    this.#unseenSinceMs = undefined;
-    const wasWoken = await this.#sleep(Math.min(this.#pollMs, this.#deps.dueInMs()), signal);
-    // If a poll finds new data, the watcher has missed it, so it can be as old as the last round.
-    this.#unseenSinceMs = wasWoken ? this.#clock.monotonicMs() : beforeMs;
   }
 
   /**
@@ -182,14 +181,13 @@ export class Pacer {
   }
 
   /**
-   * Sleeps for `ms`, or until `wake` has been called since the last sleep. Returns true in the
-   * second case. Rejects if `signal` aborts.
+   * Sleeps for `ms`, or until `wake` has been called since the last sleep. Rejects if `signal`
+   * aborts.
    */
-  async #sleep(ms: number, signal: AbortSignal): Promise<boolean> {
+  async #sleep(ms: number, signal: AbortSignal): Promise<void> {
     const since = { notify: this.#wakes, since: this.#seenWakes };
     await sleepOrNotified(this.#clock, ms, since, signal);
     signal.throwIfAborted();
     this.#seenWakes = this.#wakes.count;
-    return this.#seenWakes !== since.since;
   }
 }

@@ -27,7 +27,8 @@ export interface ShipStatus extends UploadStatus {
   readonly durableLagBytes: number;
   /**
    * An upper bound for the age of the oldest write that is neither in the successor's tail nor in
-   * the bucket. It is 0 while the master is idle, and undefined if there are no tails.
+   * the bucket. It is 0 while the file watcher reports no change, and undefined if there are no
+   * tails.
    */
   readonly successorLagSeconds?: number | undefined;
   /** The largest extra file that the current round still has to read or upload. */

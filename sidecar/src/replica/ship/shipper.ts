@@ -427,6 +427,7 @@ export class PrimaryShipper implements Shipper {
   /** See `ShipStatus.successorLagSeconds`. */
   get #successorLagSeconds(): number | undefined {
     if (!this.#hasTails) return undefined;
+    if (this.#pacer.isIdle && !this.#appendQueue.isBusy) return 0;
     const sinceMs = this.#unacknowledgedSinceMs[0] ?? this.#pacer.unseenSinceMs;
     return Math.round(this.#deps.clock.monotonicMs() - sinceMs) / 1000;
   }
@@ -572,6 +573,7 @@ export class PrimaryShipper implements Shipper {
         await this.#pacer.pause(round, signal);
       }
     } finally {
+      this.#pacer.stopWatching();
       ended.abort(new Error("the master has exited"));
       await newTables;
     }

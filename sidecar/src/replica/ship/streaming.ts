@@ -6,8 +6,12 @@
  */
 import type { AppendedWrites } from "./append/append-queue.ts";
 
-/** The shortest time from the start of one round to the next, unless a caller waits. */
-const INTERVAL_MS_MIN = 10;
+/**
+ * The shortest time from the start of one round to the next, unless a caller waits. A lost machine
+ * then costs half of it on average. With 10 ms, the sidecars took a quarter of a core from the
+ * master.
+ */
+const INTERVAL_MS_MIN = 20;
 /**
  * The interval is at least this multiple of a round's duration. So a master with hundreds of
  * databases, or with a large file that changes in place, doesn't make the sidecar use a whole
@@ -19,7 +23,12 @@ const INTERVAL_PER_DURATION = 4;
  * changes in place, each round ships whole blocks of it, or all of it. More rounds would multiply
  * those bytes, whereas each byte of a WAL is shipped only once.
  */
-const EXTRA_BYTES_PER_MS = 128;
+const EXTRA_BYTES_PER_MS = 256;
+/**
+ * Streaming needs at least so many rounds in one `wal.maxDelay`. A batch of pieces is due that long
+ * after the round before its first piece, so fewer rounds would each become a PUT request.
+ */
+const ROUNDS_PER_DELAY_MIN = 4;
 /**
  * Streaming starts at most once in this many `wal.maxDelay`. Each start can cost one extra PUT
  * request, so writes that the tails never accept cause a tenth more requests at most.
@@ -56,12 +65,13 @@ export class Streaming {
     const durationMs = Math.min(...this.#durationsMs);
     const forCpuMs = INTERVAL_PER_DURATION * durationMs;
     const forBytesMs = this.#extraFileBytes / EXTRA_BYTES_PER_MS;
-    return Math.min(maxDelayMs, Math.max(INTERVAL_MS_MIN, forCpuMs, forBytesMs));
+    const intervalMs = Math.max(INTERVAL_MS_MIN, forCpuMs, forBytesMs);
+    return intervalMs * ROUNDS_PER_DELAY_MIN <= maxDelayMs ? intervalMs : maxDelayMs;
   }
 
   /**
    * Stops streaming if the round's writes needed the bucket, and starts it if it is possible and
-   * hasn't started recently. After a single large write both happen at once, so there is no pause.
+   * hasn't started recently. After a rare large write both happen at once, so there is no pause.
    */
   recordRound(round: StreamingRound): void {
     const { startedMs, endedMs, hasTails, hasBypassedTails } = round;

@@ -161,8 +161,8 @@ export function costText(durability: Durability, waitFor: Config["barrier"]["wai
   if (durability === "Async") {
     const loss =
       waitFor === "Standby"
-        ? "about 10 ms of the writes without a barrier."
-        : `up to \`wal.maxDelay\` of the writes without a barrier, or about 10 ms with ${standby}.`;
+        ? "about 20 ms of the writes without a barrier."
+        : `up to \`wal.maxDelay\` of the writes without a barrier, or about 20 ms with ${standby}.`;
     return `A lost machine costs ${loss} ${guide}`;
   }
 
