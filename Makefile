@@ -34,7 +34,7 @@ demo: needs-linux build needs-rocksdb ## three members on this machine: a killed
 dev: deps ### the command line from the sources, restarted when a file is saved (ARGS="status")
 	@node --experimental-import-text --watch --watch-preserve-output sidecar/src/tools/cli/main.ts $(ARGS)
 
-cluster: needs-linux+root+go build ### the quick start on a Kubernetes cluster of its own, until Ctrl-C (root, Go, cgroup v1; NODES=3)
+cluster: needs-linux+root+go build ### the quick start on a Kubernetes cluster of its own, until Ctrl-C (root, Go; NODES=3)
 	@node dist/e2e/cluster/main.js local
 	@node dist/e2e/servers/main.js
 	@node dist/e2e/cluster/by-hand.js
@@ -65,7 +65,7 @@ else
 	@METAMASTER_IMAGES=.cache/images/images.tar node scripts/test.js $(SYSTEM_SUITES); status=$$?; node dist/e2e/scenarios/print-measurements.js; exit $$status
 endif
 
-system-notice: needs-linux+amd64+debian+root+go+micromamba$(if $(WITH_CLUSTER),+cgroup-v1)
+system-notice: needs-linux+amd64+debian+root+go+micromamba
 	@echo "Suites: $(SYSTEM_SUITES)"
 	@echo "The default ones take 50 minutes on two cores. The first run installs tools for 20 more."
 

@@ -37,10 +37,6 @@ for need; do
     amd64) [ "$(uname -m)" = x86_64 ] || fail "an amd64 processor: run \`make test\` here, and leave the rest to CI" ;;
     debian) has apt-get || fail "Debian's packages: run it in the devcontainer" ;;
     root) [ "$(id -u)" = 0 ] || fail "root: run it with sudo, best in the devcontainer or in a virtual machine" ;;
-    cgroup-v1)
-      [ -d /sys/fs/cgroup/freezer ] ||
-        fail 'cgroup v1 for its cluster: leave that out with SUITES="slow integration+sim kube bench+damage"'
-      ;;
     go) has go || fail "Go 1.24.5 or later to build its tools: install Go, and add it to PATH" ;;
     *) has "$need" || fail "$need: install it, and add it to PATH" ;;
   esac

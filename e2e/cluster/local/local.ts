@@ -12,7 +12,7 @@ import { writeImages } from "../image.ts";
 import { writeKubeconfig } from "../kubeconfig.ts";
 import { buildPrograms, type Program } from "../programs.ts";
 import { CertificateAuthority } from "./certificates.ts";
-import { Machine } from "./machine.ts";
+import { Machine, prepareCgroups } from "./machine.ts";
 import { nodeConfigFiles } from "./node-config.ts";
 import { installRequirements } from "./requirements.ts";
 import * as settings from "./control-plane.ts";
@@ -50,6 +50,7 @@ export class LocalCluster implements Cluster {
 
   async build(): Promise<void> {
     await installRequirements(this.#say);
+    await prepareCgroups();
     this.#programs = await buildPrograms(PROGRAMS, this.#say);
   }
 

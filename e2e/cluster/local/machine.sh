@@ -10,6 +10,7 @@
 set -eu
 here=$(readlink -f "${BASH_SOURCE[0]}")
 run=/run/metamaster-cluster
+cgroups=/sys/fs/cgroup
 export PATH=$PATH:/usr/sbin:/sbin
 
 set_names() {
@@ -56,7 +57,7 @@ sweep_one() {
 
 # down: continues after errors. The state file then remains, and the next start retries.
 down() {
-  local f ns c failed=0
+  local f ns hierarchy failed=0
   for f in "$STATE"/pids/node*; do
     [ ! -e "$f" ] || thaw "${f##*node}" || true
   done
@@ -69,8 +70,8 @@ down() {
   done
   ip link del "$bridge" 2>/dev/null || true # also deletes its routes
   ip route del unreachable "$net.0.0/16" 2>/dev/null || true
-  for c in /sys/fs/cgroup/*/"$prefix"*; do
-    [ ! -d "$c" ] || find "$c" -depth -type d -exec rmdir {} + 2>/dev/null || true
+  for hierarchy in $(hierarchies); do
+    find "$hierarchy/$prefix"* -depth -type d -exec rmdir {} + 2>/dev/null || true
   done
   untune || failed=1
   rm -rf --one-file-system "$STATE" || failed=1
@@ -99,12 +100,12 @@ untune() {
   exec 7>&-
 }
 
-# --- network and cgroups -----------------------------------------------------
+# --- network -----------------------------------------------------------------
 
-# network NODES: connects the nodes. Packets to unknown addresses are rejected, so none leaves this
-# machine.
+# network NODES: connects the nodes, and creates their cgroups. Packets to unknown addresses are
+# rejected, so none leaves this machine.
 network() {
-  local i j ns c f
+  local i j ns
   tune
   ip link add "$bridge" type bridge
   ip addr add "$host/24" dev "$bridge"
@@ -123,11 +124,7 @@ network() {
     for j in $(seq "$1"); do
       [ "$j" = "$i" ] || ip -n "$ns" route add "$(node_pods "$j")" via "$(node_ip "$j")"
     done
-    for c in /sys/fs/cgroup/*/; do # the kubelet needs its cgroup in every hierarchy
-      [ "$c" != /sys/fs/cgroup/unified/ ] || continue
-      mkdir -p "$c$ns"
-      [ ! -e "$c/cpuset.cpus" ] || for f in cpuset.cpus cpuset.mems; do cat "$c/$f" >"$c$ns/$f"; done
-    done
+    create_cgroup "$ns"
   done
 }
 
@@ -165,18 +162,78 @@ plug() {
   ip link set "$bridge-n$1" up
   for table in api_server dns host members pods; do ip netns exec "$prefix$1" nft delete table inet metamaster_cut_$table 2>/dev/null || true; done
 }
+
+# --- cgroups -----------------------------------------------------------------
+
+# Version 2 has one hierarchy. Version 1 has one for each controller, such as the freezer. A machine
+# in hybrid mode has its controllers in version 1.
+is_v2() { [ -e "$cgroups/cgroup.controllers" ]; }
+hierarchies() { if is_v2; then echo "$cgroups"; else printf '%s\n' "$cgroups"/*; fi; }
+# node_cgroup NODE: prints the folder of the cgroup that can freeze the node.
+node_cgroup() { if is_v2; then echo "$cgroups/$prefix$1"; else echo "$cgroups/freezer/$prefix$1"; fi; }
+
+# create_cgroup NAME: creates the cgroup of a node, with all controllers, as the kubelet requires.
+create_cgroup() {
+  local hierarchy f
+  if is_v2; then
+    prepare_cgroups
+    mkdir -p "$cgroups/$1"
+    # This also keeps systemd from disabling the controllers that it doesn't use itself.
+    enable_controllers "$cgroups/$1"
+    return
+  fi
+  for hierarchy in $(hierarchies); do
+    [ "$hierarchy" != "$cgroups/unified" ] || continue
+    mkdir -p "$hierarchy/$1"
+    [ ! -e "$hierarchy/cpuset.cpus" ] || for f in cpuset.cpus cpuset.mems; do cat "$hierarchy/$f" >"$hierarchy/$1/$f"; done
+  done
+}
+
+# prepare_cgroups: with version 2, makes all controllers available to new cgroups.
+#
+# Only the machine's root cgroup may both contain processes and enable controllers for its children.
+# The root that a container sees is an ordinary cgroup, so its processes first move to a child.
+prepare_cgroups() {
+  local p
+  is_v2 || return 0
+  if [ -e "$cgroups/cgroup.type" ]; then # the machine's root has no such file
+    mkdir -p "$cgroups/init"
+    for p in $(<"$cgroups/cgroup.procs"); do
+      echo "$p" 2>/dev/null >"$cgroups/init/cgroup.procs" || true # it may have exited
+    done
+  fi
+  enable_controllers "$cgroups"
+}
+# enable_controllers FOLDER: passes all controllers of a cgroup on to its children.
+enable_controllers() { sed 's/[^ ][^ ]*/+&/g' "$1/cgroup.controllers" >"$1/cgroup.subtree_control"; }
+
+# set_freezer FOLDER FROZEN|THAWED: suspends or resumes a cgroup and its descendants.
+set_freezer() {
+  if ! is_v2; then
+    echo "$2" >"$1/freezer.state"
+  elif [ "$2" = FROZEN ]; then
+    echo 1 >"$1/cgroup.freeze"
+  else
+    echo 0 >"$1/cgroup.freeze"
+  fi
+}
 # freezer NODE FROZEN|THAWED: suspends or resumes all processes of a node.
-freezer() { echo "$2" >"/sys/fs/cgroup/freezer/$prefix$1/freezer.state"; }
+freezer() { set_freezer "$(node_cgroup "$1")" "$2"; }
 
 # pod_freezer NODE UID FROZEN|THAWED: suspends or resumes a pod.
 pod_freezer() {
   local group
-  group=$(find "/sys/fs/cgroup/freezer/$prefix$1" -type d -name "pod$2")
+  group=$(find "$(node_cgroup "$1")" -type d -name "pod$2")
   [ -n "$group" ] || { echo "node$1 has no pod with the UID $2" >&2; return 1; }
-  echo "$3" >"$group/freezer.state"
+  set_freezer "$group" "$3"
 }
-# thaw NODE: resumes the node and all its pods. Suspended processes can't be killed.
-thaw() { find "/sys/fs/cgroup/freezer/$prefix$1" -name freezer.state -exec sh -c 'echo THAWED >"$1"' thaw {} \;; }
+# thaw NODE: resumes the node and all its pods. With version 1, suspended processes can't be killed.
+thaw() {
+  local group
+  for group in $(find "$(node_cgroup "$1")" -type d); do
+    set_freezer "$group" THAWED || [ ! -d "$group" ] # the kubelet may have removed it
+  done
+}
 
 # --- processes, identified by process id and start time ------------------------
 
@@ -219,8 +276,11 @@ stop() {
 
 # boot NODE: starts the node. After a crash the node has the same disk.
 boot() {
+  local hierarchy
   # The kubelet would wait 3 s for each dead container whose cgroup still exists.
-  find /sys/fs/cgroup/*/"$prefix$1" -mindepth 1 -depth -type d -exec rmdir {} + 2>/dev/null || true
+  for hierarchy in $(hierarchies); do
+    find "$hierarchy/$prefix$1" -mindepth 1 -depth -type d -exec rmdir {} + 2>/dev/null || true
+  done
   start "node$1" nsenter --net="/run/netns/$prefix$1" \
     unshare --mount --pid --fork --kill-child --uts --ipc --propagation private "$here" init "$1"
 }
@@ -239,8 +299,12 @@ load() { on "$1" ctr -n k8s.io images import "$2"; }
 # init NODE: the first process of a node. Runs containerd, the kubelet and kube-proxy with their
 # usual paths on a separate disk.
 init() {
-  local i=$1 d dir=$STATE/node$1
-  echo 0 >"/sys/fs/cgroup/freezer/$prefix$i/tasks" # so that the freezer suspends the whole node
+  local i=$1 d dir=$STATE/node$1 group
+  # Join the node's cgroup, so that the freezer suspends the whole node. Version 2 allows processes
+  # only in a child of it.
+  group=$(node_cgroup "$i")/system
+  mkdir -p "$group"
+  echo 0 >"$group/cgroup.procs"
   mount -t proc proc /proc
   mount -t tmpfs tmpfs /run
   for d in lib/containerd lib/kubelet lib/cni log; do
@@ -266,5 +330,5 @@ service() {
   while :; do "$@" >>"$dir/log/$n.log" 2>&1 || true; sleep 1; done &
 }
 
-[ "$1" = sweep ] || [ "$1" = sweep_one ] || set_names
+case $1 in sweep | sweep_one | prepare_cgroups) ;; *) set_names ;; esac
 "$@"

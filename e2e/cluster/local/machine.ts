@@ -126,6 +126,14 @@ export class Machine {
   }
 }
 
+/**
+ * Makes the controllers of cgroup v2 available to the nodes. In a container, the first call must
+ * come from outside the tests' PID namespace, because it moves all processes to another cgroup.
+ */
+export async function prepareCgroups(): Promise<void> {
+  await run(script(), ["prepare_cgroups"], { timeout: VERB_MS_MAX });
+}
+
 async function startGuard(
   slot: number,
   folder: string,

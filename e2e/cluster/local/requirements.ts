@@ -18,13 +18,13 @@ const PACKAGES: Readonly<Record<string, string>> = {
   gcc: "gcc",
 };
 const CNI = "/usr/lib/cni/bridge";
+const APPARMOR_PARSER = "/sbin/apparmor_parser";
 
 /** Installs missing Debian packages. Throws if this machine can't run a local cluster. */
 export async function installRequirements(say: (line: string) => void): Promise<void> {
   const unmet = [
     process.platform === "linux" ? [] : ["Linux"],
     process.getuid?.() === 0 ? [] : ["root"],
-    existsSync("/sys/fs/cgroup/freezer") ? [] : ["cgroup v1"],
   ].flat();
   if (unmet.length > 0) {
     throw new Error(
@@ -47,5 +47,13 @@ export function missingClusterPackages(): string[] {
   const packages = Object.entries(PACKAGES).flatMap(([program, name]) =>
     onPath(program) === undefined ? [name] : [],
   );
-  return existsSync(CNI) ? packages : [...packages, "containernetworking-plugins"];
+  if (!existsSync(CNI)) packages.push("containernetworking-plugins");
+  // Without the parser, containerd can't load its default profile for the containers.
+  if (hasAppArmor() && !existsSync(APPARMOR_PARSER)) packages.push("apparmor");
+  return packages;
+}
+
+/** Returns whether the kernel has AppArmor enabled, and this process can see that. */
+function hasAppArmor(): boolean {
+  return existsSync("/sys/kernel/security/apparmor");
 }
