@@ -243,6 +243,39 @@ test.each([
   }
 });
 
+const OWN_PROFILE = { type: "Localhost", localhostProfile: "own" };
+const UNCONFINED = { type: "Unconfined" };
+
+const withAppArmorAnnotation = (container: string, value: string): object => ({
+  template: {
+    metadata: {
+      annotations: { [`container.apparmor.security.beta.kubernetes.io/${container}`]: value },
+    },
+    spec: { containers: [{ name: "master", image: "m" }] },
+  },
+});
+
+test.each([
+  ["is privileged", template({ privileged: true }), UNCONFINED],
+  ["is unconfined", template({ appArmorProfile: UNCONFINED }), UNCONFINED],
+  ["has its own profile", template({ appArmorProfile: OWN_PROFILE }), OWN_PROFILE],
+  ["is unconfined by annotation", withAppArmorAnnotation("master", "unconfined"), UNCONFINED],
+  ["has a profile by annotation", withAppArmorAnnotation("master", "localhost/own"), OWN_PROFILE],
+  ["has the default by annotation", withAppArmorAnnotation("master", "runtime/default"), undefined],
+  [
+    "has the pod's profile",
+    template({}, { securityContext: { appArmorProfile: OWN_PROFILE } }),
+    undefined,
+  ],
+  ["runs beside an unconfined container", withAppArmorAnnotation("logs", "unconfined"), undefined],
+])(
+  "the sidecar and its watchdog share the AppArmor profile of a master that %s",
+  (_what, changes, expected) => {
+    const profiles = addedContainers(changes).map((each) => each.securityContext?.appArmorProfile);
+    expect(profiles).toEqual([expected, expected]);
+  },
+);
+
 function configOf(changes: object): string | undefined {
   const { spec } = find("StatefulSet", cluster(changes));
   return spec?.template.metadata?.annotations?.["metamaster.io/config"];

@@ -1,4 +1,4 @@
-import type { V1SecurityContext } from "@kubernetes/client-node";
+import type { V1AppArmorProfile, V1SecurityContext } from "@kubernetes/client-node";
 import type { Spec } from "../../../crds/src/index.ts";
 import { masterContainerOf, userPodSpec } from "./user-pod.ts";
 
@@ -10,6 +10,19 @@ const HARDENED: V1SecurityContext = {
   readOnlyRootFilesystem: true,
   seccompProfile: { type: "RuntimeDefault" },
 };
+
+/** The older way to choose a container's AppArmor profile. The container's name follows. */
+const APPARMOR_ANNOTATION = "container.apparmor.security.beta.kubernetes.io/";
+
+/**
+ * Builds the security context of the containers that must be able to kill the master: the sidecar
+ * and the watchdog in a member's pod. They get the master's AppArmor profile, because the default
+ * profile forbids them to signal or inspect a process that has another one.
+ */
+export function supervisorSecurity(spec: Spec): V1SecurityContext {
+  const appArmorProfile = masterAppArmorProfile(spec);
+  return { ...sidecarSecurity(spec), ...(appArmorProfile && { appArmorProfile }) };
+}
 
 /**
  * Builds the sidecar's security context. The sidecar runs as the master's user, because it stops
@@ -45,4 +58,21 @@ function masterUser(spec: Spec): { readonly user?: number; readonly group?: numb
   const user = container?.runAsUser ?? pod?.runAsUser;
   const group = container?.runAsGroup ?? pod?.runAsGroup;
   return { ...(user === undefined ? {} : { user }), ...(group === undefined ? {} : { group }) };
+}
+
+/**
+ * Returns the AppArmor profile of the master's container. Returns undefined if it has the pod's
+ * profile or the default, which the other containers get anyway.
+ */
+function masterAppArmorProfile(spec: Spec): V1AppArmorProfile | undefined {
+  const container = masterContainerOf(spec)?.securityContext;
+  // Kubernetes ignores the profile of a privileged container.
+  if (container?.privileged === true) return { type: "Unconfined" };
+  if (container?.appArmorProfile !== undefined) return container.appArmorProfile;
+
+  const annotation =
+    spec.template.metadata?.annotations?.[APPARMOR_ANNOTATION + spec.masterContainer];
+  if (annotation === "unconfined") return { type: "Unconfined" };
+  const localhostProfile = /^localhost\/(.+)/.exec(annotation ?? "")?.[1];
+  return localhostProfile === undefined ? undefined : { type: "Localhost", localhostProfile };
 }

@@ -41,7 +41,7 @@ import {
   metamasterContainer,
 } from "./metamaster-container.ts";
 import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
-import { sidecarSecurity } from "./security-context.ts";
+import { supervisorSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";
 import { memberStores } from "./stores/store-access.ts";
@@ -256,7 +256,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
       timeoutSeconds: 5,
       failureThreshold: 3,
     },
-    securityContext: sidecarSecurity(spec),
+    securityContext: supervisorSecurity(spec),
     volumeMounts: [
       dataMount(cluster),
       watchdogMount,

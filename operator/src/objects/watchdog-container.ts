@@ -1,7 +1,7 @@
 import type { V1Container, V1Volume, V1VolumeMount } from "@kubernetes/client-node";
 import { WATCHDOG_CONTAINER, type Spec } from "../../../crds/src/index.ts";
 import { imageContainer } from "./metamaster-container.ts";
-import { sidecarSecurity } from "./security-context.ts";
+import { supervisorSecurity } from "./security-context.ts";
 import { WATCHDOG_DIRECTORY, WATCHDOG_SOCKET } from "./sidecar-config.ts";
 
 // The watchdog stops the master if the sidecar can't (docs/decisions/0013). It has its own
@@ -47,7 +47,7 @@ export function watchdogContainer(
     restartPolicy: "Always",
     env: [{ name: "NODE_OPTIONS", value: "--max-old-space-size=16 --max-semi-space-size=1" }],
     resources: sidecar.watchdogResources ?? RESOURCES,
-    securityContext: sidecarSecurity(spec),
+    securityContext: supervisorSecurity(spec),
     volumeMounts: [dataMount, watchdogMount],
   };
 }

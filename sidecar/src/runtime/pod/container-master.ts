@@ -503,7 +503,7 @@ function willNotDie(
   const why = cause === undefined ? "" : ` (${messageOf(cause)})`;
   return new MetaMasterError("MasterWillNotDie", `${withinMs} ms after SIGKILL ${what}${why}.`, {
     cause,
-    hint: "Run the sidecar as the master's user, in a pod with shareProcessNamespace. A process in uninterruptible sleep exits only once its device responds.",
+    hint: "Run the sidecar as the master's user and with its AppArmor profile, in a pod with shareProcessNamespace. A process in uninterruptible sleep exits only once its device responds.",
     details: { processes: pids.join(" "), locks: held },
   });
 }
