@@ -156,6 +156,26 @@ test("the master is killed and locked out at the acknowledged deadline", async (
   expect(errors.join()).toContain("did not extend the lease in time");
 });
 
+test("a watchdog that isn't permitted to kill the master does not report it as killed", async () => {
+  const { table } = await start();
+  const client = sidecar();
+  const laterMs = clock.monotonicMs() + LONG_MS;
+  client.extend(laterMs);
+  await client.untilAcknowledged(laterMs);
+  const child = await master();
+  const signal = table.signal.bind(table);
+  table.signal = () => {
+    throw new Error("kill EACCES");
+  };
+  client.extend(clock.monotonicMs() + SHORT_MS);
+  await until("it has tried", () => errors.length > 0);
+  const [first] = errors;
+
+  table.signal = signal;
+  await until("it is killed", () => isDead(child));
+  expect(first).toMatch(/^Can't kill the master/);
+});
+
 test("a watchdog that has stalled reads all waiting deadlines before it kills", async () => {
   const { suspend } = await start();
   const client = sidecar();

@@ -203,7 +203,8 @@ export class Watchdog {
       const killed = left.length > 0 ? left : running;
       if (killed.length > 0) {
         const pids = killed.map(({ pid }) => pid).join(", ");
-        logError(`Killed the master (processes ${pids}): ${reason}`, killError ?? lockoutError);
+        const outcome = killError === undefined ? "Killed" : "Can't kill";
+        logError(`${outcome} the master (processes ${pids}): ${reason}`, killError ?? lockoutError);
       } else if (lockoutError === undefined) {
         if (this.#sidecar === undefined) this.#mayBeOpen = false;
         return true;
