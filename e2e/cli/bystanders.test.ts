@@ -127,6 +127,22 @@ describe.each(nodes)("with cgroup $version and $namespaces namespaces, the watch
   });
 });
 
+// On a node with AppArmor, any other file could write a denial to the kernel's log at each search.
+asRoot("the search for the master reads only the cgroup of the pod's sandbox", () => {
+  createDatabase();
+  const module = join(import.meta.dirname, "../../sidecar/src/runtime/pod/process-table.ts");
+  const search = `
+    const { LinuxProcessTable } = await import("${module}");
+    const table = new LinuxProcessTable();
+    table.openers([fs.statSync("${lockFile()}", { bigint: true })]);
+    table.all();`;
+  // strace is process 1, so it stands for the sandbox.
+  const traced = ["strace", "--trace=%file", process.execPath, "-e", search];
+  const pod = ["--pid", "--fork", "--mount-proc", ...traced];
+  const { stderr } = spawnSync("unshare", pod, { encoding: "utf8" });
+  expect(stderr.match(/"\/proc\/1\/.*?"/g)).toEqual(['"/proc/1/cgroup"']);
+});
+
 asRoot("the watchdog of `run` spares a process group that has got the master's ID", () => {
   const deadline = join(cluster.root, "deadline");
   writeFileSync(deadline, deadlineRecord("forever"));

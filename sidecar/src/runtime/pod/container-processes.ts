@@ -4,12 +4,8 @@
  * The containers share one PID namespace, so only the cgroup shows which container a process is in.
  * A process is identified by its PID together with its start time, because the kernel reuses PIDs.
  */
-import type { ProcessInfo, ProcessTable } from "./process-table.ts";
+import { SANDBOX, type ProcessInfo, type ProcessTable } from "./process-table.ts";
 
-/**
- * The PID of the pod's sandbox (the pause container), which adopts the orphans of all containers.
- */
-const SANDBOX = 1;
 /** The parent PID of a container's first process, and of each command of `kubectl exec`. */
 const RUNTIME = 0;
 

@@ -1,6 +1,17 @@
 import { descriptorsOf, fileOf, infoOf } from "../proc/descriptors.ts";
 import { signalProcess, allPids, cgroupOf, livingStatOf } from "../proc/processes.ts";
 
+/**
+ * The PID of the pod's sandbox (the pause container), which adopts the orphans of all containers.
+ *
+ * The sandbox is never the master, so we read only its cgroup. It has no AppArmor profile, and on a
+ * node with AppArmor each read of its `stat` or its open files writes a denial to the kernel's log.
+ */
+export const SANDBOX = 1;
+
+/** Stands for the sandbox's `stat`: it is the pod's oldest process, and outlives all others. */
+const SANDBOX_STAT = { parent: 0, startTime: 0, isExiting: false };
+
 /** The processes of a pod's containers, from /proc in a shared process namespace. */
 export interface ProcessTable {
   /** Lists all running processes, without zombies. */
@@ -60,7 +71,7 @@ export class LinuxProcessTable implements ProcessTable {
   /** Returns the PIDs of other processes that have one of the files locked or open for writing. */
   openers(files: readonly FileIdentity[]): number[] {
     if (files.length === 0) return [];
-    return allPids().filter((pid) => pid !== this.self && mayLock(pid, files));
+    return allPids().filter((pid) => pid !== this.self && pid !== SANDBOX && mayLock(pid, files));
   }
 }
 
@@ -73,7 +84,7 @@ function processOf(pid: number): ProcessInfo | undefined {
   // so it also covers an exit that began between the two reads.
   const cgroup = cgroupOf(pid);
   if (cgroup === undefined) return undefined;
-  const stat = livingStatOf(pid);
+  const stat = pid === SANDBOX ? SANDBOX_STAT : livingStatOf(pid);
   if (stat === undefined) return undefined;
   const { parent, startTime, isExiting } = stat;
   const isKnown = !isExiting && BELOW_ROOT.test(cgroup);
