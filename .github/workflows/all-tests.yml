@@ -1,5 +1,4 @@
-# Every test that GitHub's runners can run: each night, and before a release. The scenarios on the
-# local cluster need cgroup v1, which these runners lack, so they take turns in .ci/run.
+# Runs every test each night, and before a release.
 name: All tests
 on:
   schedule:
@@ -20,6 +19,7 @@ jobs:
           - make all-tests SUITES="integration"
           - make all-tests SUITES="sim damage"
           - make all-tests SUITES="kube bench"
+          - make all-tests SUITES="timing cluster"
           - make damage
           - make faults
           - make outages models

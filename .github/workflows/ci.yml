@@ -1,5 +1,5 @@
-# Lint, the tests, and the laptop's quick start on kind. The scenarios on the local cluster need
-# cgroup v1, which GitHub's runners lack, so only .ci/run has them.
+# Lint, the tests, and the laptop's quick start on kind. The scenarios on the local cluster take
+# too long for each push, so all-tests.yml runs them.
 name: CI
 on:
   push:

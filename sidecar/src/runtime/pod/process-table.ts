@@ -5,7 +5,8 @@ import { signalProcess, allPids, cgroupOf, livingStatOf } from "../proc/processe
  * The PID of the pod's sandbox (the pause container), which adopts the orphans of all containers.
  *
  * The sandbox is never the master, so we read only its cgroup. It has no AppArmor profile, and on a
- * node with AppArmor each read of its `stat` or its open files writes a denial to the kernel's log.
+ * node with AppArmor each read of its `stat` or its open files writes a denial to the kernel's
+ * log.
  */
 export const SANDBOX = 1;
 
