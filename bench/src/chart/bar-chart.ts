@@ -22,8 +22,8 @@ export interface Panel {
 }
 
 const WIDTH = 700;
-const LEFT = 170;
-const BAR_MAX = 440;
+const LEFT = 185;
+const BAR_MAX = 425;
 const BAR_STEP = 24;
 const TITLE_HEIGHT = 44;
 const NOTE_HEIGHT = 17;
