@@ -63,7 +63,9 @@ describeStore("versitygw", "the tutorial with three machines", () => {
       await first.untilShows("listens on");
       await run(write);
       first.child.stdin.write("\n");
-      expect(await first.result()).toMatch(/^durability +OnReply[^]*^Writes will be protected/m);
+      expect(await first.result()).toMatch(
+        /^durability +OnReply[^]*^Each reply .* standby's disk[^]*^Writes will be protected/m,
+      );
       await run(copy);
       await run(enable);
       await repeat(

@@ -100,7 +100,7 @@ export async function initCommand(
     const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
     context.console.note(observationText(observation, recommendation));
     context.console.result(undefined, () => resourceText(proposal, container).trimEnd());
-    context.console.note(`\n${verdict.text}\n${cost}`);
+    context.console.note(`\n${cost}\n${verdict.text}`);
     context.console.note("Set the image in this resource, and give it to `kubectl apply`.");
     return verdict.code;
   }
@@ -111,9 +111,9 @@ export async function initCommand(
   context.console.result({ file, cluster, observation, recommendation, proxies }, () =>
     [
       `\n${observationText(observation, recommendation)}\n`,
+      cost,
       `Wrote ${file}, and initialized the cluster ${cluster} in ${bucket.url}.`,
       verdict.text,
-      cost,
       nextStepsText({ file, command, proxies }),
     ].join("\n"),
   );
