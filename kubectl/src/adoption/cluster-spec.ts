@@ -9,7 +9,7 @@ import type { Candidate } from "./obstacles.ts";
 import { withPodIdentity } from "./pod-identity.ts";
 import { aliasesOf, masterServices } from "./services.ts";
 import { referToCopies } from "./settings-copies.ts";
-import { movedMount, sourceTemplates } from "./volume-layout.ts";
+import { masterMounts, movedMount, sourceTemplates } from "./volume-layout.ts";
 import { claimOf, refusal } from "./workload.ts";
 
 const GIB = 1024 ** 3;
@@ -50,7 +50,7 @@ function primaryService({ workload, master }: Candidate): object | undefined {
  * start the master's container and hold its process, which makes a failover faster.
  */
 export function whyHoldStart({ workload, master, layout }: Candidate): string | undefined {
-  const { startupProbe, livenessProbe, readinessProbe, lifecycle, volumeMounts = [] } = master;
+  const { startupProbe, livenessProbe, readinessProbe, lifecycle } = master;
   if (allContainers(workload.template).length > 1) {
     return "the pod has other containers, which may need the master or change its data";
   }
@@ -62,8 +62,7 @@ export function whyHoldStart({ workload, master, layout }: Candidate): string | 
   }
   if (lifecycle?.postStart !== undefined) return "the master has a postStart hook";
 
-  const moved = volumeMounts.map((mount) => movedMount(layout, mount));
-  const hasParts = moved.some(
+  const hasParts = masterMounts(layout, master).some(
     ({ name, subPath, subPathExpr }) => name === layout.volume && (subPath ?? subPathExpr),
   );
   return hasParts
@@ -161,8 +160,11 @@ function podTemplate(candidate: Candidate): k8s.V1PodTemplateSpec {
 
   const running = workload.pod?.spec;
   for (const container of allContainers(pod)) {
-    container.volumeMounts &&= container.volumeMounts.map((mount) => movedMount(layout, mount));
-    if (container.name !== master.name) continue;
+    if (container.name !== master.name) {
+      container.volumeMounts &&= container.volumeMounts.map((mount) => movedMount(layout, mount));
+      continue;
+    }
+    container.volumeMounts = masterMounts(layout, master);
     container.ports = masterPorts(candidate);
     const admitted = running?.containers.find(({ name }) => name === master.name)?.securityContext;
     if (admitted !== undefined) container.securityContext = admitted;

@@ -60,8 +60,16 @@ export function findMaster(workload: Workload, wanted: string | undefined): V1Co
   );
 }
 
-/** Decides where the members keep the data, and whether it must be copied. */
-export function volumeLayout(workload: Workload, master: V1Container): VolumeLayout {
+/**
+ * Decides where the members keep the data, and whether it must be copied. If the master mounts
+ * several directories, the new volume is mounted at `directory`. Throws a `Failure` if that is not
+ * the default, and doesn't contain them all.
+ */
+export function volumeLayout(
+  workload: Workload,
+  master: V1Container,
+  directory = COPY_DIRECTORY,
+): VolumeLayout {
   const templates = claimTemplatesOf(workload.set);
   const own = claimMounts(master, templates);
   const all = allContainers(workload.template).flatMap((each) => claimMounts(each, templates));
@@ -76,11 +84,11 @@ export function volumeLayout(workload: Workload, master: V1Container): VolumeLay
     const sources = outermost.map((mount) => {
       const part = partOf(mount);
       const path = isMastersPath(mount)
-        ? mount.mountPath
+        ? folderOf(workload, mount, directory)
         : `volumes/${part.template}/${part.subPath}`;
       return { ...part, folder: posix.resolve("/", path).slice(1) };
     });
-    return { volume: COPY_VOLUME, dataDirectory: COPY_DIRECTORY, isCopy: true, sources };
+    return { volume: COPY_VOLUME, dataDirectory: directory, isCopy: true, sources };
   }
 
   const isOnlyPod = workload.podNames.length === 1 && workload.podName === `${workload.name}-0`;
@@ -91,6 +99,33 @@ export function volumeLayout(workload: Workload, master: V1Container): VolumeLay
     isCopy,
     sources: [{ ...partOf(root), folder: "" }],
   };
+}
+
+/** Returns the folder on the new volume for one of the master's mounts. */
+function folderOf(workload: Workload, { mountPath }: V1VolumeMount, directory: string): string {
+  if (directory === COPY_DIRECTORY) return mountPath;
+  const folder = posix.relative(directory, mountPath);
+  if (folder !== "" && folder.split("/")[0] !== "..") return folder;
+  throw refusal(
+    workload,
+    `The master mounts its data at ${mountPath}, which is not below ${directory}.`,
+    "Pass a directory that contains all of its claims, or leave out --data-directory.",
+  );
+}
+
+/**
+ * Returns the master's mounts on a member. One mount of the whole volume replaces those that show
+ * only what it shows anyway.
+ */
+export function masterMounts(layout: VolumeLayout, master: V1Container): V1VolumeMount[] {
+  const { volume, dataDirectory } = layout;
+  const moved = (master.volumeMounts ?? []).map((mount) => movedMount(layout, mount));
+  const isReplaced = ({ name, mountPath, subPath }: V1VolumeMount): boolean =>
+    name === volume && posix.relative(dataDirectory, mountPath) === subPath;
+
+  if (!moved.some(isReplaced)) return moved;
+  const kept = moved.filter((mount) => !isReplaced(mount));
+  return [{ name: volume, mountPath: dataDirectory }, ...kept];
 }
 
 /** Returns the mount that shows the same files on the members' volume. Other mounts stay. */

@@ -32,6 +32,7 @@ export interface AdoptOptions {
   readonly endpoint?: string;
   readonly container?: string;
   readonly pod?: string;
+  readonly dataDirectory?: string;
 }
 
 /**
@@ -47,7 +48,8 @@ export async function adoptCommand(
   const objects = new Objects(await context.api());
   const workload = await readWorkload(objects, name, options.pod);
   const master = findMaster(workload, options.container);
-  const candidate = { workload, master, layout: volumeLayout(workload, master) };
+  const layout = volumeLayout(workload, master, options.dataDirectory?.replace(/\/+$/, ""));
+  const candidate = { workload, master, layout };
   refuseObstacles(candidate);
 
   await checkOptions(objects, options);

@@ -208,7 +208,7 @@ async function readCandidate(
 
   const workload = await readWorkload(objects, name, pod);
   const master = findMaster(workload, spec.masterContainer);
-  const layout = volumeLayout(workload, master);
+  const layout = volumeLayout(workload, master, spec.dataDirectory);
   const aliases = aliasesByService(spec);
   const isCurrent =
     (workload.set.status?.updateRevision ?? "") === revision &&
