@@ -23,13 +23,15 @@ const COMMAND_MS_MAX = 300_000;
 /** The client writes five rows per second, and needs this many in a row to count as served. */
 const ROWS_IN_A_ROW = 20;
 
-/** Returns the first block of commands in the tutorial that contains `words`. */
-function tutorialBlock(words: string): string {
-  const blocks = fencesOf("docs/guides/from-a-statefulset.md").map(({ text }) => text);
+/** Returns the first code block of a guide that contains `words`. */
+export function blockOf(guide: string, words: string): string {
+  const blocks = fencesOf(`docs/guides/${guide}.md`).map(({ text }) => text);
   const found = blocks.find((text) => text.includes(words));
-  if (found === undefined) throw new Error(`The tutorial has no command with "${words}"`);
-  return found.trim();
+  if (found === undefined) throw new Error(`The guide ${guide} has no block with "${words}"`);
+  return found;
 }
+
+const tutorialBlock = (words: string): string => blockOf("from-a-statefulset", words).trim();
 
 /** The commands of the tutorial, in its order. */
 export const tutorial = {
@@ -176,13 +178,13 @@ export class Adoption {
     await writeFile(file, this.#server.edit(text));
   }
 
-  /** Runs the tutorial's `adopt`, always with the same prefix in our store. Returns its notes. */
-  async adopt(flags = ""): Promise<string> {
+  /** Runs a guide's `adopt`, always with the same prefix in our store. Returns its notes. */
+  async adopt(flags = "", text = tutorial.adopt): Promise<string> {
     if (this.#bucketFlags === undefined) {
       const { url, endpoint } = await newBucket(this.#bed.store);
       this.#bucketFlags = `${url} --region us-east-1 --endpoint ${endpoint}`;
     }
-    const command = tutorial.adopt.replace(/s3:.*eu-central-1/, `${this.#bucketFlags} ${flags}`);
+    const command = text.replace(/s3:.*eu-central-1/, `${this.#bucketFlags} ${flags}`);
     return (await this.shell(command)).stderr;
   }
 

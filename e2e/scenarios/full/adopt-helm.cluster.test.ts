@@ -1,5 +1,6 @@
 import { expect } from "@jest/globals";
 import { setUpAdoptions, tutorial, type Adoption } from "../adopt/adoption.ts";
+import * as curvine from "../adopt/raft-group.ts";
 import * as shapes from "../adopt/shapes.ts";
 
 // The rule: after the cutover, no command of Helm disturbs the members or their clients, whether
@@ -72,4 +73,40 @@ scenario("a subchart is turned off, rolled back and uninstalled", () =>
     await user.loseNode();
     await user.served("leave", () => user.shell(tutorial.leave));
   }),
+);
+
+scenario("the guide for a Raft group leads from its chart to five members, and to two", () =>
+  inNamespace(
+    "curvine",
+    async (user) => {
+      const { guide } = curvine;
+      await curvine.install(user);
+      await user.startClient(`${curvine.LEADER}.curvine-master`);
+
+      await user.undisturbed(async () => {
+        await user.shell(guide.timeouts);
+        expect((await user.shell(guide.findLeader)).stdout.trim()).toBe(guide.leader);
+        expect(await user.adopt("", guide.adopt)).not.toContain("HoldStart");
+        await curvine.editAsShown(user);
+        await user.shell(guide.apply);
+      });
+      await user.served("cutover", () => user.shell(guide.cutover));
+      expect(await curvine.readFromPrimary(user, curvine.PEERS_AT_STOP)).toBe("2\n");
+      const settings = await curvine.readFromPrimary(user, curvine.SETTINGS);
+      expect(settings.match(/journal_addrs.*\nid = \d/g)).toEqual(["journal_addrs]]\nid = 2"]);
+
+      await user.undisturbed(() => user.shell(guide.upgradeWorkers));
+      for (const [replicas, command] of [
+        [5, guide.scaleUp],
+        [2, guide.scaleDown],
+      ] as const) {
+        await user.served(`${replicas} members`, async () => {
+          await user.shell(command);
+          await curvine.waitForMembers(user, replicas);
+        });
+      }
+      await user.served("leave", () => user.shell(guide.leave));
+    },
+    curvine.standIn,
+  ),
 );

@@ -7,6 +7,7 @@ import { allContainers, userPodSpec } from "../../../operator/src/objects/user-p
 import { adoptedSpec } from "./cluster-spec.ts";
 import { membersPolicies } from "./network-policy.ts";
 import { refuseObstacles, type Candidate } from "./obstacles.ts";
+import { lastPods } from "./old-stateful-set.ts";
 import { plainStatefulSet, servesClaim } from "./plain-master.ts";
 import { routeOf, routeToPlainMaster, routeToPrimary } from "./services.ts";
 import { configMapCopies } from "./settings-copies.ts";
@@ -261,6 +262,46 @@ describe.each(COMBINATIONS)("with the traits %s", (_names, traits) => {
 test("each folder of a copy is named after the master's path, where the sidecar looks for WALs", () => {
   const { sources } = candidateOf([shapes.subPath, shapes.secondClaim]).layout;
   expect(sources.map(({ folder }) => folder)).toEqual(["var/lib/kvrocks", "journal"]);
+});
+
+describe("with a directory for several claims", () => {
+  const mountsAt = (...paths: string[]): Candidate => {
+    const volumeMounts = ["storage", "journal"].map((name, at) => ({
+      name,
+      mountPath: paths[at]!,
+    }));
+    const { workload, master } = candidateOf([shapes.secondClaim, inMaster({ volumeMounts })]);
+    return { workload, master, layout: volumeLayout(workload, master, "/opt/data") };
+  };
+
+  test("the master mounts the whole volume there, and a standby holds its process", () => {
+    const candidate = mountsAt("/opt/data/meta", "/opt/data/raft/journal/");
+    const { spec } = clusterOf(candidate);
+
+    expect(candidate.layout.sources.map(({ folder }) => folder)).toEqual(["meta", "raft/journal"]);
+    expect(spec).toMatchObject({ dataDirectory: "/opt/data", gate: "HoldProcess" });
+    expect(userPodSpec(spec).containers[0]?.volumeMounts).toEqual([
+      { name: "replicated", mountPath: "/opt/data" },
+    ]);
+  });
+
+  test.each(["/opt/data-2", "/opt/data", "/opt"])("a claim at %s is refused", (path) => {
+    expect(() => mountsAt("/opt/data/meta", path)).toThrow("is not below /opt/data");
+  });
+});
+
+test.each([
+  [1, 0, [0]],
+  [2, 1, [0, 1]],
+  [3, 0, [0, 1]],
+  [3, 2, [1, 2]],
+  [4, 1, [0, 1, 2]],
+  [5, 3, [1, 2, 3]],
+])("of %i pods with the leader %i, the majority %j stops last", (replicas, leader, ordinals) => {
+  const { set } = shapes.objectsWith(inSpec({ replicas }));
+  expect(lastPods({ set, pod: `kvrocks-${leader}` })).toEqual(
+    ordinals.map((each) => `kvrocks-${each}`),
+  );
 });
 
 test("only a group's members get their own copies of the ConfigMaps", () => {

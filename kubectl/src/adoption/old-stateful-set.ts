@@ -18,9 +18,23 @@ import { ordinalOf, podNamesOf } from "./workload.ts";
 const STOP_MARGIN_SECONDS = 60;
 
 /**
- * Scales the StatefulSet to zero, and waits until its pods are gone. The adopted pod stops last.
- * Otherwise the rest of a Raft group would elect a new leader, and accept writes that the adopted
- * data lacks.
+ * Returns the pods that stop together with the adopted pod, and that pod itself: the smallest
+ * majority of the group. Their ordinals are consecutive, so that a StatefulSet can keep just them.
+ *
+ * With more pods, the others could elect a new leader, and accept writes that the adopted data
+ * lacks. With fewer, the leader would outlive its quorum. A master that replies before it
+ * replicates, as Curvine does, would then acknowledge writes that it never stores.
+ */
+export function lastPods({ set, pod }: Pick<Original, "set" | "pod">): string[] {
+  const all = podNamesOf(set);
+  const majority = Math.floor(all.length / 2) + 1;
+  const first = Math.max(0, all.indexOf(pod) + 1 - majority);
+  return all.slice(first, first + majority);
+}
+
+/**
+ * Scales the StatefulSet to zero, and waits until its pods are gone. The `lastPods` stop after the
+ * others.
  */
 export async function stopOldPods(
   context: CommandContext,
@@ -29,11 +43,13 @@ export async function stopOldPods(
 ): Promise<void> {
   const name = nameOf(set);
   const others = podNamesOf(set).filter((each) => each !== pod);
+  const last = lastPods({ set, pod });
+  const spare = others.filter((each) => !last.includes(each));
   const isRunning = (await objects.find("StatefulSet", name))?.spec?.replicas !== 0;
-  if (others.length > 0 && isRunning) {
-    const ordinals = { start: ordinalOf(pod) };
-    await objects.patch("StatefulSet", name, { spec: { replicas: 1, ordinals } });
-    await removePods(context, objects, set, others);
+  if (spare.length > 0 && isRunning) {
+    const ordinals = { start: Math.min(...last.map(ordinalOf)) };
+    await objects.patch("StatefulSet", name, { spec: { replicas: last.length, ordinals } });
+    await removePods(context, objects, set, spare);
   }
 
   // With the old ordinals, anyone who scales the StatefulSet up by hand gets the old pods back.

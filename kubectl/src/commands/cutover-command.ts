@@ -21,7 +21,12 @@ import {
 } from "../adoption/milestones.ts";
 import { Objects, ownMetadata, unlessRefused } from "../adoption/objects.ts";
 import { refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
-import { abandonCutover, stopOldPods, waitForNoEndpoints } from "../adoption/old-stateful-set.ts";
+import {
+  abandonCutover,
+  lastPods,
+  stopOldPods,
+  waitForNoEndpoints,
+} from "../adoption/old-stateful-set.ts";
 import {
   readRecord,
   recordName,
@@ -150,9 +155,9 @@ async function isBeingStopped(
   const wanted = podNamesOf(live);
   if (wanted.length === 0) return true;
 
-  // A group is stopped in two steps, and the first leaves only the adopted pod.
-  const wasGroup = podNamesOf(original.set).length > 1;
-  return wasGroup && wanted.length === 1 && wanted[0] === original.pod;
+  // A group is stopped in two steps, and the first leaves only a majority.
+  const isScaledDown = wanted.length < podNamesOf(original.set).length;
+  return isScaledDown && wanted.join() === lastPods(original).join();
 }
 
 /**
