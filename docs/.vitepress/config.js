@@ -22,6 +22,7 @@ const SECTIONS = {
   Guides: [
     "guides/bring-your-own-master",
     "guides/from-a-statefulset",
+    "guides/from-a-raft-group",
     "guides/choose-a-durability",
     "guides/barrier",
     "guides/unmodified-master",

@@ -1,17 +1,11 @@
 # The master of Curvine (https://github.com/CurvineIO/curvine), without its Raft group. Workers and
-# clients need the section `client` below. This file is for `kubectl apply`.
+# clients need the section `client` below. This file is for `kubectl apply`. If you already run
+# Curvine's chart, follow docs/guides/from-a-raft-group.md instead.
 #
-# Curvine is protected only in part. It answers first and writes to its journal about 10 ms later
-# (writer_flush_batch_ms), or more on a busy machine. It doesn't write the rest when it is stopped.
-#
-# - If the master crashes, fails its liveness probe or loses its machine, the writes of the last
-#   milliseconds can be lost, with any setting of `durability`. MetaMaster can't detect that, so
-#   AcknowledgedWritesDurable is still True, and only names its assumption. Async can lose more.
-# - Before a switchover, a drain, a rolling update or the deletion of its pod, OnReply passes no more
-#   requests on and gives the master 50 ms to write. End a preStop hook of your own with
-#   `curl -s $METAMASTER_URL/v1/pre-stop`, or a deletion loses writes.
-# - At each start the master applies its journal again, from its last snapshot on. The setting
-#   snapshot_entries limits the entries, by default to a million.
+# Curvine replies first, and writes to its journal about 10 ms later (writer_flush_batch_ms), or more
+# on a busy machine. It doesn't write the rest when it is stopped. So a failover or a switchover can
+# lose the writes of the last milliseconds, just as a change of leader in its Raft group does.
+# OnReply can't prevent that in a failover, and would slow every client down.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -26,17 +20,14 @@ data:
     journal_dir = "journal"
     # A group of one, which elects itself within a second. "localhost" fits every member.
     journal_addrs = [{ id = 1, hostname = "localhost", port = 8996 }]
-    raft_tick_interval_ms = 100
-    raft_election_tick = 2
-    raft_heartbeat_tick = 1
-    raft_min_election_ticks = 2
-    raft_max_election_ticks = 3
+    raft_tick_interval_ms = 20
     retry_interval_secs = 0 # otherwise nothing is journaled for 10 s after each start
+    snapshot_entries = 100000 # limits how much of the journal a start replays
     [client]
     master_addrs = [{ hostname = "curvine-primary", port = 8995 }]
     # By default a client waits 2 minutes for a reply from a machine that is lost.
-    rpc_timeout_ms = 10000
-    conn_timeout_ms = 3000
+    rpc_timeout_ms = 5000
+    conn_timeout_ms = 2000
     rpc_retry_max_sleep_ms = 1000
 ---
 apiVersion: metamaster.io/v1alpha1
@@ -52,8 +43,9 @@ spec:
       secretRef:
         name: meta-bucket
   restoreInPlace: Forbid # the workers' blocks don't go back (docs/guides/data-nodes.md)
-  durability: OnReply
-  # barrier: { waitFor: Standby } # replies then don't wait for a put (docs/operations/successor.md)
+  durability: Async
+  barrier:
+    waitFor: Standby # streams new writes to a standby (docs/guides/choose-a-durability.md)
   template:
     spec:
       securityContext:
