@@ -111,19 +111,18 @@ export async function install(user: Adoption): Promise<void> {
   await user.shell("helm install curvine curvine/curvine --wait");
 }
 
+/** Returns the guide's diff without the lines that have `mark`, indented as in the ConfigMap. */
+function diffWithout(mark: "+" | "-"): string {
+  const lines = guide.edit.split("\n").filter((line) => !line.startsWith(mark));
+  return lines.map((line) => `    ${line.slice(1)}`).join("\n");
+}
+
 /** Applies the guide's diff to the output of `adopt`. */
 export async function editAsShown(user: Adoption): Promise<void> {
-  const sideWithout = (mark: string): string =>
-    guide.edit
-      .split("\n")
-      .filter((line) => !line.startsWith(mark))
-      .map((line) => `    ${line.slice(1)}`)
-      .join("\n");
-
   const file = join(user.folder, `${NAME}-cluster.yaml`);
   const text = await readFile(file, "utf8");
-  expect(text).toContain(sideWithout("+"));
-  await writeFile(file, text.replace(sideWithout("+"), sideWithout("-")));
+  expect(text).toContain(diffWithout("+"));
+  await writeFile(file, text.replace(diffWithout("+"), diffWithout("-")));
 }
 
 /** Returns a file of the primary's master. */

@@ -264,16 +264,17 @@ test("each folder of a copy is named after the master's path, where the sidecar 
   expect(sources.map(({ folder }) => folder)).toEqual(["var/lib/kvrocks", "journal"]);
 });
 
-describe("with a directory for several claims", () => {
-  const mountsAt = (...paths: string[]): Candidate => {
-    const volumeMounts = ["storage", "journal"].map((name, at) => ({
-      name,
-      mountPath: paths[at]!,
-    }));
-    const { workload, master } = candidateOf([shapes.secondClaim, inMaster({ volumeMounts })]);
-    return { workload, master, layout: volumeLayout(workload, master, "/opt/data") };
-  };
+/** Returns a master with two claims at these paths, for `--data-directory /opt/data`. */
+function mountsAt(first: string, second: string): Candidate {
+  const volumeMounts = [
+    { name: "storage", mountPath: first },
+    { name: "journal", mountPath: second },
+  ];
+  const { workload, master } = candidateOf([shapes.secondClaim, inMaster({ volumeMounts })]);
+  return { workload, master, layout: volumeLayout(workload, master, "/opt/data") };
+}
 
+describe("with a directory for several claims", () => {
   test("the master mounts the whole volume there, and a standby holds its process", () => {
     const candidate = mountsAt("/opt/data/meta", "/opt/data/raft/journal/");
     const { spec } = clusterOf(candidate);
