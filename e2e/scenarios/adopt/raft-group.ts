@@ -73,7 +73,7 @@ const START = `grep "$POD_NAME.${NAME}" ${SETTINGS}
 
 /** The pause keeps a master answering while another one, which stops with it, counts. */
 const COUNT_PEERS = `[ -e ${PEERS_AT_STOP} ] && exit
-  for host in ${HOSTS.join(" ")}; do timeout 1 redis-cli -h $host -p 6666 ping; done |
+  for host in ${HOSTS.join(" ")}; do timeout 3 redis-cli -h $host -p 6666 ping; done |
     grep -c PONG >${PEERS_AT_STOP}
   sleep 3`;
 
