@@ -7,7 +7,7 @@ export interface SavedRun {
   readonly rows: readonly Row[];
 }
 
-export interface Bar {
+interface Bar {
   readonly name: string;
   /** MetaMaster's bars are blue, and those that it is compared with are grey. */
   readonly isOurs: boolean;
