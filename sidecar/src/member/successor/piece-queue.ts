@@ -39,7 +39,7 @@ const LATE_MS_MAX = 400;
  * what `accept-loss` can lose.
  */
 const OUTSIDE_LOG_MS_MAX = 10_000;
-/** The longest wait of a batch. It leaves time for the PUT request before that limit is reached. */
+/** The longest wait of a batch. Its PUT request then has 2 s before new pieces are refused. */
 const BATCH_WAIT_MS_MAX = OUTSIDE_LOG_MS_MAX - 2000;
 
 export interface PieceQueueConfig {

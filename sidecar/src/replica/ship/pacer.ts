@@ -44,7 +44,7 @@ export interface Round extends AppendedWrites {
  *
  * - at once, if a caller waits;
  * - after `wal.maxDelay`, while the master keeps writing;
- * - after a few milliseconds instead, while those writes are streamed to the successor;
+ * - much sooner, while those writes are streamed to the successor;
  * - when a file watcher reports a change, while the master is idle.
  */
 export class Pacer {
@@ -160,6 +160,7 @@ export class Pacer {
 
   /** Starts a file watcher, which ends the current sleep and itself at the first change. */
   #startWatching(): void {
+    // The master counts as idle only after one more round has found nothing while the watcher ran.
     this.#quietRounds = QUIET_ROUNDS - 1;
     this.#watch = this.#fs.watch(this.#deps.directories(), () => {
       if (this.isIdle) this.#unseenSinceMs = this.#clock.monotonicMs();
@@ -170,9 +171,9 @@ export class Pacer {
   }
 
   /**
-   * The longest wait for the file watcher. The watcher misses writes through a memory mapping. A
-   * master that was active a moment ago is therefore still polled after each `wal.maxDelay`, even
-   * if streaming has had its quiet rounds much sooner.
+   * The longest wait for the file watcher. The watcher misses writes through a memory mapping, and
+   * with streaming it starts within a tenth of a second after the last write. So for the first few
+   * `wal.maxDelay` after a write, a round still runs after each of them.
    */
   get #pollMs(): number {
     const { maxDelayMs } = this.#deps.wal;

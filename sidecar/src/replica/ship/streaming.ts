@@ -7,9 +7,9 @@
 import type { AppendedWrites } from "./append/append-queue.ts";
 
 /**
- * The shortest time from the start of one round to the next, unless a caller waits. A lost machine
- * then costs half of it on average. With 10 ms, the sidecars took a quarter of a core from the
- * master.
+ * The shortest time from the start of one round to the next, unless a caller waits. A shorter time
+ * loses fewer writes with a machine, but costs CPU time: with 10 ms, the sidecars of the primary
+ * and the successor together used a quarter of a core.
  */
 const INTERVAL_MS_MIN = 20;
 /**
@@ -25,8 +25,9 @@ const INTERVAL_PER_DURATION = 4;
  */
 const EXTRA_BYTES_PER_MS = 256;
 /**
- * Streaming needs at least so many rounds in one `wal.maxDelay`. A batch of pieces is due that long
- * after the round before its first piece, so fewer rounds would each become a PUT request.
+ * Streaming pauses unless this many rounds fit into one `wal.maxDelay`. A batch of pieces must be
+ * uploaded within `wal.maxDelay`, so with rarer rounds almost each round would need its own PUT
+ * request.
  */
 const ROUNDS_PER_DELAY_MIN = 4;
 /**

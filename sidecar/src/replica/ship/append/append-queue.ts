@@ -16,7 +16,7 @@ export interface AppendedWrites {
   readonly hasWrites: boolean;
   /** Whether one of them went straight to the bucket, and not to the tails first. */
   readonly hasBypassedTails: boolean;
-  /** The bytes of whole files and of patches in them. WALs and MANIFESTs don't count. */
+  /** The bytes that the drafts carry for extra files, either as whole files or as patches. */
   readonly extraFileBytes: number;
 }
 
