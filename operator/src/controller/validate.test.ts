@@ -16,6 +16,7 @@ test.each<[string, object, RegExp | undefined]>([
     { bootstrap: { from: { url: "s3://b/c", encryption: { secretRef: { name: "k" } } } } },
     /^spec\.bootstrap\.from is encrypted/,
   ],
+  ["a volume over the sidecar's program", { dataDirectory: "/app" }, /^spec\.dataDirectory /],
   ["a copy of itself", copyOf("s3://bucket/meta/other/old"), /^spec\.bootstrap\.from\.url /],
   [
     "a grpc probe in a master that waits on standbys",

@@ -14,11 +14,18 @@ import { overlap, sourceStore } from "../objects/stores/store-access.ts";
 export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): string | undefined {
   return (
     sourceError(cluster) ??
+    directoryError(cluster) ??
     holdError(cluster.spec) ??
     bypassError(cluster.spec) ??
     sizeError(cluster) ??
     tlsError(cluster, hasCertificate)
   );
+}
+
+/** Returns an error if the data volume would hide the program in the sidecar's image. */
+function directoryError({ spec }: MetaMasterCluster): string | undefined {
+  if (spec.dataDirectory !== "/app") return undefined;
+  return "spec.dataDirectory is /app, where the volume would hide the sidecar's program. Mount the master's data at another path, such as /app/data.";
 }
 
 /**

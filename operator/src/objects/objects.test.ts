@@ -245,11 +245,12 @@ test.each([
 
 const OWN_PROFILE = { type: "Localhost", localhostProfile: "own" };
 const UNCONFINED = { type: "Unconfined" };
+const APPARMOR_ANNOTATION = "container.apparmor.security.beta.kubernetes.io/";
 
 const withAppArmorAnnotation = (container: string, value: string): object => ({
   template: {
     metadata: {
-      annotations: { [`container.apparmor.security.beta.kubernetes.io/${container}`]: value },
+      annotations: { [APPARMOR_ANNOTATION + container]: value },
     },
     spec: { containers: [{ name: "master", image: "m" }] },
   },
@@ -267,6 +268,11 @@ test.each([
     template({}, { securityContext: { appArmorProfile: OWN_PROFILE } }),
     undefined,
   ],
+  [
+    "is unconfined by an inherited annotation",
+    { inheritedMetadata: { annotations: { [`${APPARMOR_ANNOTATION}master`]: "unconfined" } } },
+    UNCONFINED,
+  ],
   ["runs beside an unconfined container", withAppArmorAnnotation("logs", "unconfined"), undefined],
 ])(
   "the sidecar and its watchdog share the AppArmor profile of a master that %s",
@@ -275,6 +281,18 @@ test.each([
     expect(profiles).toEqual([expected, expected]);
   },
 );
+
+test("a sidecar whose AppArmor profile an annotation chooses gets no field that contradicts it", () => {
+  const annotations = { [`${APPARMOR_ANNOTATION}metamaster`]: "unconfined" };
+  const changes = {
+    ...template({ appArmorProfile: OWN_PROFILE }),
+    inheritedMetadata: { annotations },
+  };
+  const withProfile = addedContainers(changes).filter(
+    ({ securityContext }) => securityContext?.appArmorProfile !== undefined,
+  );
+  expect(withProfile.map(({ name }) => name)).toEqual(["metamaster-watchdog"]);
+});
 
 function configOf(changes: object): string | undefined {
   const { spec } = find("StatefulSet", cluster(changes));

@@ -18,9 +18,13 @@ const APPARMOR_ANNOTATION = "container.apparmor.security.beta.kubernetes.io/";
  * Builds the security context of the containers that must be able to kill the master: the sidecar
  * and the watchdog in a member's pod. They get the master's AppArmor profile, because the default
  * profile forbids them to signal or inspect a process that has another one.
+ *
+ * An annotation that chooses a profile for this `container` wins, because Kubernetes rejects a pod
+ * in which the annotation and the field differ.
  */
-export function supervisorSecurity(spec: Spec): V1SecurityContext {
-  const appArmorProfile = masterAppArmorProfile(spec);
+export function supervisorSecurity(spec: Spec, container: string): V1SecurityContext {
+  const isChosen = appArmorAnnotation(spec, container) !== undefined;
+  const appArmorProfile = isChosen ? undefined : masterAppArmorProfile(spec);
   return { ...sidecarSecurity(spec), ...(appArmorProfile && { appArmorProfile }) };
 }
 
@@ -66,13 +70,18 @@ function masterUser(spec: Spec): { readonly user?: number; readonly group?: numb
  */
 function masterAppArmorProfile(spec: Spec): V1AppArmorProfile | undefined {
   const container = masterContainerOf(spec)?.securityContext;
-  // Kubernetes ignores the profile of a privileged container.
+  // A privileged container usually runs unconfined, whichever profile it asks for.
   if (container?.privileged === true) return { type: "Unconfined" };
   if (container?.appArmorProfile !== undefined) return container.appArmorProfile;
 
-  const annotation =
-    spec.template.metadata?.annotations?.[APPARMOR_ANNOTATION + spec.masterContainer];
+  const annotation = appArmorAnnotation(spec, spec.masterContainer);
   if (annotation === "unconfined") return { type: "Unconfined" };
   const localhostProfile = /^localhost\/(.+)/.exec(annotation ?? "")?.[1];
   return localhostProfile === undefined ? undefined : { type: "Localhost", localhostProfile };
+}
+
+/** Returns the value of the pod's annotation that chooses a container's AppArmor profile. */
+function appArmorAnnotation(spec: Spec, container: string): string | undefined {
+  const key = APPARMOR_ANNOTATION + container;
+  return spec.template.metadata?.annotations?.[key] ?? spec.inheritedMetadata.annotations[key];
 }

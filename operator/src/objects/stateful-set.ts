@@ -18,6 +18,7 @@ import {
   HTTP_PORT,
   LOCAL_HTTP_PORT,
   PEER_PORT,
+  SIDECAR_CONTAINER,
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
 import { secondsOf } from "../base/duration.ts";
@@ -256,7 +257,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
       timeoutSeconds: 5,
       failureThreshold: 3,
     },
-    securityContext: supervisorSecurity(spec),
+    securityContext: supervisorSecurity(spec, SIDECAR_CONTAINER),
     volumeMounts: [
       dataMount(cluster),
       watchdogMount,

@@ -47,7 +47,7 @@ export function watchdogContainer(
     restartPolicy: "Always",
     env: [{ name: "NODE_OPTIONS", value: "--max-old-space-size=16 --max-semi-space-size=1" }],
     resources: sidecar.watchdogResources ?? RESOURCES,
-    securityContext: supervisorSecurity(spec),
+    securityContext: supervisorSecurity(spec, WATCHDOG_CONTAINER),
     volumeMounts: [dataMount, watchdogMount],
   };
 }

@@ -10,7 +10,7 @@ import { signalProcess, allPids, cgroupOf, livingStatOf } from "../proc/processe
  */
 export const SANDBOX = 1;
 
-/** Stands for the sandbox's `stat`: it is the pod's oldest process, and outlives all others. */
+/** Used instead of reading the sandbox's `stat`. It is the pod's first process, and its last. */
 const SANDBOX_STAT = { parent: 0, startTime: 0, isExiting: false };
 
 /** The processes of a pod's containers, from /proc in a shared process namespace. */

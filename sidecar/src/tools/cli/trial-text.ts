@@ -167,7 +167,7 @@ export function costText(durability: Durability, waitFor: Config["barrier"]["wai
   }
 
   const waiting =
-    durability === "OnSync" ? "Each sync" : "Each reply after a write, also to a read,";
+    durability === "OnSync" ? "Each sync" : "After a write, every reply, even to a read,";
   const wait =
     waitFor === "Standby"
       ? "waits a few milliseconds for a standby's disk."
