@@ -107,7 +107,9 @@ untune() {
 network() {
   local i j ns
   tune
-  ip link add "$bridge" type bridge
+  # By default a bridge has the lowest MAC address of its ports. If that port disappears, the other
+  # nodes can't reach this machine until their ARP entries expire, which takes about half a minute.
+  ip link add "$bridge" address "$(printf '02:6d:6d:00:00:%02x' "$SLOT")" type bridge
   ip addr add "$host/24" dev "$bridge"
   ip link set "$bridge" up
   ip route add unreachable "$net.0.0/16"
