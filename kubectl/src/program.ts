@@ -188,7 +188,7 @@ function addAdoption(program: Command, invoke: Invoke): void {
     .option("--endpoint <url>", "the address of a compatible store")
     .option("-c, --container <name>", "the master, if several containers mount its data")
     .option("--pod <name>", "the leader, if the StatefulSet has several pods")
-    .option("--data-directory <path>", "with several claims: the directory that holds only them")
+    .option("--data-directory <path>", "the parent of several claims, if it has no other files")
     .action((target: string, options: CommonOptions & AdoptOptions) =>
       invoke(options, (context) => adoptCommand(context, target, options)),
     );

@@ -20,7 +20,7 @@ const HOSTS = [0, 1, 2].map((ordinal) => `${NAME}-${ordinal}.${NAME}.curvine.svc
 export const LEADER = `${NAME}-1`;
 /** The master's file of settings. */
 export const SETTINGS = "/conf/curvine-cluster.toml";
-/** A file with the number of masters that still answered when a master was first told to stop. */
+/** A file with the number of masters that still answered just before the leader exited. */
 export const PEERS_AT_STOP = `${DATA}/journal/peers-at-stop`;
 
 const block = (words: string): string => blockOf("from-a-raft-group", words);
@@ -71,11 +71,11 @@ const START = `grep "$POD_NAME.${NAME}" ${SETTINGS}
   if [ -e ${DATA}/meta/db ]; then cat ${DATA}/journal/id; else echo 1 >${DATA}/journal/id; fi
   exec kvrocks --bind 0.0.0.0 --log-dir stdout --dir ${DATA}/meta`;
 
-/** The pause keeps a master answering while another one, which stops with it, counts. */
-const COUNT_PEERS = `[ -e ${PEERS_AT_STOP} ] && exit
+/** The leader takes longer to stop than its followers, like a master that finishes its requests. */
+const COUNT_PEERS = `[ $POD_NAME = ${LEADER} ] && [ ! -e ${PEERS_AT_STOP} ] || exit 0
+  sleep 3
   for host in ${HOSTS.join(" ")}; do timeout 3 redis-cli -h $host -p 6666 ping; done |
-    grep -c PONG >${PEERS_AT_STOP}
-  sleep 3`;
+    grep -c PONG >${PEERS_AT_STOP}`;
 
 const masters: shapes.Trait = ({ services: [service], set, spec, pod, master, others }) => {
   service!.metadata = { name: NAME };

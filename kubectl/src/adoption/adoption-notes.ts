@@ -76,7 +76,7 @@ function copyNotes({ workload, layout }: Candidate): string[] {
   if (layout.sources.length === 1) return [copy];
   const folders = layout.sources.map(({ folder }) => folder).join(", ");
   return [
-    `${copy} The new volume has the folders ${folders}. If one holds only text logs, list it in spec.exclude.`,
+    `${copy} The new volume is mounted at ${layout.dataDirectory}, where it hides any files of the image. It has the folders ${folders}. If one holds only text logs, list it in spec.exclude.`,
   ];
 }
 

@@ -7,11 +7,11 @@ import { allContainers, userPodSpec } from "../../../operator/src/objects/user-p
 import { adoptedSpec } from "./cluster-spec.ts";
 import { membersPolicies } from "./network-policy.ts";
 import { refuseObstacles, type Candidate } from "./obstacles.ts";
-import { lastPods } from "./old-stateful-set.ts";
+import { shrinkSteps } from "./old-stateful-set.ts";
 import { plainStatefulSet, servesClaim } from "./plain-master.ts";
 import { routeOf, routeToPlainMaster, routeToPrimary } from "./services.ts";
 import { configMapCopies } from "./settings-copies.ts";
-import { findMaster, volumeLayout } from "./volume-layout.ts";
+import { findMaster, hasLayout, masterMounts, volumeLayout } from "./volume-layout.ts";
 import { claimTemplatesOf, podNamesOf, type Workload } from "./workload.ts";
 
 type Trait = shapes.Trait;
@@ -207,6 +207,10 @@ describe.each(COMBINATIONS)("with the traits %s", (_names, traits) => {
     }
   });
 
+  test("the cutover accepts the mounts that were printed", () => {
+    expect(hasLayout(cluster.spec, layout, findMaster(workload, "kvrocks"))).toBe(true);
+  });
+
   test("the old volumes are either used as they are, or stay untouched", () => {
     const needsCopy = [shapes.group, shapes.subPath, shapes.secondClaim].some((each) =>
       traits.includes(each),
@@ -264,45 +268,112 @@ test("each folder of a copy is named after the master's path, where the sidecar 
   expect(sources.map(({ folder }) => folder)).toEqual(["var/lib/kvrocks", "journal"]);
 });
 
-/** Returns a master with two claims at these paths, for `--data-directory /opt/data`. */
-function mountsAt(first: string, second: string): Candidate {
+/** Returns a master with two claims at these paths, for `--data-directory`. */
+function mountsAt(
+  [first = "", second = ""]: readonly string[],
+  directory: string | undefined,
+  more: Partial<k8s.V1Container> = {},
+): Candidate {
   const volumeMounts = [
     { name: "storage", mountPath: first },
     { name: "journal", mountPath: second },
+    ...(more.volumeMounts ?? []),
   ];
-  const { workload, master } = candidateOf([shapes.secondClaim, inMaster({ volumeMounts })]);
-  return { workload, master, layout: volumeLayout(workload, master, "/opt/data") };
+  const traits = [shapes.secondClaim, inMaster({ ...more, volumeMounts })];
+  const { workload, master } = candidateOf(traits);
+  return { workload, master, layout: volumeLayout(workload, master, directory) };
 }
 
 describe("with a directory for several claims", () => {
+  const CLAIMS = ["/opt/data/meta", "/opt/data/raft/journal/"];
+  const WHOLE = { name: "replicated", mountPath: "/opt/data" };
+
   test("the master mounts the whole volume there, and a standby holds its process", () => {
-    const candidate = mountsAt("/opt/data/meta", "/opt/data/raft/journal/");
+    const candidate = mountsAt(CLAIMS, "/opt/data");
     const { spec } = clusterOf(candidate);
 
     expect(candidate.layout.sources.map(({ folder }) => folder)).toEqual(["meta", "raft/journal"]);
     expect(spec).toMatchObject({ dataDirectory: "/opt/data", gate: "HoldProcess" });
-    expect(userPodSpec(spec).containers[0]?.volumeMounts).toEqual([
-      { name: "replicated", mountPath: "/opt/data" },
+    expect(userPodSpec(spec).containers[0]?.volumeMounts).toEqual([WHOLE]);
+  });
+
+  test("a claim below another volume keeps its own mount", () => {
+    const scratch = { name: "scratch", mountPath: "/opt/data/raft" };
+    const { layout, master } = mountsAt(CLAIMS, "/opt/data", { volumeMounts: [scratch] });
+    expect(masterMounts(layout, master)).toEqual([
+      WHOLE,
+      { name: "replicated", mountPath: CLAIMS[1], subPath: "raft/journal" },
+      scratch,
     ]);
   });
 
-  test.each(["/opt/data-2", "/opt/data", "/opt"])("a claim at %s is refused", (path) => {
-    expect(() => mountsAt("/opt/data/meta", path)).toThrow("is not below /opt/data");
+  test.each([
+    "/",
+    "/opt",
+    "opt/data",
+    "/opt//data",
+    "/opt/data/.",
+    "/opt/data/meta",
+    "/opt/data-2",
+  ])("%s is refused, with the right directory", (directory) => {
+    expect(() => mountsAt(CLAIMS, directory)).toThrow("their directory is /opt/data,");
+  });
+
+  test.each<[string, string[], Partial<k8s.V1Container>]>([
+    ["no parent directory in common", ["/opt/data/meta", "/journal"], {}],
+    ["their directory is /opt,", ["/opt/data/meta", "/opt/data-2"], {}],
+    ["their directory is /opt,", ["/opt/data/meta", "/opt/data"], {}],
+    ["mounts the volume x at", CLAIMS, { volumeMounts: [{ name: "x", mountPath: "/opt/data/" }] }],
+    ["would hide the program", CLAIMS, { command: ["/opt/data/bin/server"] }],
+  ])("the refusal says: %s", (reason, claims, more) => {
+    expect(() => mountsAt(claims, "/opt/data", more)).toThrow(reason);
+  });
+
+  test.each([
+    [undefined, "/opt/data"],
+    ["/opt/data", "/metamaster/data"],
+  ])("a resource printed for %s no longer fits if dataDirectory becomes %s", (printed, edited) => {
+    const original = mountsAt(CLAIMS, printed);
+    const { spec } = clusterOf(original);
+    const { layout, master } = mountsAt(CLAIMS, edited);
+
+    expect(hasLayout(spec, original.layout, master)).toBe(true);
+    expect(hasLayout({ ...spec, dataDirectory: edited }, layout, master)).toBe(false);
   });
 });
 
-test.each([
-  [1, 0, [0]],
-  [2, 1, [0, 1]],
-  [3, 0, [0, 1]],
-  [3, 2, [1, 2]],
-  [4, 1, [0, 1, 2]],
-  [5, 3, [1, 2, 3]],
-])("of %i pods with the leader %i, the majority %j stops last", (replicas, leader, ordinals) => {
-  const { set } = shapes.objectsWith(inSpec({ replicas }));
-  expect(lastPods({ set, pod: `kvrocks-${leader}` })).toEqual(
-    ordinals.map((each) => `kvrocks-${each}`),
+test.each<[string, Partial<k8s.V1VolumeMount>, number]>([
+  ["is dropped", {}, 1],
+  ["stays if it is read-only", { readOnly: true }, 2],
+])("a second mount that shows what the first one shows %s", (_what, more, count) => {
+  const volumeMounts = [
+    { name: "storage", mountPath: "/data" },
+    { name: "storage", mountPath: "/data/wal", subPath: "wal", ...more },
+  ];
+  const { layout, master } = candidateOf([inMaster({ volumeMounts })]);
+  expect(masterMounts(layout, master)).toEqual(volumeMounts.slice(0, count));
+});
+
+describe.each([1, 2, 3, 4, 5, 6, 7])("while a group of %i pods stops", (replicas) => {
+  const cells = [0, 4].flatMap((start) =>
+    Array.from({ length: replicas }, (_, index) => ({ start, leader: start + index })),
   );
+
+  test.each(cells)("a quorum exists as long as the leader $leader (first pod: $start)", (cell) => {
+    const { set } = shapes.objectsWith(inSpec({ replicas, ordinals: { start: cell.start } }));
+    const leader = `kvrocks-${cell.leader}`;
+    const all = podNamesOf(set);
+    const steps = [all, ...shrinkSteps({ set, pod: leader }), []];
+
+    for (const kept of steps) {
+      // A StatefulSet can keep only consecutive pods.
+      expect(all.join()).toContain(kept.join());
+      expect(kept.length > replicas / 2).toBe(kept.includes(leader));
+    }
+
+    const last = steps.findLastIndex((kept) => kept.includes(leader));
+    expect(steps[last + 1]).toEqual(steps[last]?.filter((pod) => pod !== leader));
+  });
 });
 
 test("only a group's members get their own copies of the ConfigMaps", () => {

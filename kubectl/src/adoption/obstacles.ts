@@ -46,6 +46,12 @@ export function refuseObstacles(candidate: Candidate): void {
   }
 }
 
+/** Throws a `Failure` if the workload is a group with a pod that is not ready. */
+export function refuseBrokenGroup(workload: Workload): void {
+  const obstacle = groupObstacle({ workload });
+  if (obstacle !== undefined) throw refusal(workload, ...obstacle);
+}
+
 function ownerObstacle({ workload: { set } }: Candidate): Obstacle | undefined {
   const [owner] = set.metadata?.ownerReferences ?? [];
   if (owner?.kind === "MetaMasterCluster") {
@@ -109,7 +115,9 @@ function rolloutObstacle({
  * Refuses a group with a pod that is not ready. If that pod's node is lost, the cutover could not
  * stop it, and would have stopped the other pods in vain.
  */
-function groupObstacle({ workload: { podNames, pods } }: Candidate): Obstacle | undefined {
+function groupObstacle({
+  workload: { podNames, pods },
+}: Pick<Candidate, "workload">): Obstacle | undefined {
   const ready = pods.filter(
     (pod) => pod.metadata?.deletionTimestamp === undefined && isPodReady(pod),
   );

@@ -18,23 +18,30 @@ import { ordinalOf, podNamesOf } from "./workload.ts";
 const STOP_MARGIN_SECONDS = 60;
 
 /**
- * Returns the pods that stop together with the adopted pod, and that pod itself: the smallest
- * majority of the group. Their ordinals are consecutive, so that a StatefulSet can keep just them.
+ * Returns the steps in which a group shrinks before its last pods stop. Each step lists the pods
+ * that keep running. Their ordinals are consecutive, so that a StatefulSet can keep just them.
  *
- * With more pods, the others could elect a new leader, and accept writes that the adopted data
- * lacks. With fewer, the leader would outlive its quorum. A master that replies before it
- * replicates, as Curvine does, would then acknowledge writes that it never stores.
+ * 1. The group shrinks to the smallest majority that includes the adopted pod, its leader.
+ * 2. The leader stops alone. The pods that remain are too few to elect a new one, which would accept
+ *    writes that the adopted data lacks.
+ *
+ * So the leader has a quorum until it has exited. Without one, a master that replies before it
+ * replicates, as Curvine does, would acknowledge writes that it never stores.
  */
-export function lastPods({ set, pod }: Pick<Original, "set" | "pod">): string[] {
+export function shrinkSteps({ set, pod }: Pick<Original, "set" | "pod">): string[][] {
   const all = podNamesOf(set);
-  const majority = Math.floor(all.length / 2) + 1;
-  const first = Math.max(0, all.indexOf(pod) + 1 - majority);
-  return all.slice(first, first + majority);
+  const size = Math.floor(all.length / 2) + 1;
+  const index = all.indexOf(pod);
+  // The leader is the first or the last of the majority, so that its followers are consecutive too.
+  const first = index + 1 >= size ? index + 1 - size : index;
+  const majority = all.slice(first, first + size);
+  const followers = majority.filter((each) => each !== pod);
+  return [majority, followers].filter(({ length }) => length > 0 && length < all.length);
 }
 
 /**
- * Scales the StatefulSet to zero, and waits until its pods are gone. The `lastPods` stop after the
- * others.
+ * Scales the StatefulSet to zero, and waits until its pods are gone. A group first goes through its
+ * `shrinkSteps`, except those that an earlier run has completed.
  */
 export async function stopOldPods(
   context: CommandContext,
@@ -42,21 +49,20 @@ export async function stopOldPods(
   { set, pod }: Pick<Original, "set" | "pod">,
 ): Promise<void> {
   const name = nameOf(set);
-  const others = podNamesOf(set).filter((each) => each !== pod);
-  const last = lastPods({ set, pod });
-  const spare = others.filter((each) => !last.includes(each));
-  const isRunning = (await objects.find("StatefulSet", name))?.spec?.replicas !== 0;
-  if (spare.length > 0 && isRunning) {
-    const ordinals = { start: Math.min(...last.map(ordinalOf)) };
-    await objects.patch("StatefulSet", name, { spec: { replicas: last.length, ordinals } });
-    await removePods(context, objects, set, spare);
+  const all = podNamesOf(set);
+  const replicas = (await objects.find("StatefulSet", name))?.spec?.replicas ?? all.length;
+  for (const kept of shrinkSteps({ set, pod }).filter(({ length }) => length <= replicas)) {
+    const ordinals = { start: Math.min(...kept.map(ordinalOf)) };
+    await objects.patch("StatefulSet", name, { spec: { replicas: kept.length, ordinals } });
+    const stopped = all.filter((each) => !kept.includes(each));
+    await removePods(context, objects, set, stopped);
   }
 
   // With the old ordinals, anyone who scales the StatefulSet up by hand gets the old pods back.
   await objects.patch("StatefulSet", name, {
     spec: { replicas: 0, ordinals: set.spec?.ordinals ?? null },
   });
-  await removePods(context, objects, set, [pod, ...others]);
+  await removePods(context, objects, set, [pod, ...all.filter((each) => each !== pod)]);
 }
 
 /**

@@ -4,8 +4,10 @@
  * container finds it under the same paths as before.
  */
 import type { V1Container, V1VolumeMount } from "@kubernetes/client-node";
-import { allContainers } from "../../../operator/src/objects/user-pod.ts";
 import { posix } from "node:path";
+import { isDeepStrictEqual } from "node:util";
+import { dataVolume, type Spec } from "../../../crds/src/index.ts";
+import { allContainers, masterContainerOf } from "../../../operator/src/objects/user-pod.ts";
 import { claimTemplatesOf, refusal, type Workload } from "./workload.ts";
 
 /** The name of the new volume. It differs from the old names, so that the old claims stay. */
@@ -62,8 +64,8 @@ export function findMaster(workload: Workload, wanted: string | undefined): V1Co
 
 /**
  * Decides where the members keep the data, and whether it must be copied. If the master mounts
- * several directories, the new volume is mounted at `directory`. Throws a `Failure` if that is not
- * the default, and doesn't contain them all.
+ * several directories, the new volume is mounted at `directory`. Throws a `Failure` if the user has
+ * chosen a directory that doesn't fit the master's claims.
  */
 export function volumeLayout(
   workload: Workload,
@@ -80,11 +82,14 @@ export function volumeLayout(
 
   const [root, second] = outermost;
   if (root === undefined || second !== undefined || !isMastersPath(root)) {
+    const isChosen = directory !== COPY_DIRECTORY;
+    if (isChosen) checkDirectory(workload, master, outermost.filter(isMastersPath), directory);
+
     // The sidecar finds the `wal_dir` of a database only in a folder that is named after its path.
     const sources = outermost.map((mount) => {
       const part = partOf(mount);
       const path = isMastersPath(mount)
-        ? folderOf(workload, mount, directory)
+        ? posix.relative(isChosen ? directory : "/", mount.mountPath)
         : `volumes/${part.template}/${part.subPath}`;
       return { ...part, folder: posix.resolve("/", path).slice(1) };
     });
@@ -101,31 +106,99 @@ export function volumeLayout(
   };
 }
 
-/** Returns the folder on the new volume for one of the master's mounts. */
-function folderOf(workload: Workload, { mountPath }: V1VolumeMount, directory: string): string {
-  if (directory === COPY_DIRECTORY) return mountPath;
-  const folder = posix.relative(directory, mountPath);
-  if (folder !== "" && folder.split("/")[0] !== "..") return folder;
-  throw refusal(
-    workload,
-    `The master mounts its data at ${mountPath}, which is not below ${directory}.`,
-    "Pass a directory that contains all of its claims, or leave out --data-directory.",
-  );
+/**
+ * Throws a `Failure` unless the whole new volume can be mounted at `directory`. That mount hides
+ * the files of the master's image, so it must be as deep as the `claims` allow.
+ */
+function checkDirectory(
+  workload: Workload,
+  master: V1Container,
+  claims: readonly V1VolumeMount[],
+  directory: string,
+): void {
+  const paths = claims.map(({ mountPath }) => mountPath);
+  const parent = commonParent(paths);
+  const leaveOut = "Leave out --data-directory.";
+  if (parent === "/") {
+    throw refusal(workload, "The master's claims have no parent directory in common.", leaveOut);
+  }
+  if (directory !== parent) {
+    throw refusal(
+      workload,
+      `The master mounts its claims at ${paths.join(" and ")}, so their directory is ${parent}, and not ${directory}.`,
+      `If the master needs no other files in it, pass --data-directory ${parent}. Otherwise leave that option out.`,
+    );
+  }
+
+  const other = master.volumeMounts?.find(({ mountPath }) => posix.resolve(mountPath) === parent);
+  if (other !== undefined) {
+    throw refusal(workload, `The master mounts the volume ${other.name} at ${parent}.`, leaveOut);
+  }
+  const [program = ""] = master.command ?? [];
+  const isMounted = master.volumeMounts?.some(({ mountPath }) => isWithin(program, mountPath));
+  if (isWithin(program, parent) && isMounted !== true) {
+    throw refusal(workload, `A volume at ${parent} would hide the program ${program}.`, leaveOut);
+  }
+}
+
+/** Returns the deepest directory above all these absolute paths, or "/" if there are no paths. */
+function commonParent(paths: readonly string[]): string {
+  const parents = paths.map((path) => posix.dirname(posix.resolve(path)));
+  let parent = parents[0] ?? "/";
+  for (const each of parents) {
+    while (!isWithin(each, parent)) parent = posix.dirname(parent);
+  }
+  return parent;
+}
+
+/** Whether `path` is absolute, and is `directory` or lies below it. */
+function isWithin(path: string, directory: string): boolean {
+  return posix.isAbsolute(path) && posix.relative(directory, path).split("/")[0] !== "..";
 }
 
 /**
- * Returns the master's mounts on a member. One mount of the whole volume replaces those that show
- * only what it shows anyway.
+ * Returns the master's mounts on a member. A member always mounts the whole volume at
+ * `dataDirectory`, so a folder that has its old path there gets no mount of its own.
  */
 export function masterMounts(layout: VolumeLayout, master: V1Container): V1VolumeMount[] {
   const { volume, dataDirectory } = layout;
   const moved = (master.volumeMounts ?? []).map((mount) => movedMount(layout, mount));
-  const isReplaced = ({ name, mountPath, subPath }: V1VolumeMount): boolean =>
-    name === volume && posix.relative(dataDirectory, mountPath) === subPath;
+  const inside = moved.filter(({ mountPath }) => isWithin(mountPath, dataDirectory));
+  const showsVolume = (mount: V1VolumeMount): boolean =>
+    mount.name === volume &&
+    mount.readOnly !== true &&
+    mount.subPathExpr === undefined &&
+    subPathOf(mount) === posix.relative(dataDirectory, mount.mountPath);
+  // Below any other mount, the whole volume is hidden. A folder there still needs its own mount.
+  const isNeedless = (mount: V1VolumeMount): boolean =>
+    inside.includes(mount) &&
+    mount.subPath !== undefined &&
+    inside.filter(({ mountPath }) => isWithin(mount.mountPath, mountPath)).every(showsVolume);
 
-  if (!moved.some(isReplaced)) return moved;
-  const kept = moved.filter((mount) => !isReplaced(mount));
-  return [{ name: volume, mountPath: dataDirectory }, ...kept];
+  const kept = moved.filter((mount) => !isNeedless(mount));
+  if (kept.length === moved.length) return moved;
+  const hasWholeVolume = kept.some(({ mountPath }) => posix.resolve(mountPath) === dataDirectory);
+  return hasWholeVolume ? kept : [{ name: volume, mountPath: dataDirectory }, ...kept];
+}
+
+/**
+ * Whether a resource still mounts its volume as `layout` requires. If someone has edited one of
+ * these paths, the master would find an empty folder instead of its data.
+ */
+export function hasLayout(spec: Spec, layout: VolumeLayout, master: V1Container): boolean {
+  const pathsOf = (mounts: readonly V1VolumeMount[] = []): string[] =>
+    mounts
+      .filter(({ name }) => name === layout.volume)
+      .map((mount) => `${mount.subPathExpr ?? subPathOf(mount)}:${mount.mountPath}`)
+      .toSorted();
+  return (
+    dataVolume(spec) === layout.volume &&
+    spec.dataDirectory === layout.dataDirectory &&
+    isDeepStrictEqual(
+      pathsOf(masterContainerOf(spec)?.volumeMounts),
+      pathsOf(masterMounts(layout, master)),
+    )
+  );
 }
 
 /** Returns the mount that shows the same files on the members' volume. Other mounts stay. */

@@ -3,6 +3,7 @@
  * what the objects themselves show to be unsafe. The operator checks the rest once the resource is
  * applied, and `cutover` then replaces the StatefulSet.
  */
+import type { V1Container } from "@kubernetes/client-node";
 import { stringify } from "yaml";
 import { ADOPTED_ANNOTATION } from "../../../api/src/labels.ts";
 import { KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
@@ -15,8 +16,8 @@ import { membersPolicies } from "../adoption/network-policy.ts";
 import { Objects } from "../adoption/objects.ts";
 import { refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
 import { configMapCopies } from "../adoption/settings-copies.ts";
-import { findMaster, volumeLayout } from "../adoption/volume-layout.ts";
-import { readWorkload, refusal } from "../adoption/workload.ts";
+import { findMaster, volumeLayout, type VolumeLayout } from "../adoption/volume-layout.ts";
+import { readWorkload, refusal, type Workload } from "../adoption/workload.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
@@ -48,7 +49,7 @@ export async function adoptCommand(
   const objects = new Objects(await context.api());
   const workload = await readWorkload(objects, name, options.pod);
   const master = findMaster(workload, options.container);
-  const layout = volumeLayout(workload, master, options.dataDirectory?.replace(/\/+$/, ""));
+  const layout = chooseLayout(workload, master, options.dataDirectory);
   const candidate = { workload, master, layout };
   refuseObstacles(candidate);
 
@@ -86,11 +87,27 @@ function statefulSetName(target: string): string {
   );
 }
 
+/** Decides where the members keep the data. Throws a `Failure` if it can't be in `wanted`. */
+function chooseLayout(
+  workload: Workload,
+  master: V1Container,
+  wanted: string | undefined,
+): VolumeLayout {
+  const directory = wanted?.replace(/(?<=.)\/+$/, "");
+  const layout = volumeLayout(workload, master, directory);
+  if (directory === undefined || directory === layout.dataDirectory) return layout;
+  throw refusal(
+    workload,
+    `The master has all of its data in ${layout.dataDirectory}, and --data-directory is only for several claims.`,
+    "Leave that option out.",
+  );
+}
+
 async function checkOptions(objects: Objects, { durability, secret }: AdoptOptions): Promise<void> {
   if (durability === undefined) {
     throw new Failure(
       "Choose how the master's writes are protected.",
-      "To keep the master's speed, and lose about 20 ms of writes with a node, add --durability Async --wait-for Standby. To lose no write, add --durability OnReply instead of Async, or OnSync if the master already syncs each write. docs/guides/choose-a-durability.md compares them.",
+      "With --durability Async --wait-for Standby, the master keeps its speed, and can lose about 20 ms of writes if a node fails. With --durability OnReply, no write is lost if the master writes its WAL before it replies. If it also syncs each write, you can use OnSync. docs/guides/choose-a-durability.md compares them.",
     );
   }
   if (secret !== undefined && (await objects.find("Secret", secret)) === undefined) {

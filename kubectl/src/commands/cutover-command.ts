@@ -6,7 +6,7 @@
  * again after an interruption at any step.
  */
 import { ADOPTED_ANNOTATION, CLUSTER_LABEL } from "../../../api/src/labels.ts";
-import { dataVolume, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { aliasesByService, isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
@@ -20,10 +20,10 @@ import {
   waitForStandby,
 } from "../adoption/milestones.ts";
 import { Objects, ownMetadata, unlessRefused } from "../adoption/objects.ts";
-import { refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
+import { refuseBrokenGroup, refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
 import {
   abandonCutover,
-  lastPods,
+  shrinkSteps,
   stopOldPods,
   waitForNoEndpoints,
 } from "../adoption/old-stateful-set.ts";
@@ -39,7 +39,7 @@ import { applyRoute, masterServices, routeOf, routeToPrimary } from "../adoption
 import { isPlain, waitUntilReady } from "../adoption/plain-master.ts";
 import { waitUntilDone } from "../adoption/wait.ts";
 import { deleteVolumeJobs } from "../adoption/volume-job.ts";
-import { findMaster, sourceTemplates, volumeLayout } from "../adoption/volume-layout.ts";
+import { findMaster, hasLayout, sourceTemplates, volumeLayout } from "../adoption/volume-layout.ts";
 import { podNamesOf, readWorkload, refusal } from "../adoption/workload.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -153,11 +153,7 @@ async function isBeingStopped(
   const live = await objects.find("StatefulSet", nameOf(original.set));
   if (isStopping !== true || live === undefined) return false;
   const wanted = podNamesOf(live);
-  if (wanted.length === 0) return true;
-
-  // A group is stopped in two steps, and the first leaves only a majority.
-  const isScaledDown = wanted.length < podNamesOf(original.set).length;
-  return isScaledDown && wanted.join() === lastPods(original).join();
+  return [...shrinkSteps(original), []].some((kept) => kept.join() === wanted.join());
 }
 
 /**
@@ -217,8 +213,7 @@ async function readCandidate(
   const aliases = aliasesByService(spec);
   const isCurrent =
     (workload.set.status?.updateRevision ?? "") === revision &&
-    layout.volume === dataVolume(spec) &&
-    layout.dataDirectory === spec.dataDirectory &&
+    hasLayout(spec, layout, master) &&
     masterServices(workload, master).every(
       (each) => isHeadless(each) === aliases.has(nameOf(each)),
     );
@@ -259,6 +254,8 @@ async function checkWithoutStopping(
     await takeFromRelease(dryRun, original.release);
     await takeFromRelease(objects, original.release);
   }
+  // The checks can take minutes, and the leader needs its followers until it has stopped.
+  refuseBrokenGroup(await readWorkload(objects, name, original.pod));
 }
 
 /** Stops the old master, copies its data if necessary, and lets the operator start a member. */
