@@ -2150,7 +2150,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   maxUnavailable: 1
@@ -2168,7 +2168,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 automountServiceAccountToken: false
 ---
@@ -2179,7 +2179,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -2201,7 +2201,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2231,7 +2231,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2426,7 +2426,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2443,7 +2443,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2462,7 +2462,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 rules:
   - apiGroups:
@@ -2489,7 +2489,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -2508,7 +2508,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   replicas: 2
@@ -2522,7 +2522,7 @@ spec:
       labels:
         app.kubernetes.io/name: metamaster-operator
         app.kubernetes.io/instance: metamaster
-        app.kubernetes.io/version: 0.2.0
+        app.kubernetes.io/version: 0.3.0
         app.kubernetes.io/part-of: metamaster
       annotations:
         kubectl.kubernetes.io/default-container: operator
@@ -2536,7 +2536,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: metamaster:0.2.0
+          image: metamaster:0.3.0
           imagePullPolicy: IfNotPresent
           command:
             - /bin/node
@@ -2560,7 +2560,7 @@ spec:
                 fieldRef:
                   fieldPath: spec.nodeName
             - name: METAMASTER_IMAGE
-              value: metamaster:0.2.0
+              value: metamaster:0.3.0
             - name: WATCH_NAMESPACE
               value: ""
             - name: LOG_LEVEL
@@ -2632,7 +2632,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Fail
@@ -2732,7 +2732,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Ignore
@@ -2773,7 +2773,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   failurePolicy: Ignore
@@ -2815,7 +2815,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator.metamaster-system
@@ -2829,7 +2829,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator-services.metamaster-system
@@ -2843,7 +2843,7 @@ metadata:
   labels:
     app.kubernetes.io/name: metamaster-operator
     app.kubernetes.io/instance: metamaster
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0
     app.kubernetes.io/part-of: metamaster
 spec:
   policyName: metamaster-operator-statefulsets.metamaster-system
