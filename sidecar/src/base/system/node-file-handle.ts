@@ -3,6 +3,7 @@ import type { FileHandle as NativeHandle } from "node:fs/promises";
 import type { EntryKind, FileHandle, FileStat } from "../file-system.ts";
 import { inMainThread } from "./main-thread.ts";
 import { fileError } from "./node-file-errors.ts";
+import { limitSync } from "./sync-limit.ts";
 
 /**
  * Reads up to this size run in the main thread. The newest WAL records are in the page cache, so a
@@ -64,7 +65,7 @@ export class NodeFileHandle implements FileHandle {
   /** Flushes the file to the disk with fsync, or with fdatasync for `Data`. */
   sync(what?: "Data"): Promise<void> {
     return this.#try("sync", () =>
-      what === "Data" ? this.#native.datasync() : this.#native.sync(),
+      limitSync(() => (what === "Data" ? this.#native.datasync() : this.#native.sync())),
     );
   }
 

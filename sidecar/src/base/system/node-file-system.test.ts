@@ -41,6 +41,15 @@ describe("the operating system's file system", () => {
   });
   afterAll(() => rmSync(root, { recursive: true, force: true }));
 
+  test("a directory that can't be watched never looks idle", async () => {
+    writeFileSync(join(root, "not-a-directory"), "");
+    const changed = Promise.withResolvers<string>();
+    const watch = fs.watch([join(root, "not-a-directory/db")], () => changed.resolve("changed"));
+    // Timers fire in the order of their times, however slow the machine is.
+    expect(await Promise.race([changed.promise, setTimeout(20, "idle")])).toBe("changed");
+    watch.close();
+  });
+
   test("a symbolic link has the kind link and is never opened", async () => {
     writeFileSync(join(root, "target"), "abc");
     symlinkSync(join(root, "target"), join(root, "link"));

@@ -15,6 +15,7 @@ import { inMainThread } from "./main-thread.ts";
 import { errnoOf, fileError, fileTooLarge, notAFile } from "./node-file-errors.ts";
 import { kindOf, NodeFileHandle, toStat } from "./node-file-handle.ts";
 import { NodeWatch } from "./node-watch.ts";
+import { limitSync } from "./sync-limit.ts";
 
 /**
  * Flags for opening files. Without them, a symbolic link could lead anywhere, and opening a pipe
@@ -187,7 +188,7 @@ export class NodeFileSystem implements FileSystem {
     const flags = constants.O_RDONLY | constants.O_DIRECTORY;
     const directory = await attempt("open the directory", path, () => native.open(path, flags));
     try {
-      await attempt("sync the directory", path, () => directory.sync());
+      await attempt("sync the directory", path, () => limitSync(() => directory.sync()));
     } finally {
       await directory.close();
     }

@@ -8,13 +8,13 @@ import type { Watch } from "../file-system.ts";
  * would otherwise wake this process as often, and lose CPU time to it.
  */
 const QUIET_MS = 4;
-/** How often a directory is polled while it can't be watched (out of inotify watches). */
-const RETRY_MS = 1_000;
 
 /**
  * Watches directories with inotify, through `fs.watch`. A burst of changes causes one call at its
- * start and one after each pause of `QUIET_MS`, so that its last change is reported too. An error
- * of a watcher counts as a change, so that a broken watch never leaves a caller waiting.
+ * start and one after each pause of `QUIET_MS`, so that its last change is reported too.
+ *
+ * A directory that can't be watched, as on a node that has run out of inotify instances, counts as
+ * changing all the time. So a caller never takes a broken watch for an idle directory.
  */
 export class NodeWatch implements Watch {
   readonly #directories: readonly string[];
@@ -38,42 +38,42 @@ export class NodeWatch implements Watch {
 
   /**
    * Starts to watch every directory that exists. If that fails for one, schedules a restart of all
-   * watchers in a second, and no change is reported until then.
+   * watchers.
    */
   #arm(): void {
     let broken = false;
     for (const directory of this.#directories) {
       try {
-        const watcher = watch(directory, { persistent: false }, () => this.#reportChange(QUIET_MS));
-        watcher.on("error", () => this.#reportChange(RETRY_MS));
+        const watcher = watch(directory, { persistent: false }, () => this.#reportChange());
+        watcher.on("error", () => this.#reportChange());
         this.#watchers.push(watcher);
       } catch (error) {
         broken ||= errnoOf(error) !== "ENOENT";
       }
     }
-    if (broken) this.#scheduleRestart(RETRY_MS);
+    if (broken) this.#scheduleRestart();
   }
 
   /**
-   * Reports a change, and stops watching for `pauseMs`. Does nothing if the watch is closed, or if
+   * Reports a change, and stops watching for `QUIET_MS`. Does nothing if the watch is closed, or if
    * a restart is already scheduled.
    */
-  #reportChange(pauseMs: number): void {
+  #reportChange(): void {
     if (this.#closed || this.#timer !== undefined) return;
     this.#disarm();
-    this.#scheduleRestart(pauseMs);
+    this.#scheduleRestart();
     this.#onChange();
   }
 
-  /** Schedules a restart of all watchers in `ms`, which also reports a change. */
-  #scheduleRestart(ms: number): void {
+  /** Schedules a restart of all watchers in `QUIET_MS`, which also reports a change. */
+  #scheduleRestart(): void {
     this.#timer = setTimeout(() => {
       this.#timer = undefined;
       this.#disarm();
       this.#arm();
       // Neither the old nor the new watch saw the changes in between.
       this.#onChange();
-    }, ms);
+    }, QUIET_MS);
     this.#timer.unref();
   }
 
