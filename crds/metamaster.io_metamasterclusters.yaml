@@ -512,7 +512,7 @@ spec:
                   properties:
                     waitFor:
                       default: Bucket
-                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. Defaults to "Bucket".
+                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. Defaults to "Bucket".
                       type: string
                       enum:
                         - Bucket

@@ -32,7 +32,7 @@ spec:
           ports:
             - name: http
               containerPort: 8080
-  durability: Async # this master calls the barrier; any other needs OnSync or OnReply
+  durability: Async # this master calls the barrier; for others, see docs/guides/choose-a-durability.md
   health:
     http: http://127.0.0.1:8080/healthz
   volumeClaimTemplate:

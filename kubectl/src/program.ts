@@ -181,8 +181,19 @@ function addAdoption(program: Command, invoke: Invoke): void {
     )
     .argument("<name>", "statefulset/NAME")
     .requiredOption("--bucket <url>", "an empty prefix, such as s3://bucket/prefix")
-    .option("--durability <name>", "OnSync, OnReply or Async")
-    .option("--wait-for <name>", "where a write is durable: Standby, or Bucket (default)")
+    .addOption(
+      new Option("--durability <name>", "what waits until a write is durable").choices([
+        "Async",
+        "OnReply",
+        "OnSync",
+      ]),
+    )
+    .addOption(
+      new Option("--wait-for <name>", "where a write is durable; default: Bucket").choices([
+        "Bucket",
+        "Standby",
+      ]),
+    )
     .option("--secret <name>", "the bucket's credentials; default: workload identity")
     .option("--region <name>", "the S3 region")
     .option("--endpoint <url>", "the address of a compatible store")

@@ -165,8 +165,9 @@ function successorText({ successor, summary, problems }: StatusView): string {
 /** Describes the durability mode, and whether it was observed to protect the master's writes. */
 function durabilityText({ mode, isInForce, message = "" }: StatusView["durability"]): string {
   if (mode === "Async") {
-    const text = "Async: a write is safe once the master has called the barrier";
-    return isInForce ? `${text}, which it does` : text;
+    return isInForce
+      ? "Async: a write is safe once the master has called the barrier, which it does"
+      : "Async: writes are not protected. A lost machine costs the newest ones.";
   }
   const verdict = isInForce ? "is proven" : "is set, but not proven";
   return `${mode} ${verdict}. ${message}`;

@@ -40,7 +40,7 @@ export function durabilityTable(run: SavedRun): string[][] {
     return [
       isOurs ? name.replaceAll(/\w+/g, "`$&`") : name,
       ...rates,
-      mostMs === 0 ? "nothing" : `${milliseconds(median(lost))}, at most ${milliseconds(mostMs)}`,
+      mostMs === 0 ? "nothing" : `${milliseconds(median(lost))}, worst ${milliseconds(mostMs)}`,
       isOurs ? `${rate(Number(medianOf("busyUsd").toPrecision(2)))} USD` : "-",
     ];
   });

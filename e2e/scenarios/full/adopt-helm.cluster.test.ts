@@ -87,6 +87,9 @@ scenario("the guide for a Raft group leads from its chart to five members, and t
         await user.shell(guide.timeouts);
         expect((await user.shell(guide.findLeader)).stdout.trim()).toBe(guide.leader);
         expect(await user.adopt("", guide.adopt)).not.toContain("HoldStart");
+        await user.shell(guide.apply);
+        await expect(user.shell(guide.cutover)).rejects.toThrow("the settings of the whole group");
+
         await curvine.editAsShown(user);
         await user.shell(guide.apply);
       });

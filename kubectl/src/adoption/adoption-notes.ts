@@ -31,6 +31,7 @@ export async function adoptionNotes(
   const notes = [
     ...copyNotes(candidate),
     ...gateNotes(candidate),
+    ...durabilityNotes(cluster),
     ...(release === undefined ? [manifestNote(candidate)] : [releaseNote(release, cluster)]),
     ...policyNotes(workload),
   ];
@@ -88,6 +89,13 @@ function gateNotes(candidate: Candidate): string[] {
   ];
 }
 
+function durabilityNotes({ spec }: MetaMasterCluster): string[] {
+  if (spec.durability !== "Async" || spec.barrier.waitFor === "Standby") return [];
+  return [
+    "If the primary's node fails, up to half a second of writes is lost. With --wait-for Standby, it is about 20 ms.",
+  ];
+}
+
 function manifestNote({ workload, master }: Candidate): string {
   const services = masterServices(workload, master).map((each) => `Service/${nameOf(each)}`);
   const changed = [`StatefulSet/${workload.name}`, ...services].join(", ");
@@ -96,7 +104,7 @@ function manifestNote({ workload, master }: Candidate): string {
 
 function releaseNote(release: HelmRelease, cluster: MetaMasterCluster): string {
   const objects = release.objects.map(({ kind, name }) => `${kind}/${name}`).join(", ");
-  return `The cutover takes these objects out of the Helm release ${release.name}, because the members need or replace them: ${objects}. \`helm uninstall\` and \`helm rollback\` then leave them alone. \`helm upgrade\` refuses to run while the chart renders one of them, so turn the subchart off, or add: ${postRendererFlags(cluster)}`;
+  return `The cutover takes these objects out of the Helm release ${release.name}, because the members need or replace them: ${objects}. \`helm uninstall\` and \`helm rollback\` then leave them alone. \`helm upgrade\` refuses to run while the chart renders one of them, so turn the master's subchart off if it has one, or add: ${postRendererFlags(cluster)}`;
 }
 
 function policyNotes({ name, policies }: Workload): string[] {

@@ -10,7 +10,8 @@ import { refuseObstacles, type Candidate } from "./obstacles.ts";
 import { shrinkSteps } from "./old-stateful-set.ts";
 import { plainStatefulSet, servesClaim } from "./plain-master.ts";
 import { routeOf, routeToPlainMaster, routeToPrimary } from "./services.ts";
-import { configMapCopies } from "./settings-copies.ts";
+import type { Objects } from "./objects.ts";
+import { configMapCopies, refuseUneditedCopies } from "./settings-copies.ts";
 import { findMaster, hasLayout, masterMounts, volumeLayout } from "./volume-layout.ts";
 import { claimTemplatesOf, podNamesOf, type Workload } from "./workload.ts";
 
@@ -374,6 +375,20 @@ describe.each([1, 2, 3, 4, 5, 6, 7])("while a group of %i pods stops", (replicas
     const last = steps.findLastIndex((kept) => kept.includes(leader));
     expect(steps[last + 1]).toEqual(steps[last]?.filter((pod) => pod !== leader));
   });
+});
+
+test.each([
+  ["kvrocks-0,kvrocks-2", "kvrocks-0,kvrocks-2", true],
+  ["kvrocks-0,kvrocks-2", "kvrocks-2", false],
+  ["kvrocks-0,kvrocks-2", "kvrocks-0,kvrocks-2 # only for clients", false],
+  ["kvrocks-2", "kvrocks-2", false],
+])("a group's settings %j, applied as %j, are refused: %s", async (list, applied, isRefused) => {
+  const configMaps = [{ metadata: { name: "peers" }, data: { list } }];
+  const { workload } = candidateOf([shapes.group], { configMaps });
+  const objects = { find: async () => ({ data: { list: applied } }) } as Pick<Objects, "find">;
+
+  const outcome = await refuseUneditedCopies(objects, workload).catch(String);
+  expect(outcome).toEqual(isRefused ? expect.stringContaining("include kvrocks-0") : undefined);
 });
 
 test("only a group's members get their own copies of the ConfigMaps", () => {

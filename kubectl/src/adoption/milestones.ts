@@ -74,7 +74,7 @@ export async function waitForPrimary(
   timeout: number,
 ): Promise<void> {
   const api = await context.api();
-  const hint = `The service is down. Correct the resource, and run this command again. To see how to return to the plain master, run: kubectl metamaster leave ${name} ${api.flags}`;
+  const hint = `The service is down. See why with \`kubectl metamaster logs ${name} ${api.flags}\`, correct the resource, and run this command again. After a change to a ConfigMap, also delete the pod ${name}-0. To see how to return to the plain master, run: kubectl metamaster leave ${name} ${api.flags}`;
   let longestStart = 0;
   await waitUntilDone(
     context,

@@ -83,11 +83,11 @@ export class Objects {
   async delete(
     kind: keyof Kinds,
     name: string,
-    preconditions?: k8s.V1Preconditions,
+    more: Pick<k8s.V1DeleteOptions, "preconditions" | "gracePeriodSeconds"> = {},
   ): Promise<void> {
     const options = {
       propagationPolicy: "Background",
-      preconditions,
+      ...more,
       dryRun: this.#isDryRun ? ["All"] : undefined,
     };
     await unlessRefused(404, this.api.delete(`${this.#path(kind)}/${name}`, options));

@@ -51,13 +51,19 @@ export async function stopOldPods(
   const name = nameOf(set);
   const all = podNamesOf(set);
   const replicas = (await objects.find("StatefulSet", name))?.spec?.replicas ?? all.length;
-  for (const kept of shrinkSteps({ set, pod }).filter(({ length }) => length <= replicas)) {
+  const steps = shrinkSteps({ set, pod }).filter(({ length }) => length <= replicas);
+  for (const kept of steps) {
     const ordinals = { start: Math.min(...kept.map(ordinalOf)) };
     await objects.patch("StatefulSet", name, { spec: { replicas: kept.length, ordinals } });
     const stopped = all.filter((each) => !kept.includes(each));
     await removePods(context, objects, set, stopped);
   }
 
+  // The service is down now, and these followers serve nobody, so they get no time to stop. This
+  // comes first, because the kubelet doesn't shorten a grace period that has begun.
+  for (const follower of steps.at(-1) ?? []) {
+    await objects.delete("Pod", follower, { gracePeriodSeconds: 1 });
+  }
   // With the old ordinals, anyone who scales the StatefulSet up by hand gets the old pods back.
   await objects.patch("StatefulSet", name, {
     spec: { replicas: 0, ordinals: set.spec?.ordinals ?? null },

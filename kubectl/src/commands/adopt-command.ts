@@ -107,7 +107,7 @@ async function checkOptions(objects: Objects, { durability, secret }: AdoptOptio
   if (durability === undefined) {
     throw new Failure(
       "Choose how the master's writes are protected.",
-      "With --durability Async --wait-for Standby, the master keeps its speed, and can lose about 20 ms of writes if a node fails. With --durability OnReply, no write is lost if the master writes its WAL before it replies. If it also syncs each write, you can use OnSync. docs/guides/choose-a-durability.md compares them.",
+      "Add --durability Async --wait-for Standby to keep the master's speed. A failed node then costs about 20 ms of writes. To lose none, add --durability OnReply, which works if the master writes its WAL before it replies. If it also syncs each write, you can use OnSync. docs/guides/choose-a-durability.md compares them.",
     );
   }
   if (secret !== undefined && (await objects.find("Secret", secret)) === undefined) {

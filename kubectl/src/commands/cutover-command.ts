@@ -36,6 +36,7 @@ import {
   type Original,
 } from "../adoption/record.ts";
 import { applyRoute, masterServices, routeOf, routeToPrimary } from "../adoption/services.ts";
+import { refuseUneditedCopies } from "../adoption/settings-copies.ts";
 import { isPlain, waitUntilReady } from "../adoption/plain-master.ts";
 import { waitUntilDone } from "../adoption/wait.ts";
 import { deleteVolumeJobs } from "../adoption/volume-job.ts";
@@ -91,12 +92,11 @@ export async function cutoverCommand(
   await deleteVolumeJobs(context, objects, name);
 
   await waitForPrimary(context, name, timeout);
-  context.printNote(`The master serves again, in the member ${name}-0.`);
+  const serving = await findCluster(objects.api, name);
+  context.printNote(`The master serves again, in the member ${serving.status?.primary}.`);
   const saved = await readRecord(objects, name);
   // If the resource is deleted later, `leave` still learns from the record that it has served.
-  if (saved !== undefined) {
-    await writeRecord(objects, { ...saved, cluster: await findCluster(objects.api, name) });
-  }
+  if (saved !== undefined) await writeRecord(objects, { ...saved, cluster: serving });
   const primary = await proveFailover(context, cluster, timeout);
   await waitForHealthy(context, name, timeout);
 
@@ -223,14 +223,16 @@ async function readCandidate(
   }
 
   if (workload.podNames.length > 1 && leader !== pod) {
+    const confirm = `Ask your master whether ${pod} is the leader now. If so, add --leader ${pod}. `;
     throw refusal(
       workload,
       `Only the data of ${pod} is adopted, and a follower may lack the newest writes.`,
-      `Ask your master whether ${pod} is the leader now. If so, add --leader ${pod}. Otherwise move the leadership there, or adopt the leader instead.`,
+      `${leader === undefined ? confirm : ""}If another pod leads, move the leadership to ${pod}, or adopt that pod instead: ${again}`,
     );
   }
   const candidate = { workload, master, layout };
   refuseObstacles(candidate);
+  await refuseUneditedCopies(objects, workload);
   return candidate;
 }
 
@@ -300,7 +302,8 @@ async function deleteIfUnchanged(
     }
     // With the version, a request that arrives late can't delete a StatefulSet that was restored.
     const { resourceVersion = "" } = set.metadata;
-    await unlessRefused(409, objects.delete("StatefulSet", name, { resourceVersion }));
+    const preconditions = { resourceVersion };
+    await unlessRefused(409, objects.delete("StatefulSet", name, { preconditions }));
     return { text: `Deleting the StatefulSet ${name}.` };
   });
 }
@@ -374,7 +377,7 @@ function summary(
   }
   if (original?.release !== undefined) {
     lines.push(
-      `To upgrade the rest of the Helm release ${original.release.name}, turn the subchart off, or add: ${postRendererFlags(cluster)}`,
+      `To upgrade the rest of the Helm release ${original.release.name}, turn the master's subchart off if it has one, or add: ${postRendererFlags(cluster)}`,
     );
   }
   return lines.join("\n");

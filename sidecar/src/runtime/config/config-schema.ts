@@ -407,7 +407,7 @@ export const configSchema = z.strictObject({
   barrier: z
     .strictObject({
       waitFor: choice(
-        "When a write counts as durable. With `Bucket`, it must be in the bucket. With `Standby`, it is enough that both the primary and its successor have synced it to their disks.",
+        "When a write counts as durable. With `Bucket`, it must be in the bucket. With `Standby`, it is enough that both the primary and its successor have synced it to their disks. The successor then also gets the writes of `Async` within about 20 ms.",
         ["Bucket", "Standby"],
       ).prefault("Bucket"),
     })

@@ -78,8 +78,8 @@ export function observationText(seen: Observation, recommendation?: Recommendati
   const changed = seen.files.map(({ path, changes }) =>
     changes === 1 ? `${path}: 1 time` : `${path}: ${changes} times`,
   );
-  const wantedSyncs =
-    recommendation && recommendation.durability !== "OnSync" && !callsBarrier(seen);
+  // `OnReply` is the second choice, so the user learns why the first one doesn't fit.
+  const wantedSyncs = recommendation?.durability === "OnReply" && !callsBarrier(seen);
   const verdict = recommendation && `${recommendation.durability}. ${recommendation.reason}`;
 
   return labelled([
@@ -159,11 +159,10 @@ export function costText(durability: Durability, waitFor: Config["barrier"]["wai
   const guide = "docs/guides/choose-a-durability.md compares the choices.";
   const standby = "`barrier.waitFor: Standby` and a `peer.address` on each member";
   if (durability === "Async") {
-    const loss =
-      waitFor === "Standby"
-        ? "about 20 ms of the writes without a barrier."
-        : `up to \`wal.maxDelay\` of the writes without a barrier, or about 20 ms with ${standby}.`;
-    return `A lost machine costs ${loss} ${guide}`;
+    const lost = "If the primary's machine is lost, so are the unprotected writes of";
+    return waitFor === "Standby"
+      ? `${lost} about the last 20 ms. ${guide}`
+      : `${lost} the last \`wal.maxDelay\`. That shrinks to about 20 ms with ${standby}. ${guide}`;
   }
 
   const waiting =
@@ -171,8 +170,9 @@ export function costText(durability: Durability, waitFor: Config["barrier"]["wai
   const wait =
     waitFor === "Standby"
       ? "waits a few milliseconds for a standby's disk."
-      : `waits for an upload. It waits only a few milliseconds with ${standby}.`;
-  return `${waiting} ${wait} ${guide}`;
+      : `waits for an upload, so one client makes about 35 writes per second with S3. It waits only a few milliseconds with ${standby}.`;
+  const fastest = "With `durability: Async`, nothing waits, but the newest writes can be lost.";
+  return `${waiting} ${wait} ${fastest} ${guide}`;
 }
 
 /**
@@ -196,7 +196,7 @@ export function nextStepsText({ file, command, proxies }: NextSteps): string {
       ({ listen, master }) =>
         `CLIENTS MUST CONNECT TO ${listen}. Writes sent to ${master} are not protected.`,
     ),
-    "Nothing is replicated yet. Run this here first. No barrier returns until the data is uploaded.",
+    "Nothing is replicated yet. Run this here first. Writes are protected once the data is uploaded.",
     `Then copy ${file} to the other machines, and run the same there:`,
     `\n  ${words.join(" ")}`,
   ].join("\n");
