@@ -227,7 +227,7 @@ async function readCandidate(
     throw refusal(
       workload,
       `Only the data of ${pod} is adopted, and a follower may lack the newest writes.`,
-      `${leader === undefined ? confirm : ""}If another pod leads, move the leadership to ${pod}, or adopt that pod instead: ${again}`,
+      `${leader === undefined ? confirm : ""}If another pod leads, move the leadership to ${pod}, or start again with that pod. ${again}`,
     );
   }
   const candidate = { workload, master, layout };
