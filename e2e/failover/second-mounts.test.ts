@@ -200,7 +200,9 @@ describe("a member that can't find the WALs doesn't report protected writes", ()
           if (hasStaleWal) writeFileSync(join(data, LAYOUTS[layout]().meta, "db/000002.log"), "");
         });
         await member.untilProblem("Shipping", "WalElsewhere", /wal_dir/);
-        expect(await member.status()).toMatchObject({ acknowledgedWrites: { durable: false } });
+        // The problem can appear while the master starts, but only a primary judges its writes.
+        const status = await member.untilRole("Primary");
+        expect(status).toMatchObject({ acknowledgedWrites: { durable: false } });
       });
     }
   }
