@@ -64,7 +64,7 @@ describeStore("versitygw", "the tutorial with three machines", () => {
       await run(write);
       first.child.stdin.write("\n");
       expect(await first.result()).toMatch(
-        /^durability +OnReply[^]*^Each reply .* standby's disk[^]*^Writes will be protected/m,
+        /^durability +OnReply[^]*^After a write, .* standby's disk[^]*^Writes will be protected/m,
       );
       await run(copy);
       await run(enable);

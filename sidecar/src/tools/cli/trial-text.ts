@@ -196,7 +196,7 @@ export function nextStepsText({ file, command, proxies }: NextSteps): string {
       ({ listen, master }) =>
         `CLIENTS MUST CONNECT TO ${listen}. Writes sent to ${master} are not protected.`,
     ),
-    "Nothing is replicated yet. Run this here first. Writes are protected once the data is uploaded.",
+    "Nothing is replicated yet. Run this here first. Until the data is uploaded, no write is protected.",
     `Then copy ${file} to the other machines, and run the same there:`,
     `\n  ${words.join(" ")}`,
   ].join("\n");
