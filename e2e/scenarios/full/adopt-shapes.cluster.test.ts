@@ -72,28 +72,48 @@ const spoilsFirstCopy: shapes.Trait = ({ master }) => {
   master.lifecycle = { preStop: { exec: { command: ["sh", "-c", `${once}; true`] } } };
 };
 
+/** Deletes the cluster so that its primary can't end its epoch, and no standby can take over. */
+async function deleteWithoutHandover(user: Adoption): Promise<void> {
+  const freeze = `kill -STOP $(ps | awk '/metamaster.js sideca[r]/ { print $1 }')`;
+  await user.write("freeze.sh", freeze);
+  await Promise.all(
+    [0, 1, 2].map((pod) => user.shell(`kubectl exec -i kvrocks-${pod} -- sh <freeze.sh`)),
+  );
+  await user.shell(`kubectl delete mmc/kvrocks --wait=false
+    kubectl wait statefulset/kvrocks --for=delete
+    kubectl delete pods -l metamaster.io/cluster=kvrocks --grace-period=1
+    kubectl wait mmc/kvrocks --for=delete`);
+}
+
 scenario("a cluster whose last primary has failed leaves on that member's volume", () =>
   inNamespace("failed", async (user) => {
     await start(user, "kvrocks", []);
-    await user.adopt();
+    await user.adopt("--wait-for Bucket");
     await user.shell(`${tutorial.apply}\n${tutorial.cutover}`);
     const primary = await user.field("mmc/kvrocks", ".status.primary");
 
     await user.served("leave", async () => {
-      // The primary gets no time to end its epoch, and no standby is left to take over.
-      const freeze = `kill -STOP $(ps | awk '/metamaster.js sideca[r]/ { print $1 }')`;
-      await user.write("freeze.sh", freeze);
-      await Promise.all(
-        [0, 1, 2].map((pod) => user.shell(`kubectl exec -i kvrocks-${pod} -- sh <freeze.sh`)),
-      );
-      await user.shell(`kubectl delete mmc/kvrocks --wait=false
-        kubectl wait statefulset/kvrocks --for=delete
-        kubectl delete pods -l metamaster.io/cluster=kvrocks --grace-period=1
-        kubectl wait mmc/kvrocks --for=delete`);
+      await deleteWithoutHandover(user);
       const { stdout } = await user.shell(tutorial.leave);
       expect(stdout).toContain(`serves the data on the claim storage-${primary}.`);
     });
     await user.undisturbed(() => expect(user.shell(tutorial.start)).rejects.toThrow("Forbidden"));
+  }),
+);
+
+scenario("a cluster whose last primary has failed with tails must run once more to leave", () =>
+  inNamespace("tails", async (user) => {
+    await start(user, "kvrocks", []);
+    await user.adopt();
+    await user.shell(`${tutorial.apply}\n${tutorial.cutover}`);
+
+    await user.served("leave", async () => {
+      await deleteWithoutHandover(user);
+      await expect(user.shell(tutorial.leave)).rejects.toThrow("Apply its manifest again");
+      await user.shell(`kubectl apply -f kvrocks-cluster.yaml
+        kubectl wait mmc/kvrocks --for=condition=Ready --timeout=2m`);
+      await user.shell(tutorial.leave);
+    });
   }),
 );
 

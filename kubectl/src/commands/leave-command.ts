@@ -36,7 +36,7 @@ import {
   type AdoptionRecord,
   type Left,
 } from "../adoption/record.ts";
-import { deleteVolumeJobs, type SidecarImage } from "../adoption/volume-job.ts";
+import { CommandFailure, deleteVolumeJobs, type SidecarImage } from "../adoption/volume-job.ts";
 import { waitUntilDone } from "../adoption/wait.ts";
 import { claimsFrom, claimTemplatesOf, podNamesOf } from "../adoption/workload.ts";
 import type { CommandContext } from "../command-context.ts";
@@ -256,7 +256,7 @@ async function stopAndEnd(
     if ((handApplied?.status?.readyReplicas ?? 0) > 0) {
       await objects.patch("StatefulSet", name, { spec: { replicas: 1 } });
     }
-    if (resource === undefined) throw error;
+    if (resource === undefined) throw withoutResource(error, name);
     await objects.patch(KIND, name, { spec: { replicas: cluster.spec.replicas } });
     const hint = `The members are starting again. If they halt with ClusterEnded, the cluster has already ended. In both cases, remove the cause and run this command again. See: kubectl metamaster status ${name} ${objects.api.flags}`;
     throw new Failure(messageOf(error), hint, error);
@@ -315,6 +315,13 @@ async function startMaster(
   if (hasMaster) await waitUntilReady(context, objects, name, timeout + 2 * startSeconds);
   await objects.delete("ConfigMap", recordName(name));
   return await summary(objects, record, hasMaster);
+}
+
+/** Adds to the sidecar's advice to start a member how to do that once the resource is deleted. */
+function withoutResource(error: unknown, name: string): unknown {
+  if (!(error instanceof CommandFailure) || error.details["reason"] !== "TailsNamed") return error;
+  const hint = `The MetaMasterCluster ${name} is deleted, so no member can start. Apply its manifest again, wait until it is ready, and run this command again.`;
+  return new Failure(error.message, hint, error);
 }
 
 async function removeStatefulSet(
