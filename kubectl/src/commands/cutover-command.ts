@@ -223,11 +223,12 @@ async function readCandidate(
   }
 
   if (workload.podNames.length > 1 && leader !== pod) {
-    const confirm = `Ask your master whether ${pod} is the leader now. If so, add --leader ${pod}. `;
+    const confirm = `Ask your master whether ${pod} is the leader now. If so, add --leader ${pod}.`;
+    const change = `If another pod leads, move the leadership to ${pod}, or start again with that pod. ${again}`;
     throw refusal(
       workload,
       `Only the data of ${pod} is adopted, and a follower may lack the newest writes.`,
-      `${leader === undefined ? confirm : ""}If another pod leads, move the leadership to ${pod}, or start again with that pod. ${again}`,
+      leader === undefined ? `${confirm} ${change}` : change,
     );
   }
   const candidate = { workload, master, layout };
