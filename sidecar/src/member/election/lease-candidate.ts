@@ -219,7 +219,7 @@ export class LeaseCandidate {
       try {
         const request = this.#step({ kind: "Tick" });
         await this.#send(request);
-        if (request !== undefined) this.#problems.recordSuccess();
+        if (request !== undefined) this.#recordSuccess();
       } catch (error) {
         if (signal.aborted) return;
         this.#step({ kind: "Failed" });
@@ -228,6 +228,16 @@ export class LeaseCandidate {
       const ms = pauseMs(this.#state, this.#currentFacts());
       await sleepOrNotified(client.clock, ms, { notify: wake, since }, signal);
     }
+  }
+
+  /**
+   * Records that a request has succeeded. If that ends an outage of the Lease, it has the standby
+   * poll the log at once, because the old primary's head start begins only with that poll.
+   */
+  #recordSuccess(): void {
+    const wasUnreachable = this.unreachable !== undefined;
+    this.#problems.recordSuccess();
+    if (wasUnreachable) this.#deps.changed.notify();
   }
 
   /**
