@@ -59,8 +59,9 @@ export async function stopOldPods(
     await removePods(context, objects, set, stopped);
   }
 
-  // The service is down now, and these followers serve nobody, so they get no time to stop. This
-  // comes first, because the kubelet doesn't shorten a grace period that has begun.
+  // Writes pause until the remaining followers are gone, so they get only a second to stop. They
+  // are deleted before the StatefulSet is scaled to zero, because Kubernetes would give them their
+  // full grace period, and the kubelet doesn't shorten one that has begun.
   for (const follower of steps.at(-1) ?? []) {
     await objects.delete("Pod", follower, { gracePeriodSeconds: 1 });
   }

@@ -108,7 +108,7 @@ export function volumeLayout(
 
 /**
  * Throws a `Failure` unless the whole new volume can be mounted at `directory`. That mount hides
- * the files of the master's image, so it must be as deep as the `claims` allow.
+ * the image's files there, so `directory` must be the nearest common parent of the `claims`.
  */
 function checkDirectory(
   workload: Workload,
@@ -158,7 +158,8 @@ function isWithin(path: string, directory: string): boolean {
 
 /**
  * Returns the master's mounts on a member. A member always mounts the whole volume at
- * `dataDirectory`, so a folder that has its old path there gets no mount of its own.
+ * `dataDirectory`. If a folder already appears at its old path through that mount, it gets no mount
+ * of its own.
  */
 export function masterMounts(layout: VolumeLayout, master: V1Container): V1VolumeMount[] {
   const { volume, dataDirectory } = layout;
@@ -169,7 +170,8 @@ export function masterMounts(layout: VolumeLayout, master: V1Container): V1Volum
     mount.readOnly !== true &&
     mount.subPathExpr === undefined &&
     subPathOf(mount) === posix.relative(dataDirectory, mount.mountPath);
-  // Below any other mount, the whole volume is hidden. A folder there still needs its own mount.
+  // A mount inside `dataDirectory` that shows other files hides that part of the volume. So a
+  // folder below such a mount still needs its own.
   const isNeedless = (mount: V1VolumeMount): boolean =>
     inside.includes(mount) &&
     mount.subPath !== undefined &&

@@ -257,7 +257,8 @@ async function checkWithoutStopping(
     await takeFromRelease(dryRun, original.release);
     await takeFromRelease(objects, original.release);
   }
-  // The checks can take minutes, and the leader needs its followers until it has stopped.
+  // Check the group again. A follower may have failed during the checks above, and the leader
+  // needs its quorum until it has stopped.
   refuseBrokenGroup(await readWorkload(objects, name, original.pod));
 }
 

@@ -317,7 +317,10 @@ async function startMaster(
   return await summary(objects, record, hasMaster);
 }
 
-/** Adds to the sidecar's advice to start a member how to do that once the resource is deleted. */
+/**
+ * Returns the error to report when the resource is deleted. If the tails may have writes, the
+ * sidecar advises to start a member, and this adds how to do that. Other errors stay as they are.
+ */
 function withoutResource(error: unknown, name: string): unknown {
   if (!(error instanceof CommandFailure) || error.details["reason"] !== "TailsNamed") return error;
   const hint = `The MetaMasterCluster ${name} is deleted, so no member can start. Apply its manifest again, wait until it is ready, and run this command again.`;

@@ -78,7 +78,7 @@ export function observationText(seen: Observation, recommendation?: Recommendati
   const changed = seen.files.map(({ path, changes }) =>
     changes === 1 ? `${path}: 1 time` : `${path}: ${changes} times`,
   );
-  // `OnReply` is the second choice, so the user learns why the first one doesn't fit.
+  // `init` prefers `OnSync`. So with `OnReply`, it shows why `OnSync` would not protect the writes.
   const wantedSyncs = recommendation?.durability === "OnReply" && !callsBarrier(seen);
   const verdict = recommendation && `${recommendation.durability}. ${recommendation.reason}`;
 
