@@ -434,13 +434,12 @@ export function unknownType(type: number): Rejection | undefined {
 }
 
 /**
- * Returns offset and reason if a file's end is `torn` at a record with an invalid checksum, length
- * or type. The writer may still be writing it. Undefined for any other state, including zeros, a
- * record that is only incomplete, and invalid bytes at the end of a recycled WAL.
+ * Returns offset and reason if a file's end is `torn` at invalid bytes. That includes zeros,
+ * because RocksDB preallocates a WAL or MANIFEST without changing its size. Undefined for any other
+ * state, including a record that is only incomplete, and invalid bytes at the end of a recycled
+ * WAL.
  */
 export function unreadableEnd(state: RecordState): string | undefined {
-  if (state.kind !== "torn" || state.cause === "partial" || state.cause === "zeros") {
-    return undefined;
-  }
+  if (state.kind !== "torn" || state.cause === "partial") return undefined;
   return `offset ${state.offset}: ${state.reason}`;
 }

@@ -1,4 +1,12 @@
-import { cpSync, readdirSync, renameSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { databaseNames } from "../../log/format/image-state.ts";
@@ -51,9 +59,10 @@ async function stallRounds(): Promise<void> {
   for (let entry = 0; entry < 4; entry++) await Promise.all([main.put(1), sleep(100)]);
 }
 
-async function replace(megabytes = 0): Promise<void> {
+async function replace(megabytes = 0, identity = "next"): Promise<void> {
   const next = await primary.create("../next");
-  writeFileSync(`${next.path}/IDENTITY`, "next");
+  writeFileSync(`${next.path}/IDENTITY`, identity);
+  writeFileSync(`${next.path}/LOCK`, "");
   await next.put(1);
   for (let row = 0; row < megabytes; row++) await next.put(1, 1e6);
   remove();
@@ -69,6 +78,17 @@ async function expectRepair(): Promise<void> {
   expect(await primary.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
   await primary.lead();
   expect(databaseNames(primary.shipper!.image)).toEqual(["db", "s"]);
+}
+
+async function identityInLog(): Promise<string> {
+  return Buffer.from((await world.files()).get("s/IDENTITY") ?? []).toString();
+}
+
+/** Expects that the primary keeps its disk, and ships the database with this IDENTITY. */
+async function expectShipped(identity: string): Promise<void> {
+  expect(await primary.reconcile()).toMatchObject({ state: "Ahead" });
+  await primary.lead((await world.entries()).at(-1)?.position);
+  expect(await identityInLog()).toBe(identity);
 }
 
 const replacements: Readonly<Record<string, () => Promise<void>>> = {
@@ -102,16 +122,119 @@ describe.each(Object.entries(replacements))("a database that is replaced %s", (_
     await endTerm();
   });
 
-  test("is no damage", async () => {
-    expect(await primary.reconcile()).toMatchObject({ state: "Ahead" });
-    await primary.lead((await world.entries()).at(-1)?.position);
-    expect(Buffer.from((await world.files()).get("s/IDENTITY") ?? []).toString()).toBe("next");
-  });
+  test("is no damage", () => expectShipped("next"));
 
   test("is repaired if it is lost after the term", async () => {
     remove();
     await expectRepair();
   });
+});
+
+/** How the primary learns of the first replacement. The bucket gets nothing of it. */
+const firstReplacements: Readonly<Record<string, () => Promise<void>>> = {
+  "without a cut": () => stallRounds().then(() => replace()),
+  "in a cut": async () => {
+    entriesLeft = 0;
+    await replace();
+  },
+};
+
+/** From now on, the master has each database open that is no longer in its directory. */
+function keepRemovedDatabasesOpen(): void {
+  primary.isLocked = (path) => existsSync(path);
+}
+
+const lossesOfReplacement: Readonly<Record<string, () => Promise<void>>> = {
+  "is removed while it is open": async () => {
+    keepRemovedDatabasesOpen();
+    remove();
+  },
+  "is swapped while it is open": async () => {
+    keepRemovedDatabasesOpen();
+    await replace(0, "second");
+  },
+  "is removed while it is open, and the master then begins an empty one": async () => {
+    const { isLocked } = primary;
+    keepRemovedDatabasesOpen();
+    remove();
+    await sleep(CHECKS_MS);
+    primary.isLocked = isLocked;
+    await replace(0, "second");
+  },
+  "is removed while it is open, in a master without another open database": async () => {
+    primary.isLocked = (path) => path.includes("/.metamaster/") && existsSync(path);
+    remove();
+    await sleep(CHECKS_MS);
+  },
+};
+
+describe.each(Object.entries(firstReplacements))("a replacement that is seen %s", (_, happen) => {
+  beforeEach(async () => {
+    await happen();
+    await until(() => Boolean(noted()));
+    await sleep(CHECKS_MS);
+  });
+
+  test("is no damage if the master replaces it again", async () => {
+    for (const identity of ["second", "third"]) {
+      await replace(0, identity);
+      await sleep(CHECKS_MS);
+    }
+    await endTerm();
+    await expectShipped("third");
+  });
+
+  test("is no damage if the master removes it", async () => {
+    remove();
+    await sleep(CHECKS_MS);
+    await endTerm();
+    expect(await primary.reconcile()).toMatchObject({ state: "Ahead" });
+    await primary.lead();
+    expect(databaseNames(primary.shipper!.image)).toEqual(["db"]);
+  });
+
+  test.each(Object.entries(lossesOfReplacement))("is repaired if it %s", async (_loss, lose) => {
+    await lose();
+    await sleep(CHECKS_MS);
+    await endTerm();
+    await expectRepair();
+  });
+});
+
+test("a copy that gets its IDENTITY only when the master opens it is no damage", async () => {
+  await stallRounds();
+  const copy = await primary.create("../copy");
+  rmSync(`${copy.path}/IDENTITY`);
+  remove();
+  renameSync(copy.path, shard.path);
+  for (const name of ["LOCK", "IDENTITY"]) {
+    await sleep(CHECKS_MS);
+    writeFileSync(`${shard.path}/${name}`, "copy");
+  }
+  await sleep(CHECKS_MS);
+  await endTerm();
+  await expectShipped("copy");
+});
+
+test("a second replacement is no damage if the bucket returns only to store the first", async () => {
+  const put = world.bucket.putIfAbsent.bind(world.bucket);
+  const returns = Promise.withResolvers<void>();
+  world.bucket.putIfAbsent = async (key, bytes, call) => {
+    if (key.startsWith("log/")) await returns.promise;
+    return await put(key, bytes, call);
+  };
+  for (const identity of ["first", "second"]) {
+    await replace(0, identity);
+    await sleep(CHECKS_MS);
+  }
+
+  entriesLeft = 1;
+  returns.resolve();
+  await until(() => entriesLeft < 0);
+  await sleep(CHECKS_MS);
+  expect(await identityInLog()).toBe("first");
+  await endTerm();
+  await expectShipped("second");
 });
 
 test("a removed database is no damage at a restart of the master, or in the next term", async () => {

@@ -195,6 +195,8 @@ export class Member {
   writer: LogWriter | undefined;
   shipper: PrimaryShipper | undefined;
   snapshots: boolean;
+  /** Whether the master holds this LOCK. By default, it has closed each database that it removes. */
+  isLocked = (path: string): boolean => !path.includes("/.metamaster/");
   #manifests: ParsedManifests;
   #damage: KnownDamage | undefined;
   readonly #options: MemberOptions;
@@ -388,6 +390,7 @@ export class Member {
         progress: { report: () => undefined },
         metrics: noMetrics,
         ...diskDeps(this.fs, this.logged),
+        isLocked: (path) => this.isLocked(path),
         damage: this.damage,
         manifests: this.#manifests,
         identities: this.localReplica.identitiesIn(image),

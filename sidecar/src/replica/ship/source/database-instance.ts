@@ -27,13 +27,16 @@ const CLOSE_MS = 300;
 export class DatabaseInstance {
   readonly #location: DatabaseLocation;
   readonly #deps: DatabaseInstanceDeps;
+  readonly #linkPrefix: string;
   readonly #inodes = new Map<Name, bigint>();
   /** When a process was first and last seen to hold the LOCK although it was removed. */
   #held: { readonly firstMs: number; lastMs: number } | undefined;
 
-  constructor(location: DatabaseLocation, deps: DatabaseInstanceDeps) {
+  /** The names of the hard links begin with `linkPrefix`, which no other instance may use. */
+  constructor(location: DatabaseLocation, deps: DatabaseInstanceDeps, linkPrefix = location.name) {
     this.#location = location;
     this.#deps = deps;
+    this.#linkPrefix = linkPrefix;
   }
 
   /**
@@ -140,6 +143,6 @@ export class DatabaseInstance {
 
   /** Returns the file name of the sidecar's hard link to one of the database's files. */
   #linkName(name: Name, inode = 0n): string {
-    return `${this.#location.name}.${name}.${inode}`;
+    return `${this.#linkPrefix}.${name}.${inode}`;
   }
 }

@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../../base/errors.ts";
-import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
+import { databaseName } from "../../../log/format/database-name.ts";
 import type { Draft } from "../../../log/log-types.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { ImageLayout } from "../../disk/files/image-layout.ts";
@@ -41,8 +41,6 @@ export class DatabaseSet {
   readonly removed = new Map<string, string>();
   /** The names of the databases whose removal a cut has confirmed, and not only `findRemovals`. */
   readonly #removedInCut = new Set<string>();
-  /** The databases whose CURRENT is changed by the stored entries of an unfinished group. */
-  readonly #inOpenGroup: string[] = [];
   #cut: Cut | undefined;
   #hasSeenAny = false;
 
@@ -135,6 +133,7 @@ export class DatabaseSet {
 
       this.removed.set(name, instance);
       this.#removedInCut.add(name);
+      await database.guard.rememberReplacement(instance, true);
       await database.replace("was removed in the last epoch");
     }
   }
@@ -147,7 +146,7 @@ export class DatabaseSet {
     for (const database of this.all) {
       const { name, guard, location } = database;
       if (this.#deps.master() !== "Running") return;
-      if (!this.#removedInCut.has(name) && !(await guard.detectRemoval())) {
+      if (!this.#removedInCut.has(name) && !(await guard.detectRemoval(this.removed.has(name)))) {
         this.removed.delete(name);
       } else {
         await this.#noteRemoval(database);
@@ -160,30 +159,44 @@ export class DatabaseSet {
 
   /**
    * Records the database in `removed`, together with the instance that its directory holds now.
-   * Does nothing if the master isn't running, or if a replacement is recorded already.
+   * Does nothing if the master isn't running. A recorded replacement stays recorded until the
+   * master is known to have removed it too, because a replacement can be lost like any other
+   * database.
    */
-  async #noteRemoval({ name, location }: ShippedDatabase): Promise<void> {
-    // Nothing would show who has removed a replacement, so only the first one counts.
-    if (this.removed.get(name)) return;
+  async #noteRemoval({ name, location, guard }: ShippedDatabase): Promise<void> {
+    const recorded = this.removed.get(name) ?? "";
     const instance = await databaseInstanceId(this.#deps.fs, location);
-    if (this.#deps.master() === "Running") this.removed.set(name, instance);
+    const isNew = instance !== recorded;
+    if (isNew && recorded !== "" && !(await guard.detectRemovalOfReplacement())) return;
+    if (this.#deps.master() !== "Running") return;
+
+    this.removed.set(name, instance);
+    await guard.rememberReplacement(instance, isNew);
   }
 
   /**
-   * Records that the bucket has this entry. If the entry completes the removal or replacement of a
-   * database, that database leaves `removed`. Such a group of entries always changes CURRENT.
+   * Records that the bucket has this entry. A database leaves `removed` once the bucket has the
+   * whole group of entries for its last removal or replacement.
    */
   recordStored({ operations, more }: Draft): void {
-    for (const each of operations) {
-      if ("file" in each && each.file.endsWith("/CURRENT")) {
-        this.#inOpenGroup.push(databaseOf(each.file));
-      }
-    }
-
+    for (const operation of operations) this.#deps.shipped.recordStored(operation);
     if (more) return;
-    for (const name of this.#inOpenGroup.splice(0)) {
-      if (this.#removedInCut.delete(name)) this.removed.delete(name);
+
+    for (const name of this.#removedInCut) {
+      if (this.#isRemovalUnstored(name)) continue;
+      this.#removedInCut.delete(name);
+      this.removed.delete(name);
     }
+  }
+
+  /** Returns true if a removal or replacement of the database is in flight, or in no entry yet. */
+  #isRemovalUnstored(name: string): boolean {
+    const { shipped } = this.#deps;
+    if (shipped.isCurrentInFlight(name)) return true;
+
+    const database = this.get(name);
+    if (database === undefined || !database.replaced) return false;
+    return !database.isGone || shipped.filesOf(name).length > 0;
   }
 
   /**

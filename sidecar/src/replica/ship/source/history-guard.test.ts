@@ -2,6 +2,7 @@ import { rmSync } from "node:fs";
 import { ModelDatabase } from "../testing/model-database.ts";
 import { Bench, type BenchOptions } from "../testing/harness.ts";
 import {
+  appendFile,
   cp,
   mkdir,
   open,
@@ -49,6 +50,12 @@ async function swapForCopy(): Promise<void> {
   await rename(`${database.path}.copy`, database.path);
 }
 
+const faultsOfNewRecord: Readonly<Record<string, (record: Buffer) => Buffer>> = {
+  "turns into zeros": (record) => record.fill(0),
+  "gets zeros in its header": (record) => record.fill(0, 0, 7),
+  "gets a wrong checksum": (record) => record.fill(record[0]! ^ 1, 0, 1),
+};
+
 const goingBack: readonly (readonly [string, () => Promise<unknown>, RegExp])[] = [
   [
     "the master opens without the last row",
@@ -87,6 +94,16 @@ const goingBack: readonly (readonly [string, () => Promise<unknown>, RegExp])[] 
     () => truncate(database.manifestFile, 10),
     /MANIFEST-\d+ was replaced/,
   ],
+  ...(["walFile", "manifestFile"] as const).flatMap((file) =>
+    Object.entries(faultsOfNewRecord).map(
+      ([fault, damage]) =>
+        [
+          `a new record of the ${file === "walFile" ? "WAL" : "MANIFEST"} ${fault} before it is read`,
+          () => appendFile(database[file], damage(Buffer.from(database.batch()))),
+          /is damaged at offset/,
+        ] as const,
+    ),
+  ),
   ["CURRENT is removed", () => unlink(`${database.path}/CURRENT`), /CURRENT is missing/],
   ["CURRENT has a wrong bit", () => flip(`${database.path}/CURRENT`, 1), /CURRENT is damaged/],
   [

@@ -1,6 +1,7 @@
 import { fileNameOf } from "../../../log/format/database-name.ts";
 import { updatesInPlace } from "../../../rocksdb/options-file.ts";
 import { readNewestOptions } from "../../disk/database/newest-options.ts";
+import { databaseInstanceId } from "../../disk/database/removed-databases.ts";
 import type { Damage } from "../../disk/known-damage.ts";
 import type { ManifestStat } from "./cut.ts";
 import { MISSING } from "../../disk/file-fault.ts";
@@ -56,6 +57,12 @@ export class HistoryGuard {
   readonly #deps: HistoryGuardDeps;
   readonly #floor = new SequenceFloor();
   readonly #instance: DatabaseInstance;
+  /**
+   * The database that the master has put in the place of the log's. `#instance` can't stand for it,
+   * because it advances only with the cuts, and there are none while shipping waits for the
+   * bucket.
+   */
+  readonly #replacement: DatabaseInstance;
   /** The `ManifestTracker.generation` of the last MANIFEST that has passed the checks. */
   #generation = 0;
   #manifestName = "";
@@ -70,6 +77,8 @@ export class HistoryGuard {
     this.#database = database;
     this.#deps = deps;
     this.#instance = new DatabaseInstance(database.location, deps);
+    const linkPrefix = `${database.location.name}@replacement`;
+    this.#replacement = new DatabaseInstance(database.location, deps, linkPrefix);
   }
 
   /**
@@ -155,28 +164,61 @@ export class HistoryGuard {
    * Checks whether the master has removed the database on purpose, and may start the timers that
    * this decision needs. It works without a cut, so it demands more evidence than `checkRemoved`:
    * the old LOCK and MANIFEST must be gone too.
+   *
+   * Set `wasIntended` if an earlier call has returned true. It then only checks that the database
+   * has not come back.
    */
-  async detectRemoval(): Promise<boolean> {
+  async detectRemoval(wasIntended: boolean): Promise<boolean> {
     if (!(await this.#instance.detectRemoval()) || !(await this.#instance.isLockGone())) {
       return false;
     }
 
     const { name, inode } = this.#database.manifest.position;
     const stat = await this.#deps.fs.stat(`${this.#database.location.path}/${name}`);
-    return String(stat?.inode) !== inode && (await this.#checkRemovalIntended());
+    return String(stat?.inode) !== inode && (wasIntended || (await this.#checkRemovalIntended()));
+  }
+
+  /**
+   * Records the IDENTITY and LOCK of the replacement that `instanceId` names, for
+   * `detectRemovalOfReplacement`. Records nothing until the replacement has an IDENTITY: a copy
+   * gets one only when the master opens it. Set `isNew` to forget an earlier replacement.
+   */
+  async rememberReplacement(instanceId: string, isNew: boolean): Promise<void> {
+    const { fs } = this.#deps;
+    const { location } = this.#database;
+    if (isNew) await this.#replacement.forget();
+    await this.#replacement.remember(
+      async () =>
+        (await fs.stat(`${location.path}/IDENTITY`)) !== undefined &&
+        (await databaseInstanceId(fs, location)) === instanceId,
+    );
+  }
+
+  /**
+   * Like `detectRemoval`, but for the replacement that `rememberReplacement` was last called for.
+   * One that had no IDENTITY yet was never open, so any change to it counts as the master's work.
+   */
+  async detectRemovalOfReplacement(): Promise<boolean> {
+    const wasRemoved = (await this.#replacement.detectRemoval()) ?? true;
+    if (!wasRemoved || !(await this.#replacement.isLockGone())) return false;
+
+    // A master that has the next database open has survived, even if no cut has seen that database.
+    const isOpenAgain = this.#deps.isLocked(`${this.#database.location.path}/LOCK`);
+    return await this.#checkRemovalIntended(isOpenAgain);
   }
 
   /**
    * Returns whether the master is known to have removed its database on purpose. That requires
    * `checkMasterSurvived`, which is false if the master has died, and while a timer that it may
-   * start is still running. Also false if a starting master has removed the only copy of the rows.
+   * start is still running. `hasSurvived` replaces that check. Also false if a starting master has
+   * removed the only copy of the rows.
    */
-  async #checkRemovalIntended(): Promise<boolean> {
+  async #checkRemovalIntended(hasSurvived = false): Promise<boolean> {
     const { name } = this.#database.location;
     if (this.#isStarting && this.#isOnlyCopyOfRows() && !(await this.#deps.mayHaveCopied(name))) {
       return false;
     }
-    return this.#deps.checkMasterSurvived(name);
+    return hasSurvived || this.#deps.checkMasterSurvived(name);
   }
 
   /**
@@ -265,8 +307,9 @@ export class HistoryGuard {
   }
 
   /** Deletes the guard's hard links to the database's IDENTITY and LOCK. */
-  close(): Promise<void> {
-    return this.#instance.forget();
+  async close(): Promise<void> {
+    await this.#instance.forget();
+    await this.#replacement.forget();
   }
 
   /**
