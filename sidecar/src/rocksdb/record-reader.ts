@@ -434,12 +434,16 @@ export function unknownType(type: number): Rejection | undefined {
 }
 
 /**
- * Returns offset and reason if a file's end is `torn` at invalid bytes. That includes zeros,
- * because RocksDB preallocates a WAL or MANIFEST without changing its size. Undefined for any other
+ * Returns offset and reason if a file's end is `torn` at invalid bytes. Undefined for any other
  * state, including a record that is only incomplete, and invalid bytes at the end of a recycled
  * WAL.
+ *
+ * Zeros are invalid too, because RocksDB preallocates a WAL or MANIFEST without changing its size.
+ * They are excused within the first `foundBytes`, which may be older than a power failure. Such a
+ * failure often leaves zeros, and RocksDB skips them when it opens the database.
  */
-export function unreadableEnd(state: RecordState): string | undefined {
+export function unreadableEnd(state: RecordState, foundBytes: number): string | undefined {
   if (state.kind !== "torn" || state.cause === "partial") return undefined;
+  if (state.cause === "zeros" && state.offset < foundBytes) return undefined;
   return `offset ${state.offset}: ${state.reason}`;
 }

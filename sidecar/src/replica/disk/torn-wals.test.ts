@@ -1,9 +1,19 @@
-import { appendFile, readdir, readFile, stat, truncate, writeFile } from "node:fs/promises";
-import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import {
+  appendFile,
+  readdir,
+  readFile,
+  rename,
+  stat,
+  symlink,
+  truncate,
+  writeFile,
+} from "node:fs/promises";
+import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { ModelDatabase } from "../ship/testing/model-database.ts";
-import { deadline, World } from "../testing/replica-world.ts";
+import { rowsOf } from "../ship/testing/recover.ts";
+import { deadline, World, type Member } from "../testing/replica-world.ts";
 
 // The rule: with two-phase commit no master opens a WAL whose first batch is incomplete.
 let world: World;
@@ -71,3 +81,43 @@ test("a WAL stays as it is without two-phase commit", async () => {
   await member.lead();
   expect(await size()).toBe(50);
 });
+
+// The rule: zeros that a power failure may have left at the end of a file are no damage.
+describe.each(["walFile", "manifestFile"] as const)("zeros at the end of the %s", (file) => {
+  test("don't cost a primary its unshipped writes", async () => {
+    const { member, database } = await world.primary();
+    await member.die();
+    await database.put(3);
+    await appendFile(database[file], Buffer.alloc(4096));
+    await member.restart();
+
+    expect(await member.reconcile()).toMatchObject({ state: "Ahead" });
+    await member.lead();
+    member.shipper?.recordMasterStart();
+    await expectNoDamage(member, database);
+    expect(rowsOf(await world.files(), "db")?.size).toBe(34);
+  });
+
+  test("are accepted in a database that appears while the master runs", async () => {
+    const { member } = await world.primary();
+    member.shipper?.recordMasterStart();
+    const path = `${member.directory}/late`;
+    const database = await member.create("../late");
+    await database.put(3);
+    await appendFile(database[file], Buffer.alloc(4096));
+    await rename(database.path, path);
+    await symlink(path, database.path);
+
+    await expectNoDamage(member, database);
+    expect(rowsOf(await world.files(), "late")?.size).toBe(4);
+  });
+});
+
+/** Expects barriers to succeed while the master recovers the database, and once it writes to it. */
+async function expectNoDamage(member: Member, database: ModelDatabase): Promise<void> {
+  await member.barrier();
+  await database.switchWal();
+  await database.put(1);
+  await member.barrier();
+  expect(member.damage.error).toBeUndefined();
+}

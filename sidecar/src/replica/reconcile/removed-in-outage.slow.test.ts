@@ -9,6 +9,7 @@ import {
 } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
+import { untilAborted } from "../../base/concurrency/scope.ts";
 import { databaseNames } from "../../log/format/image-state.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, World, type Member } from "../testing/replica-world.ts";
@@ -25,6 +26,8 @@ let shard: ModelDatabase;
 /** So many more entries are stored. The put after them gets no answer. */
 let entriesLeft: number;
 let storesWithoutAnswer: boolean;
+/** The put that hangs goes on when this resolves. */
+let bucketReturns: PromiseWithResolvers<void>;
 
 beforeEach(async () => {
   world = await World.open();
@@ -36,11 +39,13 @@ beforeEach(async () => {
   await primary.checkpoint();
   entriesLeft = Infinity;
   storesWithoutAnswer = false;
+  bucketReturns = Promise.withResolvers();
   const put = world.bucket.putIfAbsent.bind(world.bucket);
   world.bucket.putIfAbsent = async (key, bytes, call) => {
     if (!key.startsWith("log/") || entriesLeft-- > 0) return await put(key, bytes, call);
     if (storesWithoutAnswer) await put(key, bytes, call);
-    return await sleep<never>(600_000, undefined, { signal: call.signal, ref: false });
+    await untilAborted(bucketReturns.promise, call.signal!);
+    return await put(key, bytes, call);
   };
 });
 afterEach(() => world.close());
@@ -72,6 +77,13 @@ async function replace(megabytes = 0, identity = "next"): Promise<void> {
 async function endTerm(): Promise<void> {
   await primary.die();
   entriesLeft = Infinity;
+}
+
+/** Lets the bucket store the put that hangs, and so many more entries. */
+function endOutage(moreEntries = Infinity): void {
+  entriesLeft = moreEntries;
+  bucketReturns.resolve();
+  bucketReturns = Promise.withResolvers();
 }
 
 async function expectRepair(): Promise<void> {
@@ -199,6 +211,41 @@ describe.each(Object.entries(firstReplacements))("a replacement that is seen %s"
     await endTerm();
     await expectRepair();
   });
+
+  test("is shipped if the master replaces it again, and the bucket returns in time", async () => {
+    await replace(0, "second");
+    await sleep(CHECKS_MS);
+    endOutage();
+    await primary.barrier();
+    expect(await identityInLog()).toBe("second");
+  });
+
+  test.each(Object.entries(lossesOfReplacement))(
+    "is repaired if it %s, and the bucket returns in time",
+    async (_loss, lose) => {
+      await lose();
+      await sleep(CHECKS_MS);
+      endOutage();
+      await until(() => primary.damage.error !== undefined);
+      await endTerm();
+      await expectRepair();
+      expect(await identityInLog()).not.toBe("second");
+    },
+  );
+});
+
+test("a database is no damage if the master creates it again after its removal was cut", async () => {
+  entriesLeft = 0;
+  remove();
+  await until(() => noted() === "");
+  await sleep(CHECKS_MS);
+  await stallRounds();
+  for (const identity of ["first", "second"]) {
+    await replace(0, identity);
+    await sleep(CHECKS_MS);
+  }
+  await endTerm();
+  await expectShipped("second");
 });
 
 test("a copy that gets its IDENTITY only when the master opens it is no damage", async () => {
@@ -217,19 +264,13 @@ test("a copy that gets its IDENTITY only when the master opens it is no damage",
 });
 
 test("a second replacement is no damage if the bucket returns only to store the first", async () => {
-  const put = world.bucket.putIfAbsent.bind(world.bucket);
-  const returns = Promise.withResolvers<void>();
-  world.bucket.putIfAbsent = async (key, bytes, call) => {
-    if (key.startsWith("log/")) await returns.promise;
-    return await put(key, bytes, call);
-  };
+  entriesLeft = 0;
   for (const identity of ["first", "second"]) {
     await replace(0, identity);
     await sleep(CHECKS_MS);
   }
 
-  entriesLeft = 1;
-  returns.resolve();
+  endOutage(0);
   await until(() => entriesLeft < 0);
   await sleep(CHECKS_MS);
   expect(await identityInLog()).toBe("first");

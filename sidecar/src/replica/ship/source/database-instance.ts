@@ -124,6 +124,15 @@ export class DatabaseInstance {
     );
   }
 
+  /**
+   * Returns true if the database was taken from its directory while a process had it open, and the
+   * process has not closed it right afterward. Records the time like `detectRemoval`.
+   */
+  async detectRemovalWhileOpen(): Promise<boolean> {
+    if ((await this.detectRemoval()) !== false || this.#held === undefined) return false;
+    return !(await this.#isInPlace("LOCK"));
+  }
+
   /** Returns true if this database's recorded LOCK file (the same inode) is now in `directory`. */
   async hasMovedTo(directory: string): Promise<boolean> {
     const stat = await this.#deps.fs.stat(`${directory}/LOCK`);

@@ -41,6 +41,11 @@ export class DatabaseSet {
   readonly removed = new Map<string, string>();
   /** The names of the databases whose removal a cut has confirmed, and not only `findRemovals`. */
   readonly #removedInCut = new Set<string>();
+  /**
+   * The databases that have left `all` while their removal is still in flight, by name. The master
+   * may create another database in the same directory, which `findRemovals` must record.
+   */
+  readonly #forgotten = new Map<string, ShippedDatabase>();
   #cut: Cut | undefined;
   #hasSeenAny = false;
 
@@ -78,6 +83,7 @@ export class DatabaseSet {
    * Starts tracking a database, creates the folder for its hard links, and returns the database.
    */
   async add(location: DatabaseLocation): Promise<ShippedDatabase> {
+    await this.#stopWatching(location.name);
     await this.#deps.links.addFolder(location.name);
     const database: ShippedDatabase = new ShippedDatabase(location, {
       ...this.#deps,
@@ -94,7 +100,7 @@ export class DatabaseSet {
   /**
    * Reads each database's MANIFEST up to the cut, and records which databases the master has
    * removed or replaced. For a deleted database, it also decides whether the log keeps it for now.
-   * Throws the errors of `ShippedDatabase.follow`.
+   * Throws the errors of `ShippedDatabase.follow` and `HistoryGuard.checkReplacement`.
    */
   async follow(cut: Cut, signal: AbortSignal): Promise<void> {
     this.#cut = cut;
@@ -102,6 +108,7 @@ export class DatabaseSet {
       const part = cut.databases.get(database.name);
       if (part?.manifest !== undefined) this.#removedMs.delete(database.name);
       if (part !== undefined) await database.follow(part, signal);
+      if (this.removed.get(database.name)) await database.guard.checkReplacement();
       if (database.isGone || database.isKeptInLog) {
         database.keepInLog(await this.#deps.decideKeepInLog(database, signal));
       }
@@ -143,13 +150,15 @@ export class DatabaseSet {
    * bucket, and so takes no cuts. Does nothing unless the master is running.
    */
   async findRemovals(): Promise<void> {
-    for (const database of this.all) {
+    const forgotten = [...this.#forgotten.values()].filter(({ name }) => this.removed.has(name));
+    for (const database of [...this.all, ...forgotten]) {
       const { name, guard, location } = database;
       if (this.#deps.master() !== "Running") return;
-      if (!this.#removedInCut.has(name) && !(await guard.detectRemoval(this.removed.has(name)))) {
-        this.removed.delete(name);
-      } else {
+      if (this.#removedInCut.has(name) || (await guard.detectRemoval(this.removed.has(name)))) {
         await this.#noteRemoval(database);
+      } else if (!database.replaced) {
+        // A replaced database has not come back. A cut has only reset its guard.
+        this.removed.delete(name);
       }
       if (this.#removedMs.has(name) && (await databaseInstanceId(this.#deps.fs, location)) !== "") {
         this.#removedMs.delete(name);
@@ -205,6 +214,10 @@ export class DatabaseSet {
    */
   async forgetRemoved(): Promise<void> {
     const { links, shipped } = this.#deps;
+    for (const name of this.#forgotten.keys()) {
+      if (!this.removed.has(name)) await this.#stopWatching(name);
+    }
+
     for (const database of this.all) {
       const { name } = database;
       if (!database.isGone || shipped.filesOf(name).length > 0) continue;
@@ -217,7 +230,15 @@ export class DatabaseSet {
       this.#byName.delete(name);
       this.#removedMs.delete(name);
       this.all = this.all.filter((each) => each !== database);
+      this.#forgotten.set(name, database);
     }
+  }
+
+  /** Makes `findRemovals` ignore a forgotten database, and deletes the links that it has made. */
+  async #stopWatching(name: string): Promise<void> {
+    const database = this.#forgotten.get(name);
+    this.#forgotten.delete(name);
+    await database?.guard.close();
   }
 
   /**

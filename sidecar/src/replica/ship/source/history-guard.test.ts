@@ -1,4 +1,4 @@
-import { rmSync } from "node:fs";
+import { appendFileSync, rmSync } from "node:fs";
 import { ModelDatabase } from "../testing/model-database.ts";
 import { Bench, type BenchOptions } from "../testing/harness.ts";
 import {
@@ -103,6 +103,20 @@ const goingBack: readonly (readonly [string, () => Promise<unknown>, RegExp])[] 
           /is damaged at offset/,
         ] as const,
     ),
+  ),
+  ...Object.entries(faultsOfNewRecord).map(
+    ([fault, damage]) =>
+      [
+        `the last record of a WAL ${fault}, and the next WAL has begun before it is read`,
+        async () => {
+          const { walFile } = database;
+          const record = damage(Buffer.from(database.batch()));
+          await database.switchWal();
+          appendFileSync(walFile, record);
+          appendFileSync(database.walFile, database.batch());
+        },
+        /with a later WAL after it/,
+      ] as const,
   ),
   ["CURRENT is removed", () => unlink(`${database.path}/CURRENT`), /CURRENT is missing/],
   ["CURRENT has a wrong bit", () => flip(`${database.path}/CURRENT`, 1), /CURRENT is damaged/],

@@ -208,6 +208,18 @@ export class HistoryGuard {
   }
 
   /**
+   * Throws `DamageFound` if another program has taken the replacement away while the master had it
+   * open. The other checks can miss that, because they are about the database that the log has.
+   */
+  async checkReplacement(): Promise<void> {
+    if (!(await this.#replacement.detectRemovalWhileOpen())) return;
+    for (const { path } of this.#deps.others()) {
+      if (await this.#replacement.hasMovedTo(path)) return;
+    }
+    throw databaseGone(this.#database.location);
+  }
+
+  /**
    * Returns whether the master is known to have removed its database on purpose. That requires
    * `checkMasterSurvived`, which is false if the master has died, and while a timer that it may
    * start is still running. `hasSurvived` replaces that check. Also false if a starting master has

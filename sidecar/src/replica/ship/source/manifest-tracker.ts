@@ -58,6 +58,8 @@ export class ManifestTracker {
   #former: ManifestState | undefined;
   /** The numbers of the previous MANIFEST's tables that this MANIFEST has not listed so far. */
   #droppedTables = new Set<number>();
+  /** The MANIFEST's size when its database was first measured, or 0 if it was created later. */
+  #foundBytes = 0;
   /** Counts how often the tracker has begun to read a MANIFEST. */
   generation = 0;
 
@@ -102,11 +104,11 @@ export class ManifestTracker {
   }
 
   /**
-   * Describes a last edit that has its full length but can't be read. Returns undefined if there is
-   * no such edit.
+   * Describes the invalid bytes after the last whole edit. Returns undefined if there are none, or
+   * only zeros that a power failure may have left.
    */
   get unreadableEnd(): string | undefined {
-    return unreadableEnd(this.#cursor.state);
+    return unreadableEnd(this.#cursor.state, this.#foundBytes);
   }
 
   /** Returns the file offset after the last whole edit or atomic group that was read. */
@@ -320,6 +322,7 @@ export class ManifestTracker {
     this.#handle = file;
 
     this.generation++;
+    this.#foundBytes = this.#name === "" ? stat.size : 0;
     // A MANIFEST that has lost a flush must not become the baseline for the next one.
     if (this.#name !== "" && !this.beganOlder) this.#former = this.#state;
     this.#droppedTables = new Set([...(this.#former?.tables() ?? [])].map(({ number }) => number));

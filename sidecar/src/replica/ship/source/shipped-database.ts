@@ -102,6 +102,8 @@ export class ShippedDatabase implements CutDatabase {
   readonly #current: CurrentFile;
   readonly guard: HistoryGuard;
   readonly #deps: ShippedDatabaseDeps;
+  /** A cut has found WALs of the database that the directory holds now. */
+  #hasMeasuredWals = false;
 
   constructor(location: DatabaseLocation, given: ShippedDatabaseDeps) {
     const requireCheckpoint = (cause: CheckpointCause): void =>
@@ -183,8 +185,18 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /** Finds and retains new WALs, and measures all WALs for a cut. Returns them oldest first. */
-  walSizes(): Promise<WalSizes> {
-    return this.wals.sizes();
+  async walSizes(): Promise<WalSizes> {
+    const sizes = await this.wals.sizes();
+    const newest = sizes.findLast(({ size }) => size > 0)?.number ?? 0;
+    for (const { number, size } of sizes) {
+      const file = this.wals.get(number);
+      if (file === undefined) continue;
+      if (!this.#hasMeasuredWals) file.foundBytes = size;
+      file.isContinued ||= number < newest;
+    }
+
+    this.#hasMeasuredWals ||= sizes.length > 0;
+    return sizes;
   }
 
   /** Returns true if the WALs and the MANIFEST are certain to be as the cut has measured them. */
@@ -650,6 +662,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   async replace(what = "was replaced by another database"): Promise<void> {
     this.replaced = true;
+    this.#hasMeasuredWals = false;
     this.#flushedBelow = 0;
     this.#announced = undefined;
     this.#passedBelow = 0;

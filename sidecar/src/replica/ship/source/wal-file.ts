@@ -5,6 +5,7 @@ import type { FileSystem } from "../../../base/file-system.ts";
 import type { Access, ImagePath } from "../../../log/format/entry.ts";
 import type { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
 import { WalCursor, type WalFeed } from "../../../rocksdb/wal-cursor.ts";
+import { walProblem } from "../../../rocksdb/wal-problem.ts";
 import { WalHandle } from "./wal-handle.ts";
 
 /** The bytes that are read and checked in one step, which blocks the event loop for 2 to 5 ms. */
@@ -77,6 +78,13 @@ export class WalFile {
    * because the master has deleted it or has exited.
    */
   final = false;
+  /**
+   * Its size when its database was first measured, or 0 if it was created later. A power failure
+   * may have left invalid bytes within that size.
+   */
+  foundBytes = 0;
+  /** A later WAL has data. */
+  isContinued = false;
   /** The master has deleted or archived it. */
   gone = false;
   /**
@@ -141,7 +149,7 @@ export class WalFile {
    * unsupported record, a failed read, or a failed copy.
    */
   get problem(): MetaMasterError | undefined {
-    return this.cursor.problem() ?? this.#readError ?? this.copyProblem;
+    return this.cursor.problem() ?? this.#readError ?? this.copyProblem ?? this.#holeError();
   }
 
   /** Returns the error of the last read, if it failed. Unlike damage, it may go away on a retry. */
@@ -207,6 +215,16 @@ export class WalFile {
   /** Closes the file once a read in progress has finished. */
   close(): Promise<void> {
     return this.#handle.close();
+  }
+
+  /** Returns an error if the WAL ends with new invalid bytes, although a later WAL continues it. */
+  #holeError(): MetaMasterError | undefined {
+    const { state } = this.cursor;
+    if (!this.isContinued || state.kind !== "torn" || state.cause === "partial") return undefined;
+    if (state.offset < this.foundBytes) return undefined;
+
+    const reason = `${state.reason}, with a later WAL after it`;
+    return walProblem(this.file, { kind: "corrupt", offset: state.offset, reason, final: false });
   }
 
   /**

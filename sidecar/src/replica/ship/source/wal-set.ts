@@ -257,12 +257,12 @@ export class WalSet {
   }
 
   /**
-   * Returns the damage if a WAL that can still grow ends with a full-length record that can't be
-   * read. No barrier can cover such a record. Otherwise returns undefined.
+   * Returns the damage if a WAL that can still grow ends with invalid bytes. No barrier can cover
+   * the record that was there. Otherwise returns undefined.
    */
   unreadableEnd(): Damage | undefined {
-    for (const { file, cursor, final } of this.files) {
-      const end = final ? undefined : unreadableEnd(cursor.state);
+    for (const { file, cursor, final, foundBytes } of this.files) {
+      const end = final ? undefined : unreadableEnd(cursor.state, foundBytes);
       if (end !== undefined) return { path: file, fault: `is damaged at ${end}` };
     }
     return undefined;

@@ -279,7 +279,7 @@ export class WalStream {
   /**
    * Marks the cut's WALs as final if they were complete when they were measured. A batch in a later
    * WAL proves that, and so does the master's exit (`hasEnded`). Reports a gap if a WAL ends in an
-   * incomplete record although a later WAL has data.
+   * incomplete or invalid record although a later WAL has data.
    */
   #finalize(hasEnded: boolean): void {
     let laterHasBatch = false;
@@ -289,7 +289,7 @@ export class WalStream {
       if ((laterHasBatch || hasEnded) && file.seen === size && !file.final) {
         file.final = true;
         const { state } = file.cursor;
-        if (laterHasBatch && state.kind === "torn" && state.cause !== "zeros") {
+        if (laterHasBatch && state.kind === "torn") {
           // A master that was killed and has opened the database again leaves such a WAL.
           this.#report(
             `WAL ${number} ends in half a record (offset ${state.offset}) and a later one holds data`,
