@@ -154,6 +154,11 @@ scenario.slow(
       },
     );
     const reconciledMs = Math.round(performance.now() - startMs);
+    // Kubernetes' own controllers write each object's first status, and are slower than the operator.
+    await eventually("all objects have a status", haveAllAStatus, {
+      timeoutMs: RECONCILE_MS_MAX,
+      intervalMs: 1000,
+    });
     await sleep(SETTLE_MS);
     const versions = await resourceVersions();
     const before = await operatorMetrics(cluster);
@@ -192,6 +197,18 @@ async function scaledToZero(): Promise<number> {
   const path = 'jsonpath={.items[*].status.conditions[?(@.type=="Ready")].reason}';
   const reasons = await cluster.kubectl(["get", "mmc", "-l", "many", "-o", path]);
   return reasons.split(" ").filter((reason) => reason === "ScaledToZero").length;
+}
+
+/** Returns whether the controller manager has seen each StatefulSet and PodDisruptionBudget. */
+async function haveAllAStatus(): Promise<boolean> {
+  const path =
+    'jsonpath={range .items[*]}{.metadata.generation} {.status.observedGeneration}{"\\n"}{end}';
+  const lines = await cluster.kubectl(["get", "statefulsets,poddisruptionbudgets", "-o", path]);
+  return lines
+    .trim()
+    .split("\n")
+    .map((line) => line.split(" "))
+    .every(([generation, observed]) => generation === observed);
 }
 
 /** Returns the resource versions of the resources and of all objects that the operator creates. */
