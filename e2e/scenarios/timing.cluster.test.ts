@@ -155,7 +155,7 @@ scenario.slow(
     );
     const reconciledMs = Math.round(performance.now() - startMs);
     // Kubernetes' own controllers write each object's first status, and are slower than the operator.
-    await eventually("all objects have a status", haveAllAStatus, {
+    await eventually("all objects have a status", areAllObserved, {
       timeoutMs: RECONCILE_MS_MAX,
       intervalMs: 1000,
     });
@@ -200,7 +200,7 @@ async function scaledToZero(): Promise<number> {
 }
 
 /** Returns whether the controller manager has seen each StatefulSet and PodDisruptionBudget. */
-async function haveAllAStatus(): Promise<boolean> {
+async function areAllObserved(): Promise<boolean> {
   const path =
     'jsonpath={range .items[*]}{.metadata.generation} {.status.observedGeneration}{"\\n"}{end}';
   const lines = await cluster.kubectl(["get", "statefulsets,poddisruptionbudgets", "-o", path]);

@@ -106,6 +106,7 @@ describe.each(["walFile", "manifestFile"] as const)("zeros at the end of the %s"
     await database.put(3);
     await appendFile(database[file], Buffer.alloc(4096));
     await rename(database.path, path);
+    // The model keeps writing to its old path.
     await symlink(path, database.path);
 
     await expectNoDamage(member, database);

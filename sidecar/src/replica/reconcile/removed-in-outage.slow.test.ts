@@ -74,12 +74,20 @@ async function replace(megabytes = 0, identity = "next"): Promise<void> {
   renameSync(next.path, shard.path);
 }
 
+/** Replaces the database once for each IDENTITY, and gives the primary time to see each one. */
+async function replaceInTurn(identities: readonly string[]): Promise<void> {
+  for (const identity of identities) {
+    await replace(0, identity);
+    await sleep(CHECKS_MS);
+  }
+}
+
 async function endTerm(): Promise<void> {
   await primary.die();
   entriesLeft = Infinity;
 }
 
-/** Lets the bucket store the put that hangs, and so many more entries. */
+/** Lets the bucket store the put that hangs, and then `moreEntries` further entries. */
 function endOutage(moreEntries = Infinity): void {
   entriesLeft = moreEntries;
   bucketReturns.resolve();
@@ -151,7 +159,7 @@ const firstReplacements: Readonly<Record<string, () => Promise<void>>> = {
   },
 };
 
-/** From now on, the master has each database open that is no longer in its directory. */
+/** From now on, the master keeps holding a database's LOCK after the database is removed. */
 function keepRemovedDatabasesOpen(): void {
   primary.isLocked = (path) => existsSync(path);
 }
@@ -188,10 +196,7 @@ describe.each(Object.entries(firstReplacements))("a replacement that is seen %s"
   });
 
   test("is no damage if the master replaces it again", async () => {
-    for (const identity of ["second", "third"]) {
-      await replace(0, identity);
-      await sleep(CHECKS_MS);
-    }
+    await replaceInTurn(["second", "third"]);
     await endTerm();
     await expectShipped("third");
   });
@@ -213,8 +218,7 @@ describe.each(Object.entries(firstReplacements))("a replacement that is seen %s"
   });
 
   test("is shipped if the master replaces it again, and the bucket returns in time", async () => {
-    await replace(0, "second");
-    await sleep(CHECKS_MS);
+    await replaceInTurn(["second"]);
     endOutage();
     await primary.barrier();
     expect(await identityInLog()).toBe("second");
@@ -240,10 +244,7 @@ test("a database is no damage if the master creates it again after its removal w
   await until(() => noted() === "");
   await sleep(CHECKS_MS);
   await stallRounds();
-  for (const identity of ["first", "second"]) {
-    await replace(0, identity);
-    await sleep(CHECKS_MS);
-  }
+  await replaceInTurn(["first", "second"]);
   await endTerm();
   await expectShipped("second");
 });
@@ -265,10 +266,7 @@ test("a copy that gets its IDENTITY only when the master opens it is no damage",
 
 test("a second replacement is no damage if the bucket returns only to store the first", async () => {
   entriesLeft = 0;
-  for (const identity of ["first", "second"]) {
-    await replace(0, identity);
-    await sleep(CHECKS_MS);
-  }
+  await replaceInTurn(["first", "second"]);
 
   endOutage(0);
   await until(() => entriesLeft < 0);

@@ -157,7 +157,8 @@ export class DatabaseSet {
       if (this.#removedInCut.has(name) || (await guard.detectRemoval(this.removed.has(name)))) {
         await this.#noteRemoval(database);
       } else if (!database.replaced) {
-        // A replaced database has not come back. A cut has only reset its guard.
+        // `detectRemoval` is also false once a cut has accepted the replacement and reset the guard.
+        // The record must stay in that case.
         this.removed.delete(name);
       }
       if (this.#removedMs.has(name) && (await databaseInstanceId(this.#deps.fs, location)) !== "") {

@@ -112,6 +112,7 @@ const goingBack: readonly (readonly [string, () => Promise<unknown>, RegExp])[] 
           const { walFile } = database;
           const record = damage(Buffer.from(database.batch()));
           await database.switchWal();
+          // Without an await between these two writes, one cut sees both.
           appendFileSync(walFile, record);
           appendFileSync(database.walFile, database.batch());
         },

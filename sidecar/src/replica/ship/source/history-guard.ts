@@ -58,9 +58,8 @@ export class HistoryGuard {
   readonly #floor = new SequenceFloor();
   readonly #instance: DatabaseInstance;
   /**
-   * The database that the master has put in the place of the log's. `#instance` can't stand for it,
-   * because it advances only with the cuts, and there are none while shipping waits for the
-   * bucket.
+   * The database with which the master has replaced the one in the log. `#instance` moves on to a
+   * new database only in a cut, and no cuts are taken while shipping waits for the bucket.
    */
   readonly #replacement: DatabaseInstance;
   /** The `ManifestTracker.generation` of the last MANIFEST that has passed the checks. */
@@ -196,7 +195,8 @@ export class HistoryGuard {
 
   /**
    * Like `detectRemoval`, but for the replacement that `rememberReplacement` was last called for.
-   * One that had no IDENTITY yet was never open, so any change to it counts as the master's work.
+   * If that replacement had no IDENTITY yet, it was never open, so its removal needs no evidence
+   * from its LOCK.
    */
   async detectRemovalOfReplacement(): Promise<boolean> {
     const wasRemoved = (await this.#replacement.detectRemoval()) ?? true;
@@ -222,8 +222,8 @@ export class HistoryGuard {
   /**
    * Returns whether the master is known to have removed its database on purpose. That requires
    * `checkMasterSurvived`, which is false if the master has died, and while a timer that it may
-   * start is still running. `hasSurvived` replaces that check. Also false if a starting master has
-   * removed the only copy of the rows.
+   * start is still running. A caller with other evidence sets `hasSurvived` to skip that check.
+   * Also false if a starting master has removed the only copy of the rows.
    */
   async #checkRemovalIntended(hasSurvived = false): Promise<boolean> {
     const { name } = this.#database.location;
