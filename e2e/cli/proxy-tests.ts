@@ -56,13 +56,11 @@ export function proxyTests(program: () => string): void {
   /** Called for every request; the default master answers in upper case. */
   let answer: (request: string, socket: Socket) => void;
   let sent: number;
-  let isAdopting: boolean;
   const sockets: Socket[] = [];
 
   beforeEach(async () => {
     barriers = [];
     sent = 0;
-    isAdopting = false;
     answer = (request, socket) => {
       sent += request.length;
       socket.write(request.toUpperCase());
@@ -83,8 +81,6 @@ export function proxyTests(program: () => string): void {
         clock,
         logger: silent,
         problems,
-        checkDatabases: async () => undefined,
-        isAdopting: () => isAdopting,
         program: program(),
         connectionsMax: CONNECTIONS_MAX,
         barrier: (signal) =>
@@ -189,18 +185,6 @@ export function proxyTests(program: () => string): void {
     expect(received()).toBe("");
     barriers[1]?.resolve();
     await until(() => received() === "ONE");
-  });
-
-  test("replies don't wait for the first upload of existing databases", async () => {
-    isAdopting = true;
-    const { socket, received } = await client();
-    socket.write("one");
-    await until(() => received() === "ONE");
-    expect(barriers).toEqual([]);
-    isAdopting = false;
-    socket.write("two");
-    await until(() => barriers.length === 1);
-    expect(received()).toBe("ONE");
   });
 
   test("what was held when leadership is lost is never delivered", async () => {

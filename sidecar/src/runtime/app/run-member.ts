@@ -11,11 +11,7 @@ import { hostNames } from "../../base/system/host-names.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
 import { runTask } from "../../base/concurrency/run-task.ts";
 import { Problems } from "../../base/problems.ts";
-import { DirectConnections } from "../durability/direct-connections.ts";
 import { MasterInspector, type MasterInspectorDeps } from "../durability/master-inspector.ts";
-import { checkReplyProgram, REPLY_PROGRAM } from "../durability/native-replies.ts";
-import { ReplyEvidence } from "../durability/reply-evidence.ts";
-import { ReplyProxy } from "../durability/reply-proxy.ts";
 import { SyncServer } from "../durability/sync-server.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { LoadedConfig } from "../config/load-config.ts";
@@ -35,7 +31,6 @@ import { stopLeftMaster } from "../pod/stop-left-master.ts";
 import { replicatedPaths } from "../durability/synced-files.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
-import type { CachedBarrier } from "../../member/cached-barrier.ts";
 import { CurrentFile } from "../../replica/ship/source/current-file.ts";
 import { lockDirectory, watchLock } from "./lock-directory.ts";
 import { storesOf } from "./connect-bucket.ts";
@@ -45,12 +40,13 @@ import { makeHoldServer, makeProbes, makeServingCheck } from "./hold-server.ts";
 import { makeMember, type MadeMember } from "./make-member.ts";
 import { ListedMembers } from "./member-list.ts";
 import { MemberListeners } from "./member-listeners.ts";
+import { makeProxies } from "./proxies/make-proxies.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { ProtectionLogger } from "./protection-logger.ts";
 import { checkLocalFormats } from "../../member/local-formats.ts";
 import { RunningMember } from "./running-member.ts";
-import { holdersOf, lockHolders } from "../proc/lock-holders.ts";
-import { healthCheckOf, layerConfigOf, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
+import { holdersOf } from "../proc/lock-holders.ts";
+import { layerConfigOf, lockDirectoriesOf, syncSocketOf } from "./layer-config.ts";
 import { freeSpaceToStart, removeUndoFiles } from "../../replica/disk/files/own-folders.ts";
 import { watchQuarantines } from "./watch-quarantines.ts";
 import type { Wiring } from "./wiring.ts";
@@ -253,7 +249,7 @@ function environmentOf(
  */
 async function runWithMasterServices(run: ServedRun, master: Master): Promise<MemberEnd> {
   const { problems, scope, inBackground, made, served } = run;
-  const proxies = makeProxies(run);
+  const proxies = makeProxies({ ...run, files: masterFilesOf(run) });
   for (const proxy of proxies) await proxy.checkAddress();
   served.proxies = proxies;
 
@@ -324,74 +320,6 @@ function startMemberList(run: ServedRun): void {
   const listed = new ListedMembers({ ...system, logger, problems, made, leaseMs, requests });
   served.members = listed.list;
   inBackground((signal) => listed.run(signal));
-}
-
-/**
- * Starts a background watch for clients that bypass the proxy and connect directly to the master.
- * Makes its findings available to the status, and returns the watch.
- */
-function watchDirectConnections(run: ServedRun): DirectConnections {
-  const { config, system, logger, served, inBackground } = run;
-  // With `HoldProcess` this process runs the probes that have a port.
-  const kubeletProbes = run.master.container !== undefined && config.gate !== "HoldProcess";
-  const hasCommand =
-    config.health.exec !== undefined || config.probes.some(({ port }) => port === undefined);
-  const direct = new DirectConnections({
-    clock: system.clock,
-    masters: config.proxy.map(({ master }) => master),
-    probes: { isLocal: kubeletProbes || hasCommand, isRemote: kubeletProbes },
-    masterPids: () => lockHolders(lockDirectoriesOf(config)()).map(({ pid }) => pid),
-    isServing: () => served.board.state.writable,
-    durableLagMs: () => 1000 * (served.member.status.ship?.durableLagSeconds ?? 0),
-  });
-  served.direct = direct;
-  inBackground((signal) => direct.run({ ...system, logger, problems: served.checks }, signal));
-  return direct;
-}
-
-/**
- * Creates one proxy for each item of the setting `proxy`, for the caller to run. If there are any,
- * it also starts the background checks of whether they protect the writes: one for clients that
- * bypass them, and one of the master's replies.
- */
-function makeProxies(run: ServedRun): readonly ReplyProxy[] {
-  const { config, system, logger, problems, served } = run;
-  if (config.proxy.length === 0) return [];
-  checkReplyProgram(REPLY_PROGRAM);
-  const direct = watchDirectConnections(run);
-
-  const files = masterFilesOf(run);
-  // The role is not enough, because it stays `Primary` while the master restarts in place.
-  const isServing = (): boolean =>
-    files.isServing() && served.member.status.masterStart?.elapsedMs === undefined;
-  const hasHealthCheck = healthCheckOf(config).type !== "None";
-  const replies = new ReplyEvidence({ ...files, isServing, hasHealthCheck });
-  served.replies = replies;
-  served.board.onRole(() => replies.serving.notify());
-  run.inBackground((signal) => replies.run({ ...system, logger, problems: served.checks }, signal));
-
-  const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
-    const { member } = served;
-    await member.barrier(signal);
-    return member.cachedBarrier();
-  };
-  const isAdopting = (): boolean => served.member.adoption === "Uploading";
-  return config.proxy.map(
-    (each) =>
-      new ReplyProxy(each, {
-        ...system,
-        logger,
-        problems,
-        barrier,
-        isAdopting,
-        checkDatabases: (signal) => served.member.checkDatabases(signal),
-        program: REPLY_PROGRAM,
-        onConnection: (port, isOpen) => {
-          direct.recordOwnConnection(port, each.master.port, isOpen);
-          if (isOpen) replies.recordClient();
-        },
-      }),
-  );
 }
 
 /**

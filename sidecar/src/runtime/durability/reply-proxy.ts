@@ -49,10 +49,6 @@ export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection"> 
   readonly problems: Problems;
   /** Resolves when everything that the master wrote before the call is durable. */
   readonly barrier: (signal: AbortSignal) => Promise<CachedBarrier>;
-  /** Databases from before the cluster are being uploaded for the first time. */
-  readonly isAdopting: () => boolean;
-  /** Takes the place of the barrier during that upload: `Member.checkDatabases`. */
-  readonly checkDatabases: (signal: AbortSignal) => Promise<void>;
   /** The path of `hold-replies`. */
   readonly program: string;
   readonly connectionsMax?: number;
@@ -62,8 +58,7 @@ export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection"> 
  * Stands between the clients and a master that does not call the barrier, while this member is
  * primary. A reply is held back until everything that the master had written when it sent the reply
  * is durable, so no client ever learns of a write that could still be lost (external synchrony:
- * Nightingale et al., OSDI 2006). The exception is the first upload of adopted databases, during
- * which replies wait only for a check of the databases.
+ * Nightingale et al., OSDI 2006).
  */
 export class ReplyProxy {
   readonly #config: ReplyProxyConfig;
@@ -206,19 +201,12 @@ export class ReplyProxy {
 
   /**
    * Retries the barrier until it succeeds, and sets `hasReplied`. The result says for how long, and
-   * while which files are unchanged, later replies may reuse this barrier. During the first upload
-   * of adopted databases, which may take hours, it only checks the databases.
+   * while which files are unchanged, later replies may reuse this barrier.
    */
   async #waitUntilDurable(signal: AbortSignal): Promise<CachedBarrier> {
-    const { barrier, isAdopting, checkDatabases } = this.#deps;
     let cachedBarrier = NOT_REUSABLE;
-    if (isAdopting()) {
-      await this.#retry.retryUntilSuccess(() => checkDatabases(signal), signal);
-      return cachedBarrier;
-    }
-
     await this.#retry.retryUntilSuccess(async () => {
-      cachedBarrier = await barrier(signal);
+      cachedBarrier = await this.#deps.barrier(signal);
     }, signal);
     this.#hasReplied = true;
     return cachedBarrier;
