@@ -1,4 +1,5 @@
 import { dirname } from "node:path";
+import { Mutex } from "../../base/concurrency/mutex.ts";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import { isZeros } from "../../log/format/chunks.ts";
 import type { Directories } from "./files/directories.ts";
@@ -20,6 +21,7 @@ export class AppendFiles {
   readonly #access: FileAccess;
   /** The open handles by path, with the most recently used one last. */
   readonly #open = new Map<string, FileHandle>();
+  readonly #opening = new Mutex();
   readonly #unsynced = new Set<string>();
   #copies = 0;
 
@@ -125,18 +127,34 @@ export class AppendFiles {
   }
 
   /**
-   * Returns a cached or new handle for reading and writing. Creates a missing file and its
-   * directories, and replaces a file that has a second hard link or another owner with a copy.
-   * Beyond `OPEN_MAX` handles, it closes the least recently used one.
+   * Returns a cached or new handle for reading and writing. Files are opened one at a time, so that
+   * parallel callers get the same handle. Otherwise each of them could replace the file by a copy
+   * of its own, and only the writes to the last copy would survive.
    */
   async #openFile(path: string): Promise<FileHandle> {
-    const known = this.#open.get(path);
-    if (known !== undefined) {
-      this.#open.delete(path);
-      this.#open.set(path, known);
-      return known;
-    }
+    return (
+      this.#useCached(path) ??
+      (await this.#opening.runExclusive(
+        async () => this.#useCached(path) ?? (await this.#openAndCache(path)),
+      ))
+    );
+  }
 
+  /** Returns the file's handle if it is open, and marks it as the most recently used one. */
+  #useCached(path: string): FileHandle | undefined {
+    const known = this.#open.get(path);
+    if (known === undefined) return undefined;
+    this.#open.delete(path);
+    this.#open.set(path, known);
+    return known;
+  }
+
+  /**
+   * Opens a file, and caches its handle. Creates a missing file and its directories, and replaces a
+   * file that has a second hard link or another owner with a copy. Beyond `OPEN_MAX` handles, it
+   * closes the least recently used one.
+   */
+  async #openAndCache(path: string): Promise<FileHandle> {
     await this.#directories.ensure(dirname(path));
     const stat = await this.#fs.stat(path);
     if (stat === undefined) this.#directories.markChanged(dirname(path));
