@@ -60,3 +60,32 @@ export function storedBlock(bytes: Uint8Array): Uint8Array | undefined {
     frame.readUIntLE(HEADER_BYTES, BLOCK_HEADER_BYTES) === size * 8 + 1;
   return isStored ? frame.subarray(start) : undefined;
 }
+
+/**
+ * Returns the length of the zstd frame at the start of `bytes`, from the headers of the frame and
+ * its blocks (RFC 8878, 3.1.1). Undefined if `bytes` don't begin with a complete frame.
+ */
+export function frameLength(bytes: Uint8Array): number | undefined {
+  const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  if (frame.length < HEADER_BYTES || frame.readUInt32LE(0) !== MAGIC) return undefined;
+
+  const descriptor = frame.readUInt8(4);
+  const isSingleSegment = (descriptor & 0b10_0000) !== 0;
+  const windowBytes = isSingleSegment ? 0 : 1;
+  const dictionaryBytes = [0, 1, 2, 4][descriptor & 0b11]!;
+  const contentSizeBytes = [isSingleSegment ? 1 : 0, 2, 4, 8][descriptor >>> 6]!;
+  const checksumBytes = (descriptor & 0b100) === 0 ? 0 : 4;
+
+  let at = 5 + windowBytes + dictionaryBytes + contentSizeBytes;
+  for (let isLast = false; !isLast;) {
+    if (at + BLOCK_HEADER_BYTES > frame.length) return undefined;
+    const header = frame.readUIntLE(at, BLOCK_HEADER_BYTES);
+    isLast = (header & 1) === 1;
+    // A run-length block stores one byte, and its size says how often that byte is repeated.
+    const isRunLength = ((header >>> 1) & 0b11) === 1;
+    at += BLOCK_HEADER_BYTES + (isRunLength ? 1 : header >>> 3);
+  }
+
+  const length = at + checksumBytes;
+  return length <= frame.length ? length : undefined;
+}

@@ -47,7 +47,7 @@ describe.each([
 
   test.each([
     ["too much output", (frame: Uint8Array) => frame, -1, "it expands to more than"],
-    ["a cut frame", (frame: Uint8Array) => frame.subarray(0, -5), 0, "unexpected end of file"],
+    ["a cut frame", (frame: Uint8Array) => frame.subarray(0, -5), 0, "it is not a complete frame"],
     [
       "bytes after the frame",
       (frame: Uint8Array) => Buffer.concat([frame, Buffer.from("junk")]),
@@ -60,7 +60,13 @@ describe.each([
       0,
       "bytes follow the frame",
     ],
-    ["no frame", () => new Uint8Array(size), 0, "unknown frame descriptor"],
+    [
+      "a second frame that would fit",
+      (frame: Uint8Array) => Buffer.concat([frame, frame]),
+      size,
+      "bytes follow the frame",
+    ],
+    ["no frame", () => new Uint8Array(size), 0, "it is not a complete frame"],
     [
       "a flipped bit",
       (frame: Uint8Array) => {
@@ -120,6 +126,12 @@ test.each([1, 131_072, 131_073, 1_000_000])("%i stored bytes are a frame", async
   expect(Buffer.from(back).equals(bytes)).toBe(true);
   expect(target.subarray(length).every((byte) => byte === 0xaa)).toBe(true);
   expect(() => storeFrame([bytes], target.subarray(0, length - 1))).toThrow(RangeError);
+});
+
+test("a frame of repeated bytes, which has run-length blocks, is decompressed", async () => {
+  const bytes = Buffer.alloc(1 << 20, 7);
+  const back = await zstd.decompress(await zstd.compress(bytes), bytes.length);
+  expect(bytes.equals(back)).toBe(true);
 });
 
 test("no bytes make a frame too, and fit a limit of 0", async () => {

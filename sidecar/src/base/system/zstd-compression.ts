@@ -6,7 +6,7 @@ import {
   type ZstdOptions,
 } from "node:zlib";
 import type { Compression } from "../compression.ts";
-import { storedBlock, storeFrame } from "../stored-frame.ts";
+import { frameLength, storedBlock, storeFrame } from "../stored-frame.ts";
 import { ZstdFrames } from "../zstd-frames.ts";
 import { MetaMasterError, messageOf } from "../errors.ts";
 import { errnoOf } from "./node-file-errors.ts";
@@ -110,61 +110,43 @@ export class ZstdCompression implements Compression {
     const stored = storedBlock(bytes);
     if (stored !== undefined && stored.length <= maxBytes) return Buffer.from(stored);
 
-    let result: Decompressed;
+    // Some versions of node:zlib ignore the bytes after a frame, and others read further frames.
+    const length = frameLength(bytes);
+    if (length === undefined) throw corrupt("it is not a complete frame", bytes.length);
+    if (length < bytes.length) {
+      throw corrupt(`${bytes.length - length} bytes follow the frame`, bytes.length);
+    }
+
+    let content: Buffer;
     try {
-      result = await decompressWithInfo(bytes, maxBytes);
+      content = await decompressFrame(bytes, maxBytes);
     } catch (error) {
       throw corrupt(explain(error, maxBytes), bytes.length, error);
     }
 
-    if (result.buffer.length > maxBytes) {
+    if (content.length > maxBytes) {
       throw corrupt(`it expands to more than ${maxBytes} bytes`, bytes.length);
     }
-    // node:zlib ignores bytes after the first frame.
-    const read = result.engine.bytesWritten;
-    if (read !== bytes.length) {
-      throw corrupt(`${bytes.length - read} bytes follow the frame`, bytes.length);
-    }
-    return result.buffer;
+    return content;
   }
 }
 
-/** The result of node:zlib with `info: true`, which Node's types don't know. */
-interface Decompressed {
-  readonly buffer: Buffer;
-  readonly engine: { readonly bytesWritten: number };
-}
-
-function isDecompressed(result: object): result is Decompressed {
-  return "buffer" in result && Buffer.isBuffer(result.buffer) && "engine" in result;
-}
-
-/**
- * Decompresses the first frame in `bytes`, and also reports how many input bytes zstd has read.
- * Throws zlib's errors.
- */
-async function decompressWithInfo(bytes: Uint8Array, maxBytes: number): Promise<Decompressed> {
-  const withInfo = {
+/** Decompresses one frame, in the thread pool if it is large. Throws zlib's errors. */
+async function decompressFrame(bytes: Uint8Array, maxBytes: number): Promise<Buffer> {
+  const options = {
     // zlib refuses a limit of 0.
     maxOutputLength: Math.max(1, maxBytes),
     params: { [constants.ZSTD_d_windowLogMax]: WINDOW_LOG_MAX },
-    info: true,
   };
+  if (bytes.length <= SYNC_BYTES_MAX) return zstdDecompressSync(bytes, options);
+
   // zlib refuses chunks below 64.
   const chunkSize = Math.max(64, Math.min(CHUNK_BYTES_MAX, maxBytes + 1));
-
-  const result: object =
-    bytes.length <= SYNC_BYTES_MAX
-      ? zstdDecompressSync(bytes, withInfo)
-      : await new Promise((resolve, reject) => {
-          zstdDecompress(bytes, { ...withInfo, chunkSize }, (error, output) =>
-            error === null ? resolve(output) : reject(error),
-          );
-        });
-  if (!isDecompressed(result)) {
-    throw new TypeError("this version of Node does not report how many bytes zstd read");
-  }
-  return result;
+  return await new Promise((resolve, reject) => {
+    zstdDecompress(bytes, { ...options, chunkSize }, (error, output) =>
+      error === null ? resolve(output) : reject(error),
+    );
+  });
 }
 
 /** Returns why zlib could not decompress a frame, as a phrase for an error message. */
