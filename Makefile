@@ -1,6 +1,7 @@
 # `make` itself works with any Node >= 20. `make deps` brings the version that runs everything else.
 export PATH := $(CURDIR)/node_modules/.bin:$(PATH)
-JEST = sh scripts/isolated.sh node --experimental-vm-modules --experimental-import-text --no-warnings node_modules/jest/bin/jest.js
+# The variable also reaches the processes that a test starts. A leaked file then fails the test.
+JEST = NODE_OPTIONS="--throw-deprecation $$NODE_OPTIONS" sh scripts/isolated.sh node --experimental-vm-modules --experimental-import-text --no-warnings node_modules/jest/bin/jest.js
 NATIVE = dist/sidecar/app
 NEEDS = sh scripts/needs.sh $(firstword $(MAKECMDGOALS))
 SEEDS ?= 10000
@@ -205,6 +206,11 @@ node_modules/.installed: package-lock.json
 	@$(NEEDS) node
 	@echo "Installing the npm packages ..."
 	@$(NPM_INSTALL)
+	@touch $@
+
+# scripts/test.js asks for it.
+.ci/newest-node/node_modules/.installed: .ci/newest-node/package-lock.json
+	@cd .ci/newest-node && $(NPM_INSTALL)
 	@touch $@
 
 docs/node_modules/.installed: docs/package-lock.json

@@ -1,7 +1,7 @@
 version: 2
 updates:
   - package-ecosystem: npm
-    directories: ["/", "/docs"]
+    directories: ["/", "/docs", "/.ci/newest-node"]
     schedule:
       interval: weekly
     groups:

@@ -6,13 +6,16 @@
  * Beyond the basic tests it runs those of one turn (e2e/tools/rotation.ts). The variable `TURN`
  * chooses it, and by default the commit does. `FILES` is a pattern that selects test files.
  *
+ * `NEWEST_NODE=always` runs the suites with the Node.js of .ci/newest-node instead of the project's
+ * own. `NEWEST_NODE=in-its-turn` does so in one turn only.
+ *
  * The last line is `N passed, N failed` for all suites. A skipped test counts as failed.
  */
-import { spawn, spawnSync } from "node:child_process";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { availableParallelism, constants, setPriority } from "node:os";
-import { resolve } from "node:path";
+import { delimiter, resolve } from "node:path";
 import { ALL_TESTS } from "../e2e/tools/all-tests.ts";
 import {
   filesOfTurn,
@@ -44,6 +47,8 @@ const BASIC_SEEDS = { from: 465, seeds: 16 };
 const BENCH_SAMPLE = "failover,barrier,reply,encryption,requests,successor,durability,restore";
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
+const NEWEST_NODE_MODULES = ".ci/newest-node/node_modules";
+const NEWEST_NODE_TURN = 0;
 
 const turn = chooseTurn();
 const filesInFull = ALL_TESTS ? [] : filesOfTurn(readFullRun(), turn);
@@ -87,6 +92,25 @@ function chooseTurn() {
   const head = spawnSync("git", ["rev-parse", "HEAD"], { encoding: "utf8" });
   // In GitHub's containers, git refuses a checkout that belongs to another user.
   return turnOfCommit(head.status === 0 ? head.stdout : (process.env.GITHUB_SHA ?? "0"));
+}
+
+/**
+ * Returns the Node.js program for the suites. If `NEWEST_NODE` asks for the newest one, this
+ * installs it and puts it first in `PATH`.
+ */
+function prepareNode() {
+  const when = process.env.NEWEST_NODE;
+  const usesNewest = when === "always" || (when === "in-its-turn" && turn === NEWEST_NODE_TURN);
+  if (!usesNewest) return process.execPath;
+
+  execFileSync("make", ["--silent", `${NEWEST_NODE_MODULES}/.installed`], { stdio: "inherit" });
+  const folder = resolve(NEWEST_NODE_MODULES, "node/bin");
+  process.env.PATH = `${folder}${delimiter}${process.env.PATH}`;
+
+  const program = `${folder}/node`;
+  const version = execFileSync(program, ["--version"], { encoding: "utf8" }).trim();
+  process.stdout.write(`The suites run on Node.js ${version}, as with NEWEST_NODE=always.\n`);
+  return program;
 }
 
 /** Chooses the seeds of a suite of the simulator. @param {keyof typeof SEEDS} name */
@@ -219,7 +243,7 @@ function start({ command, isIsolated = false }, inBackground) {
   const startMs = performance.now();
   const output = inBackground ? "pipe" : "inherit";
   const wrapper = isIsolated ? ["sh", "scripts/isolated.sh"] : [];
-  const [program = "", ...args] = [...wrapper, process.execPath, ...command];
+  const [program = "", ...args] = [...wrapper, node, ...command];
   const child = spawn(program, args, { stdio: ["ignore", output, output] });
   /** @type {Buffer[] | undefined} */
   let kept = [];
@@ -291,6 +315,9 @@ const mistakes = wanted
 if (!Number.isInteger(turn) || turn < 0 || turn >= TURNS) {
   mistakes.push(`There is no turn ${process.env.TURN}: use a number from 0 to ${TURNS - 1}.`);
 }
+if (![undefined, "always", "in-its-turn"].includes(process.env.NEWEST_NODE)) {
+  mistakes.push(`There is no NEWEST_NODE=${process.env.NEWEST_NODE}: use always or in-its-turn.`);
+}
 for (const mistake of mistakes) process.stderr.write(`${mistake}\n`);
 // oxlint-disable-next-line no-restricted-properties -- this is the entry point
 if (mistakes.length > 0 || process.argv.includes("--check")) process.exit(mistakes.length);
@@ -298,6 +325,9 @@ if (mistakes.length > 0 || process.argv.includes("--check")) process.exit(mistak
 process.env.TURN = `${turn}`;
 process.env.METAMASTER_FILES_OF_TURN = filesInFull.join(" ");
 if (!ALL_TESTS) process.stdout.write(`${turnText(wanted)}\n`);
+const node = prepareNode();
+// The variable also reaches the processes that a test starts. A leaked file then fails the test.
+process.env.NODE_OPTIONS = `--throw-deprecation ${process.env.NODE_OPTIONS ?? ""}`;
 rmSync(RESULTS, { recursive: true, force: true });
 mkdirSync(RESULTS, { recursive: true });
 const total = { passed: 0, failed: 0 };
