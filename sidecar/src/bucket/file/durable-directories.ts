@@ -1,7 +1,8 @@
 import { constants } from "node:fs";
-import { mkdir, open, stat } from "node:fs/promises";
+import { lstat, mkdir, open } from "node:fs/promises";
 import { dirname } from "node:path";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
+import { followFolder, subfolderMode, type FolderAccess } from "./folder-access.ts";
 
 /** Calls fsync on `directory`, so that the names in it survive a power failure. */
 export async function syncDirectory(directory: string): Promise<void> {
@@ -14,16 +15,15 @@ export async function syncDirectory(directory: string): Promise<void> {
 }
 
 /**
- * Gives `directory` the owner, group and mode of its parent. Members that run as another user must
- * be able to write in a folder that root has created.
+ * Gives a subfolder the access that follows from the bucket's folder. Leaves a symbolic link alone,
+ * because it could lead anywhere.
  */
-async function inheritAccess(directory: string): Promise<void> {
-  const { uid, gid, mode } = await stat(dirname(directory));
+async function setAccess(directory: string, access: FolderAccess): Promise<void> {
+  if (!(await lstat(directory)).isDirectory()) return;
   const flags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW;
   const handle = await open(directory, flags);
   try {
-    await handle.chown(uid, gid);
-    await handle.chmod(mode & 0o7777);
+    await followFolder(handle, access);
   } finally {
     await handle.close();
   }
@@ -44,20 +44,19 @@ export class DurableDirectories {
 
   /**
    * Creates `directory` and its missing parents, and syncs their names to disk. Remembers them, so
-   * that the next call does nothing. If this process is root, a new folder gets the owner and mode
-   * of its parent.
+   * that the next call does nothing. New and existing folders get the permissions that follow from
+   * `access`, which is that of the root.
    */
-  async ensure(directory: string): Promise<void> {
+  async ensure(directory: string, access: FolderAccess): Promise<void> {
     if (this.#known.has(directory)) return;
     const parent = dirname(directory);
-    await this.ensure(parent);
+    await this.ensure(parent, access);
     try {
-      await mkdir(directory);
-      // A network share may refuse this. Such a share maps root to another user anyway.
-      if (process.geteuid?.() === 0) await inheritAccess(directory).catch(() => undefined);
+      await mkdir(directory, subfolderMode(access));
     } catch (error) {
       if (errnoOf(error) !== "EEXIST") throw error;
     }
+    await setAccess(directory, access);
     await syncDirectory(parent);
     this.#known.add(directory);
   }

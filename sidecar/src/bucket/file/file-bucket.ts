@@ -1,4 +1,4 @@
-import { constants } from "node:fs";
+import { constants, type BigIntStats } from "node:fs";
 import { link, open, readdir, rename, stat, unlink, type FileHandle } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -25,6 +25,7 @@ import {
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { fileBucketError } from "./file-bucket-errors.ts";
 import { FileListing } from "./file-listing.ts";
+import { followFolder, type FolderAccess } from "./folder-access.ts";
 import { checkKeyPrefix, fullKey } from "../keys.ts";
 import { checkGet, listLimit } from "../limits.ts";
 import { ProgressWatch, type Transfer } from "../progress-watch.ts";
@@ -77,17 +78,20 @@ export class FileBucket implements Bucket {
    * system was unmounted, or that the folder was replaced.
    */
   readonly #rootInode: bigint;
+  /** The owner and the mode of the root folder when it was last checked. */
+  #access: FolderAccess;
   #sweptMs: number | undefined;
   #closed = false;
 
-  private constructor(config: FileBucketConfig, deps: FileBucketDeps, rootInode: bigint) {
+  private constructor(config: FileBucketConfig, deps: FileBucketDeps, root: BigIntStats) {
     this.url = pathToFileURL(join(config.root, config.prefix)).href;
     this.#config = config;
     this.#clock = deps.clock;
     this.#random = deps.random;
     this.#watch = new ProgressWatch(deps.clock);
     this.#directories = new DurableDirectories(config.root);
-    this.#rootInode = rootInode;
+    this.#rootInode = root.ino;
+    this.#access = accessOf(root);
     this.#listing = new FileListing(config.root);
   }
 
@@ -104,7 +108,7 @@ export class FileBucket implements Bucket {
       const advice = `To start a new bucket, run: mkdir -p ${config.root}`;
       throw rootMissing(config.root, found === undefined, advice);
     }
-    return new FileBucket(config, deps, found.ino);
+    return new FileBucket(config, deps, found);
   }
 
   /**
@@ -293,6 +297,7 @@ export class FileBucket implements Bucket {
       const [temporary, handle] = await this.#createTemporary();
       try {
         try {
+          await followFolder(handle, this.#access);
           await copyTo(handle, source, signal, onProgress);
           await handle.sync();
           onProgress();
@@ -320,7 +325,7 @@ export class FileBucket implements Bucket {
   async #createTemporary(): Promise<[string, FileHandle]> {
     const folder = join(this.#config.root, temporaryFolder);
     const path = join(folder, Buffer.from(this.#random.bytes(16)).toString("hex"));
-    const handle = await this.#inFolder(folder, () => open(path, "wx", 0o666));
+    const handle = await this.#inFolder(folder, () => open(path, "wx", 0o600));
     await this.#deleteOldTemporaries(folder, handle);
     return [path, handle];
   }
@@ -331,7 +336,7 @@ export class FileBucket implements Bucket {
    */
   async #inFolder<T>(folder: string, work: () => Promise<T>): Promise<T> {
     try {
-      await this.#directories.ensure(folder);
+      await this.#directories.ensure(folder, this.#access);
       return await work();
     } catch (error) {
       if (errnoOf(error) !== "ENOENT") throw error;
@@ -339,7 +344,7 @@ export class FileBucket implements Bucket {
 
     await this.#checkRoot();
     this.#directories.forget();
-    await this.#directories.ensure(folder);
+    await this.#directories.ensure(folder, this.#access);
     return work();
   }
 
@@ -382,7 +387,7 @@ export class FileBucket implements Bucket {
 
   /**
    * Throws `BucketNotFound` if the bucket's root folder is gone, and `BucketUnavailable` if it was
-   * replaced or unmounted since the bucket was opened.
+   * replaced or unmounted since the bucket was opened. Otherwise it records the folder's access.
    */
   async #checkRoot(): Promise<void> {
     const { root } = this.#config;
@@ -398,7 +403,12 @@ export class FileBucket implements Bucket {
       );
     }
     if (found.ino !== this.#rootInode) throw rootReplaced(this.url, root);
+    this.#access = accessOf(found);
   }
+}
+
+function accessOf({ uid, gid, mode }: BigIntStats): FolderAccess {
+  return { uid: Number(uid), gid: Number(gid), mode: Number(mode) };
 }
 
 /**
