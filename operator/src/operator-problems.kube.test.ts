@@ -36,6 +36,45 @@ test("an object of someone else is left alone, and the cluster is created once i
   await fixture.untilCondition("Degraded", /^False/);
 });
 
+const labels = { app: "another" };
+const podSpec = { containers: [{ name: "other", image: "none" }] };
+const selector = { matchLabels: labels };
+
+test.each<[kind: string, suffix: string, apiVersion: string, fields: object]>([
+  [
+    "StatefulSet",
+    "",
+    "apps/v1",
+    { spec: { selector, template: { metadata: { labels }, spec: podSpec } } },
+  ],
+  ["Service", "-primary", "v1", { spec: { ports: [{ port: 1 }] } }],
+  [
+    "RoleBinding",
+    "",
+    "rbac.authorization.k8s.io/v1",
+    { roleRef: { apiGroup: "rbac.authorization.k8s.io", kind: "ClusterRole", name: "view" } },
+  ],
+  ["Lease", "", "coordination.k8s.io/v1", {}],
+  ["Pod", "-7", "v1", { spec: podSpec }],
+])(
+  "nothing of a cluster is applied while someone else's %s has one of its names",
+  async (kind, suffix, apiVersion, fields) => {
+    const { name, server } = fixture;
+    await fixture.create({ apiVersion, kind, metadata: { name: name + suffix }, ...fields });
+    await fixture.apply({
+      backup: { bucket: { url: `s3://backups/${name}` }, schedule: "0 * * * *" },
+    });
+    await fixture.untilCondition(
+      "Degraded",
+      new RegExp(`^True SpecNotApplied ${kind} ${name}${suffix}: An object with this name exists`),
+    );
+    const kinds =
+      "serviceaccounts,roles,rolebindings,clusterrolebindings,services,pdb,leases,statefulsets,cronjobs,jobs";
+    const ours = `--selector=metamaster.io/cluster=${name}`;
+    expect(await server.kubectl(["get", kinds, ours, "--output=name"])).toBe("");
+  },
+);
+
 test("a cluster whose objects would have the names of another cluster's objects is rejected", async () => {
   const { name } = fixture;
   await fixture.apply();

@@ -42,9 +42,13 @@ async function adopt(from: string | RegExp = "", to = "", flags = ["--durability
   const items = objectsOf(text.replaceAll("kvrocks", name)) as [V1Service, V1StatefulSet];
   const { template, volumeClaimTemplates: [claim] = [] } = items[1].spec!;
   const spec: V1PodSpec = { ...template.spec!, volumes: [{ name: "storage", emptyDir: {} }] };
+  const ownerReferences = [{ apiVersion: "apps/v1", kind: "StatefulSet", name, uid: "1" }];
   const created = [
     object("ServiceAccount", "default"),
-    object("Pod", "", { metadata: { ...template.metadata, name: `${name}-0` }, spec }),
+    object("Pod", "", {
+      metadata: { ...template.metadata, name: `${name}-0`, ownerReferences },
+      spec,
+    }),
     object("PersistentVolumeClaim", `storage-${name}-0`, { spec: claim?.spec }),
   ];
   await fixture.create({ apiVersion: "v1", kind: "List", items: [...items, ...created] });
@@ -88,6 +92,10 @@ test("beside the old StatefulSet, the operator only checks, and reports a name t
   await fixture.create(object("Service", `${name}-primary`, { spec: { ports: [{ port: 1 }] } }));
   await fixture.create(resource);
   await fixture.untilCondition("Degraded", /^True SpecNotApplied .*the operator did not create it/);
+  expect([await fixture.isGone("role"), await fixture.isGone("serviceaccount")]).toEqual([
+    true,
+    true,
+  ]);
   expect(await plugin.run("status", name)).toMatchObject({
     code: 5,
     out: expect.stringContaining("not adopted yet"),
@@ -105,12 +113,14 @@ test("beside the old StatefulSet, the operator only checks, and reports a name t
   );
   await fixture.expectNoWrites(3000);
   expect((await fixture.statefulSet()).metadata?.ownerReferences).toBeUndefined();
+  expect((await fixture.get("role"))["rules"]).toBeNull();
 
   // An accident, such as `helm uninstall`, doesn't start the members. The label of a cutover does.
   await server.kubectl(["delete", `sts/${name}`, `pod/${name}-0`]);
   await fixture.untilCondition("Degraded", /was deleted without a cutover/);
   await server.kubectl(["label", `pvc/storage-${name}-0`, `metamaster.io/cluster=${name}`]);
   await fixture.until("the members start", async () => !(await fixture.isGone("statefulset")));
+  expect(JSON.stringify((await fixture.get("role"))["rules"])).toContain(`${name}-0`);
 });
 
 test("aliases get a slice, and a Service that can't serve them is reported", async () => {

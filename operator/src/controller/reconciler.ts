@@ -25,7 +25,7 @@ import { FINALIZER, namespaceOf } from "../objects/metadata.ts";
 import { outdatedSidecar, restartedAt, type Rendering } from "../objects/rendering.ts";
 import { withPullSecrets } from "../objects/user-pod.ts";
 import { nothing, type Action } from "./action.ts";
-import { accountsOf, applyObjects } from "./apply.ts";
+import { accountsOf, applyObjects, refuseForeignObjects } from "./apply.ts";
 import { Backups } from "./backups/backups.ts";
 import { MemberVolumes } from "./changes/member-volumes.ts";
 import { PodUpdater } from "./changes/pod-updater.ts";
@@ -285,7 +285,6 @@ export class Reconciler {
 
     let changed: boolean;
     try {
-      await memory.founding.writeInitialPermit(context);
       changed = await this.#apply(context, next, change, canary);
     } catch (error) {
       if (!(error instanceof RejectedError)) throw error;
@@ -425,14 +424,16 @@ export class Reconciler {
   /**
    * Builds and applies all Kubernetes objects of the cluster, and returns whether any changed. The
    * StatefulSet gets the template of `canary` if that is given, and is scaled if `next` is
-   * `SetReplicas`. Throws a `RejectedError` if the API server rejects an object.
+   * `SetReplicas`. Throws a `RejectedError` if the API server rejects an object, or before any
+   * write if one of the cluster's names is someone else's.
    */
   async #apply(
-    { members, set, memory }: Context,
+    context: Context,
     next: Action,
     change: SafeChange,
     canary: Rendering | undefined,
   ): Promise<boolean> {
+    const { members, set, memory } = context;
     const { image, clusterWide } = this.#config;
     const { cluster } = change.ports;
     const first = memory.founding.allowedReplicas({ cluster, members }, cluster.spec.replicas);
@@ -449,13 +450,17 @@ export class Reconciler {
       existing: set,
     };
 
+    const manifests = clusterObjects(cluster, { ...config, canary });
+    await refuseForeignObjects(manifests, this.#deps);
+    await memory.founding.writeInitialPermit(context);
+
     // The API server must accept the template now, even if no pod gets it yet.
     if (set !== undefined && isNewChange(cluster, change)) {
       for (const manifest of clusterObjects(cluster, { ...config, canary: change.candidate })) {
         if (manifest.kind === "StatefulSet") await this.#deps.writer.dryRun(manifest, set);
       }
     }
-    const changed = await applyObjects(clusterObjects(cluster, { ...config, canary }), this.#deps);
+    const changed = await applyObjects(manifests, this.#deps);
     await this.#applyAliases(cluster);
     return changed;
   }
@@ -582,9 +587,18 @@ export class Reconciler {
     }
   }
 
-  /** Reconciles the cluster's initialization and its backups, and then writes the status. */
+  /**
+   * Reconciles the cluster's initialization and its backups, and then writes the status. Both wait
+   * for the operator's own StatefulSet, which shows that the cluster's names are no one else's.
+   */
   async #updateStatus(memory: Memory, state: ObservedState): Promise<void> {
     const { cluster } = state;
+    const set = this.#deps.store.get("StatefulSet", cluster.metadata.name, namespaceOf(cluster));
+    if (set === undefined) {
+      const { founding, backup, drill } = cluster.status ?? {};
+      return await this.#writeStatus(memory, { ...state, runs: { founding, backup, drill } });
+    }
+
     const founding = await memory.founding.reconcile(state);
     const forJobs = { ...state, cluster: withPullSecrets(cluster, this.#config.pullSecrets) };
     const runs = { ...(await memory.backups.reconcile(forJobs, founding)), founding };

@@ -71,6 +71,17 @@ export class Writer {
   }
 
   /**
+   * Throws `RejectedError` if an object with the manifest's name belongs to someone else. `current`
+   * is its cached version. Without one it asks the API server, because the store has only labeled
+   * objects.
+   */
+  async checkOwner(manifest: Manifest, current: KubeObject | undefined): Promise<void> {
+    const existing = current ?? (await this.#read(manifest));
+    const conflict = existing && ownershipConflict(existing, manifest);
+    if (conflict !== undefined) throw new RejectedError(manifest, conflict);
+  }
+
+  /**
    * Whether this manifest is the one that was last applied to `current`, and the object still has
    * its values or is unchanged since then.
    */
@@ -94,11 +105,8 @@ export class Writer {
     current: KubeObject | undefined,
     dryRun: boolean,
   ): Promise<KubeObject> {
-    // The store has only labeled objects, so ask the API server too. Otherwise someone else's
-    // object would be taken over, and later deleted with the cluster.
-    const existing = current ?? (await this.#read(manifest));
-    const conflict = existing && ownershipConflict(existing, manifest);
-    if (conflict !== undefined) throw new RejectedError(manifest, conflict);
+    // Someone else's object would be taken over, and later deleted with the cluster.
+    await this.checkOwner(manifest, current);
 
     const { metadata } = manifest;
     const annotations = { ...metadata.annotations, [APPLIED_ANNOTATION]: appliedDigest(manifest) };

@@ -26,7 +26,11 @@ async function deletedAfter(schedule: string, state: object): Promise<number | u
       current: () => undefined,
       listOf: () => [job],
     },
-    writer: { apply: async () => false, delete: async () => void (deleted ??= seconds) },
+    writer: {
+      checkOwner: async () => undefined,
+      apply: async () => false,
+      delete: async () => void (deleted ??= seconds),
+    },
     lookup: { podOfJob: async () => ({ metadata: created, status: { containerStatuses } }) },
     clock: { wallMs: () => START_MS + seconds * 1000, monotonicMs: () => seconds * 1000 },
   } as unknown as BackupsDeps);
@@ -74,7 +78,10 @@ test.each([
   const applied: V1CronJob[] = [];
   const backups = new Backups("i", {
     store: { get: () => undefined, current: () => undefined, listOf: () => [] },
-    writer: { apply: async (manifest: V1CronJob) => applied.push(manifest) },
+    writer: {
+      checkOwner: async () => undefined,
+      apply: async (manifest: V1CronJob) => applied.push(manifest),
+    },
     clock: { wallMs: () => START_MS, monotonicMs: () => 0 },
   } as unknown as BackupsDeps);
   let status: Status = {};

@@ -34,6 +34,7 @@ import {
   type Run,
 } from "../../objects/stores/cron-jobs.ts";
 import { locationOf } from "../../objects/stores/store-access.ts";
+import { refuseForeignObjects } from "../apply.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { isLedElsewhere } from "../conditions/no-primary.ts";
 import { RetryBackoff } from "../retry-backoff.ts";
@@ -56,8 +57,8 @@ type Results = Pick<RunStatus, "lastSuccess" | "lastFailure">;
 
 export interface BackupsDeps {
   readonly store: Pick<ObjectStore, "get" | "current" | "listOf">;
-  readonly writer: Pick<Writer, "apply" | "create" | "delete">;
-  readonly lookup: Pick<ApiLookup, "podOfJob" | "dryRunCreate">;
+  readonly writer: Pick<Writer, "apply" | "checkOwner" | "create" | "delete">;
+  readonly lookup: Pick<ApiLookup, "podOfJob" | "dryRunCreate" | "pod" | "lease">;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs">;
   readonly logger: Logger;
 }
@@ -146,9 +147,9 @@ export class Backups {
 
       const invalid = settingsError(cluster, run, clock.wallMs());
       if (invalid !== undefined) return invalid;
-      for (const manifest of runObjects(cluster, run, this.#image)) {
-        await writer.apply(manifest, store.current(manifest));
-      }
+      const manifests = runObjects(cluster, run, this.#image);
+      await refuseForeignObjects(manifests, this.#deps);
+      for (const manifest of manifests) await writer.apply(manifest, store.current(manifest));
       backoff.reset();
       return undefined;
     } catch (error) {

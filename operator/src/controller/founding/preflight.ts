@@ -31,6 +31,7 @@ import { servedPorts } from "../../objects/served-ports.ts";
 import { preflightPod } from "../../objects/stores/command-pods.ts";
 import { withPullSecrets } from "../../objects/user-pod.ts";
 import { nothing, wait } from "../action.ts";
+import { refuseForeignObjects } from "../apply.ts";
 import { commandFailure, podProblem } from "../backups/job-result.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import { hasHadPrimary } from "../failover.ts";
@@ -178,9 +179,9 @@ export class Preflight {
   }
 
   /**
-   * Applies the members' ServiceAccount and Role, and tries the other objects in dry runs. Returns
-   * why the StatefulSet, its pod or its volume would be refused. Throws a `RejectedError` for other
-   * objects.
+   * Applies the members' ServiceAccount and an empty Role, and tries the other objects in dry runs.
+   * Returns why the StatefulSet, its pod or its volume would be refused. Throws a `RejectedError`
+   * for other objects.
    */
   async #tryObjects(cluster: MetaMasterCluster): Promise<string | undefined> {
     const { store, writer, lookup } = this.#deps;
@@ -189,11 +190,20 @@ export class Preflight {
     const served = servedPorts(rendering.template);
     const config = { image, rendering, served, clusterWide, replicas: cluster.spec.replicas };
 
-    for (const manifest of clusterObjects(cluster, config)) {
+    const manifests = clusterObjects(cluster, config);
+    await refuseForeignObjects(manifests, this.#deps, cluster.metadata.name);
+
+    for (const manifest of manifests) {
       const current = store.current(manifest);
-      // The Job needs the ServiceAccount, and a dry run of the RoleBinding needs the Role.
-      if (manifest.kind === "ServiceAccount" || manifest.kind === "Role") {
+      if (manifest.kind === "ServiceAccount") {
+        // The Job needs it.
         await writer.apply(manifest, current);
+      } else if (manifest.kind === "Role") {
+        // A dry run of the RoleBinding needs a Role. It must grant nothing yet, because the pods
+        // with the members' names are still those of the old StatefulSet.
+        await writer.dryRun(manifest, current);
+        const { apiVersion, kind, metadata } = manifest;
+        await writer.apply({ apiVersion, kind, metadata }, current);
       } else if (manifest.kind === "StatefulSet") {
         // The old StatefulSet still has the real name.
         const metadata = { ...manifest.metadata, name: preflightName(cluster) };
