@@ -1,4 +1,4 @@
-import { mkdirSync, symlinkSync } from "node:fs";
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, expect, jest, test } from "@jest/globals";
@@ -8,6 +8,8 @@ import { type MemberProcess } from "./member-process.ts";
 import { PodObjects } from "./pod-objects.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
+import { CONFIG_ANNOTATION } from "../../api/src/labels.ts";
+import { StatusClient } from "../../operator/src/members/status-client.ts";
 import { findProblemFrom } from "../../api/src/problems.ts";
 
 // Members as users run them, elected through a Lease at a real API server. They have only the
@@ -91,6 +93,33 @@ test("a standby takes over from a killed or stopped primary, and the pods have r
   await alpha.untilRole("Primary");
   await untilLabel("beta", "");
   expect(await listKeys(await alpha.masterUrl())).toEqual(["first", "second"]);
+});
+
+test("only those who can read a member's pod get its status from another machine", async () => {
+  const alpha = await memberInPod("alpha");
+  writeFileSync(
+    alpha.config,
+    readFileSync(alpha.config, "utf8").replace(/^http:$/m, "$&\n  remoteAddress: 127.0.0.1:0"),
+  );
+  alpha.startKeyValueMaster();
+  await alpha.untilRole("Primary");
+  const url = /read-only, on (http:[\d/.:]+)/.exec(alpha.output)?.[1] ?? "";
+  const readAs = async (uid: string, config: string): Promise<string | undefined> => {
+    const pod = { metadata: { uid, annotations: { [CONFIG_ANNOTATION]: config } } };
+    return (await new StatusClient().read(url, pod))?.role;
+  };
+
+  const uid = await pods.uidOf("alpha");
+  const config = readFileSync(alpha.config, "utf8");
+  expect(await readAs(uid, config)).toBe("Primary");
+  // The operator reads a pod that has forged this member's address.
+  expect(await readAs(await pods.create("beta"), config)).toBeUndefined();
+  expect(await readAs(uid, "")).toBeUndefined();
+  expect((await fetch(`${url}/v1/status`)).status).toBe(403);
+  expect(await (await fetch(`${url}/primary`)).json()).toEqual({
+    role: "Primary",
+    primary: "alpha",
+  });
 });
 
 test("a sidecar that restarts in place does not wait for the end of its own lease", async () => {

@@ -131,7 +131,7 @@ describe.each([false, true])("a primary in a pod (HTTPS: %s)", (isTls) => {
       await put(master, "key", "value");
       const port = remotePort(member);
       expect(await probe(port, "/livez", isTls)).toBe(200);
-      expect(await probe(port, "/v1/status", isTls)).toBe(isTls ? 403 : 200);
+      expect(await probe(port, "/metrics", isTls)).toBe(isTls ? 403 : 200);
       await put(master, "key", "value");
       expect(openFiles() - before).toBeLessThan(target.limit + OWN_FILES_MAX);
     });

@@ -1,3 +1,4 @@
+import { statusHeaders } from "../../api/src/status-token.ts";
 import type { Json } from "../cluster/api-reader.ts";
 import { nodeNamed, type Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { accessKey, secretKey, type StoreServer } from "../servers/server.ts";
@@ -416,8 +417,9 @@ export class MetaCluster {
 
   /** Asks the sidecar of a pod for its status. */
   async memberStatus(pod: string): Promise<MemberStatus> {
-    const { status } = (await this.cluster.api.get("pod", pod)) as unknown as Pod;
-    const answer = await fetch(`http://${status.podIP ?? ""}:${SIDECAR_PORT}/v1/status`, {
+    const found = (await this.cluster.api.get("pod", pod)) as unknown as Pod;
+    const answer = await fetch(`http://${found.status.podIP ?? ""}:${SIDECAR_PORT}/v1/status`, {
+      headers: statusHeaders(found),
       signal: AbortSignal.timeout(CALL_MS),
     });
     return (await answer.json()) as MemberStatus;

@@ -25,6 +25,7 @@ const REQUEST_MS_MAX = 15_000;
 
 interface RequestOptions {
   readonly timeoutMs?: number;
+  readonly headers?: Readonly<Record<string, string>>;
 }
 
 interface RunOptions {
@@ -155,7 +156,7 @@ export class KubeApi {
   async #request(
     method: string,
     path: string,
-    { timeoutMs = REQUEST_MS_MAX }: RequestOptions,
+    { timeoutMs = REQUEST_MS_MAX, headers }: RequestOptions,
     body?: string,
   ): Promise<string> {
     const type = method === "PATCH" ? "merge-patch+json" : "json";
@@ -167,6 +168,7 @@ export class KubeApi {
           path,
           signal: AbortSignal.timeout(timeoutMs),
           headers: {
+            ...headers,
             host: "localhost",
             ...(body !== undefined && {
               "content-type": `application/${type}`,

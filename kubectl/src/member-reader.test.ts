@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import { statusHeaders } from "../../api/src/status-token.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { Failure, TimeoutFailure } from "./failure.ts";
 import { ApiError } from "./kube-api.ts";
@@ -12,8 +13,10 @@ class Api {
   readonly calls: string[] = [];
   /** Thrown by requests to pods. */
   proxyError: Error | undefined;
+  headers: object | undefined;
 
-  async text(): Promise<string> {
+  async text(_path: string, options: { readonly headers?: object } = {}): Promise<string> {
+    this.headers = options.headers;
     this.calls.push("proxy");
     if (this.proxyError !== undefined) throw this.proxyError;
     return answer;
@@ -26,6 +29,13 @@ class Api {
 }
 
 const pod = (name: string): object => ({ metadata: { name } });
+
+test("the request through the API server's proxy has the pod's status token", async () => {
+  const api = new Api();
+  const target = { metadata: { name: "m-0", uid: "1" } };
+  await new MemberReader(api, new SystemClock()).read(target);
+  expect(api.headers).toEqual(statusHeaders(target));
+});
 
 test("behind a firewall, members are asked through kubectl exec from then on", async () => {
   const api = new Api();

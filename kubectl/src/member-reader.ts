@@ -1,4 +1,5 @@
 import type { V1Pod } from "@kubernetes/client-node";
+import { statusHeaders } from "../../api/src/status-token.ts";
 import { HTTP_PORT, SIDECAR_CONTAINER } from "../../crds/src/index.ts";
 import { nameOf } from "../../operator/src/base/object.ts";
 import { servesHttps } from "../../operator/src/members/observe-members.ts";
@@ -54,7 +55,7 @@ export class MemberReader {
     const name = nameOf(pod);
     if (this.failures.has(name)) return undefined;
     try {
-      return parseMemberReport(await this.#fetchStatus(name, servesHttps(pod)));
+      return parseMemberReport(await this.#fetchStatus(pod));
     } catch (error) {
       this.failures.set(name, reasonOf(error));
       return undefined;
@@ -64,14 +65,18 @@ export class MemberReader {
   /**
    * Fetches a member's status as JSON text through the API server's proxy, and remembers which way
    * works. It falls back to `kubectl exec` only if the proxy gives no response and has not reached
-   * any member yet. `isPrivate` skips the proxy: it means that the sidecar requires a client
-   * certificate, which the API server doesn't have.
+   * any member yet. It skips the proxy if the sidecar requires a client certificate, which the API
+   * server doesn't have.
    */
-  async #fetchStatus(pod: string, isPrivate: boolean): Promise<string> {
-    if (this.#way !== "Exec" && !isPrivate) {
-      const path = `/api/v1/namespaces/${this.#api.namespace}/pods/${pod}:${HTTP_PORT}/proxy/v1/status`;
+  async #fetchStatus(pod: V1Pod): Promise<string> {
+    const name = nameOf(pod);
+    if (this.#way !== "Exec" && !servesHttps(pod)) {
+      const path = `/api/v1/namespaces/${this.#api.namespace}/pods/${name}:${HTTP_PORT}/proxy/v1/status`;
       try {
-        const text = await this.#api.text(path, { timeoutMs: PROXY_MS_MAX });
+        const text = await this.#api.text(path, {
+          timeoutMs: PROXY_MS_MAX,
+          headers: statusHeaders(pod),
+        });
         this.#way = "Proxy";
         return text;
       } catch (error) {
@@ -82,7 +87,7 @@ export class MemberReader {
       }
     }
 
-    const text = await this.#exec(pod);
+    const text = await this.#exec(name);
     this.#way ??= "Exec";
     return text;
   }

@@ -2,6 +2,7 @@ import { expect } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { nodeReady, whileDisconnected, type Cluster } from "../../cluster/cluster.ts";
 import { eventually } from "../../tools/wait.ts";
+import { statusHeaders } from "../../../api/src/status-token.ts";
 import { installOperator, LEASE_MS, MetaCluster, SIDECAR_PORT } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
@@ -36,13 +37,13 @@ const scenario = setUpTestBed(NODES.length, async (testBed) => {
 });
 
 scenario("ten minutes without the API server interrupt no write and replace nothing", async () => {
-  const { address } = await meta.primaryAndNode();
-  const before = await statusAt(address);
+  const { address, readStatus } = await findPrimary();
+  const before = await readStatus();
   const pods = await meta.pods();
   const outage = async (): Promise<void> => {
     await withoutApiServer(async () => {
       await sleep(OUTAGE_MS);
-      expect(await statusAt(address)).toMatchObject({ role: "Primary", isWithoutLease: true });
+      expect(await readStatus()).toMatchObject({ role: "Primary", isWithoutLease: true });
       expect(await get(address, "/metrics")).toMatch(/^metamaster_primary_without_lease\S* 1$/m);
     });
     await sleep(AFTERMATH_MS);
@@ -50,27 +51,27 @@ scenario("ten minutes without the API server interrupt no write and replace noth
   await whileServing(meta, "without the API server", outage, { goalMs: 0 });
   await meta.untilStable(3);
   const { epoch, masterRestarts } = before;
-  expect(await statusAt(address)).toMatchObject({ epoch, masterRestarts, isWithoutLease: false });
+  expect(await readStatus()).toMatchObject({ epoch, masterRestarts, isWithoutLease: false });
   expect(await meta.pods()).toEqual(pods);
 });
 
 scenario("a master that crashes without the API server is restarted in place", async () => {
-  const { address } = await meta.primaryAndNode();
-  const { epoch, masterRestarts } = await statusAt(address);
+  const { address, readStatus } = await findPrimary();
+  const { epoch, masterRestarts } = await readStatus();
   await whileServing(meta, "master crashes without the API server", async () => {
     await withoutApiServer(async () => {
-      await eventually("the Lease runs out", async () => (await statusAt(address)).isWithoutLease);
+      await eventually("the Lease runs out", async () => (await readStatus()).isWithoutLease);
       await fetch(`http://${address}:${CRASH_PORT}`).catch(() => undefined);
       await sleep(LEASE_MS);
     });
   });
   await meta.untilStable(3);
-  expect(await statusAt(address)).toMatchObject({ epoch, masterRestarts: masterRestarts + 1 });
+  expect(await readStatus()).toMatchObject({ epoch, masterRestarts: masterRestarts + 1 });
 });
 
 scenario("the primary stays when a person edits its Lease, and takes it back", async () => {
-  const { address } = await meta.primaryAndNode();
-  const { epoch } = await statusAt(address);
+  const { readStatus } = await findPrimary();
+  const { epoch } = await readStatus();
   const before = await holder();
   const edit = async (): Promise<void> => {
     const patch = JSON.stringify({ spec: { holderIdentity: "" } });
@@ -80,7 +81,7 @@ scenario("the primary stays when a person edits its Lease, and takes it back", a
     });
   };
   await whileServing(meta, "Lease edited", edit, { goalMs: 0 });
-  expect(await statusAt(address)).toMatchObject({ role: "Primary", epoch });
+  expect(await readStatus()).toMatchObject({ role: "Primary", epoch });
 });
 
 scenario("a primary that alone is cut off hands over, also if its pod is gone", async () => {
@@ -111,11 +112,18 @@ async function holder(): Promise<string> {
   return await cluster.kubectl(["get", "lease", "meta", "-o", "jsonpath={.spec.holderIdentity}"]);
 }
 
-async function get(address: string, path: string): Promise<string> {
+async function get(address: string, path: string, headers = {}): Promise<string> {
   const signal = AbortSignal.timeout(10_000);
-  return await (await fetch(`http://${address}:${SIDECAR_PORT}${path}`, { signal })).text();
+  return await (
+    await fetch(`http://${address}:${SIDECAR_PORT}${path}`, { signal, headers })
+  ).text();
 }
 
-async function statusAt(address: string): Promise<Status> {
-  return JSON.parse(await get(address, "/v1/status")) as Status;
+/** Returns the primary's address, and a function that reads its status without the API server. */
+async function findPrimary(): Promise<{ address: string; readStatus: () => Promise<Status> }> {
+  const { name, address } = await meta.primaryAndNode();
+  const headers = statusHeaders(await cluster.api.get("pod", name));
+  const readStatus = async (): Promise<Status> =>
+    JSON.parse(await get(address, "/v1/status", headers)) as Status;
+  return { address, readStatus };
 }

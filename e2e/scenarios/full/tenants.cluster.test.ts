@@ -73,12 +73,13 @@ async function epochOfMeta(): Promise<unknown> {
   return ((await meta.get())["status"] as { epoch?: number }).epoch;
 }
 
-scenario("another pod can't change a member through its port", async () => {
+scenario("another pod can neither change a member nor read its status", async () => {
   const { address } = await meta.primaryAndNode();
   for (const call of ["barrier", "switchover", "checkpoint", "resume", "verify"]) {
     const answer = await fetch(`http://${address}:8400/v1/${call}`, { method: "POST" });
     expect([call, answer.status]).toEqual([call, 403]);
   }
+  expect((await fetch(`http://${address}:8400/v1/status`)).status).toBe(403);
   await expect(fetch(`http://${address}:8401/v1/status`)).rejects.toThrow();
 });
 

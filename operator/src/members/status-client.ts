@@ -3,6 +3,7 @@ import { Agent, request as httpsRequest, type RequestOptions } from "node:https"
 import type { V1Pod } from "@kubernetes/client-node";
 import * as z from "zod";
 import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
+import { statusHeaders } from "../../../api/src/status-token.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { heapBytes, shortened } from "../base/heap-bytes.ts";
 import { shipSchema, statusSchema } from "../../../api/src/status.ts";
@@ -96,7 +97,7 @@ export class StatusClient {
     try {
       const response = isSecure
         ? await sendRequest(httpsRequest(path, { signal, ...(await this.#tlsOptions(pod)) }))
-        : await sendRequest(request(path, { signal }));
+        : await sendRequest(request(path, { signal, headers: statusHeaders(pod) }));
       const text = await this.#readText(response, pod.metadata?.namespace ?? "");
       if (response.statusCode === 200) return parseTrimmedReport(text);
       if (response.statusCode !== 403 || !isSecure) return undefined;

@@ -29,8 +29,10 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
   const { bucket, bootstrap } = spec;
   const { from } = bootstrap;
   const { source, backup } = memberStores(spec);
+  // The UID keeps strangers from guessing this text, from which the status token is computed.
+  const heading = `# MetaMasterCluster ${metadata.uid ?? ""}\n`;
   // `stringify` leaves out what is undefined.
-  return stringify({
+  const settings = stringify({
     cluster: metadata.name,
     dataDirectory: spec.dataDirectory,
     bucket: storeSettings(bucket, "main"),
@@ -70,6 +72,7 @@ export function sidecarConfig(cluster: MetaMasterCluster): string {
     },
     logging: { format: "Json" },
   });
+  return heading + settings;
 }
 
 /** Returns the values of the spec that a running sidecar reloads, by the names of its settings. */

@@ -1,10 +1,10 @@
 import { closeSync } from "node:fs";
 import { rm, writeFile } from "node:fs/promises";
+import { statusToken } from "../../../../api/src/status-token.ts";
 import type { Clock } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { fileError } from "../../base/system/node-file-errors.ts";
-import type { Random } from "../../base/random.ts";
 import type { Problems } from "../../base/problems.ts";
 import { formatAddress } from "../config/address.ts";
 import type { Config } from "../config/config-schema.ts";
@@ -12,17 +12,17 @@ import { directoryId, endpointLabel, httpFile } from "../http/member-client.ts";
 import type { ServedMember } from "../http/served-member.ts";
 import { CertificateFiles } from "../http/certificate-files.ts";
 import { RemoteListener } from "../http/remote-listener.ts";
+import { makeToken } from "../http/request-guard.ts";
 import { MemberHttp } from "../http/server.ts";
 import { createNamelessFile } from "../proc/nameless-file.ts";
 
-const TOKEN_BYTES = 32;
-
 export interface ListenersDeps {
   readonly clock: Clock;
-  readonly random: Random;
   readonly logger: Logger;
   readonly problems: Problems;
   readonly member: ServedMember;
+  /** The text of the configuration file, from which the status token of a pod is computed. */
+  readonly configText: string;
 }
 
 /**
@@ -32,7 +32,7 @@ export interface ListenersDeps {
 export class MemberListeners {
   readonly #config: Config;
   readonly #deps: ListenersDeps;
-  readonly #token: string;
+  readonly #token = makeToken();
   readonly #local: MemberHttp;
   readonly #remote: RemoteListener | undefined;
   /** The certificate for HTTPS. Undefined without `http.tlsDirectory`. */
@@ -43,15 +43,19 @@ export class MemberListeners {
   constructor(config: Config, deps: ListenersDeps) {
     this.#config = config;
     this.#deps = deps;
-    this.#token = Buffer.from(deps.random.bytes(TOKEN_BYTES)).toString("hex");
     const { address, remoteAddress, tlsDirectory } = config.http;
     this.#certificate =
       tlsDirectory === undefined ? undefined : new CertificateFiles(tlsDirectory, deps);
     const access = { from: "SameMachine", token: this.#token } as const;
     this.#local = new MemberHttp({ address, access }, deps);
+    const { podUid } = config.election;
     this.#remote =
       remoteAddress &&
-      new RemoteListener(remoteAddress, { ...deps, certificate: this.#certificate });
+      new RemoteListener(remoteAddress, {
+        ...deps,
+        certificate: this.#certificate,
+        statusToken: podUid === undefined ? undefined : statusToken(podUid, deps.configText),
+      });
   }
 
   /**

@@ -191,7 +191,13 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
     gate: deps.master.container?.containerGate,
     live: deps.live,
   });
-  const listeners = new MemberListeners(config, { ...system, logger, problems, member: served });
+  const listeners = new MemberListeners(config, {
+    ...system,
+    logger,
+    problems,
+    member: served,
+    configText: deps.live.text,
+  });
 
   const ended = new AbortController();
   const tasks: Promise<void>[] = [];

@@ -13,10 +13,13 @@ export class ConfigDocument {
   readonly problems: readonly Problem[];
   /** The settings as they are written in the file. Empty if the file has problems. */
   readonly value: Record<string, unknown>;
+  /** The content of the file. */
+  readonly text: string;
   readonly #document: Document;
   readonly #lines = new LineCounter();
 
   constructor(file: string, text: string) {
+    this.text = text;
     this.#document = parseDocument(text, {
       lineCounter: this.#lines,
       prettyErrors: false,

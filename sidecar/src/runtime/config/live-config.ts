@@ -28,6 +28,11 @@ export class LiveConfig {
     return this.#loaded.config;
   }
 
+  /** Returns the text of the configuration file, as it was read at the start. */
+  get text(): string {
+    return this.#loaded.document.text;
+  }
+
   /**
    * Returns the values in use from `settingsFile`, and what is wrong with that file. Returns
    * undefined if none is configured.

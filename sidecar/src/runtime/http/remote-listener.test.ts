@@ -4,21 +4,23 @@ import { request } from "node:https";
 import { connect } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
-import { afterEach, beforeEach, expect, jest, test } from "@jest/globals";
+import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globals";
+import { STATUS_TOKEN_HEADER } from "../../../../api/src/status-token.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { Gate } from "../pod/gate.ts";
 import { RemoteListener, type RemoteListenerDeps } from "./remote-listener.ts";
 import { routes } from "./routes.ts";
-import { TestServer, untilAborted } from "./testing/test-server.ts";
+import { TestServer, TOKEN, untilAborted } from "./testing/test-server.ts";
 
 const clock = new SystemClock();
+const statusToken = "0123abcd";
 let local: TestServer;
 let listener: RemoteListener;
 let port: number;
 
 function make(at: number, certificate?: RemoteListenerDeps["certificate"]): RemoteListener {
-  const deps = { clock, logger: silent, member: local.member, certificate };
+  const deps = { clock, logger: silent, member: local.member, certificate, statusToken };
   return new RemoteListener({ host: "127.0.0.1", port: at }, deps);
 }
 
@@ -32,11 +34,11 @@ beforeEach(async () => {
 afterEach(() => Promise.all([listener.close(), local.close()]));
 
 async function get(path: string, url = `http://127.0.0.1:${port}`): Promise<string> {
-  const answer = await fetch(`${url}${path}`);
+  const answer = await fetch(`${url}${path}`, { headers: { [STATUS_TOKEN_HEADER]: statusToken } });
   return `${answer.status} ${await answer.text()}`;
 }
 
-test("other machines get the same answers as this one, and never older ones", async () => {
+test("a caller with the status token gets the same answers as this machine, and never older ones", async () => {
   const { member } = local;
   const paths = Object.entries(routes).flatMap(([path, { method, needs }]) =>
     method === "GET" && needs === undefined ? [path] : [],
@@ -61,6 +63,51 @@ test("other machines get the same answers as this one, and never older ones", as
       expect(await get(path)).toBe(await get(path, local.url));
     }
   }
+});
+
+describe.each<[string, Record<string, string>]>([
+  ["no token", {}],
+  ["an empty token", { [STATUS_TOKEN_HEADER]: "" }],
+  ["another pod's token", { [STATUS_TOKEN_HEADER]: "4567cdef" }],
+  ["the token for local changes", { authorization: `Bearer ${TOKEN}` }],
+])("a caller with %s", (_what, headers) => {
+  const SECRET = "the master's last output";
+
+  async function ask(path: string): Promise<[number, string]> {
+    const answer = await fetch(`http://127.0.0.1:${port}${path}`, { headers });
+    return [answer.status, await answer.text()];
+  }
+
+  test("gets roles, probes and metrics, and no free text from any call", async () => {
+    const { member } = local;
+    member.gate = new Gate();
+    member.probes = { check: async () => ({ ok: false, reason: SECRET }) };
+    member.board.enter("Halted", SECRET);
+    const expected: Record<string, [number, string]> = {
+      "/v1/gate?waitSeconds=0": [503, '"role":"Halted"'],
+      "/v1/members": [403, "HttpForbidden"],
+      "/v1/pre-stop": [200, '"ok":true'],
+      "/v1/probe?type=liveness": [503, '"ok":false'],
+      "/v1/role": [200, '"role":"Halted"'],
+      "/v1/status": [403, "only roles, probes and metrics"],
+      "/healthz": [200, '"role":"Halted"'],
+      "/livez": [200, '"status":"ok"'],
+      "/metrics": [200, "metamaster_epoch 3"],
+      "/primary": [503, '"primary":"alpha"'],
+      "/readyz": [503, '"ready":false'],
+    };
+    const readable = Object.keys(routes).filter((path) => routes[path]?.method === "GET");
+    expect(Object.keys(expected).map((path) => path.split("?")[0])).toEqual(readable);
+
+    for (const [path, [status, part]] of Object.entries(expected)) {
+      const answer = await ask(path);
+      expect([path, ...answer]).toEqual([path, status, expect.stringContaining(part)]);
+      expect(answer[1]).not.toContain(SECRET);
+    }
+
+    member.metrics = () => Promise.reject(new Error(SECRET));
+    expect(await ask("/metrics")).toEqual([500, '{"code":"Unexpected"}\n']);
+  });
 });
 
 test("other machines can't list the members, which costs requests to the bucket", async () => {

@@ -33,6 +33,8 @@ const CLOSE_MS_MAX = 500;
 export interface RemoteListenerDeps extends HttpDeps {
   /** The certificate for HTTPS. Undefined means plain HTTP. */
   readonly certificate: Pick<CertificateFiles, "current"> | undefined;
+  /** The credential for the status over plain HTTP. Undefined outside a pod. */
+  readonly statusToken?: string | undefined;
 }
 
 /**
@@ -96,11 +98,12 @@ export class RemoteListener {
    * the thread listens, and rejects if it exits before that.
    */
   #start(): Promise<Address> {
-    const { member, certificate, logger } = this.#deps;
+    const { member, certificate, statusToken, logger } = this.#deps;
     const workerData: ThreadConfig = {
       address: this.#address,
       name: member.name,
       hasCertificate: certificate !== undefined,
+      statusToken,
       state: this.#state,
     };
     const worker = new Worker(PROGRAM, { workerData, resourceLimits: HEAP, execArgv: FLAGS });

@@ -42,7 +42,11 @@ const certificate = config.hasCertificate
   ? { current: async () => (await member.ask({ ask: "certificate" })).certificate }
   : undefined;
 const server = new MemberHttp(
-  { address: config.address, access: { from: "Anywhere" }, certificate },
+  {
+    address: config.address,
+    access: { from: "Anywhere", statusToken: config.statusToken },
+    certificate,
+  },
   { clock, logger, member },
 );
 

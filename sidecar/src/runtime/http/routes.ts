@@ -6,7 +6,7 @@ import { localAddressOf } from "../../base/serving/guarded-connections.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
 import { START_WAIT_SECONDS, START_WAIT_SECONDS_MAX, UNDO_SECONDS_MAX } from "./wait-limits.ts";
 import { requestInvalid } from "./problem.ts";
-import type { Need } from "./request-guard.ts";
+import type { Restriction } from "./request-guard.ts";
 import type { ServedMember } from "./served-member.ts";
 import { shortTime } from "./short-time.ts";
 
@@ -15,6 +15,8 @@ export interface Answer {
   readonly status: number;
   readonly contentType: string;
   readonly text: string;
+  /** The value of `text`, if that is JSON. */
+  readonly body?: object;
 }
 
 /** What a route's handler gets for one request. */
@@ -29,12 +31,8 @@ export interface RouteCall {
   readonly within: <T>(seconds: number, work: (signal: AbortSignal) => Promise<T>) => Promise<T>;
 }
 
-export interface Route {
+export interface Route extends Restriction {
   readonly method: "GET" | "POST";
-  /** The access that a caller needs. Undefined if other machines may make the call too. */
-  readonly needs?: Need;
-  /** Set if the kubelet makes this call, which therefore needs no client certificate. */
-  readonly isProbe?: true;
   /**
    * The query parameters that are allowed. Undefined allows any, because probes and scrapers add
    * their own.
@@ -73,14 +71,19 @@ export const routes: Readonly<Record<string, Route>> = {
   "/v1/accept-loss": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: acceptLoss },
   "/v1/restore": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: restore },
   "/v1/resume": { method: "POST", needs: "Token", parameters: [], handle: resume },
-  "/v1/role": { method: "GET", parameters: ["version", "waitSeconds", "loading"], handle: role },
+  "/v1/role": {
+    method: "GET",
+    isPublic: true,
+    parameters: ["version", "waitSeconds", "loading"],
+    handle: role,
+  },
   "/v1/status": { method: "GET", handle: async ({ member }) => json(200, await member.status()) },
   "/v1/switchover": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: switchover },
   "/v1/verify": { method: "POST", needs: "Token", parameters: [], handle: verify },
   "/healthz": { method: "GET", isProbe: true, handle: healthz },
   "/livez": { method: "GET", isProbe: true, handle: () => json(200, { status: "ok" }) },
-  "/metrics": { method: "GET", handle: metrics },
-  "/primary": { method: "GET", handle: primary },
+  "/metrics": { method: "GET", isPublic: true, handle: metrics },
+  "/primary": { method: "GET", isPublic: true, handle: primary },
   "/readyz": { method: "GET", isProbe: true, handle: readyz },
 };
 
@@ -93,8 +96,9 @@ export function checkQuery({ parameters }: Route, query: URLSearchParams): void 
 }
 
 /** Builds a JSON response, with measured times rounded to three decimals. */
-export function json(status: number, body: unknown): Answer {
-  return { status, contentType: "application/json", text: `${JSON.stringify(body, shortTime)}\n` };
+export function json(status: number, body: object): Answer {
+  const text = `${JSON.stringify(body, shortTime)}\n`;
+  return { status, contentType: "application/json", text, body };
 }
 
 /**

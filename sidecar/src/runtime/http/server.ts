@@ -9,7 +9,7 @@ import { listen, type ListenTexts } from "../config/listen.ts";
 import { guardConnections, SERVER_OPTIONS } from "../../base/serving/guarded-connections.ts";
 import { HttpsConnections } from "./https-connections.ts";
 import { requestInvalid, toProblem } from "./problem.ts";
-import { checkRequest, isCertified, type Access } from "./request-guard.ts";
+import { checkRequest, isTrusted, type Access } from "./request-guard.ts";
 import { checkQuery, json, routes, type Answer, type RouteCall } from "./routes.ts";
 import type { ServedMember } from "./served-member.ts";
 import type { CertificateFiles } from "./certificate-files.ts";
@@ -31,6 +31,25 @@ const REMOTE_LIMITS = { total: 512, perAddress: 64, servesMaster: false };
 const REFRESH_SECONDS = 600;
 /** How long `close` keeps the connections open, so that waiting calls get their error responses. */
 const CLOSE_MS = 20;
+/**
+ * The fields of a response that a caller without a credential gets. None of them is free text,
+ * which could contain a file name, an error or the master's output.
+ */
+const PUBLIC_FIELDS: ReadonlySet<string> = new Set([
+  "code",
+  "epoch",
+  "generation",
+  "member",
+  "ok",
+  "open",
+  "primary",
+  "ready",
+  "role",
+  "since",
+  "status",
+  "version",
+  "writable",
+]);
 
 export interface HttpDeps {
   readonly clock: Clock;
@@ -87,8 +106,7 @@ export class MemberHttp {
 
   /**
    * Handles one request and writes its response. An error becomes a JSON response, and is also
-   * logged if it is unexpected. An HTTPS caller without a valid client certificate gets only `{ ok
-   * }` as the body, except in a 4xx response.
+   * logged if it is unexpected.
    */
   async #serve(request: IncomingMessage, response: ServerResponse): Promise<void> {
     let answer: Answer;
@@ -105,10 +123,7 @@ export class MemberHttp {
       answer = json(status, body);
     }
 
-    // Without a certificate, callers learn only what the kubelet needs.
-    if (!isCertified(request) && (answer.status < 400 || answer.status >= 500)) {
-      answer = json(answer.status, { ok: answer.status < 400 });
-    }
+    if (!isTrusted(request, this.#config.access)) answer = this.#publicPartOf(answer);
 
     if (response.destroyed || response.headersSent) return;
     // The rest of an unread body would be parsed as the next request.
@@ -120,6 +135,19 @@ export class MemberHttp {
       ...(mustClose ? { connection: "close" } : {}),
     });
     response.end(request.method === "HEAD" ? undefined : answer.text);
+  }
+
+  /**
+   * Reduces a response to what a caller without a credential may see. With HTTPS that is only
+   * whether the call has succeeded. A 4xx response stays, because it is only about the request.
+   */
+  #publicPartOf(answer: Answer): Answer {
+    const { status, body } = answer;
+    if (status >= 400 && status < 500) return answer;
+    if (this.#https !== undefined) return json(status, { ok: status < 400 });
+    if (body === undefined) return answer;
+    const fields = Object.entries(body).filter(([name]) => PUBLIC_FIELDS.has(name));
+    return json(status, Object.fromEntries(fields));
   }
 
   /**

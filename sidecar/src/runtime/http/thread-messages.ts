@@ -16,6 +16,7 @@ export interface ThreadConfig {
   readonly address: Address;
   readonly name: string;
   readonly hasCertificate: boolean;
+  readonly statusToken: string | undefined;
   readonly state: MemberState;
 }
 
