@@ -1,3 +1,4 @@
+import { writeFileSync } from "node:fs";
 import { readdirSync, rmSync } from "node:fs";
 import {
   Admin,
@@ -78,9 +79,16 @@ test("the topic has each change once, although feeders are killed, or run at the
   const copy = await outputOf(member, "restore", "--to", `${cluster.root}/copy`, "-o", "json");
   const { cursor } = JSON.parse(copy) as { cursor: string };
   const address = `127.0.0.1:${await freePort()}`;
-  const server = Background.changes(member, "--after", cursor, "--listen", address);
+  writeFileSync(`${cluster.root}/token`, "a-token-from-a-secret\n");
+  const token = `--token-file=${cluster.root}/token`;
+  const server = Background.changes(member, "--after", cursor, "--listen", address, token);
   await cluster.endsWithTest(server).untilPrints(address);
-  const options = [`--url=http://${address}`, `--broker=${broker.address}`, `--topic=${topic}`];
+  const options = [
+    `--url=http://${address}`,
+    `--broker=${broker.address}`,
+    `--topic=${topic}`,
+    token,
+  ];
   const startFeeder = (): Background => cluster.endsWithTest(new Background([FEEDER, ...options]));
   const lines = await readTopic(client);
   let rows = 0;

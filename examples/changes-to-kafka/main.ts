@@ -3,8 +3,9 @@
  * transaction ends with a `resolved` line, and a new feeder continues after the last one that was
  * committed. So a reader with `isolation.level=read_committed` gets each change once, in order.
  *
- * node main.js --broker HOST:PORT --topic TOPIC [--url http://127.0.0.1:8402]
+ * node main.js --broker HOST:PORT --topic TOPIC --token-file FILE [--url http://127.0.0.1:8402]
  */
+import { readFileSync } from "node:fs";
 import { inspect, parseArgs } from "node:util";
 import { Producer, stringSerializers } from "@platformatic/kafka";
 import { lastCursor } from "./last-cursor.ts";
@@ -12,12 +13,22 @@ import { lastCursor } from "./last-cursor.ts";
 /** The timeout of Kafka requests, which is also the longest time that a transaction may take. */
 const TIMEOUT_MS = 60_000;
 
+/** The server of `metamaster changes --listen`. */
+interface Source {
+  readonly url: string;
+  readonly token: string;
+}
+
 /**
  * Subscribes to the change stream after `cursor`, and yields its JSON lines in batches as they
  * arrive. Throws when the stream ends or reports a failure.
  */
-async function* subscribe(url: string, cursor: string | undefined): AsyncGenerator<string[]> {
-  const headers = cursor === undefined ? {} : { "last-event-id": cursor };
+async function* subscribe(
+  { url, token }: Source,
+  cursor: string | undefined,
+): AsyncGenerator<string[]> {
+  const start = cursor === undefined ? {} : { "last-event-id": cursor };
+  const headers = { authorization: `Bearer ${token}`, ...start };
   const response = await fetch(url, { headers });
   if (!response.ok || response.body === null) {
     throw new Error(`${url} answered ${response.status}: ${await response.text()}`);
@@ -40,7 +51,7 @@ const isResolved = (line: string): boolean =>
 /**
  * Copies the change stream into the topic, from the last committed cursor, until an error occurs.
  */
-async function feed(url: string, broker: string, topic: string): Promise<void> {
+async function feed(source: Source, broker: string, topic: string): Promise<void> {
   const client = {
     clientId: "metamaster-changes",
     bootstrapBrokers: [broker],
@@ -66,7 +77,7 @@ async function feed(url: string, broker: string, topic: string): Promise<void> {
     const messages = lines.map((value) => ({ topic, partition: 0, value }));
     if (messages.length > 0) await transaction.send({ messages });
   };
-  for await (const lines of subscribe(url, cursor)) {
+  for await (const lines of subscribe(source, cursor)) {
     const complete = lines.findLastIndex(isResolved) + 1;
     if (complete > 0) {
       await send(lines.slice(0, complete));
@@ -81,14 +92,16 @@ try {
   const { values } = parseArgs({
     options: {
       url: { type: "string", default: "http://127.0.0.1:8402" },
+      "token-file": { type: "string" },
       broker: { type: "string" },
       topic: { type: "string" },
     },
   });
-  if (values.broker === undefined || values.topic === undefined) {
-    throw new Error("pass --broker HOST:PORT and --topic TOPIC");
+  const { url, broker, topic, "token-file": tokenFile } = values;
+  if (broker === undefined || topic === undefined || tokenFile === undefined) {
+    throw new Error("pass --broker HOST:PORT, --topic TOPIC and --token-file FILE");
   }
-  await feed(values.url, values.broker, values.topic);
+  await feed({ url, token: readFileSync(tokenFile, "utf8").trim() }, broker, topic);
 } catch (error) {
   // The next start repairs whatever this one leaves behind.
   console.error("changes-to-kafka:", inspect(error, { depth: 6 }));

@@ -11,7 +11,7 @@ import { listen } from "../../runtime/config/listen.ts";
 import type { Change } from "./change.ts";
 import { jsonLines, type LineFrame } from "./change-lines.ts";
 import { requestInvalid, toProblem } from "../../runtime/http/problem.ts";
-import { checkRequest } from "../../runtime/http/request-guard.ts";
+import { checkRequest, hasToken } from "../../runtime/http/request-guard.ts";
 
 /** The most consumers at once. Each stream reads the bucket by itself, into its own memory. */
 const STREAMS_MAX = 4;
@@ -30,6 +30,8 @@ const EVENT: LineFrame = {
 export interface ChangeEventsDeps {
   readonly clock: Clock;
   readonly logger: Logger;
+  /** What a consumer must send in the header `Authorization: Bearer`. */
+  readonly token: string;
   /** Follows the log like `readChanges`: after the cursor, or else from the command's start. */
   readonly read: (
     cursor: string | undefined,
@@ -111,18 +113,16 @@ export class ChangeEvents {
   }
 
   /**
-   * Throws unless the request is a local `GET /` that doesn't come from a web page, and fewer than
-   * `STREAMS_MAX` consumers are connected.
+   * Throws unless the request is a local `GET /` that has the token and doesn't come from a web
+   * page, and fewer than `STREAMS_MAX` consumers are connected.
    */
   #check(request: IncomingMessage): void {
-    checkRequest(request, { needs: "SameMachine" }, { from: "SameMachine", token: "" });
-    // A web page sends no Origin for an image. It couldn't read the stream, but it would occupy one.
-    const site = request.headers["sec-fetch-site"];
-    if (site !== undefined && site !== "none") {
-      throw new MetaMasterError(
-        "HttpForbidden",
-        "Refused: this call is not accepted from web pages.",
-      );
+    const { token } = this.#deps;
+    checkRequest(request, { needs: "SameMachine" }, { from: "SameMachine", token });
+    if (!hasToken(request, token)) {
+      throw new MetaMasterError("HttpForbidden", "Refused: the change stream needs a token.", {
+        hint: "Send the header `Authorization: Bearer TOKEN`, with the token from --token-file, or else the one that the command has printed.",
+      });
     }
     if (request.method !== "GET" || request.url !== "/") {
       throw requestInvalid("The stream is at `GET /`. Its filters are options of the command.");

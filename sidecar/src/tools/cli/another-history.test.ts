@@ -121,8 +121,10 @@ class Command {
 }
 
 async function subscribe(server: Command): Promise<IncomingMessage> {
-  const options = { agent: false, headers: { "last-event-id": cursor } };
-  const [response] = await once(get(await server.url(), options), "response");
+  const url = await server.url();
+  const authorization = /Bearer \w+/.exec(server.text)![0];
+  const options = { agent: false, headers: { authorization, "last-event-id": cursor } };
+  const [response] = await once(get(url, options), "response");
   return response as IncomingMessage;
 }
 

@@ -64,6 +64,14 @@ export function listenOption(): Option {
     .conflicts(["until", "summary"]);
 }
 
+/** Declares `--token-file`, which gives the server of `--listen` a token that survives a restart. */
+export function tokenFileOption(): Option {
+  return new Option(
+    "--token-file <file>",
+    "with --listen: a file with the token that consumers must send (default: print a new token)",
+  );
+}
+
 /** Parses an option's value as `host:port`, and rejects any host that is not a loopback address. */
 function loopbackAddress(text: string): Address {
   const parsed = address(text);

@@ -1,7 +1,7 @@
 import { Command, Option } from "commander";
 import { productVersion } from "../../runtime/app/system.ts";
 import { START_WAIT_SECONDS } from "../../runtime/http/wait-limits.ts";
-import { addChanges, listenOption } from "./changes-options.ts";
+import { addChanges, listenOption, tokenFileOption } from "./changes-options.ts";
 import { addBackup, addBootstrap } from "./backup-program.ts";
 import type { CommandContext, CommonOptions } from "./command-context.ts";
 import type { ChangesOptions } from "./commands/changes-command.ts";
@@ -81,6 +81,7 @@ export function buildProgram(invoke: Invoke, signals: RunSignals): Command {
   addSwitchover(program, invoke);
   addChanges(program)
     .addOption(listenOption())
+    .addOption(tokenFileOption())
     .action(
       action<ChangesOptions>(async (context, options) =>
         (await commands.changes()).changesCommand(context, options),

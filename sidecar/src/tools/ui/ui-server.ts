@@ -1,8 +1,8 @@
-import { createHash, randomBytes } from "node:crypto";
+import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { hasCode, messageOf, messageWithHint, MetaMasterError } from "../../base/errors.ts";
-import { checkRequest } from "../../runtime/http/request-guard.ts";
+import { checkRequest, makeToken } from "../../runtime/http/request-guard.ts";
 import type { UiSession } from "./ui-session.ts";
 
 const HOST = "127.0.0.1";
@@ -30,7 +30,7 @@ interface Site {
  * access token. Port 0 chooses a free port. Throws `AddressInUse` if it can't listen.
  */
 export async function serveUi(site: Site, port: number): Promise<UiServer> {
-  const token = randomBytes(24).toString("base64url");
+  const token = makeToken();
   const headers = securityHeaders(site.page);
   const server = createServer((request, response) => {
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value);

@@ -1,8 +1,11 @@
 import { once } from "node:events";
+import { readFile } from "node:fs/promises";
 import { changesDeps } from "../../changes/changes-deps.ts";
 import { openHistory, type History } from "../../../runtime/app/open-history.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
+import { fileError } from "../../../base/system/node-file-errors.ts";
+import { makeToken } from "../../../runtime/http/request-guard.ts";
 import { formatAddress, type Address } from "../../../runtime/config/address.ts";
 import { ChangeEvents } from "../../changes/change-events.ts";
 import { AsciiWriter } from "../../changes/ascii-writer.ts";
@@ -30,7 +33,10 @@ export interface ChangesOptions {
   /** The length of the intervals in which to count the changes, in milliseconds. */
   readonly summary?: number;
   readonly listen?: Address;
+  readonly tokenFile?: string;
 }
+
+const TOKEN_CHARS_MIN = 16;
 
 type Batches = AsyncIterable<readonly Change[]>;
 
@@ -45,13 +51,14 @@ export async function changesCommand(
   const { system, logger, signal, console } = context;
   const request = requestOf(options, system.clock.wallMs());
   for (const hint of hexHints(options)) logger.warn({}, hint);
+  const userToken = await readToken(options);
 
   const { config } = await context.config();
   const history = await openHistory(config, system, logger, signal);
   const progress = context.progress();
   try {
     if (options.listen !== undefined) {
-      return await serveChanges(context, history, request, options.listen);
+      return await serveChanges(context, history, request, options.listen, userToken);
     }
 
     let last: Resolved | undefined;
@@ -88,14 +95,38 @@ export async function changesCommand(
 }
 
 /**
+ * Reads the token from `--token-file`, or returns undefined without that option. Throws
+ * `UsageInvalid` if the token is easy to guess or doesn't fit into an HTTP header.
+ */
+async function readToken({ tokenFile, listen }: ChangesOptions): Promise<string | undefined> {
+  if (tokenFile === undefined) return undefined;
+  if (listen === undefined) {
+    throw new MetaMasterError("UsageInvalid", "--token-file has no effect without --listen.");
+  }
+
+  const text = await readFile(tokenFile, "utf8").catch((error: unknown) => {
+    throw fileError(error, "read", tokenFile);
+  });
+  const token = text.trim();
+  if (token.length >= TOKEN_CHARS_MIN && /^[!-~]+$/.test(token)) return token;
+  throw new MetaMasterError(
+    "UsageInvalid",
+    `${tokenFile} must contain one token of at least ${TOKEN_CHARS_MIN} ASCII characters, without spaces.`,
+    { hint: "Create one with: (umask 077 && openssl rand -hex 32 >FILE)" },
+  );
+}
+
+/**
  * Serves the change stream as Server-Sent Events at `address` until the command is interrupted, and
- * returns the exit code. Throws if the log in the bucket is replaced by another one.
+ * returns the exit code. Without `userToken`, it prints a new token for the consumers. Throws if
+ * the log in the bucket is replaced by another one.
  */
 async function serveChanges(
   { system, logger, signal, console }: CommandContext,
   history: History,
   request: ChangesRequest,
   address: Address,
+  userToken: string | undefined,
 ): Promise<number> {
   const progress = { report: () => undefined };
   const read = (cursor: string | undefined, inner: AbortSignal): ReturnType<typeof readChanges> => {
@@ -114,8 +145,12 @@ async function serveChanges(
 
   const replaced = new AbortController();
   const onReplaced = (error: MetaMasterError): void => replaced.abort(error);
-  const server = new ChangeEvents({ clock: system.clock, logger, read, onReplaced });
-  console.note(`Serving the changes at http://${formatAddress(await server.listen(address))}/`);
+  const token = userToken ?? makeToken();
+  const server = new ChangeEvents({ clock: system.clock, logger, token, read, onReplaced });
+  const url = `http://${formatAddress(await server.listen(address))}/`;
+  const shownToken = userToken === undefined ? token : "TOKEN";
+  const header = `Authorization: Bearer ${shownToken}`;
+  console.note(`Serving the changes at ${url} to consumers that send the header ${header}`);
 
   const ended = AbortSignal.any([signal, replaced.signal]);
   if (!ended.aborted) await once(ended, "abort");

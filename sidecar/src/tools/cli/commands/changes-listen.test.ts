@@ -1,6 +1,11 @@
 import { once } from "node:events";
-import { rmSync } from "node:fs";
-import { get, type IncomingMessage, type RequestOptions } from "node:http";
+import { rmSync, writeFileSync } from "node:fs";
+import {
+  get,
+  type IncomingMessage,
+  type OutgoingHttpHeaders,
+  type RequestOptions,
+} from "node:http";
 import { text } from "node:stream/consumers";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { openSystem } from "../../../runtime/app/system.ts";
@@ -10,6 +15,8 @@ import { runCli } from "../cli.ts";
 import { StoredCluster } from "../testing/stored-cluster.ts";
 
 let cluster: StoredCluster;
+/** What the server has printed at its start. */
+let printedNote = "";
 let stop: (() => Promise<number>) | undefined;
 
 beforeAll(async () => {
@@ -28,7 +35,11 @@ afterAll(() => cluster.world.close());
 function listen(...args: string[]): Promise<string> {
   const { promise, resolve } = Promise.withResolvers<string>();
   const interrupt = new AbortController();
-  const err = (note: string): void => resolve(/http:\S+/.exec(note)?.[0] ?? note);
+  printedNote = "";
+  const err = (note: string): void => {
+    printedNote ||= note;
+    resolve(/http:\S+/.exec(note)?.[0] ?? note);
+  };
   const exited = runCli(
     ["changes", "--listen", "127.0.0.1:0", ...args],
     {
@@ -47,7 +58,9 @@ function listen(...args: string[]): Promise<string> {
 }
 
 async function request(url: string, options: RequestOptions = {}): Promise<IncomingMessage> {
-  const [response] = await once(get(url, { agent: false, ...options }), "response");
+  const authorization = /Bearer \w+/.exec(printedNote)![0];
+  const headers = { authorization, ...(options.headers as OutgoingHttpHeaders) };
+  const [response] = await once(get(url, { agent: false, ...options, headers }), "response");
   return (response as IncomingMessage).on("error", () => undefined);
 }
 
@@ -120,9 +133,10 @@ test.each<[string, () => RequestOptions, number, string]>([
   ],
   ["a foreign Host", () => ({ headers: { host: "example.com" } }), 403, "HttpForbidden"],
   ["an Origin", () => ({ headers: { origin: "http://localhost" } }), 403, "HttpForbidden"],
+  ["an empty token", () => ({ headers: { authorization: "Bearer " } }), 403, "HttpForbidden"],
   [
-    "the headers of an image in a web page",
-    () => ({ headers: { "sec-fetch-site": "cross-site" } }),
+    "another token",
+    () => ({ headers: { authorization: `Bearer ${"0".repeat(64)}` } }),
     403,
     "HttpForbidden",
   ],
@@ -132,6 +146,26 @@ test.each<[string, () => RequestOptions, number, string]>([
   const response = await request(await listen(), options());
   expect([response.statusCode, JSON.parse(await text(response))]).toMatchObject([status, { code }]);
 });
+
+test("the token of --token-file is required, and is not printed", async () => {
+  const token = "a-token-from-a-secret";
+  writeFileSync(cluster.path("case/token"), `${token}\n`);
+  const url = await listen("--token-file", cluster.path("case/token"));
+  expect(printedNote).not.toContain(token);
+  expect((await fetch(url)).status).toBe(403);
+  expect((await request(url)).statusCode).toBe(403);
+  const headers = { authorization: `Bearer ${token}` };
+  expect((await request(url, { headers })).statusCode).toBe(200);
+});
+
+test.each(["", "short", "two words that are long enough"])(
+  "the token %j is refused",
+  async (token) => {
+    writeFileSync(cluster.path("case/token"), token);
+    const options = ["--listen", "127.0.0.1:0", "--token-file", cluster.path("case/token")];
+    expect(await cluster.cli("changes", ...options)).toMatchObject({ code: 2 });
+  },
+);
 
 test("a fifth consumer is refused until another one disconnects", async () => {
   const url = await listen();
