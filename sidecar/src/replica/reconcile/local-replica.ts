@@ -91,9 +91,7 @@ export class LocalReplica {
    */
   async reconcile(signal: AbortSignal): Promise<Reconciled> {
     this.#last = undefined;
-    await this.#follower?.close();
-    // Free the memory of the follower's file lists.
-    this.#follower = undefined;
+    await this.closeFollower();
     if (this.shipper !== undefined) this.#reconciler.removed = this.shipper.removedDatabases;
     this.shipper = undefined;
 
@@ -177,6 +175,12 @@ export class LocalReplica {
       },
     });
     return this.#follower;
+  }
+
+  /** Stops the downloads of the last follower, closes its files, and frees its memory. */
+  async closeFollower(): Promise<void> {
+    await this.#follower?.close();
+    this.#follower = undefined;
   }
 
   /**

@@ -278,6 +278,8 @@ export class Member {
     this.#abort.abort(new Error("killed"));
     await this.#running;
     this.#abort = new AbortController();
+    // The kernel would close the files of a killed process.
+    await this.localReplica.closeFollower();
     this.follower = undefined;
     this.shipper = undefined;
   }

@@ -82,7 +82,11 @@ async function start(directory: Directory): Promise<void> {
   const reconciled = await disk.reconcile(deadline());
   if (reconciled.state === "Following") {
     const follower = disk.makeFollower(reconciled.image);
-    while ((await follower.poll(deadline())).length > 0);
+    try {
+      while ((await follower.poll(deadline())).length > 0);
+    } finally {
+      await disk.closeFollower();
+    }
   }
   await disk.findEnd(cluster.end, deadline());
 }

@@ -133,7 +133,11 @@ async function follow({ disk }: OpenedMember): Promise<void> {
   const reconciled = await disk.reconcile(deadline());
   if (reconciled.state !== "Following") throw new Error(`the disk is ${reconciled.state}`);
   const follower = disk.makeFollower(reconciled.image);
-  while ((await follower.poll(deadline())).length > 0);
+  try {
+    while ((await follower.poll(deadline())).length > 0);
+  } finally {
+    await disk.closeFollower();
+  }
   expect(follower.seen).toEqual(cluster.end);
   expect(await disk.findEnd(cluster.end, deadline())).toBe("in");
 }
