@@ -1,4 +1,4 @@
-import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
 import type { EntryKind } from "../../log/format/entry.ts";
@@ -10,6 +10,7 @@ import { memoryClaim, memoryReader, MemoryWriter } from "../testing/memory-log.t
 const PRIMARY = { member: "a", nonce: "a#1" };
 const tails = { primary: "tail-a", successor: "tail-b", logged: 7, synced: 7 };
 const NAMED = { member: "b", connection: "connection", detectionMs: 1500, tails };
+const PEER = { address: "a:1", fingerprint: "" };
 const LOSS = { connection: "connection", logged: 7 };
 const { signal } = new AbortController();
 
@@ -20,10 +21,21 @@ let found: unknown[];
 beforeEach(() => {
   world = new World();
   found = [];
-  world.log.write("claim", PRIMARY, 1);
+  writeClaim(PEER);
   writeNamed("successor");
 });
 afterEach(() => world.close());
+
+function writeClaim(peer: typeof PEER | undefined): void {
+  const settings = {
+    election: "Log",
+    leaseMs: world.leaseMs,
+    durability: "OnReply",
+    peer,
+  } as const;
+  const header = { ...world.log.header("claim", PRIMARY, 1, false), settings };
+  world.log.put(header.slot, { header, operations: [] });
+}
 
 function writeNamed(kind: EntryKind): void {
   const header = { ...world.log.header(kind, PRIMARY, 1, false), successor: NAMED };
@@ -53,10 +65,10 @@ function start(
   );
 }
 
-function withDamaged(damaged: number, name: string): Partial<Replication> {
+function withDamaged(damaged: number | readonly number[], name: string): Partial<Replication> {
   const reader = memoryReader(world.log, name, world.log.clock);
   const read: typeof reader.read = (slot, inner) =>
-    slot === damaged
+    [damaged].flat().includes(slot)
       ? Promise.reject(new MetaMasterError("EntryCorrupt", "damaged"))
       : reader.read(slot, inner);
   return { reader: { ...reader, read } };
@@ -198,14 +210,42 @@ test("after a damaged last entry, the claim records a loss of unknown size", asy
   expect(found).toEqual([["c", {}]]);
 });
 
-test("a member with `waitFor: Bucket` waits too if the entry before a damaged one names tails", async () => {
-  writeNamed("successor");
-  await waiting(start("c"));
-  const c = world.machine("c");
+/** Lets `c` follow a log of three entries, and restarts it when the `damaged` ones can't be read. */
+async function restartWithDamage(
+  { peer, damaged }: { peer: typeof PEER | undefined; damaged: readonly number[] },
+  waitFor: "Standby" | "Bucket",
+): Promise<Machine> {
+  world.log.entries.length = 0;
+  writeClaim(peer);
+  world.log.write("heartbeat", PRIMARY, 1);
+  if (peer === undefined) world.log.write("heartbeat", PRIMARY, 1);
+  else writeNamed("successor");
+
+  const c = start("c");
+  await world.until(() => c.role === "Standby");
   c.crash();
-  await waiting(start("c", withDamaged(2, "c"), "Bucket"));
-  expect(await world.settle(c.member.acceptLoss(2, signal))).toEqual({ at: 3 });
-  await world.until(() => c.role === "Primary");
+  return start("c", withDamaged(damaged, "c"), waitFor);
+}
+
+describe.each(["Standby", "Bucket"] as const)("a member with `waitFor: %s`", (waitFor) => {
+  test.each([
+    { what: "the first entry that lists tails", peer: PEER, damaged: [2] },
+    { what: "the last two entries", peer: PEER, damaged: [1, 2] },
+    { what: "the last entry and the claim", peer: undefined, damaged: [0, 2] },
+  ])("waits for a person if it can't read $what", async (log) => {
+    const c = await restartWithDamage(log, waitFor);
+    await world.pass(10 * world.leaseMs);
+    expect([c.role, world.log.entries.length]).toEqual(["Standby", 3]);
+
+    expect(await world.settle(c.member.acceptLoss(2, signal))).toEqual({ at: 3 });
+    await world.until(() => c.role === "Primary");
+  });
+
+  test("takes over after a damaged last entry of a primary without a peer address", async () => {
+    const c = await restartWithDamage({ peer: undefined, damaged: [2] }, waitFor);
+    await world.until(() => c.role === "Primary");
+    expect(world.log.entries[3]?.header.acceptedLoss).toBeUndefined();
+  });
 });
 
 test("a damaged claim counts as a loss of unknown size", async () => {

@@ -61,8 +61,8 @@ export class Standby {
    */
   #handover: ReadEntry | undefined;
   #lastHeader: EntryHeader | undefined;
-  /** The last entry is damaged, and the one before it names tails. */
-  #followsTails = false;
+  /** The last entry is damaged, but its epoch's claim shows that the primary had no successor. */
+  #hasNoTails = false;
   #readMs = -Infinity;
   #hasJoined = false;
   /**
@@ -94,13 +94,12 @@ export class Standby {
 
   /**
    * Returns whether no claim may follow the log's last entry, because it lists tails. An unreadable
-   * entry that may list tails counts too, until a person accepts the loss.
+   * entry that may list tails counts too, until a person accepts the loss. This member's own
+   * `barrier.waitFor` doesn't matter, because the primary's may have differed.
    */
   get needsRelease(): boolean {
     if (this.last !== undefined) return tailOwners(this.last).length > 0;
-    const { waitFor } = this.#deps.config.successor;
-    const mayNameTails = waitFor === "Standby" || this.#followsTails;
-    return this.tracker.end.slot >= 0 && mayNameTails && !this.isLossAccepted;
+    return this.tracker.end.slot >= 0 && !this.#hasNoTails && !this.isLossAccepted;
   }
 
   /** Collects the current facts that decide whether this standby could take over. */
@@ -166,9 +165,8 @@ export class Standby {
     const { slot } = tracker.end;
     last ??= await this.#readIntact(slot);
     const claim = last ? undefined : await this.#readIntact(tracker.image.claims.at(-1) ?? -1);
-    // The primary may have another `barrier.waitFor` than this member, as during a rollout.
-    const before = last ? undefined : await this.#readIntact(slot - 1);
-    this.#followsTails = before !== undefined && tailOwners(before.header).length > 0;
+    // Standbys can connect only to a primary whose claim has a peer address.
+    this.#hasNoTails = claim !== undefined && claim.header.settings?.peer === undefined;
     if (last !== undefined) {
       this.#recordEntry(last);
       compareSettings(config, deps.logger, last);
