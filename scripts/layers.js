@@ -281,7 +281,6 @@ export const publicFiles = {
     "status/failover-record",
     "status/member-status",
     "successor/named-tails",
-    "term/adoption",
     "term/barrier",
   ],
   "sidecar/src/runtime": [

@@ -223,7 +223,7 @@ slowTest(
   300_000,
 );
 
-test("a master with existing rows isn't blocked by the first upload, and is protected after it", async () => {
+test("a master with existing rows continues with them, and is protected after the first upload", async () => {
   if (program === undefined) return;
   const member = cluster.member("alpha", { more: `${more}\nbootstrap: { type: Adopt }` });
   mkdirSync(member.data);

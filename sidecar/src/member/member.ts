@@ -3,7 +3,6 @@ import type { CachedBarrier } from "./cached-barrier.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { Position } from "../log/format/entry.ts";
 import { leads, notPrimary, type BarrierScope } from "./rules/acknowledgement.ts";
-import type { AdoptionPhase } from "./term/adoption.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import { KnownTerms } from "./known-terms.ts";
 import type { MemberContext, MemberMemory } from "./member-context.ts";
@@ -233,15 +232,6 @@ export class Member {
   }
 
   /**
-   * Checks that the master doesn't write to a new database instead of the adopted one, and waits
-   * while that is undecided. Unlike a barrier, it waits for no upload and makes nothing durable.
-   * Rejects with `DatabaseIgnored` or `NotPrimary`.
-   */
-  async checkDatabases(signal: AbortSignal): Promise<void> {
-    await this.#writingTerm().checkDatabases(signal);
-  }
-
-  /**
    * Awaits `wait`, and records its duration as time that the master spent waiting for a barrier, so
    * that health checks don't hold it against the master. This covers, for example, the pauses
    * between failed barriers.
@@ -280,13 +270,6 @@ export class Member {
   /** Starts a stopwatch that leaves out the time in which the master waits for barriers. */
   stopwatch(): Stopwatch {
     return new Stopwatch(this.#deps.clock, this.#memory.term);
-  }
-
-  /**
-   * Returns the phase of the first upload of adopted databases, or undefined if none is tracked.
-   */
-  get adoption(): AdoptionPhase | undefined {
-    return this.#memory.term?.adoption?.phase;
   }
 
   /**

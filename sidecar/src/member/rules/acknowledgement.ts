@@ -14,12 +14,8 @@ import type { RoleState } from "../role-board.ts";
  *    (`DeletionCheck`).
  * 2. Then `barrierRefusal` decides.
  *
- * Two paths don't ask:
- *
- * - `hold-replies` repeats the last answer while no file has changed and the leadership lasts
- *   (cached-barrier.ts).
- * - `OnSync` and `OnReply` don't wait during the first upload of adopted databases (adoption.ts). The
- *   status then says that acknowledged writes are not durable.
+ * Only `hold-replies` doesn't always ask. It repeats the last answer for a short time, while no
+ * file has changed (cached-barrier.ts).
  */
 
 /**

@@ -64,7 +64,12 @@ export class Stopwatch {
    * Returns whether ten minutes have passed, and no slow barrier or bucket outage explains it now.
    */
   get isOverdue(): boolean {
-    return this.elapsedMs >= SILENCE_MS_MAX && !this.#holds.isHeld(this.#clock.monotonicMs());
+    return this.elapsedMs >= SILENCE_MS_MAX && !this.isHeld;
+  }
+
+  /** Returns whether a slow barrier or a bucket outage may be blocking the master right now. */
+  get isHeld(): boolean {
+    return this.#holds.isHeld(this.#clock.monotonicMs());
   }
 
   /**

@@ -68,9 +68,7 @@ function shippingFailure({ terms }: FailingDiskDeps, term: Term): DiskFault | un
   if (failure === undefined) return undefined;
 
   const hasOnlyCopy =
-    term.adoption?.phase !== undefined ||
-    term.facts.bucketProblem !== undefined ||
-    databaseNames(shipper.image).length === 0;
+    term.facts.bucketProblem !== undefined || databaseNames(shipper.image).length === 0;
   if (hasOnlyCopy) return undefined;
 
   // A master that asks for no barrier keeps acknowledging writes, which only this disk has. Giving

@@ -37,16 +37,53 @@ async function restartAhead(
   a.start({ failover: { restartGraceMs: 4000, openTimeoutMs: 6000 } }, { makeShipper });
 }
 
-test("if the first upload ends before the master starts, its syncs wait from the start", async () => {
-  const phases: unknown[] = [];
-  const hooks = { masterStarting: () => void phases.push(a.member.adoption) };
-  const settings = { election: "Log", leaseMs: 3000, durability: "OnSync" } as const;
-  a.disk.rows.push("from before the cluster");
-  a.start({ settings }, { hooks, reconcile: async () => ({ state: "Ahead", image: EMPTY_IMAGE }) });
-  await world.until(() => a.role === "Primary");
-  expect(phases).toHaveLength(1);
-  expect(phases).not.toContain("Uploading");
-});
+test.each([
+  { durability: "OnSync", master: "doesn't finish its start", openMs: Infinity, isFrozen: false },
+  { durability: "OnSync", master: "answers no health check", openMs: 100, isFrozen: true },
+  { durability: "OnReply", master: "is healthy", openMs: 100, isFrozen: false },
+] as const)(
+  "with $durability, a master that $master is left alone during a first upload of three hours",
+  async ({ durability, openMs, isFrozen }) => {
+    const uploadMs = 3 * 3_600_000;
+    world.close();
+    world = new World(60_000);
+    a = world.machine("a");
+    a.disk.rows.push("from before the cluster");
+    const makeShipper: Replication["makeShipper"] = async (input) => {
+      const shipper = new ModelShipper(a.disk, 0, input, a.clock);
+      const uploaded = a.clock.sleep(uploadMs);
+      const run = shipper.run.bind(shipper);
+      const barrier = shipper.barrier.bind(shipper);
+      shipper.run = (signal) => uploaded.then(() => run(signal));
+      shipper.barrier = (signal) => uploaded.then(() => barrier(signal));
+      return { shipper, tasks: [] };
+    };
+    a.start(
+      { settings: { election: "Log", leaseMs: world.leaseMs, durability } },
+      {
+        beginning: BEGINNINGS.Adopt,
+        makeShipper,
+        reconcile: async () => ({ state: "Adoptable", image: EMPTY_IMAGE }),
+      },
+    );
+    a.master.openMs = openMs;
+    await world.until(() => (openMs === Infinity ? a.master.running : a.role === "Primary"));
+
+    let isAcknowledged = false;
+    a.master.isFrozen = isFrozen;
+    const write = async (): Promise<void> => {
+      await a.member.barrier(new AbortController().signal);
+      Object.assign(a.master, { openMs: 0, isFrozen: false });
+      isAcknowledged = true;
+    };
+    void write();
+    await world.pass(uploadMs - 10_000);
+    expect(isAcknowledged).toBe(false);
+
+    await world.pass(60_000);
+    expect([isAcknowledged, a.role, a.master.starts]).toEqual([true, "Primary", 1]);
+  },
+);
 
 test("after a restart the master doesn't wait for the first upload of an adoption", async () => {
   a.disk.rows.push("from before the cluster");

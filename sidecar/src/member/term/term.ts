@@ -15,7 +15,6 @@ import { isEnding, phaseLimitMs, type Phase } from "../rules/term-phases.ts";
 import { watchWriter } from "../status/watch-writer.ts";
 import { barrier, type Barrier, type Primary } from "./barrier.ts";
 import { BarrierWaits } from "./barrier-waits.ts";
-import { Adoption } from "./adoption.ts";
 import type { PrimaryTask } from "./primary-task.ts";
 import type { FailoverRecord, FailoverTimer } from "../status/failover-record.ts";
 import { DiskTraffic } from "./disk-traffic.ts";
@@ -136,10 +135,6 @@ export class Term implements Primary, Holds {
    * The primary that switched over to this member, until the new master has shown that it serves.
    */
   switchedOverBy: string | undefined;
-  /**
-   * Set if this term initializes the cluster with existing databases, unless durability is `Async`.
-   */
-  adoption: Adoption | undefined;
 
   /** Begins the term for a claim that was won, and starts renewing leadership in the background. */
   constructor(context: TermDeps, writer: LogWriter, origin: TermOrigin) {
@@ -283,7 +278,7 @@ export class Term implements Primary, Holds {
    * background tasks, and ships the writes that the log lacks.
    */
   async #open(tracker: LogTracker): Promise<void> {
-    const { deps, config } = this.#context;
+    const { deps } = this.#context;
     const image = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
     this.#checkShipping();
 
@@ -300,14 +295,11 @@ export class Term implements Primary, Holds {
     this.#shipper = shipper;
     this.#checkShipping();
 
-    if (hasMoreThanLog && image.files.size === 0 && config.settings.durability !== "Async") {
-      this.adoption = new Adoption(deps.clock, (inner) => this.#catchUp(inner));
-    }
-    this.#primaryTasks = this.adoption === undefined ? tasks : [...tasks, this.adoption];
+    this.#primaryTasks = tasks;
     void this.track(this.#shipWithTasks(shipper));
 
-    // Don't wait in an adoption. Its first upload can take hours, and the master serves in the
-    // meantime.
+    // Don't wait in an adoption. Its first upload can take hours, and with `Async` the master
+    // serves in the meantime. Barriers wait for that upload.
     if (ahead && !(this.#context.replication.beginning.mayAdopt && image.files.size === 0)) {
       deps.logger.info(
         { epoch: this.epoch },
@@ -451,24 +443,6 @@ export class Term implements Primary, Holds {
     this.#context.deps.hooks?.acknowledged?.(answer.waitedMs);
     this.#recordFirstWrite();
     return answer;
-  }
-
-  /**
-   * Checks that the master doesn't write to a new database instead of the adopted one, and waits
-   * while that is undecided. The time counts as a wait for a barrier, but nothing becomes durable.
-   * Rejects with `DatabaseIgnored`.
-   */
-  async checkDatabases(signal: AbortSignal): Promise<void> {
-    const { databaseUse } = this.shipper;
-    // A search walks the whole data directory, which is too slow for each write of a long upload.
-    if (databaseUse.usesAll || databaseUse.servesOlderData) return;
-    const wait = new Scope(signal, this.signal);
-    try {
-      await this.#waits.measure(databaseUse.search());
-      await this.#waits.measure(this.substitutes.untilWritesCount(wait.signal));
-    } finally {
-      wait.close();
-    }
   }
 
   /**

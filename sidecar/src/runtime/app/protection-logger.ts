@@ -14,14 +14,13 @@ export class ProtectionLogger {
 
   /**
    * Logs what has changed since the last call: a new reason why acknowledged writes can be lost,
-   * that they are protected again, and each new caution. The reason `Adopting` gets no warning.
-   * Does nothing for undefined, which means that this member is not primary.
+   * that they are protected again, and each new caution. Does nothing for undefined, which means
+   * that this member is not primary.
    */
   log(writes: AcknowledgedWrites | undefined): void {
     if (writes === undefined) return;
     const { state, reason, message, cautions } = writes;
-    // An adoption needs no warning, because it finishes by itself and has log lines of its own.
-    if (state === "Unprotected" && reason !== this.#warnedOf && reason !== "Adopting") {
+    if (state === "Unprotected" && reason !== this.#warnedOf) {
       this.#logger.warn({ reason }, `Acknowledged writes can be lost. ${message}`);
       this.#warnedOf = reason;
     } else if (state === "Protected" && this.#warnedOf !== undefined) {

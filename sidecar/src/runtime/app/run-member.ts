@@ -341,8 +341,6 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
     whileMasterWaits: (wait) => served.member.whileMasterWaits(wait),
     onFileSynced: (inode, isMapping) => served.member.recordFileSync(inode, isMapping),
     manifestOf: (directory) => new CurrentFile(system.fs, directory).statManifest(),
-    checkDatabases: (signal) => served.member.checkDatabases(signal),
-    adoption: () => served.member.adoption,
     isStandby: () => served.board.state.role === "Standby",
   });
 }

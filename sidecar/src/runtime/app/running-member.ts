@@ -284,7 +284,6 @@ export class RunningMember implements ServedMember {
   get #replyVerdict(): Verdict {
     const { proxies } = this;
     if (!proxies.every(({ isListening }) => isListening)) return { reason: "MasterStarting" };
-    if (this.member.adoption !== undefined) return { reason: "Adopting" };
     const clients = this.direct?.clients ?? [];
     if (clients.length > 0) return { reason: "DirectClients", files: clients };
     const replies = proxies.some(({ hasReplied }) => hasReplied) ? this.replies : undefined;

@@ -104,10 +104,6 @@ export const DURABILITY_REASONS = {
     "Unprotected",
     "Before its restart, the master may have acknowledged writes that are not in the bucket yet. Keep this member until they are.",
   ],
-  Adopting: [
-    "Unprotected",
-    "Existing databases, or writes made during their first upload, are not in the bucket yet. Wait for the upload.",
-  ],
 } as const satisfies Readonly<Record<string, readonly [State, string]>>;
 
 /** The reason why writes are protected or not, before it is turned into a message. */

@@ -15,7 +15,6 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
-import type { AdoptionPhase } from "../../member/term/adoption.ts";
 import { SyncServer } from "./sync-server.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
 
@@ -44,7 +43,6 @@ let barriers: Barrier[];
 /** The MANIFEST that CURRENT names. */
 let manifest: string | Error | undefined;
 let manifestBytes: number;
-let adoption: AdoptionPhase | undefined;
 let isStandby: boolean;
 let warnings: string[];
 const sockets: Socket[] = [];
@@ -60,7 +58,6 @@ beforeEach(async () => {
   barriers = [];
   manifest = undefined;
   manifestBytes = 100;
-  adoption = undefined;
   isStandby = false;
   warnings = [];
   stop = new AbortController();
@@ -81,8 +78,6 @@ beforeEach(async () => {
         ? undefined
         : { name: manifest, size: manifestBytes, inode: 1n };
     },
-    checkDatabases: async () => undefined,
-    adoption: () => adoption,
     isServing: () => {
       ticks++;
       return true;
@@ -258,26 +253,6 @@ test("a new MANIFEST waits also if the database was opened with its old one", as
 test("the sync of a new MANIFEST returns while CURRENT names none, as in a repair", async () => {
   manifest = new MetaMasterError("ManifestMissing", "There is no such file.");
   expect(await sync("MANIFEST-000001").returned).toBe(true);
-});
-
-test("syncs pass while existing databases are uploaded for the first time", async () => {
-  adoption = "Uploading";
-  expect(await sync("MANIFEST-000001").returned).toBe(true);
-  expect(await sync("000012.log").returned).toBe(true);
-  expect(server.verdict.reason).toBe("Adopting");
-  adoption = "CatchingUp";
-  const { returned } = sync("000012.log");
-  await until(() => barriers.length === 1);
-  barriers[0]?.resolve();
-  expect(await returned).toBe(true);
-  expect(server.verdict.reason).toBe("Adopting");
-  adoption = undefined;
-  expect(server.verdict.reason).toBe("NoSyncYet");
-  // The database was opened before, so this one replaces its MANIFEST.
-  expect(await sync("MANIFEST-000005").returned).toBe(true);
-  manifest = "MANIFEST-000005";
-  sync("");
-  await until(() => barriers.length === 2);
 });
 
 test("a file outside the data directory is never read, and only its first sync waits", async () => {

@@ -8,7 +8,6 @@ import type { Logger } from "../../base/logger.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
 import type { Problems } from "../../base/problems.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
-import type { AdoptionPhase } from "../../member/term/adoption.ts";
 import { BARRIER_RETRY } from "../../member/term/barrier.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
 import type { LibraryServer } from "./library-server.ts";
@@ -37,10 +36,6 @@ export interface SyncServerDeps extends SyncedFilesDeps {
   readonly directories: () => readonly string[];
   /** The MANIFEST that the database in a directory uses; undefined: there is none. */
   readonly manifestOf: (directory: string) => Promise<ManifestFile | undefined>;
-  /** Undefined unless databases from before the cluster are being uploaded for the first time. */
-  readonly adoption: () => AdoptionPhase | undefined;
-  /** Takes the place of the barrier during that upload: `Member.checkDatabases`. */
-  readonly checkDatabases: (signal: AbortSignal) => Promise<void>;
   /** The master's health check has succeeded. */
   readonly isServing: () => boolean;
   /** The member is a standby, so no master that was started by a primary runs any more. */
@@ -56,8 +51,7 @@ export interface SyncServerDeps extends SyncedFilesDeps {
  * while it opens a database. To tell these cases apart, the class tracks what was synced in each
  * directory.
  *
- * There are two exceptions. On a standby, the syncs of extra files wait for no barrier. During the
- * first upload of adopted databases, a check of the databases replaces every barrier.
+ * On a standby, the syncs of extra files wait for no barrier.
  */
 export class SyncServer {
   readonly #server: LibraryServer;
@@ -101,7 +95,6 @@ export class SyncServer {
    * Returns `OnSync` if the master's writes are seen to be protected, or else the reason why not.
    */
   get verdict(): Verdict {
-    if (this.#deps.adoption() !== undefined) return { reason: "Adopting" };
     return this.#evidence.verdict;
   }
 
@@ -218,8 +211,7 @@ export class SyncServer {
   /**
    * Handles the sync of a replicated file or directory, and records what it shows about the
    * directory. WALs and extra files wait for a barrier, MANIFESTs may, and a database's tables
-   * don't. On a standby, extra files wait for no barrier, and during the first upload of adopted
-   * databases no file does.
+   * don't. On a standby, extra files wait for no barrier.
    */
   async #holdReplicatedSync(
     path: string,
@@ -275,8 +267,7 @@ export class SyncServer {
    * IDENTITY waits only for a new MANIFEST. `path` is relative to the data directory, and `local`
    * is absolute.
    *
-   * The wait is for a barrier, with two exceptions. On a standby, only a new MANIFEST waits. During
-   * the first upload of adopted databases, a check of the databases replaces the barrier.
+   * On a standby, only a new MANIFEST waits.
    */
   async #holdDirectorySync(path: string, local: string, signal: AbortSignal): Promise<void> {
     if (!this.#databases.has(local)) return await this.#holdExtraFileSync(signal);
@@ -304,8 +295,7 @@ export class SyncServer {
 
   /**
    * Waits for a barrier if a sync makes a change of the database's MANIFEST durable. `name` is the
-   * synced file, or "" for the directory. During the first upload of adopted databases, a check of
-   * the databases replaces the barrier.
+   * synced file, or "" for the directory.
    *
    * The sync of the current MANIFEST always waits. A new MANIFEST is only remembered, because it
    * takes effect when CURRENT points to it, after which RocksDB syncs the directory. A flush can
@@ -342,8 +332,7 @@ export class SyncServer {
 
   /**
    * Waits for a barrier for the sync of an extra file. A standby skips the barrier, because its
-   * extra files are not replicated and a barrier would never succeed there. During the first upload
-   * of adopted databases, it only checks the databases instead.
+   * extra files are not replicated and a barrier would never succeed there.
    */
   #holdExtraFileSync(signal: AbortSignal): Promise<void> {
     const { isStandby, barrier } = this.#deps;
@@ -351,15 +340,12 @@ export class SyncServer {
   }
 
   /**
-   * Retries `barrier` until it succeeds, and records meanwhile that the master is waiting. During
-   * the first upload of adopted databases, it only checks the databases instead.
+   * Retries `barrier` until it succeeds, and records meanwhile that the master is waiting.
    */
   async #waitUntilDurable(
     signal: AbortSignal,
     barrier = (): Promise<unknown> => this.#deps.barrier(signal),
   ): Promise<void> {
-    const { adoption, checkDatabases, whileMasterWaits } = this.#deps;
-    const attempt = adoption() === "Uploading" ? () => checkDatabases(signal) : barrier;
-    await whileMasterWaits(this.#retry.retryUntilSuccess(attempt, signal));
+    await this.#deps.whileMasterWaits(this.#retry.retryUntilSuccess(barrier, signal));
   }
 }

@@ -137,3 +137,25 @@ test("with another gate, barriers don't use up the time that each start gets fro
     expect(await succeeds("liveness")).toBe(false);
   }
 });
+
+test.each([true, false])(
+  "a start that waits three hours for one barrier still gets its time (process held: %s)",
+  async (isProcessHeld) => {
+    const holds = { heldMs: 0, isHeld: () => nowMs <= 3 * 3_600_000 };
+    master = makeProbes({
+      isProcessHeld,
+      probes: [{ type: "liveness", grace: 60_000, port: 80, scheme: "HTTP", headers: [] }],
+      stopwatch: () => new Stopwatch({ monotonicMs: () => nowMs }, holds),
+    });
+    isServing = true;
+    for (; holds.isHeld(); nowMs += 600_000) {
+      holds.heldMs = nowMs;
+      expect(await succeeds("liveness")).toBe(true);
+    }
+
+    nowMs = holds.heldMs + 50_000;
+    expect(await succeeds("liveness")).toBe(true);
+    nowMs += 20_000;
+    expect(await succeeds("liveness")).toBe(false);
+  },
+);

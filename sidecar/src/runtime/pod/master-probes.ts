@@ -140,6 +140,8 @@ export class MasterProbes {
     }
 
     const nowMs = clock.monotonicMs();
+    // A start can wait for one barrier for hours, as in a first upload. Its time begins afterward.
+    if (!this.#hasStarted && stopwatch().isHeld) this.#serving = undefined;
     this.#serving ??= { sinceMs: nowMs, limit: new StartLimit(usage, nowMs, stopwatch()) };
     const graceMs = Math.max(startupTimeoutMs, ...probes.map(({ grace }) => grace));
     // Progress extends the start only with an HTTP or TCP liveness probe. The success of an exec
@@ -160,7 +162,11 @@ export class MasterProbes {
     const count = startCount();
     if (this.#start?.count !== count) this.#start = { count, stopwatch: stopwatch() };
     const graceMs = probes.find(({ type }) => type === "liveness")?.grace ?? 0;
-    return this.#start.stopwatch.ownMs >= graceMs;
+    if (this.#start.stopwatch.ownMs >= graceMs) return true;
+
+    // A stopwatch counts all of its time once a long wait has ended, so begin a new one.
+    if (this.#start.stopwatch.isHeld) this.#start = { count, stopwatch: stopwatch() };
+    return false;
   }
 }
 
