@@ -1,6 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { chmodSync, chownSync, mkdirSync, readdirSync, statSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { expect, test } from "@jest/globals";
 import { listKeys, put } from "./key-value.ts";
 import type { MemberProcess } from "./member-process.ts";
@@ -38,6 +38,25 @@ test("no copy of a private data directory is readable by other users", async () 
   const copies = [standby.data, ...["bucket", "backups", "restored", "prepared"].map(at)];
   expect(copies.filter((path) => readdirSync(path).length === 0)).toEqual([]);
   expect(copies.flatMap(publicFiles)).toEqual([]);
+});
+
+test("a private database in a public data directory has no readable copy there", async () => {
+  const primary = cluster.member("alpha");
+  mkdirSync(primary.data, { mode: 0o755 });
+  mkdirSync(primary.database, { mode: 0o700 });
+  primary.startKeyValueMaster();
+  await put(await primary.masterUrl(), "row", "value");
+  const standby = await cluster.start("beta", "Standby");
+
+  for (const { data } of [primary, standby]) {
+    const own = join(data, ".metamaster");
+    const readable = publicFiles(data).filter((path) => dirname(path) !== own);
+    expect(readable).toEqual([]);
+    const openFolders = ["links", "incoming", "staging"].filter(
+      (name) => (statSync(join(own, name), { throwIfNoEntry: false })?.mode ?? 0) & 0o077,
+    );
+    expect(openFolders).toEqual([]);
+  }
 });
 
 testAsRoot("members of different users share a folder through its group", async () => {

@@ -2,7 +2,7 @@ import { dirname } from "node:path";
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
 import type { Access } from "../../log/format/entry.ts";
 import type { Directories } from "./files/directories.ts";
-import { PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE, type FileAccess } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import { removeNamed, STAGED_NAME } from "./files/own-folders.ts";
 import { isDenied } from "./files/unreadable-files.ts";
@@ -100,7 +100,7 @@ export class Staging {
    */
   async clear(): Promise<void> {
     await removeNamed(this.#fs, this.#folder, STAGED_NAME);
-    await this.#fs.makeDirectory(this.#folder);
+    await this.#fs.makeDirectory(this.#folder, PRIVATE_DIRECTORY);
     this.#ready = true;
   }
 }

@@ -9,7 +9,7 @@ import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { MIB, type Digest } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
-import { PRIVATE_FILE } from "./files/file-access.ts";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import { RangePool } from "./range-pool.ts";
 import { DOWNLOAD_NAME, removeNamed } from "./files/own-folders.ts";
@@ -165,7 +165,7 @@ export class TableFetcher {
     const path = `${folders.incoming}/${wanted.sha256}`;
     const part = `${path}.part`;
     signal.throwIfAborted();
-    await fs.makeDirectory(folders.incoming);
+    await fs.makeDirectory(folders.incoming, PRIVATE_DIRECTORY);
     const existing = await fs.stat(path);
     if (existing?.kind === "file") {
       if (this.#downloaded.get(wanted.sha256) === identityOf(existing)) {

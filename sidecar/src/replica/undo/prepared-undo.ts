@@ -216,7 +216,7 @@ const FREE_SHARE_MAX = 0.9;
 async function keepTables({ fs, folders, logger }: ReplicaDeps, from: LocalFolders): Promise<void> {
   try {
     if ((await fs.stat(from.incoming)) === undefined) return;
-    await fs.makeDirectory(folders.incoming);
+    await fs.makeDirectory(folders.incoming, PRIVATE_DIRECTORY);
     for (const { name } of await fs.list(from.incoming)) {
       if (DOWNLOAD_NAME.test(name)) {
         await fs.rename(`${from.incoming}/${name}`, `${folders.incoming}/${name}`);

@@ -1,6 +1,7 @@
 import { hasCode, MetaMasterError, messageOf } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { excludedBy } from "../../../base/glob.ts";
+import { PRIVATE_DIRECTORY } from "./file-access.ts";
 import { below, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
 import { isDenied, isUnreadableDirectory } from "./unreadable-files.ts";
@@ -32,7 +33,7 @@ export async function checkDirectories(fs: FileSystem, layout: Layout): Promise<
   const { dataDirectory } = layout;
   const folders = new LocalFolders(dataDirectory);
   const isExcluded = excludedBy(layout.exclude);
-  await fs.makeDirectory(folders.links);
+  await fs.makeDirectory(folders.links, PRIVATE_DIRECTORY);
   await fs.unlink(`${folders.root}/${TRIAL_FILE}`);
 
   const currentFiles: string[] = [];

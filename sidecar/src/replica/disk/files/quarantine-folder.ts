@@ -95,9 +95,12 @@ export class QuarantineFolder {
     return treeBytes(this.#fs, this.#path);
   }
 
-  /** Durably creates the quarantine folder, unless it exists. */
+  /**
+   * Durably creates the quarantine folder, unless it exists. Only this user and the group may enter
+   * it. In a pod, the master's container may reach it only through the group.
+   */
   async #ensure(): Promise<void> {
-    await this.#fs.makeDirectory(this.#path);
+    await this.#fs.makeDirectory(this.#path, 0o750);
     await this.#fs.syncDirectory(dirname(this.#path));
   }
 

@@ -1,5 +1,6 @@
 import { MetaMasterError, hasCode } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
+import { PRIVATE_DIRECTORY } from "../../disk/files/file-access.ts";
 import type { Layout } from "../../disk/files/layout.ts";
 import { Mutex } from "../../../base/concurrency/mutex.ts";
 import { isLinkName, removeOwn } from "../../disk/files/own-folders.ts";
@@ -73,9 +74,12 @@ export class Links {
     return kept;
   }
 
-  /** Creates a folder for links, unless it exists. */
+  /**
+   * Creates a folder for links, unless it exists. It is private, because a link would otherwise
+   * lead around the permissions of the file's directory.
+   */
   async addFolder(folder: string): Promise<void> {
-    await this.#fs.makeDirectory(`${this.#root}/${folder}`);
+    await this.#fs.makeDirectory(`${this.#root}/${folder}`, PRIVATE_DIRECTORY);
   }
 
   /** Deletes a folder for links, unless it still has registered links. */
