@@ -50,7 +50,7 @@ function commentsOf({ recommendation: { reason, risks } }: Proposal): Record<str
     member: ["Each member needs a name of its own. Without this line it is the host name."],
     peer: ["Change `address` on each machine, to the one under which the others reach it."],
     dataDirectory: ["Everything in it is replicated, unless it is in `exclude`."],
-    http: ["A load balancer asks `remoteAddress` for /primary. Any caller can read the status."],
+    http: ["A load balancer asks `remoteAddress` for /primary. Any caller can read the metrics."],
     durability: [reason, ...risks.map((risk) => `NOT PROTECTED: ${risk}`)],
     proxy: ["Clients must connect to `listen`. Those that connect to `master` are not protected."],
     exclude: ["Not replicated. Remove a line if the master needs that file after a failover."],
