@@ -8,6 +8,7 @@ import { loadConfig, parseConfig } from "../../../sidecar/src/runtime/config/loa
 import type { V1Container, V1PodSpec, V1VolumeMount } from "@kubernetes/client-node";
 import type { Manifest } from "../base/object.ts";
 import type { Watched } from "../kube/kinds.ts";
+import { testCluster } from "../testing/test-cluster.ts";
 import { clusterObjects } from "./cluster-objects.ts";
 import { inputsDigestOf, storedRendering } from "./rendering.ts";
 import { CONFIG_FILE, sidecarConfig } from "./sidecar-config.ts";
@@ -374,6 +375,22 @@ test("fields with their default value don't affect the rendering, because a new 
   );
   expect(inputsDigestOf(cluster({ exclude: ["logs"] }))).not.toBe(inputsDigestOf(cluster()));
   expect(stop.grace).not.toBe("");
+});
+
+// StatefulSets store these digests. If one changed, an upgrade of the operator would replace the
+// pods of an unchanged cluster, or could miss a change of the spec.
+test.each([
+  ["Async", "Bucket", "734c14a4e00889b5"],
+  ["Async", "Standby", "43c597f0826d1621"],
+  ["OnSync", "Bucket", "a2ffde38809c3059"],
+  ["OnSync", "Standby", "e15aca66573d8134"],
+  ["OnReply", "Bucket", "6f034c71c7bed760"],
+  ["OnReply", "Standby", "1fe4cf91a2f54829"],
+])("a spec with %s and %s has the digest that 0.3.0 stored", (durability, waitFor, digest) => {
+  for (const restoreInPlace of ["Allow", "Forbid"]) {
+    const spec = { durability, barrier: { waitFor }, restoreInPlace };
+    expect(inputsDigestOf(testCluster(spec))).toBe(digest);
+  }
 });
 
 test("the keys of an encrypted cluster are mounted for the sidecar and not for the master", () => {

@@ -47,21 +47,28 @@ export interface Source {
   readonly restartedAt?: string | undefined;
 }
 
-/** A spec with all defaults. Its required fields have placeholders that no real spec uses. */
-const defaults = resource.shape.spec.parse({
+/**
+ * The values that `inputsDigestOf` leaves out: for each field, the default with which it was
+ * introduced. StatefulSets store that digest, so these values must never change. A field whose
+ * default has changed is therefore listed here. The required fields have placeholders that no real
+ * spec uses.
+ */
+const firstDefaults = resource.shape.spec.parse({
+  durability: "Async",
+  barrier: { waitFor: "Bucket" },
   bucket: { url: "s3://none/none" },
   template: { spec: { containers: [{ name: "x" }] } },
   volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Ki" } } } },
 });
 
 /**
- * Returns a digest of the user's settings whose change requires new pods. Fields with their default
- * value don't count, so that a new version of the operator can add fields without a rollout.
+ * Returns a digest of the user's settings whose change requires new pods. Fields with their first
+ * default don't count, so that a new version of the operator can add fields without a rollout.
  */
 export function inputsDigestOf({ spec, metadata }: MetaMasterCluster): string {
   const { backup } = memberStores(spec);
   return digestOf([
-    canonical(withoutDefaults(podFields(spec, []), defaults)),
+    canonical(withoutDefaults(podFields(spec, []), firstDefaults)),
     restartedAt(metadata),
     // Of serviceAccount.annotations, only this reaches the pods.
     ...Object.keys(identityLabels(spec)),
