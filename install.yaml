@@ -500,8 +500,8 @@ spec:
                     - rule: "(self.?metadata.?name.hasValue() ? self.metadata.name : 'data') == (oldSelf.?metadata.?name.hasValue() ? oldSelf.metadata.name : 'data')"
                       message: metadata.name is immutable, because the members' volumes are named after it
                 durability:
-                  default: Async
-                  description: durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
+                  default: OnReply
+                  description: durability determines what waits until the master's writes are durable; see barrier. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must connect through the Service `<name>-primary`, and the master's container must list its ports. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. Defaults to "OnReply".
                   type: string
                   enum:
                     - Async
@@ -510,12 +510,12 @@ spec:
                 barrier:
                   description: barrier configures when a write counts as durable.
                   default:
-                    waitFor: Bucket
+                    waitFor: Standby
                   type: object
                   properties:
                     waitFor:
-                      default: Bucket
-                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. Defaults to "Bucket".
+                      default: Standby
+                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. While there is no successor on another node, `Standby` waits for the bucket too. Defaults to "Standby".
                       type: string
                       enum:
                         - Bucket
@@ -603,8 +603,8 @@ spec:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('720h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 720h
                 restoreInPlace:
-                  default: Allow
-                  description: restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Forbid` if the master manages data that lives elsewhere, such as blocks on data nodes. Defaults to "Allow".
+                  default: Forbid
+                  description: restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Allow` only if the master manages no data that lives elsewhere, such as blocks on data nodes. Defaults to "Forbid".
                   type: string
                   enum:
                     - Allow
@@ -650,10 +650,10 @@ spec:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h
                 health:
-                  description: health configures the master's health check. If unset, a running master is healthy.
+                  description: "health configures the master's health check. Without exec, http and tcp, a master with `durability: OnReply` gets a TCP check of its first port, and any other master is healthy while it runs."
                   x-kubernetes-validations:
-                    - rule: "(has(self.exec) ? 1 : 0) + (has(self.http) ? 1 : 0) + (has(self.tcp) ? 1 : 0) == 1"
-                      message: must have exactly one of exec, http and tcp
+                    - rule: "(has(self.exec) ? 1 : 0) + (has(self.http) ? 1 : 0) + (has(self.tcp) ? 1 : 0) <= 1"
+                      message: must have at most one of exec, http and tcp
                   type: object
                   properties:
                     exec:
@@ -1402,12 +1402,10 @@ spec:
               x-kubernetes-validations:
                 - rule: self.template.spec.containers.exists(c, c.name == self.masterContainer)
                   message: template.spec.containers must contain the container that masterContainer names; rename the master's container, or set masterContainer to its name
-                - rule: self.durability != 'OnReply' || self.template.spec.containers.exists(c, c.name == self.masterContainer && has(c.ports) && size(c.ports) >= 1 && size(c.ports) <= 10)
-                  message: "durability: OnReply needs 1 to 10 ports in the master's container; list the ports on which the master serves clients"
-                - rule: self.barrier.waitFor != 'Standby' || duration(self.failover.detection) > duration('0s')
-                  message: "barrier.waitFor: Standby needs a successor; set failover.detection to more than 0s, or waitFor to Bucket"
-                - rule: self.barrier.waitFor != 'Standby' || duration(self.wal.maxDelay) <= duration('10s')
-                  message: "barrier.waitFor: Standby keeps writes outside the bucket for at most 10s; lower wal.maxDelay"
+                - rule: self.durability != 'OnReply' || self.template.spec.containers.all(c, c.name != self.masterContainer || has(c.ports) && size(c.ports) >= 1)
+                  message: "durability: OnReply, the default, holds back the replies on the ports of the master's container, which lists none; list the ports on which the master serves clients, or set durability to OnSync if the master syncs each write, or to Async if a failover may lose the last writes"
+                - rule: self.durability != 'OnReply' || self.template.spec.containers.all(c, c.name != self.masterContainer || !has(c.ports) || c.ports.all(p, !has(p.protocol) || p.protocol == 'TCP'))
+                  message: "durability: OnReply, the default, can hold back only TCP replies, but the master's container lists a UDP or SCTP port; remove that port if no client needs it, or set durability to OnSync if the master syncs each write, or to Async if a failover may lose the last writes"
                 - rule: "!has(self.bootstrap.from) || has(self.bootstrap.from.url) || has(self.backup)"
                   message: bootstrap.from without url restores from backup.bucket; set backup, or the url
                 - rule: "!self.template.spec.containers.exists(c, c.name in ['metamaster', 'metamaster-watchdog'])"
@@ -2755,7 +2753,7 @@ spec:
       expression: "!(request.options.?fieldManager.orValue('') in ['metamaster-operator', 'kubectl-edit', 'kubectl-patch'])"
   variables:
     - name: proxyPorts
-      expression: "[8402,8403,8404,8405,8406,8407,8408,8409,8410,8411]"
+      expression: "[8402,8403,8404,8405,8406,8407,8408,8409,8410,8411,28412,28413,28414,28415,28416,28417,28418,28419,28420,28421,28422,28423,28424,28425,28426,28427,28428,28429,28430,28431,28432,28433,28434,28435,28436,28437,28438,28439,28440,28441,28442,28443,28444,28445,28446,28447,28448,28449,28450,28451,28452,28453,28454,28455,28456,28457,28458,28459,28460,28461,28462,28463,28464,28465,28466,28467,28468,28469,28470,28471,28472,28473,28474,28475,28476,28477,28478,28479,28480,28481,28482,28483,28484,28485,28486,28487,28488,28489,28490,28491,28492,28493,28494,28495,28496,28497,28498,28499,28500,28501,28502,28503,28504,28505,28506,28507,28508,28509,28510,28511,28512,28513,28514,28515,28516,28517,28518,28519,28520,28521,28522,28523,28524,28525,28526,28527,28528,28529,28530,28531,28532,28533,28534,28535,28536,28537,28538,28539,28540,28541,28542,28543,28544,28545,28546,28547,28548,28549,28550,28551,28552,28553,28554,28555,28556,28557,28558,28559,28560,28561,28562,28563,28564,28565,28566,28567,28568,28569,28570,28571,28572,28573,28574,28575,28576,28577,28578,28579,28580,28581,28582,28583,28584,28585,28586,28587,28588,28589,28590,28591,28592,28593,28594,28595,28596,28597,28598,28599,28600,28601,28602,28603,28604,28605,28606,28607,28608,28609,28610,28611,28612,28613,28614,28615,28616,28617,28618,28619,28620,28621,28622,28623,28624,28625,28626,28627,28628,28629,28630,28631,28632,28633,28634,28635,28636,28637,28638,28639,28640,28641,28642,28643,28644,28645,28646,28647,28648,28649,28650,28651,28652,28653,28654,28655,28656,28657,28658,28659,28660,28661,28662,28663,28664,28665,28666,28667,28668,28669,28670,28671,28672,28673,28674,28675,28676,28677,28678,28679,28680,28681,28682,28683,28684,28685,28686,28687,28688,28689,28690,28691,28692,28693,28694,28695,28696,28697,28698,28699,28700,28701,28702,28703,28704,28705,28706,28707,28708,28709,28710,28711,28712,28713,28714,28715,28716,28717,28718,28719,28720,28721,28722,28723,28724,28725,28726,28727,28728,28729,28730,28731,28732,28733,28734,28735,28736,28737,28738,28739,28740,28741,28742,28743,28744,28745,28746,28747,28748,28749,28750,28751,28752,28753,28754,28755,28756,28757,28758,28759,28760,28761,28762,28763,28764,28765,28766,28767,28768,28769,28770,28771,28772,28773,28774,28775,28776,28777,28778,28779,28780,28781,28782,28783,28784,28785,28786,28787,28788,28789,28790,28791,28792,28793,28794,28795,28796,28797,28798,28799,28800,28801,28802,28803,28804,28805,28806,28807,28808,28809,28810,28811,28812,28813,28814,28815,28816,28817,28818,28819,28820,28821,28822,28823,28824,28825,28826,28827,28828,28829,28830,28831,28832,28833,28834,28835,28836,28837,28838,28839,28840,28841,28842,28843,28844,28845,28846,28847,28848,28849,28850,28851,28852,28853,28854,28855,28856,28857,28858,28859,28860,28861,28862,28863,28864,28865,28866,28867,28868,28869,28870,28871,28872,28873,28874,28875,28876,28877,28878,28879,28880,28881,28882,28883,28884,28885,28886,28887,28888,28889,28890,28891,28892,28893,28894,28895,28896,28897,28898,28899,28900,28901,28902,28903,28904,28905,28906,28907,28908,28909,28910,28911,28912,28913]"
     - name: protected
       expression: oldObject.spec.?ports.orValue([]).filter(p, p.targetPort in variables.proxyPorts)
   validations:

@@ -497,8 +497,8 @@ spec:
                     - rule: "(self.?metadata.?name.hasValue() ? self.metadata.name : 'data') == (oldSelf.?metadata.?name.hasValue() ? oldSelf.metadata.name : 'data')"
                       message: metadata.name is immutable, because the members' volumes are named after it
                 durability:
-                  default: Async
-                  description: durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must then connect through the Service `<name>-primary`. Defaults to "Async".
+                  default: OnReply
+                  description: durability determines what waits until the master's writes are durable; see barrier. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must connect through the Service `<name>-primary`, and the master's container must list its ports. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. Defaults to "OnReply".
                   type: string
                   enum:
                     - Async
@@ -507,12 +507,12 @@ spec:
                 barrier:
                   description: barrier configures when a write counts as durable.
                   default:
-                    waitFor: Bucket
+                    waitFor: Standby
                   type: object
                   properties:
                     waitFor:
-                      default: Bucket
-                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. Defaults to "Bucket".
+                      default: Standby
+                      description: waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. While there is no successor on another node, `Standby` waits for the bucket too. Defaults to "Standby".
                       type: string
                       enum:
                         - Bucket
@@ -600,8 +600,8 @@ spec:
                         - rule: duration(self) >= duration('1s') && duration(self) <= duration('720h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 1s and 720h
                 restoreInPlace:
-                  default: Allow
-                  description: restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Forbid` if the master manages data that lives elsewhere, such as blocks on data nodes. Defaults to "Allow".
+                  default: Forbid
+                  description: restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Allow` only if the master manages no data that lives elsewhere, such as blocks on data nodes. Defaults to "Forbid".
                   type: string
                   enum:
                     - Allow
@@ -647,10 +647,10 @@ spec:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h
                 health:
-                  description: health configures the master's health check. If unset, a running master is healthy.
+                  description: "health configures the master's health check. Without exec, http and tcp, a master with `durability: OnReply` gets a TCP check of its first port, and any other master is healthy while it runs."
                   x-kubernetes-validations:
-                    - rule: "(has(self.exec) ? 1 : 0) + (has(self.http) ? 1 : 0) + (has(self.tcp) ? 1 : 0) == 1"
-                      message: must have exactly one of exec, http and tcp
+                    - rule: "(has(self.exec) ? 1 : 0) + (has(self.http) ? 1 : 0) + (has(self.tcp) ? 1 : 0) <= 1"
+                      message: must have at most one of exec, http and tcp
                   type: object
                   properties:
                     exec:
@@ -1399,12 +1399,10 @@ spec:
               x-kubernetes-validations:
                 - rule: self.template.spec.containers.exists(c, c.name == self.masterContainer)
                   message: template.spec.containers must contain the container that masterContainer names; rename the master's container, or set masterContainer to its name
-                - rule: self.durability != 'OnReply' || self.template.spec.containers.exists(c, c.name == self.masterContainer && has(c.ports) && size(c.ports) >= 1 && size(c.ports) <= 10)
-                  message: "durability: OnReply needs 1 to 10 ports in the master's container; list the ports on which the master serves clients"
-                - rule: self.barrier.waitFor != 'Standby' || duration(self.failover.detection) > duration('0s')
-                  message: "barrier.waitFor: Standby needs a successor; set failover.detection to more than 0s, or waitFor to Bucket"
-                - rule: self.barrier.waitFor != 'Standby' || duration(self.wal.maxDelay) <= duration('10s')
-                  message: "barrier.waitFor: Standby keeps writes outside the bucket for at most 10s; lower wal.maxDelay"
+                - rule: self.durability != 'OnReply' || self.template.spec.containers.all(c, c.name != self.masterContainer || has(c.ports) && size(c.ports) >= 1)
+                  message: "durability: OnReply, the default, holds back the replies on the ports of the master's container, which lists none; list the ports on which the master serves clients, or set durability to OnSync if the master syncs each write, or to Async if a failover may lose the last writes"
+                - rule: self.durability != 'OnReply' || self.template.spec.containers.all(c, c.name != self.masterContainer || !has(c.ports) || c.ports.all(p, !has(p.protocol) || p.protocol == 'TCP'))
+                  message: "durability: OnReply, the default, can hold back only TCP replies, but the master's container lists a UDP or SCTP port; remove that port if no client needs it, or set durability to OnSync if the master syncs each write, or to Async if a failover may lose the last writes"
                 - rule: "!has(self.bootstrap.from) || has(self.bootstrap.from.url) || has(self.backup)"
                   message: bootstrap.from without url restores from backup.bucket; set backup, or the url
                 - rule: "!self.template.spec.containers.exists(c, c.name in ['metamaster', 'metamaster-watchdog'])"

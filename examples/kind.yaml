@@ -24,12 +24,11 @@ spec:
         - name: master
           image: metamaster-kv-master:latest
           imagePullPolicy: Never
-          args: ["--db", "/data/meta", "--port", "8080", "--host", "0.0.0.0"]
+          args: ["--db", "/data/meta", "--port", "8080"]
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
             - name: http
               containerPort: 8080
-  durability: Async # this master calls the barrier; for others, see docs/guides/choose-a-durability.md
   health:
     http: http://127.0.0.1:8080/healthz
   volumeClaimTemplate:

@@ -36,7 +36,6 @@ spec:
           ports:
             - name: rpc
               containerPort: 8080
-  durability: OnSync # for a master that syncs; see docs/guides/choose-a-durability.md
   health:
     tcp: 127.0.0.1:8080
   volumeClaimTemplate:

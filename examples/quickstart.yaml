@@ -26,13 +26,13 @@ spec:
           # docker build -t metamaster-kv-master --target kv-master .
           image: metamaster-kv-master:latest
           imagePullPolicy: IfNotPresent
-          # Clients connect through the Service meta-primary, so the master listens on all addresses.
-          args: ["--db", "/data/meta", "--port", "8080", "--host", "0.0.0.0"]
+          # The master listens on loopback. The Service meta-primary leads to it through a proxy,
+          # which holds back each reply until the writes are durable.
+          args: ["--db", "/data/meta", "--port", "8080"]
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           ports:
             - name: http
               containerPort: 8080
-  durability: Async # this master calls the barrier; for others, see docs/guides/choose-a-durability.md
   health:
     http: http://127.0.0.1:8080/healthz
   volumeClaimTemplate:

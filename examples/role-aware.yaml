@@ -29,7 +29,6 @@ spec:
             - name: rpc
               containerPort: 8080
   gate: RoleAware
-  durability: OnSync # for a master that syncs; see docs/guides/choose-a-durability.md
   health:
     tcp: 127.0.0.1:8080
   volumeClaimTemplate:

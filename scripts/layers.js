@@ -338,6 +338,7 @@ export const publicFiles = {
     "cli/changes-options",
     "cli/option-parsers",
     "cli/loss-plan",
+    "cli/first-upload-text",
     "cli/requests-text",
     "cli/status-text",
     "cli/successor-text",

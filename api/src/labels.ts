@@ -33,7 +33,8 @@ export const ROLE_LABEL = `${GROUP}/role`;
 export const SERVING_LABEL = `${GROUP}/serving`;
 /**
  * On a pod: the master's ports whose replies the sidecar holds back. `9500-9501` are two ports, not
- * a range. Empty without `durability: OnReply`.
+ * a range. A list that is too long for a label becomes a digest. Empty without `durability:
+ * OnReply`.
  */
 export const PROXIED_PORTS_LABEL = `${GROUP}/proxied-ports`;
 /**

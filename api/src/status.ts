@@ -230,6 +230,7 @@ export const statusSchema = z.object({
       member: z.string().optional(),
       hasTails: z.boolean().optional(),
       problem: z.object({ reason: z.string(), message: z.string() }).optional(),
+      slowsWrites: z.boolean().optional(),
       isInOtherZone: z.boolean().optional(),
       grantAgeSeconds: z.number().optional(),
       drops: z.number().optional(),

@@ -67,6 +67,7 @@ export class BenchMember {
       "http:",
       `  address: ${new URL(member.sidecarUrl).host}`,
       ...more,
+      ...(more.some((line) => line.startsWith("durability")) ? [] : ["durability: Async"]),
       ...(more.some((line) => line.startsWith("bootstrap")) ? [] : ["bootstrap: { type: New }"]),
       "",
     );

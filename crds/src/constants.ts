@@ -27,8 +27,17 @@ export const HTTP_PORT = 8400;
 /** The HTTP API for the master and the command line, on the pod's loopback address. */
 export const LOCAL_HTTP_PORT = 8401;
 /** With `durability: OnReply`, clients reach the master's first TCP port through this one. */
-export const PROXY_PORT_FIRST = 8402;
-/** How many ports the sidecar can proxy. A pod label lists them, and has at most 63 characters. */
-export const PROXIED_PORTS_MAX = 10;
+const PROXY_PORT_FIRST = 8402;
 /** The last port of the range that is reserved for the sidecar. The first is `PEER_PORT`. */
-export const SIDECAR_PORT_LAST = PROXY_PORT_FIRST + PROXIED_PORTS_MAX - 1;
+export const SIDECAR_PORT_LAST = 8411;
+/**
+ * Proxies beyond the reserved range listen this much higher, because the ports just above that
+ * range include popular ones such as 8443.
+ */
+const FURTHER_PROXIES_OFFSET = 20_000;
+
+/** Returns the port of the proxy for the master's TCP port with this index, counting from 0. */
+export function proxyPortAt(index: number): number {
+  const port = PROXY_PORT_FIRST + index;
+  return port <= SIDECAR_PORT_LAST ? port : port + FURTHER_PROXIES_OFFSET;
+}

@@ -2,8 +2,7 @@ export {
   HTTP_PORT,
   LOCAL_HTTP_PORT,
   PEER_PORT,
-  PROXIED_PORTS_MAX,
-  PROXY_PORT_FIRST,
+  proxyPortAt,
   SIDECAR_PORT_LAST,
   KIND,
   MEMBERS_MAX,
@@ -25,7 +24,7 @@ export { runKinds, type RunKind, type RunStatus } from "./run-status.ts";
 export { customResourceDefinition } from "./crd.ts";
 export { resource, type MetaMasterCluster, type ObjectMeta } from "./resource.ts";
 export { effectOf } from "./spec-effects.ts";
-export { dataVolume, type Spec } from "./spec.ts";
+export { dataVolume, WITHOUT_PROXY, type Spec } from "./spec.ts";
 export {
   findCondition,
   type Condition,

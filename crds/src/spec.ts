@@ -1,11 +1,5 @@
 import * as z from "zod";
-import {
-  DATA_VOLUME,
-  MEMBERS_MAX,
-  PROXIED_PORTS_MAX,
-  SIDECAR_CONTAINER,
-  WATCHDOG_CONTAINER,
-} from "./constants.ts";
+import { DATA_VOLUME, MEMBERS_MAX, SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "./constants.ts";
 import { backup } from "./spec/backup.ts";
 import { bootstrap } from "./spec/bootstrap.ts";
 import { bucket } from "./spec/bucket.ts";
@@ -20,6 +14,10 @@ import { logging, sidecar } from "./spec/sidecar.ts";
 import { databases, exclude, volumeClaimTemplate } from "./spec/storage.ts";
 import { update } from "./spec/update.ts";
 import { label, rules } from "./field-types.ts";
+
+/** The end of each message about a master that the proxy of `OnReply` can't cover. */
+export const WITHOUT_PROXY =
+  "or set durability to OnSync if the master syncs each write, or to Async if a failover may lose the last writes";
 
 /** The schema of the resource's `spec`. */
 export const spec = z
@@ -46,17 +44,17 @@ export const spec = z
     exclude,
     databases,
     volumeClaimTemplate,
-    durability: z.enum(["Async", "OnSync", "OnReply"]).default("Async").meta({
+    durability: z.enum(["Async", "OnSync", "OnReply"]).default("OnReply").meta({
       description:
-        "durability determines what waits until the master's writes are durable; see barrier. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must then connect through the Service `<name>-primary`.",
+        "durability determines what waits until the master's writes are durable; see barrier. With `OnReply` the sidecar holds back each reply until the writes before it are durable. Clients must connect through the Service `<name>-primary`, and the master's container must list its ports. With `OnSync` each fsync of the master's WAL waits, which protects masters that sync before they reply. With `Async` nothing waits, and a write can be lost with the primary's machine unless the master calls the barrier.",
     }),
     barrier,
     wal,
     checkpoint,
     retention,
-    restoreInPlace: z.enum(["Allow", "Forbid"]).default("Allow").meta({
+    restoreInPlace: z.enum(["Allow", "Forbid"]).default("Forbid").meta({
       description:
-        "restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Forbid` if the master manages data that lives elsewhere, such as blocks on data nodes.",
+        "restoreInPlace determines whether the running cluster may be restored to an earlier state (an undo). With `Forbid` the members refuse an undo, but you can still copy the cluster or recover it from a backup. Set `Allow` only if the master manages no data that lives elsewhere, such as blocks on data nodes.",
     }),
     failover,
     health,
@@ -93,18 +91,12 @@ export const spec = z
           "template.spec.containers must contain the container that masterContainer names; rename the master's container, or set masterContainer to its name",
       },
       {
-        rule: `self.durability != 'OnReply' || self.template.spec.containers.exists(c, c.name == self.masterContainer && has(c.ports) && size(c.ports) >= 1 && size(c.ports) <= ${PROXIED_PORTS_MAX})`,
-        message: `durability: OnReply needs 1 to ${PROXIED_PORTS_MAX} ports in the master's container; list the ports on which the master serves clients`,
+        rule: "self.durability != 'OnReply' || self.template.spec.containers.all(c, c.name != self.masterContainer || has(c.ports) && size(c.ports) >= 1)",
+        message: `durability: OnReply, the default, holds back the replies on the ports of the master's container, which lists none; list the ports on which the master serves clients, ${WITHOUT_PROXY}`,
       },
       {
-        rule: "self.barrier.waitFor != 'Standby' || duration(self.failover.detection) > duration('0s')",
-        message:
-          "barrier.waitFor: Standby needs a successor; set failover.detection to more than 0s, or waitFor to Bucket",
-      },
-      {
-        rule: "self.barrier.waitFor != 'Standby' || duration(self.wal.maxDelay) <= duration('10s')",
-        message:
-          "barrier.waitFor: Standby keeps writes outside the bucket for at most 10s; lower wal.maxDelay",
+        rule: "self.durability != 'OnReply' || self.template.spec.containers.all(c, c.name != self.masterContainer || !has(c.ports) || c.ports.all(p, !has(p.protocol) || p.protocol == 'TCP'))",
+        message: `durability: OnReply, the default, can hold back only TCP replies, but the master's container lists a UDP or SCTP port; remove that port if no client needs it, ${WITHOUT_PROXY}`,
       },
       {
         rule: "!has(self.bootstrap.from) || has(self.bootstrap.from.url) || has(self.backup)",

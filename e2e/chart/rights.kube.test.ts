@@ -3,7 +3,7 @@ import { KubeConfig } from "@kubernetes/client-node";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { CLUSTER_LABEL, SERVING_LABEL } from "../../api/src/labels.ts";
-import { PROXIED_PORTS_MAX, PROXY_PORT_FIRST } from "../../crds/src/index.ts";
+import { proxyPortAt } from "../../crds/src/index.ts";
 import { Operator } from "../../operator/src/operator.ts";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
@@ -277,8 +277,8 @@ describe("the admission policy", () => {
 describe("a user's Service that leads to the primary", () => {
   const app = { app: "store" };
   const primary = { ...app, [CLUSTER_LABEL]: "store", [SERVING_LABEL]: "true" };
-  const first = { name: "first", port: 1, targetPort: PROXY_PORT_FIRST };
-  const last = { name: "last", port: 2, targetPort: PROXY_PORT_FIRST + PROXIED_PORTS_MAX - 1 };
+  const first = { name: "first", port: 1, targetPort: proxyPortAt(0) };
+  const last = { name: "last", port: 2, targetPort: proxyPortAt(511) };
   const old = { selector: app, ports: [{ name: "first", port: 1 }] };
   const APPLY = "apply -f -";
   const SERVER_SIDE = `${APPLY} --server-side -n meta`;

@@ -306,6 +306,19 @@ describe("an obstacle gives a clear error, and no data on either side changes", 
   }
 });
 
+test("the check for OnReply refuses manual_wal_flush, unless the database is excluded", async () => {
+  const file = "old/meta/db/OPTIONS-000009";
+  shell(`printf '[DBOptions]\\n  manual_wal_flush=false\\n' > ${file}`);
+  expect((await runJob("--check", "--on-reply")).code).toBe(0);
+  shell(`sed -i s/false/true/ ${file}`);
+  expect(errorOf(await runJob("--check", "--on-reply"))).toMatchObject({
+    code: "MasterUnsuited",
+    message: expect.stringContaining("meta/db has manual_wal_flush"),
+  });
+  expect((await runJob("--check")).code).toBe(0);
+  expect((await runJob("--check", "--on-reply", "--exclude=meta/db")).code).toBe(0);
+});
+
 slowTest(
   "a running master allows the check but not the copy, and a member adopts the later copy",
   async () => {

@@ -105,12 +105,15 @@ slowTest(
     expect(parse(text)).toMatchObject({
       cluster: "my-master",
       durability: "OnReply",
+      barrier: { waitFor: "Standby" },
+      restoreInPlace: "Forbid",
       exclude: ["master.pid"],
       http: { remoteAddress: "*:8400" },
       health: { http: `http://127.0.0.1:${port}/healthz` },
     });
     const { detection, leaseDuration } = configSchema.parse(parse(text)).failover;
     expect(text).toContain(`after ${detection / 1000}s instead of ${leaseDuration / 1000}s`);
+    expect(init.out).toMatch(/replies wait until the data is uploaded, .* `durability: Async`/);
     const proxy = Number(/CLIENTS MUST CONNECT TO 127.0.0.1:(\d+)/.exec(init.out)?.[1]);
 
     copyFileSync(file, join(b, "metamaster.yaml"));
@@ -132,16 +135,22 @@ slowTest(
   },
 );
 
-test("a master that syncs gets OnSync, and a resource founds nothing", async () => {
+test("a master that syncs and has no port is refused, and gets a resource with OnSync", async () => {
   const tools = await requireRocksdbTools("metamaster init");
   if (tools === undefined) return;
   const a = machine("a", `exec ${await buildTestMaster(tools)} write data/meta --sync --rate=20`);
-  const init = new Shell(
-    a,
-    "metamaster init --data data --bucket s3://unused/meta -o yaml -- ./my-master",
-  );
-  await init.until(ENOUGH, () => init.err.includes(ENOUGH));
-  init.child.kill("SIGINT");
+  const watch = async (options: string): Promise<Shell> => {
+    const line = `metamaster init --data data --bucket s3://unused/meta -o yaml ${options}`;
+    const shell = new Shell(a, `${line} -- ./my-master`);
+    await shell.until(ENOUGH, () => shell.err.includes(ENOUGH));
+    shell.child.kill("SIGINT");
+    return shell;
+  };
+  const refused = await watch("");
+  expect([await refused.code, refused.out]).toEqual([1, ""]);
+  expect(refused.err).toMatch(/No client has used a TCP port[^]*durability=OnSync` protects it/);
+
+  const init = await watch("--set durability=OnSync");
   expect(await init.code).toBe(0);
   expect(resource.parse(parse(init.out)).spec.durability).toBe("OnSync");
   expect(readdirSync(a)).toEqual(["data", "my-master"]);
@@ -194,37 +203,34 @@ require("node:http").createServer((request, response) => response.end())
   .once("request", () => setTimeout(require("node:fs").writeFileSync, 500, "data/marker", "ok"))
   .listen(process.argv[1], "127.0.0.1")`;
 
-slowTest(
-  "after one write without a sync, init chooses OnSync and the status calls it protected",
-  async () => {
-    const tools = await requireRocksdbTools("metamaster init");
-    if (tools === undefined) return;
-    const port = await freePort();
-    const writer = `${await buildTestMaster(tools)} write data/meta --sync --rate=20`;
-    const a = machine("a", `${process.execPath} -e '${MARKING_SERVER}' ${port} &\nexec ${writer}`);
-    const [initLine, runLine] = documented();
-    const init = new Shell(a, initLine);
-    await init.until("it listens", () => init.err.includes("listens on"));
-    await init.until(
-      "it answers",
-      async () => (await tryPut(`http://127.0.0.1:${port}`, "k", "v")) === 200,
-    );
-    await init.until("it has written", () => existsSync(join(a, "data/marker")));
-    await init.until(ENOUGH, () => init.err.includes(ENOUGH));
-    init.child.stdin.write("\n");
-    expect([await init.code, init.err]).toEqual([0, init.err]);
-    expect(init.out).toMatch(/marker: /);
-    expect(init.out).toMatch(/^durability +OnSync/m);
-    expect(init.out).not.toContain("NOT PROTECTED");
-    expect(init.out).toMatch(/^Writes will be protected, if/m);
+slowTest("after one write without a sync, init and the status call OnSync protected", async () => {
+  const tools = await requireRocksdbTools("metamaster init");
+  if (tools === undefined) return;
+  const port = await freePort();
+  const writer = `${await buildTestMaster(tools)} write data/meta --sync --rate=20`;
+  const a = machine("a", `${process.execPath} -e '${MARKING_SERVER}' ${port} &\nexec ${writer}`);
+  const [initLine, runLine] = documented();
+  const init = new Shell(a, initLine.replace(" -- ", " --set durability=OnSync -- "));
+  await init.until("it listens", () => init.err.includes("listens on"));
+  await init.until(
+    "it answers",
+    async () => (await tryPut(`http://127.0.0.1:${port}`, "k", "v")) === 200,
+  );
+  await init.until("it has written", () => existsSync(join(a, "data/marker")));
+  await init.until(ENOUGH, () => init.err.includes(ENOUGH));
+  init.child.stdin.write("\n");
+  expect([await init.code, init.err]).toEqual([0, init.err]);
+  expect(init.out).toMatch(/marker: /);
+  expect(init.out).toMatch(/^durability +OnSync/m);
+  expect(init.out).not.toContain("NOT PROTECTED");
+  expect(init.out).toMatch(/^Writes will be protected, if/m);
 
-    await new Shell(a, runLine).until("writes are protected", async () => {
-      const status = new Shell(a, "metamaster status");
-      await status.code;
-      return /^durability +OnSync/m.test(status.out);
-    });
-  },
-);
+  await new Shell(a, runLine).until("writes are protected", async () => {
+    const status = new Shell(a, "metamaster status");
+    await status.code;
+    return /^durability +OnSync/m.test(status.out);
+  });
+});
 
 test.each([
   ["gets no write", keyValueMaster(0), "NothingObserved"],
@@ -239,6 +245,31 @@ test.each([
   init.child.kill("SIGINT");
   expect(await init.code).toBe(1);
   expect(init.err).toContain(why);
+  expect(existsSync(join(a, "metamaster.yaml"))).toBe(false);
+  expect(objects()).toEqual([]);
+});
+
+const UDP_SERVER = `--import 'data:text/javascript,(await import("node:dgram")).createSocket("udp4").bind(PORT, "127.0.0.1")'`;
+
+test.each([
+  [
+    "listens on all addresses",
+    "$& --host 0.0.0.0",
+    /--db \S+/,
+    /listens on 0\.0\.0\.0[^]*--set 'proxy=/,
+  ],
+  ["also has a UDP port", `${UDP_SERVER} $&`, KV_MASTER, /UDP port[^]*durability=Async/],
+])("a master that %s is refused, with the ways out", async (...[_what, change, place, why]) => {
+  const port = await freePort();
+  const master = keyValueMaster(port).replace(place, change.replace("PORT", `${port}`));
+  const a = machine("a", master);
+  const init = new Shell(a, documented()[0]);
+  await init.until(ENOUGH, async () => {
+    await tryPut(`http://127.0.0.1:${port}`, "key", "value");
+    return init.err.includes(ENOUGH);
+  });
+  init.child.stdin.write("\n");
+  expect([await init.code, init.err]).toEqual([1, expect.stringMatching(why)]);
   expect(existsSync(join(a, "metamaster.yaml"))).toBe(false);
   expect(objects()).toEqual([]);
 });

@@ -70,7 +70,7 @@ podTest("a member loads only the modules that it needs", async () => {
     const rest = `member: a\nbucket:\n  url: s3://b\n  endpoint: http://127.0.0.1:1\nhttp:\n  address: 256.0.0.1:0`;
     writeFileSync(
       config,
-      `cluster: test\ndataDirectory: data\nwatchdogSocket: watchdog.sock\nsyncDirectory: .\n${rest}\n`,
+      `cluster: test\ndurability: Async\ndataDirectory: data\nwatchdogSocket: watchdog.sock\nsyncDirectory: .\n${rest}\n`,
     );
     const { files, builtins } = await modulesLoadedBy(
       ["sidecar", "--config", config],
@@ -112,7 +112,7 @@ test.each([
     const address = await listenLocally(store);
     const endpoint = url.startsWith("file:") ? "" : `, endpoint: "https://${address}"`;
     const config = join(root, "metamaster.yaml");
-    const rest = "cluster: test\nmember: a\ndataDirectory: data";
+    const rest = "cluster: test\nmember: a\ndurability: Async\ndataDirectory: data";
     writeFileSync(config, `${rest}\nbucket: { url: "${url}"${endpoint} }\n`);
     const { files } = await modulesLoadedBy(["run", "--config", config, "--", "true"], variables);
     expect(files).toContain("sidecar/src/bucket/open.ts");

@@ -33,7 +33,11 @@ export interface MemberOptions {
   readonly name: string;
   /** Folder of the test. It also contains the default bucket, `bucket`. */
   readonly root: string;
-  /** YAML that is appended to the configuration. */
+  /**
+   * YAML that is appended to the configuration. Without `durability` and `proxy`, the member gets
+   * `Async`, because most masters of the tests call the barrier. Without `restoreInPlace`, it
+   * allows an undo.
+   */
   readonly more?: string;
   /** False: the configuration has no `bootstrap`. By default it has `New`, or that of `more`. */
   readonly founds?: boolean;
@@ -86,6 +90,8 @@ export class MemberProcess {
       "bucket:",
       ...(store === undefined ? [`  url: file://${bucket}`] : storeLines(store)),
       ...(founds ? ["bootstrap: { type: New }"] : []),
+      ...(/^(durability|proxy):/m.test(more) ? [] : ["durability: Async"]),
+      ...(/^restoreInPlace:/m.test(more) ? [] : ["restoreInPlace: Allow"]),
       "failover:",
       ...Object.entries(failover).map(([key, value]) => `  ${key}: ${value}`),
       "http:",

@@ -58,6 +58,45 @@ test("the API server sets the same defaults as the schema", async () => {
   expect(applied["spec"]).toEqual(parsed.spec);
 });
 
+function masterWith(ports: readonly object[]): Json {
+  return { name: "master", image: "m", ports: [{ containerPort: 8080 }, ...ports] };
+}
+
+test.each<[string, Json]>([
+  ["one member", { "spec.replicas": 1 }],
+  ["no successor", { "spec.failover.detection": "0s" }],
+  ["a long delay", { "spec.wal.maxDelay": "1m" }],
+  ["only the times of a health check", { "spec.health": { startupTimeout: "10m" } }],
+  [
+    "forty ports",
+    {
+      "spec.template.spec.containers": [
+        masterWith(Array.from({ length: 39 }, (_, index) => ({ containerPort: 10_000 + index }))),
+      ],
+    },
+  ],
+])("a resource with %s gets the safe defaults", async (what, changes) => {
+  expect((await apply(variant(what.replaceAll(" ", "-"), changes)))["spec"]).toMatchObject({
+    durability: "OnReply",
+    barrier: { waitFor: "Standby" },
+    restoreInPlace: "Forbid",
+  });
+});
+
+test("a stored resource keeps its values when a manifest without them is applied", async () => {
+  const stored = { durability: "Async", barrier: { waitFor: "Bucket" }, restoreInPlace: "Allow" };
+  await apply(variant("stored"));
+  await server.kubectl([
+    "patch",
+    "mmc/stored",
+    "--type=merge",
+    "-p",
+    JSON.stringify({ spec: stored }),
+  ]);
+  const applied = await apply(variant("stored", { "spec.replicas": 5 }));
+  expect(applied["spec"]).toMatchObject({ ...stored, replicas: 5 });
+});
+
 test("kubectl scales the resource and shows its columns", async () => {
   await apply(variant("scaled"));
   await server.kubectl(["scale", "mmc/scaled", "--replicas=5"]);
@@ -74,7 +113,7 @@ test("kubectl scales the resource and shows its columns", async () => {
     JSON.stringify(status),
   ]);
   expect(await server.kubectl(["get", "mmc/scaled"])).toMatch(
-    /NAME +PRIMARY +READY +DESIRED +DURABILITY +LAG +AGE +STATUS\nscaled +scaled-1 +4 +5 +Async +0\.1s +\S+ +Updating/,
+    /NAME +PRIMARY +READY +DESIRED +DURABILITY +LAG +AGE +STATUS\nscaled +scaled-1 +4 +5 +OnReply +0\.1s +\S+ +Updating/,
   );
 });
 
@@ -207,14 +246,14 @@ describe("the API server refuses", () => {
     ],
     ["a tiny detection", { "spec.failover": { detection: "100ms" } }, /0s or at least 300ms/],
     [
-      "tails without a successor",
-      { "spec.failover": { detection: "0ms" }, "spec.barrier": { waitFor: "Standby" } },
-      /Standby needs a successor/,
+      "the default durability without a port",
+      { "spec.template.spec.containers": [{ name: "master", image: "m" }] },
+      /lists none; list the ports.* OnSync .* Async/,
     ],
     [
-      "tails with a long delay",
-      { "spec.wal": { maxDelay: "11s" }, "spec.barrier": { waitFor: "Standby" } },
-      /lower wal.maxDelay/,
+      "the default durability with a UDP port",
+      { "spec.template.spec.containers": [masterWith([{ containerPort: 53, protocol: "UDP" }])] },
+      /only TCP replies.* OnSync .* Async/,
     ],
     ["too little space for WALs", { "spec.wal": { maxRetained: "1MiB" } }, /between 16MiB and/],
     [
@@ -241,7 +280,7 @@ describe("the API server refuses", () => {
     [
       "two health checks",
       { "spec.health": { tcp: "localhost:1", http: "http://localhost" } },
-      /exactly one of exec, http and tcp/,
+      /at most one of exec, http and tcp/,
     ],
     [
       "a recovery without backups",

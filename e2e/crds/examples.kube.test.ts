@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { customResourceDefinition } from "../../crds/src/crd.ts";
 import { resource, type MetaMasterCluster } from "../../crds/src/index.ts";
+import { hasHealthCheck } from "../../operator/src/controller/conditions/ready.ts";
 import { render } from "../../operator/src/objects/cluster-objects.ts";
 import { documentedClusters, textOf } from "../docs/documents.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
@@ -44,9 +45,9 @@ test("an unknown field is refused", async () => {
 });
 
 test.each(documentedClusters().filter(([where]) => /^(examples|README)/.test(where)))(
-  "%s sets durability and health, and passes Pod Security `restricted`",
+  "%s has a health check, and passes Pod Security `restricted`",
   async (_where, cluster) => {
-    expect(cluster).toMatchObject({ spec: { durability: expect.any(String), health: {} } });
+    expect(hasHealthCheck(resource.parse(cluster).spec)).toBe(true);
     const { spec } = render(resource.parse(cluster) as MetaMasterCluster, "image").template;
     const volumes = [...(spec?.volumes ?? []), { name: "data", emptyDir: {} }];
     const metadata = { name: "meta-0", namespace: "strict" };

@@ -34,6 +34,9 @@ describe.each(releases())("what %s wrote", (release) => {
       readFileSync(member.config, "utf8").replaceAll(written, cluster.root),
     );
     member.environment = {
+      // The changelog's upgrade step for a file without `durability`.
+      METAMASTER_DURABILITY: "Async",
+      METAMASTER_RESTORE_IN_PLACE: "Allow",
       METAMASTER_FAILOVER_LEASE_DURATION: "4s",
       ...(set === "encrypted" && {
         METAMASTER_BUCKET_ORIGINAL_URL: `file://${written}/bucket`,

@@ -225,7 +225,7 @@ scenario.slow("a missing Secret is named, and its creation needs no restart", as
 });
 
 scenario(
-  "with OnReply, clients see no row of an unmodified master that a crash can lose",
+  "with the defaults, clients see no row of an unmodified master that a crash can lose",
   async () => {
     const options = { replicas: 2, unmodified: true };
     const plain = await MetaCluster.create(cluster, store, "plain", options);
@@ -233,7 +233,7 @@ scenario(
     await plain.untilStable(2);
     await whileServing(plain, "OnReply, primary killed", async (client) => {
       await plain.untilCondition("AcknowledgedWritesDurable", "False Disabled", /spec.durability/);
-      plain.change({ spec: { durability: "OnReply" } });
+      plain.change({ hasDefaults: true });
       await plain.apply();
       const name = await plain.untilStable(2);
       await plain.untilCondition("AcknowledgedWritesDurable", "True AsExpected", /reports OnReply/);

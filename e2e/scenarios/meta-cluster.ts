@@ -15,6 +15,12 @@ const CALL_MS = 5000;
 export const LEASE_MS = 15_000;
 export const SIDECAR_PORT = 8400;
 export const MASTER_PORT = 8080;
+/** What a scenario gets unless it chooses otherwise. The example master calls the barrier. */
+const WITHOUT_PROXY_AND_TAILS = {
+  durability: "Async",
+  barrier: { waitFor: "Bucket" },
+  restoreInPlace: "Allow",
+};
 
 /** Installs or upgrades the operator with helm. `values` are like `replicas=1`. */
 export async function installOperator(
@@ -89,6 +95,8 @@ export interface MetaClusterOptions {
   readonly master?: object;
   /** Additional fields of the pod's spec. */
   readonly pod?: object;
+  /** The spec leaves out `WITHOUT_PROXY_AND_TAILS`, and so gets the product's defaults. */
+  readonly hasDefaults?: boolean;
   /** The master doesn't call the barrier. */
   readonly unmodified?: boolean;
   /** A module that the master loads before it starts. */
@@ -208,7 +216,7 @@ export class MetaCluster {
 
   manifest(changes: object = {}): object {
     const { replicas = 3, spec = {}, masterImage = MASTER_IMAGE } = this.#options;
-    const { unmodified, masterModule } = this.#options;
+    const { unmodified, masterModule, hasDefaults } = this.#options;
     const module = `data:text/javascript,${encodeURIComponent(masterModule ?? "")}`;
     const security = {
       runAsUser: 65532,
@@ -255,6 +263,7 @@ export class MetaCluster {
         sidecar: { imagePullPolicy: "Never" },
         // A canary that hangs fails sooner than by default.
         update: { minReady: "2s", startTimeout: "60s" },
+        ...(hasDefaults === true ? {} : WITHOUT_PROXY_AND_TAILS),
         ...spec,
         ...changes,
       },

@@ -1,5 +1,6 @@
 import { once } from "node:events";
 import { expect } from "@jest/globals";
+import { proxyPortAt } from "../../crds/src/index.ts";
 import type { MembersView } from "../../sidecar/src/tools/ui/ui-types.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 import type { KubectlPlugin } from "../cluster/kubectl-plugin.ts";
@@ -31,7 +32,7 @@ export async function checkHistoryCommands(
   const inPod = (pod: string, program: string): Promise<string> =>
     cluster.kubectl(["exec", pod, "-c", "metamaster", "--", "/bin/node", "-e", program]);
   const write = (method: string): Promise<string> =>
-    inPod(primary, `fetch("http://127.0.0.1:8080/kv/row", { method: "${method}" })`);
+    inPod(primary, `fetch("http://127.0.0.1:${proxyPortAt(0)}/kv/row", { method: "${method}" })`);
   // Each command takes the first standby that answers in time.
   const standbys = [0, 1, 2, 3, 4].map((each) => `meta-${each}`).filter((pod) => pod !== primary);
   const commands = async (): Promise<number> => {

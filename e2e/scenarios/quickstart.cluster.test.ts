@@ -74,7 +74,7 @@ const ROLES = '{range .status.members[*]}{.name} {.role}{"\\n"}{end}';
 async function untilReady(count: number): Promise<string> {
   return await eventually(`${count} of ${count} are ready`, async () => {
     const shown = await cluster.kubectl(["get", "mmc"]);
-    return new RegExp(`^meta +meta-\\d +${count} +${count} +Async +<1s +\\S+ +Healthy`, "m").test(
+    return new RegExp(`^meta +meta-\\d +${count} +${count} +OnReply +<1s +\\S+ +Healthy`, "m").test(
       shown,
     )
       ? shown
@@ -105,6 +105,12 @@ scenario("the commands of the quick start create three members, then five", asyn
     "Ready=True PrimaryElected=True Replicating=True BucketReachable=True AcknowledgedWritesDurable=Unknown Progressing=False Degraded=False Spread=False SuccessorReady=True",
   );
 });
+
+/** The arguments of the command with which the guide to the undo allows one. */
+function allowUndo(): string[] {
+  const fence = fencesOf("docs/operations/undo.md").find(({ text }) => text.includes("patch mmc"));
+  return fence!.text.trim().replaceAll("'", "").split(" ").slice(1);
+}
 
 /** The plugin's view of a member that doesn't answer, then the operator's. */
 const SILENT = /^meta-\d +Unknown|because it is Unknown|other pods may not reach it/m;
@@ -142,13 +148,14 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
     expect(switched).toMatch(new RegExp(`^${target} is primary after`));
     expect(await outputOf(plugin, "checkpoint", "meta")).toContain("checkpoint written at slot");
     await checkHistoryCommands(cluster, plugin, target);
-    const plan = await plugin.run(
-      "restore",
-      "meta",
-      "--in-place",
-      "--time",
-      new Date().toISOString(),
-    );
+    const undo = () =>
+      plugin.run("restore", "meta", "--in-place", "--time", new Date().toISOString());
+    expect((await undo()).err).toContain("restoreInPlace: Allow");
+    await cluster.kubectl(allowUndo());
+    const plan = await until("the members allow an undo", async () => {
+      const result = await undo();
+      return result.err.includes("restoreInPlace") ? undefined : result;
+    });
     expect(plan.out).toMatch(/^This returns the cluster meta to slot \d+.*Nothing was changed/s);
     const refused = await plugin.run("accept-loss", "meta");
     expect(refused.err).toContain("AcceptLossRefused");

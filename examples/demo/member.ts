@@ -55,6 +55,9 @@ export class DemoMember {
         "bucket:",
         `  url: file://${join(root, "bucket")}`,
         "bootstrap: { type: New }",
+        // This master calls the barrier, so the demo needs no proxy, and therefore no compiler.
+        "durability: Async",
+        "restoreInPlace: Allow",
         "peer:",
         "  address: 127.0.0.1:0",
         "health:",

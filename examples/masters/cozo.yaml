@@ -3,7 +3,6 @@ cluster: cozo
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/cozo
-durability: OnReply # it syncs nothing before it answers
 proxy:
   - listen: "*:9070"
     master: 127.0.0.1:19070

@@ -42,10 +42,8 @@ spec:
     credentials:
       secretRef:
         name: meta-bucket
-  restoreInPlace: Forbid # the workers' blocks don't go back (docs/guides/data-nodes.md)
-  durability: Async
-  barrier:
-    waitFor: Standby # streams new writes to a standby (docs/guides/choose-a-durability.md)
+  restoreInPlace: Forbid # keep this default, because the workers' blocks don't go back (docs/guides/data-nodes.md)
+  durability: Async # Curvine replies before it writes, so holding back its replies protects nothing
   template:
     spec:
       securityContext:

@@ -6,3 +6,4 @@ cluster: oxigraph
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/oxigraph
+durability: Async # the program around Oxigraph calls the barrier

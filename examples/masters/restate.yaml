@@ -6,7 +6,6 @@ cluster: restate
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/restate
-durability: OnReply # the server is statically linked, so OnSync can't protect it
 proxy:
   - listen: "*:8080"
     master: 127.0.0.1:18080

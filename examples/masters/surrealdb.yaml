@@ -3,7 +3,6 @@ cluster: surrealdb
 dataDirectory: /data
 bucket:
   url: s3://my-bucket/surrealdb
-durability: OnReply # it syncs nothing before it answers
 proxy:
   - listen: "*:8000"
     master: 127.0.0.1:18000

@@ -182,17 +182,14 @@ function addAdoption(program: Command, invoke: Invoke): void {
     .argument("<name>", "statefulset/NAME")
     .requiredOption("--bucket <url>", "an empty prefix, such as s3://bucket/prefix")
     .addOption(
-      new Option("--durability <name>", "what waits until a write is durable").choices([
-        "Async",
-        "OnReply",
-        "OnSync",
-      ]),
+      new Option("--durability <name>", "what waits until a write is durable")
+        .choices(["Async", "OnReply", "OnSync"])
+        .default("OnReply"),
     )
     .addOption(
-      new Option("--wait-for <name>", "where a write is durable; default: Bucket").choices([
-        "Bucket",
-        "Standby",
-      ]),
+      new Option("--wait-for <name>", "where a write is durable")
+        .choices(["Bucket", "Standby"])
+        .default("Standby"),
     )
     .option("--secret <name>", "the bucket's credentials; default: workload identity")
     .option("--region <name>", "the S3 region")

@@ -27,7 +27,7 @@ spec:
       expression: "!(request.options.?fieldManager.orValue('') in ['metamaster-operator', 'kubectl-edit', 'kubectl-patch'])"
   variables:
     - name: proxyPorts
-      expression: {{ untilStep 8402 8412 1 | toJson | quote }}
+      expression: {{ concat (untilStep 8402 8412 1) (untilStep 28412 28914 1) | toJson | quote }}
     - name: protected
       expression: oldObject.spec.?ports.orValue([]).filter(p, p.targetPort in variables.proxyPorts)
   # After the default reason, Invalid, `kubectl apply --force` would delete and create the Service.

@@ -35,9 +35,9 @@ export const failover = section(
 
 /** The schema of `spec.barrier`. */
 export const barrier = section("barrier configures when a write counts as durable.", {
-  waitFor: z.enum(["Bucket", "Standby"]).default("Bucket").meta({
+  waitFor: z.enum(["Bucket", "Standby"]).default("Standby").meta({
     description:
-      "waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes.",
+      "waitFor determines what barriers, `OnSync` and `OnReply` wait for. With `Bucket` a write is durable once it is in the bucket. With `Standby` it is durable once the primary and its successor have synced it to their volumes, which is faster. The successor then also gets the writes of `Async` within about 20 ms. If both members are then lost, the cluster waits until one returns or you accept the loss of the last writes. While there is no successor on another node, `Standby` waits for the bucket too.",
   }),
 });
 
@@ -85,10 +85,10 @@ export const health = z
   .optional()
   .meta({
     description:
-      "health configures the master's health check. If unset, a running master is healthy.",
+      "health configures the master's health check. Without exec, http and tcp, a master with `durability: OnReply` gets a TCP check of its first port, and any other master is healthy while it runs.",
     ...rules({
-      rule: "(has(self.exec) ? 1 : 0) + (has(self.http) ? 1 : 0) + (has(self.tcp) ? 1 : 0) == 1",
-      message: "must have exactly one of exec, http and tcp",
+      rule: "(has(self.exec) ? 1 : 0) + (has(self.http) ? 1 : 0) + (has(self.tcp) ? 1 : 0) <= 1",
+      message: "must have at most one of exec, http and tcp",
     }),
   });
 

@@ -56,7 +56,7 @@ export const mariadb: PlainServer = {
       .replaceAll(/^ +(command: \[kvrocks|readinessProbe).*\n/gm, "")
       .replace("livenessProbe", "readinessProbe")
       .replace("/var/lib/kvrocks", "/data")
-      .replace("OnReply", "OnSync")
+      .replace("metamaster adopt statefulset/kvrocks", "$& --durability OnSync")
       .replaceAll("app:", "app.kubernetes.io/name:")
       .replaceAll("6666", "3306")
       .replaceAll("kvrocks", "mariadb"),

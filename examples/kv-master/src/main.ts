@@ -103,7 +103,7 @@ async function main(): Promise<void> {
     options: {
       db: { type: "string" },
       port: { type: "string", default: "0" },
-      // Use 0.0.0.0 in a pod.
+      // Only a master without the proxy of `durability: OnReply` needs 0.0.0.0.
       host: { type: "string", default: "127.0.0.1" },
     },
   });

@@ -2,6 +2,8 @@
 import { posix } from "node:path";
 import { dataVolume, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { claimTemplate } from "../../../operator/src/objects/claim-template.ts";
+import { fieldsOf } from "../../../sidecar/src/base/text/json.ts";
+import { firstUploadText } from "../../../sidecar/src/tools/cli/first-upload-text.ts";
 import type { CommandContext } from "../command-context.ts";
 import type { Objects } from "./objects.ts";
 import type { Cutover, Original } from "./record.ts";
@@ -33,8 +35,9 @@ export async function ensureFirstClaim(
 
 /**
  * Runs a Job beside the adopted pod, which checks that the sidecar can read the data, that it has a
- * RocksDB database, and that a copy would fit. The Job also shows that the pod's node has room for
- * a sidecar, and pulls its image there. Throws a `Failure` if a check fails.
+ * RocksDB database that `durability` can protect, and that a copy would fit. The Job also shows
+ * that the pod's node has room for a sidecar, and pulls its image there. Throws a `Failure` if a
+ * check fails.
  */
 export async function checkData(
   context: CommandContext,
@@ -43,6 +46,7 @@ export async function checkData(
   timeout: number,
 ): Promise<void> {
   const { cluster, sidecar, original } = cutover;
+  const { durability } = cluster.spec;
   const sources = sourceMounts(original);
   if (original.isCopy) await ensureFirstClaim(objects, cluster);
 
@@ -57,19 +61,22 @@ export async function checkData(
   }
 
   context.printNote(`Checking the data of ${original.pod}.`);
-  await runVolumeJob(context, objects, {
+  const result = await runVolumeJob(context, objects, {
     cluster,
     sidecar,
     name: `${cluster.metadata.name}-check`,
     command: [
       ...copyCommand(original),
       "--check",
+      ...(durability === "OnReply" ? ["--on-reply"] : []),
       ...cluster.spec.exclude.map((glob) => `--exclude=${glob}`),
     ],
     mounts: [...sources, ...targetMounts(cutover)],
     node: (await objects.find("Pod", original.pod))?.spec?.nodeName,
     timeout,
   });
+  const { bytes } = fieldsOf(result);
+  if (typeof bytes === "number") context.printNote(firstUploadText(durability, bytes));
 }
 
 /**

@@ -1,11 +1,13 @@
 /** What `adopt` tells the user about a StatefulSet that it accepts. */
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
+import { parseQuantity } from "../../../operator/src/base/quantity.ts";
 import { hasLabels } from "../../../operator/src/controller/placement/node-filter.ts";
 import { isTarget, proxiedPorts, targetOf } from "../../../operator/src/objects/reply-proxy.ts";
 import { sidecarSecurity } from "../../../operator/src/objects/security-context.ts";
 import { allContainers } from "../../../operator/src/objects/user-pod.ts";
 import { isHeadless } from "../../../operator/src/objects/aliases.ts";
+import { firstUploadText } from "../../../sidecar/src/tools/cli/first-upload-text.ts";
 import { masterPorts, whyHoldStart } from "./cluster-spec.ts";
 import { findRelease, laterHooks, type HelmRelease } from "./helm-release.ts";
 import type { Objects } from "./objects.ts";
@@ -38,7 +40,6 @@ export async function adoptionNotes(
   const warnings = [
     ...groupWarnings(workload),
     ...exporterWarnings(candidate, cluster),
-    ...addressWarnings(candidate, cluster),
     ...headlessWarnings(candidate),
     ...volumeWarnings(workload),
     ...userWarnings(cluster),
@@ -90,7 +91,12 @@ function gateNotes(candidate: Candidate): string[] {
 }
 
 function durabilityNotes({ spec }: MetaMasterCluster): string[] {
-  if (spec.durability !== "Async" || spec.barrier.waitFor === "Standby") return [];
+  if (spec.durability !== "Async") {
+    const bytes = parseQuantity(spec.volumeClaimTemplate.spec.resources.requests.storage);
+    const upload = firstUploadText(spec.durability, bytes);
+    return [`${upload} That size is the whole volume. The cutover measures the data.`];
+  }
+  if (spec.barrier.waitFor === "Standby") return [];
   return [
     "If the primary's node fails, up to half a second of writes is lost. With --wait-for Standby, it is about 20 ms.",
   ];
@@ -142,17 +148,6 @@ function exporterWarnings({ workload, master }: Candidate, { spec }: MetaMasterC
       ({ name }) =>
         `If the container ${name} stays connected to the master, as an exporter does, the status will be WritesUnprotected. To cure that, let it connect to the sidecar's proxy in the printed template: port ${ports.join(", and ")}.`,
     );
-}
-
-/** Warns if the master knows its pod's IP address, because clients of that bypass the proxy. */
-function addressWarnings({ master }: Candidate, { spec }: MetaMasterCluster): string[] {
-  const variable = master.env?.find(({ valueFrom }) =>
-    valueFrom?.fieldRef?.fieldPath.startsWith("status.podIP"),
-  );
-  if (variable === undefined || spec.durability !== "OnReply") return [];
-  return [
-    `The master gets its pod's IP address in ${variable.name}. If it advertises that address, its clients bypass the sidecar, and the status will be WritesUnprotected. To cure that, let it advertise its pod's DNS name.`,
-  ];
 }
 
 /**

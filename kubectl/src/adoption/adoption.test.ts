@@ -6,7 +6,7 @@ import { nameOf } from "../../../operator/src/base/object.ts";
 import { allContainers, userPodSpec } from "../../../operator/src/objects/user-pod.ts";
 import { adoptedSpec } from "./cluster-spec.ts";
 import { membersPolicies } from "./network-policy.ts";
-import { refuseObstacles, type Candidate } from "./obstacles.ts";
+import { refuseAdvertisedAddress, refuseObstacles, type Candidate } from "./obstacles.ts";
 import { shrinkSteps } from "./old-stateful-set.ts";
 import { plainStatefulSet, servesClaim } from "./plain-master.ts";
 import { routeOf, routeToPlainMaster, routeToPrimary } from "./services.ts";
@@ -463,3 +463,21 @@ test.each<[string, object, boolean]>([
     expect(printed.spec?.policyTypes).toEqual(["Ingress"]);
   },
 );
+
+test.each([
+  ["status.podIP", "OnReply", true],
+  ["status.podIPs", "OnReply", true],
+  ["status.podIP", "OnSync", false],
+  ["status.podIP", "Async", false],
+  ["metadata.name", "OnReply", false],
+] as const)("a master that gets %s with %s is refused: %s", (fieldPath, durability, isRefused) => {
+  const candidate = candidateOf([
+    ({ master }) => {
+      master.env = [{ name: "ADVERTISED", valueFrom: { fieldRef: { fieldPath } } }];
+    },
+  ]);
+  const check = () =>
+    refuseAdvertisedAddress(candidate, { ...clusterOf(candidate).spec, durability });
+  if (isRefused) expect(check).toThrow(/ADVERTISED.*bypass the proxy/);
+  else expect(check).not.toThrow();
+});

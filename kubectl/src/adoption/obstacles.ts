@@ -1,5 +1,6 @@
 /** The reasons for which a StatefulSet is refused. All of them can be read from its objects. */
 import type { V1Container } from "@kubernetes/client-node";
+import type { Spec } from "../../../crds/src/index.ts";
 import { isPodReady, nameOf } from "../../../operator/src/base/object.ts";
 import { selects } from "../../../operator/src/controller/conditions/user-services.ts";
 import { allContainers } from "../../../operator/src/objects/user-pod.ts";
@@ -50,6 +51,22 @@ export function refuseObstacles(candidate: Candidate): void {
 export function refuseBrokenGroup(workload: Workload): void {
   const obstacle = groupObstacle({ workload });
   if (obstacle !== undefined) throw refusal(workload, ...obstacle);
+}
+
+/**
+ * Throws a `Failure` if the spec has `durability: OnReply`, and the master is told its pod's IP
+ * address. Clients that it sends there would bypass the proxy.
+ */
+export function refuseAdvertisedAddress({ workload, master }: Candidate, spec: Spec): void {
+  const variable = master.env?.find(({ valueFrom }) =>
+    valueFrom?.fieldRef?.fieldPath.startsWith("status.podIP"),
+  );
+  if (variable === undefined || spec.durability !== "OnReply") return;
+  throw refusal(
+    workload,
+    `The master gets its pod's IP address in ${variable.name}. Clients to which it advertises that address would bypass the proxy of OnReply, and could lose acknowledged writes.`,
+    "Remove the variable, and let the master advertise its pod's DNS name, which will lead to the proxy. Or add --durability OnSync if the master syncs each write, or --durability Async if a failover may lose the last writes.",
+  );
 }
 
 function ownerObstacle({ workload: { set } }: Candidate): Obstacle | undefined {

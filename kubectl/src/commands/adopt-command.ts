@@ -14,7 +14,7 @@ import { adoptedSpec, healthPort } from "../adoption/cluster-spec.ts";
 import { listensOnLoopback } from "../adoption/loopback-check.ts";
 import { membersPolicies } from "../adoption/network-policy.ts";
 import { Objects } from "../adoption/objects.ts";
-import { refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
+import { refuseAdvertisedAddress, refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
 import { configMapCopies } from "../adoption/settings-copies.ts";
 import { findMaster, volumeLayout, type VolumeLayout } from "../adoption/volume-layout.ts";
 import { readWorkload, refusal, type Workload } from "../adoption/workload.ts";
@@ -26,8 +26,8 @@ import { ApiError } from "../kube-api.ts";
 /** The options of `adopt`. */
 export interface AdoptOptions {
   readonly bucket: string;
-  readonly durability?: string;
-  readonly waitFor?: string;
+  readonly durability: string;
+  readonly waitFor: string;
   readonly secret?: string;
   readonly region?: string;
   readonly endpoint?: string;
@@ -57,6 +57,7 @@ export async function adoptCommand(
   const resource = resourceFor(candidate, options);
   const cluster = await validate(objects, candidate, resource);
   await checkLoopback(context, candidate);
+  refuseAdvertisedAddress(candidate, cluster.spec);
 
   const items = [
     ...configMapCopies(workload),
@@ -103,13 +104,7 @@ function chooseLayout(
   );
 }
 
-async function checkOptions(objects: Objects, { durability, secret }: AdoptOptions): Promise<void> {
-  if (durability === undefined) {
-    throw new Failure(
-      "Choose how the master's writes are protected.",
-      "Add --durability Async --wait-for Standby to keep the master's speed. A failed node then costs about 20 ms of writes. To lose none, add --durability OnReply, which works if the master writes its WAL before it replies. If it also syncs each write, you can use OnSync. docs/guides/choose-a-durability.md compares them.",
-    );
-  }
+async function checkOptions(objects: Objects, { secret }: AdoptOptions): Promise<void> {
   if (secret !== undefined && (await objects.find("Secret", secret)) === undefined) {
     throw new Failure(
       `There is no Secret ${secret} in the namespace ${objects.namespace}.`,
@@ -132,7 +127,8 @@ function resourceFor(candidate: Candidate, options: AdoptOptions): object {
       bootstrap: { type: "Adopt" },
       bucket: { url, region, endpoint, credentials },
       durability,
-      barrier: waitFor === undefined ? undefined : { waitFor },
+      barrier: { waitFor },
+      restoreInPlace: "Forbid",
       ...adoptedSpec(candidate),
     },
   };
@@ -174,7 +170,7 @@ async function checkLoopback(context: CommandContext, candidate: Candidate): Pro
     throw refusal(
       workload,
       `The pod ${workload.podName} refuses connections to 127.0.0.1:${port}, where the sidecar would look for the master.`,
-      "If the master is still starting, try again later. Otherwise make it listen on all addresses (0.0.0.0), and not only on the pod's name or IP address. If it doesn't use that port, list its main port first.",
+      "If the master is still starting, try again later. Otherwise make it listen on 127.0.0.1 too, and not only on the pod's name or IP address. If it doesn't use that port, list its main port first.",
     );
   }
   if (listens === undefined) {

@@ -36,7 +36,7 @@ const object = (kind: string, name: string, more = {}) => ({
 });
 
 /** Runs `adopt` for the tutorial's StatefulSet, after one change of its text. */
-async function adopt(from: string | RegExp = "", to = "", flags = ["--durability=OnReply"]) {
+async function adopt(from: string | RegExp = "", to = "", flags: string[] = []) {
   const { name } = fixture;
   const text = textOf("examples/kvrocks-statefulset.yaml").replace(from, to);
   const items = objectsOf(text.replaceAll("kvrocks", name)) as [V1Service, V1StatefulSet];
@@ -61,7 +61,11 @@ test.each<[string, string | RegExp, string, string[]?]>([
   ["pass it with --pod", "  serviceName:", "  replicas: 3\n$&"],
   ["has no pod other-0", "", "", ["--pod=other-0"]],
   ["which the sidecar uses", "containerPort: 6666", "containerPort: 8400"],
-  ["Add --durability", "", "", []],
+  [
+    "only TCP replies",
+    "containerPort: 6666",
+    "containerPort: 6666, protocol: UDP }, { containerPort: 1",
+  ],
   ["no Secret wrong", "", "", ["--durability=OnSync", "--secret=wrong"]],
 ])("adopt refuses with: %s", async (...[reason, from, to, flags]) => {
   const result = await adopt(from, to, flags);

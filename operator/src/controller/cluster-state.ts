@@ -44,6 +44,8 @@ export interface ClusterState {
   readonly portProblem?: string | undefined;
   /** Why a Service that the user has created doesn't work for its clients. */
   readonly serviceProblem?: string | undefined;
+  /** The Services that users have created in the cluster's namespace. */
+  readonly userServices?: readonly V1Service[];
   /** The new results of the operator's Jobs. Undefined keeps those of the old status. */
   readonly runs?: Pick<Status, RunKind | "founding" | "preflight">;
   /** What the deletion of the cluster waits for. */

@@ -11,7 +11,7 @@ import { primaryOf, unreachablePrimary, type Member } from "../members/member.ts
 import { disruptionBudgets } from "../objects/disruption-budgets.ts";
 import { withInheritedMetadata } from "../objects/live-metadata.ts";
 import { offeredRevision, renderedAnnotation, storedRendering } from "../objects/rendering.ts";
-import { bypassError, proxyLabels, withoutBypass } from "../objects/reply-proxy.ts";
+import { bypassError, plannedPorts, withoutBypass } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
 import { primaryService } from "../objects/services.ts";
 import { statefulSet } from "../objects/stateful-set.ts";
@@ -146,9 +146,8 @@ export function currentPorts(
   const selected = selectedPorts(cluster, store);
   const pods = members.map(({ pod }) => pod);
   const match = pods.find(({ metadata }) => metadata?.labels?.[PROXIED_PORTS_LABEL] === selected);
-  return servedPorts(
-    match ?? pods[0] ?? { metadata: { labels: { ...proxyLabels(cluster.spec) } } },
-  );
+  const pod = match ?? pods[0];
+  return pod === undefined ? plannedPorts(cluster.spec) : servedPorts(pod);
 }
 
 /** Returns the value of `PROXIED_PORTS_LABEL` that the primary's Service selects now. */

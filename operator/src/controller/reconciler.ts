@@ -643,18 +643,19 @@ export class Reconciler {
   }
 
   /**
-   * Returns the cached facts about the network: the primary's Service, the EndpointSlices, the
-   * zones of the nodes, and the operator's node.
+   * Returns the cached facts about the network: the primary's and the users' Services, the
+   * EndpointSlices, the zones of the nodes, and the operator's node.
    */
   #networkFacts(
     cluster: MetaMasterCluster,
-  ): Pick<ClusterState, "service" | "slices" | "nodeZones" | "operatorNode"> {
+  ): Pick<ClusterState, "service" | "userServices" | "slices" | "nodeZones" | "operatorNode"> {
     const { store } = this.#deps;
     const service = store.get("Service", `${cluster.metadata.name}-primary`, namespaceOf(cluster));
     const nodeZones = () =>
       store.list("Node").map(({ metadata }) => metadata?.labels?.[ZONE_LABEL]);
     const slices = store.listOf("EndpointSlice", cluster);
-    return { service, slices, nodeZones, operatorNode: this.#config.node };
+    const userServices = store.userServices(namespaceOf(cluster));
+    return { service, userServices, slices, nodeZones, operatorNode: this.#config.node };
   }
 
   /**

@@ -62,7 +62,7 @@ export function clusterObjects(
     ...(config.clusterWide ? [clusterRoleBinding(cluster, accounts)] : []),
     headlessService(cluster, set.spec.serviceName ?? ""),
     primaryService(cluster, config.served),
-    standbyService(cluster),
+    standbyService(cluster, config.served),
     ...disruptionBudgets(cluster, config.replicas - (config.stranded ?? 0), config.pods ?? []),
     set,
   ].map((manifest) => withInheritedMetadata(cluster, manifest));

@@ -3,9 +3,10 @@ import { expect, test } from "@jest/globals";
 import { parse } from "yaml";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { testCluster } from "../testing/test-cluster.ts";
-import { bypassError } from "./reply-proxy.ts";
+import { selects } from "../controller/conditions/user-services.ts";
+import { bypassError, plannedPorts } from "./reply-proxy.ts";
 import { servedPorts } from "./served-ports.ts";
-import { primaryService, standbyService } from "./services.ts";
+import { headlessService, primaryService, standbyService } from "./services.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { podTemplate } from "./stateful-set.ts";
 
@@ -41,7 +42,44 @@ test("the primary's Service selects only pods for which its ports are right", ()
   expect(service(cluster, pod(isAsync))).toEqual(direct);
   // The old primary still holds replies back.
   expect(service(isAsync, pod(cluster)).ports).toEqual({ 9500: 8402, 53: 53, 9501: 8403 });
-  expect(standbyService(cluster).spec?.selector).not.toHaveProperty("metamaster.io/proxied-ports");
+});
+
+test.each([1, 10, 11, 40, 512])("no Service or DNS name leads to any of %d ports", (count) => {
+  const numbers = Array.from({ length: count }, (_, index) => 10_000 + index);
+  const many = withPorts(...numbers);
+  const member = pod(many);
+  const { labels = {} } = member.metadata ?? {};
+  expect(labels["metamaster.io/proxied-ports"]).toMatch(/^\w([\w-]{0,61}\w)?$/);
+
+  const { proxy } = parse(sidecarConfig(many)) as { proxy: { listen: string; master: string }[] };
+  expect(new Set(proxy.map(({ listen }) => listen)).size).toBe(count);
+  for (const served of [servedPorts(member), plannedPorts(many.spec)]) {
+    for (const { spec } of [primaryService(many, served), standbyService(many, served)]) {
+      const routes = spec?.ports?.map(({ port, targetPort }) => ({
+        listen: `*:${targetPort}`,
+        master: `127.0.0.1:${port}`,
+      }));
+      expect(routes).toEqual(proxy);
+      expect(spec?.selector).toMatchObject({
+        "metamaster.io/proxied-ports": labels["metamaster.io/proxied-ports"],
+      });
+    }
+  }
+  expect(selects(headlessService(many, "meta"), member)).toBe(false);
+  expect(selects(headlessService(many, "meta"), pod(testCluster()))).toBe(true);
+  expect(pod(withPorts(...numbers.with(count - 1, 9))).metadata?.labels).not.toEqual(labels);
+});
+
+test("a port is refused only if a proxy needs it", () => {
+  const ten = Array.from({ length: 10 }, (_, index) => 10_000 + index);
+  expect(bypassError(withPorts(...ten, 8412, 8443).spec)).toBeUndefined();
+  expect(bypassError(withPorts(...ten.slice(1), 28_412).spec)).toBeUndefined();
+  expect(bypassError(withPorts(...ten, 28_412).spec)).toContain("lists the port 28412");
+});
+
+test.each([9500, 9100, 8400])("the Service can't lead to the unlisted UDP port %d", (port) => {
+  const error = bypassError(withServicePorts({ port, protocol: "UDP" }).spec);
+  expect(error).toMatch(/only TCP replies.* OnSync .* Async/);
 });
 
 test("the ports of a pod without the label come from its configuration", () => {

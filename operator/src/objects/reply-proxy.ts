@@ -12,10 +12,14 @@ import type {
   V1ServiceSpec,
 } from "@kubernetes/client-node";
 import { PROXIED_PORTS_LABEL } from "../../../api/src/labels.ts";
-import { HTTP_PORT, PROXY_PORT_FIRST, type Spec } from "../../../crds/src/index.ts";
+import { HTTP_PORT, proxyPortAt, WITHOUT_PROXY, type Spec } from "../../../crds/src/index.ts";
+import { digestOf } from "../base/digest.ts";
 import { sidecarGet } from "./sidecar-tls.ts";
 import type { ServedPorts } from "./served-ports.ts";
-import { isTcp, masterContainerOf, userPodSpec } from "./user-pod.ts";
+import { allContainers, isTcp, masterContainerOf, userPodSpec } from "./user-pod.ts";
+
+/** The longest value of a label. */
+const LABEL_MAX = 63;
 
 /** A port of the master, and the port of the sidecar's proxy in front of it. */
 export interface ProxiedPort {
@@ -30,7 +34,7 @@ export function proxiedPorts(spec: Spec): readonly ProxiedPort[] {
   if (spec.durability !== "OnReply") return [];
   return (masterContainerOf(spec)?.ports ?? []).filter(isTcp).map(({ containerPort }, index) => ({
     port: containerPort,
-    proxyPort: PROXY_PORT_FIRST + index,
+    proxyPort: proxyPortAt(index),
   }));
 }
 
@@ -46,13 +50,14 @@ export function stopHook(spec: Spec, { lifecycle }: V1Container): Pick<V1Contain
 
 /**
  * Returns an error message if the spec has `durability: OnReply` but would let clients bypass the
- * proxy: through a headless Service, a hostPort, or a target port that no container lists.
+ * proxy: through a headless Service, a hostPort, or a target port that no container lists. Also
+ * returns one if a container uses the port of a proxy.
  */
 export function bypassError(spec: Spec): string | undefined {
   if (spec.durability !== "OnReply") return undefined;
 
   const { clusterIP, ports = [] }: V1ServiceSpec = spec.primaryService.spec;
-  const why = "With durability: OnReply, clients must not bypass the sidecar.";
+  const why = "With durability: OnReply, the default, clients must not bypass the sidecar.";
   if (clusterIP === "None") {
     return `spec.primaryService.spec.clusterIP is None, so clients would connect to the pod itself. ${why} Remove clusterIP.`;
   }
@@ -61,13 +66,26 @@ export function bypassError(spec: Spec): string | undefined {
   }
 
   const unknown = ports.find((port) => isUnlisted(port, userPodSpec(spec)));
-  if (unknown === undefined) return undefined;
-  return `spec.primaryService.spec.ports leads to port ${targetOf(unknown)}, which no container in spec.template.spec lists. ${why} Add it to the ports of the container that listens on it.`;
+  if (unknown === undefined) return takenPortError(spec);
+  const remedy = isTcp(unknown)
+    ? "Add it to the ports of the container that listens on it."
+    : `The sidecar holds back only TCP replies. If another container listens there, add the port to that container. Otherwise remove the port, ${WITHOUT_PROXY}.`;
+  return `spec.primaryService.spec.ports leads to port ${targetOf(unknown)}, which no container in spec.template.spec lists. ${why} ${remedy}`;
+}
+
+/** Returns an error message if a container lists a TCP port on which a proxy would listen. */
+function takenPortError(spec: Spec): string | undefined {
+  const listed = allContainers(userPodSpec(spec)).flatMap(({ ports = [] }) => ports);
+  const taken = proxiedPorts(spec).find(({ proxyPort }) =>
+    listed.some((each) => isTcp(each) && each.containerPort === proxyPort),
+  );
+  if (taken === undefined) return undefined;
+  return `spec.template.spec lists the port ${taken.proxyPort}, which the sidecar needs for the clients of the master's port ${taken.port}. Choose another port.`;
 }
 
 /**
  * Returns a copy of the spec without the parts of `primaryService` that would bypass the proxy:
- * `clusterIP: None`, and TCP target ports that `pod` doesn't list. `pod` is the primary's pod, or
+ * `clusterIP: None`, and target ports that `pod` doesn't list. `pod` is the primary's pod, or
  * undefined if that has no proxy, in which case all ports stay.
  */
 export function withoutBypass(spec: Spec, pod: V1PodSpec | undefined): Spec {
@@ -82,19 +100,30 @@ export function withoutBypass(spec: Spec, pod: V1PodSpec | undefined): Spec {
 }
 
 /**
- * Whether a Service port targets a TCP port that no container lists, other than the sidecar's HTTP
- * port. The master may listen there without a proxy in front of it.
+ * Whether a Service port targets a port that no container lists with that protocol, other than the
+ * sidecar's HTTP port. The master may listen there without a proxy in front of it.
  */
-function isUnlisted(port: V1ServicePort, { containers, initContainers = [] }: V1PodSpec): boolean {
+function isUnlisted(port: V1ServicePort, pod: V1PodSpec): boolean {
   const target = targetOf(port);
-  const listed = [...containers, ...initContainers].flatMap((container) => container.ports ?? []);
-  return isTcp(port) && target !== HTTP_PORT && !listed.some((each) => isTarget(each, target));
+  const listed = allContainers(pod).flatMap((container) => container.ports ?? []);
+  const isListed = listed.some((each) => isTarget(each, target) && isTcp(each) === isTcp(port));
+  return !isListed && !(isTcp(port) && target === HTTP_PORT);
 }
 
-/** Returns the pod label that lists the master's proxied ports. `servedPorts` reads it. */
+/**
+ * Returns the pod label that identifies the master's proxied ports: their numbers, or a digest if
+ * those don't fit.
+ */
 export function proxyLabels(spec: Spec): Readonly<Record<string, string>> {
   const ports = proxiedPorts(spec).map(({ port }) => port);
-  return { [PROXIED_PORTS_LABEL]: ports.join("-") };
+  const list = ports.join("-");
+  return { [PROXIED_PORTS_LABEL]: list.length <= LABEL_MAX ? list : `digest-${digestOf(ports)}` };
+}
+
+/** Returns the ports of the pods that `spec` describes, for as long as no pod exists. */
+export function plannedPorts(spec: Spec): ServedPorts {
+  const proxied = proxiedPorts(spec).map(({ port }) => port);
+  return { selector: proxyLabels(spec), proxied, master: undefined };
 }
 
 /**
@@ -115,7 +144,7 @@ export function portsThroughProxy(
     const target = targetOf(port);
     const own = known.find((each) => isTarget(each, target));
     const index = proxied.findIndex((each) => each === (own?.containerPort ?? target));
-    if (index >= 0) return { ...port, targetPort: PROXY_PORT_FIRST + index };
+    if (index >= 0) return { ...port, targetPort: proxyPortAt(index) };
     return own === undefined ? port : [];
   });
 }

@@ -19,21 +19,22 @@ export interface ServedPorts {
 
 /**
  * Reads from a pod which ports its master lists and which of them its sidecar proxies. The proxied
- * ports come from the pod's label, or from the sidecar's configuration if the label is missing.
+ * ports come from the pod's label, or from the sidecar's configuration if the label doesn't list
+ * them.
  */
 export function servedPorts({ metadata, spec }: Pick<V1Pod, "metadata" | "spec">): ServedPorts {
   const name = metadata?.annotations?.[MASTER_ANNOTATION];
   const master = spec && (spec.containers.find((each) => each.name === name)?.ports ?? []);
   const label = metadata?.labels?.[PROXIED_PORTS_LABEL];
-  if (label !== undefined) {
-    const proxied = label === "" ? [] : label.split("-").map(Number);
-    return { selector: { [PROXIED_PORTS_LABEL]: label }, proxied, master };
+  const selector = label === undefined ? {} : { [PROXIED_PORTS_LABEL]: label };
+  if (label !== undefined && /^[\d-]*$/.test(label)) {
+    return { selector, proxied: label === "" ? [] : label.split("-").map(Number), master };
   }
 
-  // Someone has removed the label. Clients must not get past the sidecar because of that.
+  // The label is a digest, or someone has removed it.
   const config: unknown = parse(metadata?.annotations?.[CONFIG_ANNOTATION] ?? "{}");
   const proxies: unknown = isObject(config) ? config["proxy"] : undefined;
-  return { selector: {}, proxied: Array.isArray(proxies) ? proxies.map(portOf) : [], master };
+  return { selector, proxied: Array.isArray(proxies) ? proxies.map(portOf) : [], master };
 }
 
 /**

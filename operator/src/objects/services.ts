@@ -4,7 +4,7 @@ import type {
   V1ServicePort,
   V1ServiceSpec,
 } from "@kubernetes/client-node";
-import { ROLE_LABEL, SERVING_LABEL } from "../../../api/src/labels.ts";
+import { PROXIED_PORTS_LABEL, ROLE_LABEL, SERVING_LABEL } from "../../../api/src/labels.ts";
 import { HTTP_PORT, SIDECAR_CONTAINER, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Manifest } from "../base/object.ts";
 import { ownedMetadata, selectorLabels } from "./metadata.ts";
@@ -18,7 +18,10 @@ const SIDECAR_PORT: V1ServicePort = {
   targetPort: HTTP_PORT,
 };
 
-/** Builds the headless Service that gives each pod a DNS name, even while it is not ready. */
+/**
+ * Builds the headless Service that gives a pod a DNS name, even while it is not ready. A pod with
+ * `durability: OnReply` gets none, because that name would also lead to the master's own ports.
+ */
 export function headlessService(cluster: MetaMasterCluster, name: string): Manifest<V1Service> {
   return {
     apiVersion: "v1",
@@ -27,7 +30,7 @@ export function headlessService(cluster: MetaMasterCluster, name: string): Manif
     spec: {
       clusterIP: "None",
       publishNotReadyAddresses: true,
-      selector: selectorLabels(cluster),
+      selector: { ...selectorLabels(cluster), [PROXIED_PORTS_LABEL]: "" },
       ports: [SIDECAR_PORT],
     },
   };
@@ -69,10 +72,23 @@ export function primaryService(
 
 /**
  * Builds the Service `<name>-standby`, through which clients reach hot standbys (`gate:
- * RoleAware`).
+ * RoleAware`). It leads through the proxy like the primary's Service, because a connection to a
+ * standby's master would outlast that member's promotion.
  */
-export function standbyService(cluster: MetaMasterCluster): Manifest<V1Service> {
-  return roleService(cluster, "standby");
+export function standbyService(
+  cluster: MetaMasterCluster,
+  served: ServedPorts,
+): Manifest<V1Service> {
+  const service = roleService(cluster, "standby");
+  const ports = portsThroughProxy(service.spec?.ports ?? [], cluster.spec, served);
+  return {
+    ...service,
+    spec: {
+      ...service.spec,
+      ports: ports.length > 0 ? [...ports] : [SIDECAR_PORT],
+      selector: { ...service.spec?.selector, ...served.selector },
+    },
+  };
 }
 
 /**

@@ -24,8 +24,8 @@ function fieldsOf(node: Structural | undefined, prefix = ""): Field[] {
   );
 }
 
-/** A value that differs from the default. It need not be valid. */
-function otherValue({ type, default: usual, enum: choices }: Structural): unknown {
+/** A value that differs from the `usual` one. It need not be valid. */
+function otherValue({ type, enum: choices }: Structural, usual: unknown): unknown {
   if (choices !== undefined) return choices.find((each) => each !== usual);
   if (type === "array") return [{ name: "other" }];
   if (type === "object") return { other: "other" };
@@ -37,7 +37,8 @@ function changed([name, node]: Field): MetaMasterCluster {
   const path = name.split(".");
   let holder = cluster.spec as Record<string, unknown>;
   for (const key of path.slice(0, -1)) holder = (holder[key] ??= {}) as Record<string, unknown>;
-  holder[path.at(-1) ?? ""] = otherValue(node);
+  const key = path.at(-1) ?? "";
+  holder[key] = otherValue(node, holder[key] ?? node.default);
   return cluster;
 }
 

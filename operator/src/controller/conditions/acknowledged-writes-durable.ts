@@ -2,6 +2,7 @@ import { primaryOf } from "../../members/member.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
 import { noPrimaryCondition } from "./no-primary.ts";
+import { bypassProblem } from "./user-services.ts";
 
 type Value = ConditionValue<"AcknowledgedWritesDurable">;
 
@@ -53,8 +54,8 @@ function asyncCondition(name: string, reason: string, text: string): Value {
 
 /**
  * Computes the condition `AcknowledgedWritesDurable`: whether every write that the master has
- * acknowledged survives a failover. It depends on what the primary reports, not on what the spec
- * says.
+ * acknowledged survives a failover. It depends on what the primary reports and on where the
+ * Services lead, not on what the spec says.
  */
 export function acknowledgedWritesDurable(state: ClusterState): Value {
   const { cluster, members } = state;
@@ -73,6 +74,10 @@ export function acknowledgedWritesDurable(state: ClusterState): Value {
   }
 
   const status = STATUS_BY_REASON[reason];
+  const bypass = bypassProblem(cluster.spec, members, state.userServices ?? []);
+  if (bypass !== undefined && status !== "False") {
+    return { status: "False", reason: "WritesUnprotected", message: bypass };
+  }
   if (status === "False") {
     return { status, reason: "WritesUnprotected", message: `${canBeLost} (${reason}). ${message}` };
   }

@@ -129,7 +129,7 @@ const rows: Row[] = [
   ["the members share a node", [primary(), other("Standby", {}, { pod: on("a") })], {},
     "- - - - - - - F:PoorPlacement F>Spread", "Healthy"],
   ["a shared node allows no tails", [primary({ successor: sameNode }), other("Standby", {}, { pod: on("a") })], { spec: { barrier: { waitFor: "Standby" } } },
-    "- - - - - - - F>SuccessorReady F:SuccessorImpaired", "StandbyNotReady"],
+    "- - - - - - - F:PoorPlacement F>Spread", "Healthy"],
   ["the port of the successor is blocked", [alone, other("Standby", blocked)], {},
     "- - - - - - - - F:SuccessorImpaired", "StandbyNotReady"],
 ];

@@ -43,9 +43,9 @@ export function ready(state: ClusterState): ConditionValue<"Ready"> {
 /** The warning in the message of `Ready` if the spec has no health check. */
 export const NO_HEALTH_CHECK = "Without spec.health, a hang of the master may go unnoticed";
 
-/** Whether `spec.health` has an HTTP, TCP or command check for the master. */
-export function hasHealthCheck({ health }: Spec): boolean {
-  return (health?.http ?? health?.tcp ?? health?.exec) !== undefined;
+/** Whether the sidecar checks the master's health, by `spec.health` or on its first proxied port. */
+export function hasHealthCheck({ health, durability }: Spec): boolean {
+  return durability === "OnReply" || (health?.http ?? health?.tcp ?? health?.exec) !== undefined;
 }
 
 /**

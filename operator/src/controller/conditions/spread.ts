@@ -1,6 +1,5 @@
 import type { ClusterState } from "../cluster-state.ts";
-import { consequence, type ConditionValue } from "./condition.ts";
-import { successorReady } from "./successor-ready.ts";
+import type { ConditionValue } from "./condition.ts";
 
 /**
  * Computes the condition `Spread`: whether each member has a node of its own, and at least one
@@ -20,12 +19,6 @@ export function spread(state: ClusterState): ConditionValue<"Spread"> {
     if (sharing.length === 1) continue;
     const names = sharing.map(({ name }) => name).join(" and ");
     const fact = `${names} share the node ${node ?? ""}, so they fail together.`;
-    // With `waitFor: Standby`, a shared node also slows down each write. That is the worse effect,
-    // and `SuccessorReady` reports it.
-    const { explains = [] } = successorReady(state);
-    if (sharing.every(({ ordinal }) => explains.includes(ordinal))) {
-      return consequence("False", fact, "SuccessorReady");
-    }
     const message = `${fact} Add a node that spec.template allows, and then delete the pod of a standby to move it there. If that standby has a local volume, replace the volume.`;
     return { status: "False", reason: "PoorPlacement", message };
   }

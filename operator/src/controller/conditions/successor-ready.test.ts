@@ -49,7 +49,7 @@ const inOneZone = [primary(tails, east), standby(1, tails, east)];
 test.each<[string, readonly Member[], Changes, string, string?]>([
   ["a successor", [primary(named), standby(1)], {}, "True AsExpected"],
   ["tails", [primary(tails, east), standby(1, tails, west)], fast, "True AsExpected"],
-  ["one member", [primary(none)], fast, "False Disabled"],
+  ["one member", [primary(none)], fast, "False Disabled .* Protected writes are slower"],
   [
     "no detection",
     [primary(because("Disabled")), standby(1)],
@@ -72,10 +72,9 @@ test.each<[string, readonly Member[], Changes, string, string?]>([
   ],
   [
     "a shared node",
-    [primary({ ...named, ...because("SameNode") }), standby(1)],
+    [primary({ ...named, ...because("SameNode") }, onOneNode), standby(1, named, onOneNode)],
     fast,
-    "False SuccessorImpaired .* SameNode",
-    "StandbyNotReady",
+    "False Consequence .* Both run on the node .* Protected writes are slower.* Spread",
   ],
   [
     "a shared node without tails",

@@ -15,6 +15,8 @@ import { replicating } from "./replicating.ts";
 
 type Value = ConditionValue<"SuccessorReady">;
 
+const SLOWER_WRITES = "Protected writes are slower, because barriers wait for the bucket.";
+
 /**
  * Computes the condition `SuccessorReady`: whether a standby can take over without waiting for the
  * lease. It depends on what the members report, and the spec only says what they should report.
@@ -33,10 +35,13 @@ export function successorReady(state: ClusterState): Value {
   }
 
   const cost = `so a failover after a node failure waits for the whole lease (${leaseDuration})`;
+  const slow = cluster.spec.barrier.waitFor === "Standby" ? ` ${SLOWER_WRITES}` : "";
   if (secondsOf(detection) === 0) {
-    return notReadyCondition("Disabled", `spec.failover.detection is 0s, ${cost}.`);
+    return notReadyCondition("Disabled", `spec.failover.detection is 0s, ${cost}.${slow}`);
   }
-  if (replicas < 2) return notReadyCondition("Disabled", "A successor needs a second member.");
+  if (replicas < 2) {
+    return notReadyCondition("Disabled", `A successor needs a second member.${slow}`);
+  }
 
   const reported = primary?.report?.successor;
   if (primary === undefined || reported === undefined) {
@@ -46,7 +51,6 @@ export function successorReady(state: ClusterState): Value {
       : { status: "Unknown", reason: "NotObserved", message };
   }
 
-  const slow = cluster.spec.barrier.waitFor === "Standby" ? " Barriers wait for the bucket." : "";
   const none = `${primary.name} has no successor, ${cost}.${slow}`;
   const blocked = blockedText(members, primary);
   if (blocked !== undefined) return notReadyCondition("SuccessorImpaired", `${none} ${blocked}`);
@@ -68,13 +72,16 @@ function notReadyCondition(reason: Value["reason"], message: string): Value {
  */
 function conditionWithSuccessor(state: ClusterState, primary: Member, name: string): Value {
   const { cluster, members } = state;
-  const { hasTails = false } = primary.report?.successor ?? {};
-  if (!hasTails && cluster.spec.barrier.waitFor === "Standby") {
-    return conditionWithoutTails(members, primary, name);
+  const { hasTails, problem } = primary.report?.successor ?? {};
+  const named = `${name} is the successor of ${primary.name}`;
+  // A shared node is for `Spread` to report, because Kubernetes may have no other node.
+  const isSlowedByNode = problem?.reason === "SameNode";
+  if (!hasTails && !isSlowedByNode && cluster.spec.barrier.waitFor === "Standby") {
+    const why = problem?.message ?? outdatedPodText(primary);
+    return notReadyCondition("SuccessorImpaired", sentences([named, why]));
   }
 
   const { zone } = primary;
-  const named = `${name} is the successor of ${primary.name}`;
   const blocked = blockedText(members, primary) ?? [];
   const successor = members.find((each) => each.name === name);
   const isSameZone = zone !== undefined && successor?.zone === zone;
@@ -83,10 +90,10 @@ function conditionWithSuccessor(state: ClusterState, primary: Member, name: stri
     return notReadyCondition("SuccessorImpaired", sentences([named, risk, blocked].flat()));
   }
 
-  const node = primary.pod.spec?.nodeName;
-  if (node !== undefined && successor?.pod.spec?.nodeName === node) {
-    const risk = `Both run on the node ${node}, so if that node fails, the failover waits for the whole lease`;
-    return consequence("False", sentences([named, risk, blocked].flat()), "Spread");
+  if (isSlowedByNode || sharesNode(primary, successor)) {
+    const risk = `Both run on the node ${primary.pod.spec?.nodeName}, so if that node fails, the failover waits for the whole lease`;
+    const slow = isSlowedByNode ? SLOWER_WRITES : [];
+    return consequence("False", sentences([named, risk, slow, blocked].flat()), "Spread");
   }
 
   const tails = hasTails ? "A write is durable once it is on the volumes of both" : [];
@@ -94,25 +101,19 @@ function conditionWithSuccessor(state: ClusterState, primary: Member, name: stri
   return { status: "True", reason: "AsExpected", message };
 }
 
+function outdatedPodText({ name }: Member): string {
+  return `Barriers wait for the bucket until ${name} is replaced, because its pod was created before spec.barrier changed`;
+}
+
+function sharesNode(primary: Member, other: Member | undefined): boolean {
+  const node = primary.pod.spec?.nodeName;
+  return node !== undefined && other?.pod.spec?.nodeName === node;
+}
+
 /** Whether any member or node is known to be in a zone other than `zone`. */
 function hasOtherZone(state: ClusterState, zone: string): boolean {
   const zones = [...state.members.map((each) => each.zone), ...(state.nodeZones?.() ?? [])];
   return zones.some((each) => each !== undefined && each !== zone);
-}
-
-/**
- * Builds the False condition for a primary that doesn't use tails with its successor `name`,
- * although the spec has `barrier.waitFor: Standby`.
- */
-function conditionWithoutTails(members: readonly Member[], primary: Member, name: string): Value {
-  const problem = primary.report?.successor?.problem;
-  const named = `${name} is the successor of ${primary.name}`;
-  const old = `Barriers wait for the bucket until ${primary.name} is replaced, because its pod was created before spec.barrier changed`;
-  const value = notReadyCondition("SuccessorImpaired", sentences([named, problem?.message ?? old]));
-  if (problem?.reason !== "SameNode") return value;
-
-  const pair = members.filter((each) => each === primary || each.name === name);
-  return { ...value, explains: pair.map(({ ordinal }) => ordinal) };
 }
 
 /**

@@ -33,6 +33,24 @@ test.each<[string, string, V1ServiceSpec, object?]>([
     { durability: "OnReply" },
   ],
   [
+    "DNS names that lead past the sidecar",
+    "named",
+    { ...to(8402), clusterIP: "None", selector: serving },
+    { durability: "OnReply" },
+  ],
+  [
+    "DNS names for an exporter",
+    "fine",
+    { ...to(9104), clusterIP: "None" },
+    { durability: "OnReply" },
+  ],
+  [
+    "a way past the sidecars of standbys",
+    "named",
+    to("sql"),
+    { durability: "OnReply", gate: "RoleAware" },
+  ],
+  [
     "a port that the spec redirects",
     "refused",
     to(8402),

@@ -1,6 +1,6 @@
 import type { V1Pod, V1Service } from "@kubernetes/client-node";
 import { ROLE_LABEL, SERVING_LABEL } from "../../../../api/src/labels.ts";
-import { PROXY_PORT_FIRST, type Spec } from "../../../../crds/src/index.ts";
+import { proxyPortAt, type Spec } from "../../../../crds/src/index.ts";
 import { nameOf } from "../../base/object.ts";
 import { covers } from "../../kube/covers.ts";
 import type { Member } from "../../members/member.ts";
@@ -83,21 +83,27 @@ const standbyProblem: Check = (spec, members, services) => {
 
 /**
  * Returns a message about the first Service that sends clients straight to the master, and so
- * bypasses the proxy of `durability: OnReply`. It skips headless Services and those for standbys,
- * and checks nothing until all pods proxy the ports of the spec.
+ * bypasses the proxy of `durability: OnReply`. It checks nothing until all pods proxy the ports of
+ * the spec.
  */
-const bypassProblem: Check = (spec, members, services) => {
+export const bypassProblem: Check = (spec, members, services) => {
   // During a rollout, some pods lack the sidecar's port.
   const served = members.map(({ pod }) => servedPorts(pod));
-  if (!served.every(({ selector }) => covers(selector, proxyLabels(spec)))) return undefined;
+  const isProxied = served.every(({ selector }) => covers(selector, proxyLabels(spec)));
+  if (spec.durability !== "OnReply" || !isProxied) return undefined;
 
-  for (const service of services) {
-    const { ports = [], clusterIP, selector = {} } = service.spec ?? {};
-    if (clusterIP === "None" || selector[ROLE_LABEL] === "standby") continue;
+  for (const service of services.filter((each) => members.some(({ pod }) => selects(each, pod)))) {
+    const name = nameOf(service);
+    const fact = `The Service ${name} bypasses the sidecar, so OnReply doesn't protect its clients.`;
+    if (isHeadless(service) && hasMasterPort(service, spec)) {
+      return `${fact} Its DNS names lead to the pods themselves. List them in spec.primaryService.aliases, and run: kubectl patch service ${name} -p '{"spec":{"selector":null}}'`;
+    }
+
+    const { ports = [] } = service.spec ?? {};
     const right = served[0] && portsThroughProxy(ports, spec, served[0]);
     const wanted = right?.find((port) => !ports.includes(port));
-    if (wanted !== undefined && members.some(({ pod }) => selects(service, pod))) {
-      return `The Service ${nameOf(service)} bypasses the sidecar, so OnReply doesn't protect its clients. Set the targetPort of its port ${wanted.port} to ${wanted.targetPort}.`;
+    if (wanted !== undefined) {
+      return `${fact} Set the targetPort of its port ${wanted.port} to ${wanted.targetPort}.`;
     }
   }
   return undefined;
@@ -112,8 +118,9 @@ export const closedProxyError: Check = (spec, members, services) => {
   for (const { pod } of members) {
     for (const service of services.filter((each) => selects(each, pod))) {
       for (const port of service.spec?.ports ?? []) {
-        const index = Number(targetOf(port)) - PROXY_PORT_FIRST;
-        const now = servedPorts(pod).proxied[index];
+        const { proxied } = servedPorts(pod);
+        const index = proxied.findIndex((_, each) => proxyPortAt(each) === targetOf(port));
+        const now = proxied[index];
         if (now !== undefined && now !== wanted[index]?.port) {
           return `The Service ${nameOf(service)} targets a port of the sidecar that this spec would close or redirect. First set its targetPort to ${now}, both in its manifest and with kubectl edit.`;
         }

@@ -138,12 +138,19 @@ export const appErrorCodes = {
     remedy:
       "Stop other commands in this pod, or raise the memory limit of the container `metamaster`. Or run `metamaster` on another machine that can read the bucket.",
   },
+  MasterUnsuited: {
+    kind: "invalid",
+    meaning:
+      "`metamaster init` or the check before a cutover has found that `durability: OnReply` can't protect the master's writes. No cluster was initialized.",
+    remedy:
+      "Remove the cause, or choose another `durability`: `OnSync` if the master syncs each write, or `Async` if it calls the barrier or a failover may lose the last writes.",
+  },
   NativeCodeMissing: {
     kind: "invalid",
     meaning:
       "A compiled file that `durability: OnSync`, `durability: OnReply` or `gate: HoldProcess` needs is missing or can't be used.",
     remedy:
-      "Install gcc, and run `make install` again, with no spaces in the installation path (`PREFIX`). A master that calls the barrier needs no such file.",
+      "Install gcc, and run `make install` again, with no spaces in the installation path (`PREFIX`). With `durability: Async`, which protects only a master that calls the barrier, no such file is needed.",
   },
   NothingObserved: {
     kind: "invalid",

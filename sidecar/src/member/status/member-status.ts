@@ -138,7 +138,11 @@ function secondsSinceLogRead(
 
 /** Returns what this primary or standby knows about the successor, or why there is none. */
 function successorStatusOf(shown: StatusSources): SuccessorStatus | undefined {
+  const { successor, settings } = shown.config;
   const { term, standby } = shown.memory;
   if (term === undefined) return standby?.successor?.();
-  return term.succession?.status ?? disabledSuccessorStatus(shown);
+
+  const status = term.succession?.status ?? disabledSuccessorStatus(shown);
+  const wantsTails = successor.waitFor === "Standby" && settings.durability !== "Async";
+  return wantsTails && status?.problem !== undefined ? { ...status, slowsWrites: true } : status;
 }

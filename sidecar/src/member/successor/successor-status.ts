@@ -41,6 +41,8 @@ export interface SuccessorStatus {
   /** The newest acknowledged writes may be only in the tails of primary and successor. */
   readonly hasTails?: boolean | undefined;
   readonly problem?: SuccessorProblem | undefined;
+  /** Because of `problem`, the master's clients wait for the bucket. Only the primary sets it. */
+  readonly slowsWrites?: boolean | undefined;
   /** The successor is known to be in another zone than the primary. Only the primary sets it. */
   readonly isInOtherZone?: boolean | undefined;
   /**

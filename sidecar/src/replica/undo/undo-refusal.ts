@@ -30,7 +30,7 @@ export function undoRefusal({ gate, restoreInPlace }: UndoSettings): MetaMasterE
   }
   if (restoreInPlace !== "Forbid") return undefined;
   return undoRefused(
-    "The restore in place is turned off for this cluster (`restoreInPlace: Forbid`).",
-    "Inspect a restored copy first. docs/guides/data-nodes.md has the safe order of steps, and shows how to allow a restore in place. Without Kubernetes, a member reads the setting at its start.",
+    "The restore in place is turned off for this cluster (`restoreInPlace: Forbid`, the default).",
+    "If the master keeps all of its data in the data directory, set `restoreInPlace: Allow`. Without Kubernetes, then restart each member. If it manages data on other machines, an undo can destroy that data, so follow docs/guides/data-nodes.md.",
   );
 }

@@ -251,7 +251,7 @@ const REACTION_SHARE = 0.9;
 /**
  * Translates the settings under `health` into a description of the master's health check, without
  * running it. A check of the proxy's port is redirected to the master, because an answer of the
- * proxy proves nothing.
+ * proxy proves nothing. If no check is set, the master's first proxied port gets a TCP check.
  */
 export function healthCheckOf({ health, proxy }: Config): HealthCheck {
   const behind = (port: number): Address | undefined =>
@@ -260,12 +260,13 @@ export function healthCheckOf({ health, proxy }: Config): HealthCheck {
   const [command, ...args] = health.exec ?? [];
   if (command !== undefined) return { type: "Exec", command: [command, ...args] };
 
-  if (health.tcp !== undefined) {
-    const address = behind(health.tcp.port) ?? health.tcp;
+  if (health.http === undefined) {
+    const { tcp } = health;
+    const address = tcp === undefined ? proxy[0]?.master : (behind(tcp.port) ?? tcp);
+    if (address === undefined) return { type: "None" };
     return { type: "Tcp", ...address, reactionMs: REACTION_SHARE * health.timeout };
   }
 
-  if (health.http === undefined) return { type: "None" };
   const url = new URL(health.http);
   const master = behind(Number(url.port || (url.protocol === "https:" ? 443 : 80)));
   if (master === undefined) return { type: "Http", url: health.http };

@@ -6,6 +6,7 @@ import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
 import type { PlainIssue } from "./config-issues.ts";
 import { realPath } from "./real-path.ts";
+import { pathText } from "./schema-walk.ts";
 import { sourceBucketOf, storeSettingsOf } from "./source-bucket.ts";
 import { formatDuration } from "./units.ts";
 
@@ -14,11 +15,6 @@ import { formatDuration } from "./units.ts";
  * and a garbage collection pause can take 50 ms.
  */
 const DETECTION_MS_MIN = 300;
-/**
- * The highest `wal.maxDelay` with `barrier.waitFor: Standby`, which limits what `accept-loss` can
- * lose. `PieceQueue` applies the same limit to a value from `settingsFile`.
- */
-const TAILS_DELAY_MS_MAX = 10_000;
 
 /**
  * Returns the mistakes that the schema can't find, most of which involve more than one setting.
@@ -36,17 +32,34 @@ export function crossCheck(config: Config, file: string, real: typeof realPath):
     ...durabilityIssues(config),
     ...httpIssues(config),
     ...peerIssues(config),
-    ...waitForIssues(config),
   ];
+}
+
+/**
+ * Returns the mistakes that matter only to a member, and not to the commands that read the same
+ * file to reach the bucket or a running member.
+ */
+export function memberIssues({ durability, proxy }: Config): PlainIssue[] {
+  if (durability !== "OnReply" || proxy.length > 0) return [];
+  const message = [
+    "is required with `durability: OnReply`, which is the default. Choose one of these:",
+    'To lose no acknowledged write, make the master listen on 127.0.0.1, and send its clients to a proxy: `proxy: [{ listen: "*:8080", master: "127.0.0.1:18080" }]`',
+    "If the master calls the barrier, or a failover may lose the last writes: `durability: Async`",
+    "If the master syncs each write before it replies: `durability: OnSync`",
+  ].join("\n    - ");
+  return [{ path: ["proxy"], message }];
 }
 
 /**
  * Returns warnings about valid settings with a consequence that the user may not expect, such as
  * having no health check.
  */
-export function configWarnings({ health }: Config): string[] {
-  const warnings: string[] = [];
-  if (health.exec === undefined && health.http === undefined && health.tcp === undefined) {
+export function configWarnings(config: Config): string[] {
+  const warnings = memberIssues(config).map(
+    ({ path, message }) => `\`metamaster run\` refuses this file. ${pathText(path)}: ${message}`,
+  );
+  const { health, proxy } = config;
+  if ((health.exec ?? health.http ?? health.tcp ?? proxy[0]) === undefined) {
     warnings.push(
       "No health check is configured: a master that hangs is not noticed while its process runs.",
     );
@@ -114,23 +127,6 @@ function peerIssues({
 }
 
 /**
- * Returns the unmet requirements of `barrier.waitFor: Standby`, which needs a successor and a short
- * `wal.maxDelay`.
- */
-function waitForIssues({ barrier, peer, failover, wal }: Config): PlainIssue[] {
-  if (barrier.waitFor === "Bucket") return [];
-  const needs = [
-    peer.address === undefined && "needs a successor; set peer.address on every member",
-    failover.detection === 0 && "needs a successor; set failover.detection above 0s",
-    wal.maxDelay > TAILS_DELAY_MS_MAX &&
-      `allows uploads to be delayed by at most ${formatDuration(TAILS_DELAY_MS_MAX)}; lower wal.maxDelay`,
-  ];
-  return needs
-    .filter((each) => each !== false)
-    .map((each) => ({ path: ["barrier", "waitFor"], message: `\`Standby\` ${each}` }));
-}
-
-/**
  * Returns the mistakes in `exclude` and `databases`. Also reports the configuration file,
  * credentials and keys if they would be replicated with the data directory. If `exclude` has
  * invalid patterns, it returns only those.
@@ -185,15 +181,10 @@ function databaseIssues(
 }
 
 /**
- * Returns a mistake if only one of `durability: OnReply` and `proxy` is set, or if a proxy would
- * forward to itself.
+ * Returns a mistake if `proxy` is set without `durability: OnReply`, or if a proxy would forward to
+ * itself.
  */
 function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
-  if (durability === "OnReply" && proxy.length === 0) {
-    const message =
-      "`OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master";
-    return [{ path: ["durability"], message }];
-  }
   if (durability !== "OnReply" && proxy.length > 0) {
     return [{ path: ["proxy"], message: "has no effect without `durability: OnReply`" }];
   }

@@ -198,7 +198,7 @@ const health = z.strictObject({
   }),
   http: webUrl("URL that returns a status from 200 to 399 if the master is healthy.").optional(),
   tcp: parsed<Address>(
-    "Address of a TCP health check. The check connects and sends no data. A healthy master answers or closes the connection.",
+    "Address of a TCP health check. The check connects and sends no data. A healthy master answers or closes the connection. If no check is set, this defaults to `proxy[0].master`.",
     "host:port",
     (value) => parseAddress(value, 1),
   ).optional(),
@@ -302,9 +302,9 @@ export const configSchema = z.strictObject({
     .prefault({}),
   backup,
   durability: choice(
-    "How acknowledged writes are protected. `OnSync` makes each `fsync` of the master wait until its writes are durable. `OnReply` holds back the master's replies until its writes are durable. With `Async`, a failover can lose the last writes, unless the master calls the barrier itself.",
+    "How acknowledged writes are protected. `OnReply` holds back the master's replies until its writes are durable, and needs `proxy`. `OnSync` makes each `fsync` of the master wait until its writes are durable. With `Async`, a failover can lose the last writes, unless the master calls the barrier itself.",
     ["Async", "OnSync", "OnReply"],
-  ).prefault("Async"),
+  ).prefault("OnReply"),
   proxy: z
     .array(
       z.strictObject({
@@ -320,7 +320,7 @@ export const configSchema = z.strictObject({
         ),
       }),
     )
-    .max(16)
+    .max(512)
     .prefault([])
     .meta({
       description:
@@ -348,7 +348,7 @@ export const configSchema = z.strictObject({
   wal: z
     .strictObject({
       maxDelay: duration(
-        "Longest time that new WAL data waits before the primary starts to upload it.",
+        "Longest time that new WAL data waits before the primary starts to upload it. While writes are durable on the successor's disk, they wait at most 8 s.",
         {
           min: 1,
           max: MINUTE,
@@ -399,23 +399,23 @@ export const configSchema = z.strictObject({
     .prefault({}),
   restoreInPlace: advanced(
     choice(
-      "Whether an undo (`restore --in-place`) is allowed. Set `Forbid` on all members if the master has [data nodes](../guides/data-nodes.md).",
+      "Whether an undo (`restore --in-place`) is allowed. Set `Allow` on all members, but only if the master has no [data nodes](../guides/data-nodes.md).",
       ["Allow", "Forbid"],
-    ).prefault("Allow"),
+    ).prefault("Forbid"),
   ),
   election: election.prefault({}),
   barrier: z
     .strictObject({
       waitFor: choice(
-        "When a write counts as durable. With `Bucket`, it must be in the bucket. With `Standby`, it is enough that both the primary and its successor have synced it to their disks. The successor then also gets the writes of `Async` within about 20 ms.",
+        "When a write counts as durable. With `Bucket`, it must be in the bucket. With `Standby`, it is enough that both the primary and its successor have synced it to their disks. The successor then also gets the writes of `Async` within about 20 ms. While there is no successor on another machine, `Standby` waits for the bucket too.",
         ["Bucket", "Standby"],
-      ).prefault("Bucket"),
+      ).prefault("Standby"),
     })
     .prefault({}),
   peer: z
     .strictObject({
       address: parsed<Address>(
-        "Address at which the other members reach this one, such as `10.0.0.5:8399`. Without it, this member can't have or be a successor.",
+        "Address at which the other members reach this one, such as `10.0.0.5:8399`. Without it, this member can't have or be a successor, so failovers and protected writes are slower.",
         "host:port",
         (value) => parseAddress(value, 0),
       ).optional(),

@@ -1,6 +1,12 @@
 import { describe, expect, test } from "@jest/globals";
 import { explainConfig } from "./explain.ts";
-import { ConfigInvalid, parseConfig, loadConfig, type LoadedConfig } from "./load-config.ts";
+import {
+  checkMemberConfig,
+  ConfigInvalid,
+  parseConfig,
+  loadConfig,
+  type LoadedConfig,
+} from "./load-config.ts";
 import { problemText } from "./config-issues.ts";
 
 const good = `cluster: demo
@@ -45,7 +51,9 @@ test("the shortest configuration gets every default, and absolute paths", () => 
     exclude: [],
     wal: { maxDelay: 500, maxRetained: 8 * 1024 ** 3 },
     failover: { leaseDuration: 15_000 },
-    restoreInPlace: "Allow",
+    durability: "OnReply",
+    barrier: { waitFor: "Standby" },
+    restoreInPlace: "Forbid",
     retention: { snapshots: 3, window: 86_400_000, gracePeriod: 3_600_000 },
     http: { address: { host: "127.0.0.1", port: 8401 } },
     gate: "HoldProcess",
@@ -134,13 +142,8 @@ describe("each mistake gets one clear line:", () => {
       "f:11: health.tcp: can't be combined with health.http; leave one of them out",
     ],
     [
-      "held replies without a proxy",
-      `${good}durability: OnReply\n`,
-      "f:9: durability: `OnReply` needs proxy[0].listen for the clients and proxy[0].master for the master",
-    ],
-    [
       "a proxy that holds nothing back",
-      `${good}proxy:\n  - listen: "*:80"\n    master: localhost:81\n`,
+      `${good}proxy:\n  - listen: "*:80"\n    master: localhost:81\ndurability: Async\n`,
       "f:9: proxy: has no effect without `durability: OnReply`",
     ],
     [
@@ -331,9 +334,6 @@ describe("an election through a Lease", () => {
 });
 
 test.each([
-  ["barrier.waitFor=Standby", /barrier.waitFor: `Standby` needs a successor; set peer.address/],
-  ["barrier.waitFor=Standby peer.address=a:1 failover.detection=0s", /set failover.detection/],
-  ["barrier.waitFor=Standby peer.address=a:1 wal.maxDelay=11s", /at most 10s; lower wal.maxDelay/],
   ["failover.detection=299ms", /failover.detection: expected 0s or at least 300ms/],
   ["peer.address=0.0.0.0:8399", /peer.address: other members can't connect to 0.0.0.0/],
   ["peer.address=[::]:8399", /peer.address: other members can't connect to ::/],
@@ -347,8 +347,35 @@ test.each([
 
 test.each([
   "barrier.waitFor=Standby peer.address=a:1 wal.maxDelay=10s failover.detection=300ms",
-  "peer.address=a:1 wal.maxDelay=1m failover.detection=0s",
+  "barrier.waitFor=Standby",
+  "barrier.waitFor=Standby peer.address=a:1 wal.maxDelay=1m failover.detection=0s",
   "peer.address=127.0.0.1:0 http.address=127.0.0.1:0",
 ])("%s is accepted", (settings) => {
   expect(problemsOf(good, { assignments: settings.split(" ") })).toEqual([]);
+});
+
+test.each(["", "durability: OnReply\n"])("without a proxy, only a member refuses %j", (setting) => {
+  const loaded = parse(`${good}${setting}`);
+  const ways =
+    /proxy: is required .*\n.*`proxy: \[.*\n.*`durability: Async`\n.*`durability: OnSync`/;
+  expect(() => checkMemberConfig(loaded)).toThrow(ways);
+  expect(loaded.warnings).toContainEqual(expect.stringMatching(ways));
+});
+
+test("a member runs with the setting that each way forward shows", () => {
+  const [refusal = ""] = parse(good).warnings;
+  const settings = [...refusal.matchAll(/^ +- .*`(.*)`$/gm)].map(([, setting]) => setting);
+  expect(settings).toHaveLength(3);
+  for (const setting of settings) {
+    expect(() => checkMemberConfig(parse(`${good}${setting}`))).not.toThrow();
+  }
+});
+
+test("a master with forty ports gets a proxy for each, and needs no health check", () => {
+  const proxy = Array.from({ length: 40 }, (_, index) => ({
+    listen: `*:${9000 + index}`,
+    master: `127.0.0.1:${19_000 + index}`,
+  }));
+  const { config, warnings } = parse(`${good}proxy: ${JSON.stringify(proxy)}`);
+  expect([config.proxy.length, warnings]).toEqual([40, []]);
 });

@@ -2,7 +2,7 @@ import { readFile, stat } from "node:fs/promises";
 import { hostname } from "node:os";
 import { dirname, resolve } from "node:path";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
-import { configWarnings, crossCheck } from "./checks.ts";
+import { configWarnings, crossCheck, memberIssues } from "./checks.ts";
 import { ConfigDocument } from "./document.ts";
 import { applyOverrides, fromEnvironment, fromFlags, type Override } from "./overrides.ts";
 import { explainIssue, problemText, type PlainIssue, type Problem } from "./config-issues.ts";
@@ -143,6 +143,12 @@ export function parseConfig(text: string, source: ConfigSource): LoadedConfig {
   const config = withAbsolutePaths(result.data, base, real);
   const warnings = configWarnings(config);
   return { config, file, document, overrides, input, warnings };
+}
+
+/** Throws `ConfigInvalid` unless a member can run with this configuration. */
+export function checkMemberConfig({ config, file, document, overrides }: LoadedConfig): void {
+  const problems = memberIssues(config).map((issue) => locateIssue(issue, document, overrides));
+  if (problems.length > 0) throw new ConfigInvalid(file, problems);
 }
 
 /** Returns the problems sorted by line, with those that have no line first. */

@@ -280,8 +280,11 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     );
     this.#addOptionalGauge(
       "successor_has_tails",
-      "1 if this primary's barriers wait for the tails on its own disk and the successor's, 0 if they wait for the bucket. Present only with `barrier.waitFor: Standby`",
-      () => (wantsTails ? onPrimary(status().successor?.hasTails === true) : undefined),
+      "1 if this primary's barriers wait for the tails on its own disk and the successor's, 0 if they wait for the bucket. Present only with `barrier.waitFor: Standby`, and if the settings allow a successor",
+      () =>
+        wantsTails && detectionMs > 0
+          ? onPrimary(status().successor?.hasTails === true)
+          : undefined,
     );
     this.#addOptionalGauge(
       "successor_lag_seconds",

@@ -19,7 +19,7 @@ beforeEach(async () => {
 afterEach(() => rm(folder, { recursive: true, force: true }));
 
 function configText(bucket: string): string {
-  return `cluster: demo\nmember: alpha\ndataDirectory: data\nbucket:\n  url: ${bucket}\nhttp:\n  address: 127.0.0.1:0\nlogging:\n  level: error\n`;
+  return `cluster: demo\nmember: alpha\ndataDirectory: data\nbucket:\n  url: ${bucket}\nhttp:\n  address: 127.0.0.1:0\nlogging:\n  level: error\ndurability: Async\n`;
 }
 
 interface Ran {

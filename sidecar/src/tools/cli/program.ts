@@ -144,7 +144,7 @@ function addInit(program: Command, invoke: Invoke, signals: RunSignals): void {
     .command("init")
     .summary("watch the master, write a configuration and initialize the cluster")
     .description(
-      "Sets up a new cluster for your master. It checks the bucket, and then runs COMMAND once while you send the master typical writes. When you press Enter or Ctrl-C, it stops the master, prints what it observed, writes the configuration file and initializes the cluster. Afterward, start `metamaster run` on this machine to upload the data.\n\nIt never overwrites a file or an existing cluster. The master's output goes to a temporary file. Settings given with --set are saved in the configuration file. The cluster is named after the master's program or the data directory, unless you pass `--set cluster=NAME`.\n\nWith `-o yaml`, it prints a MetaMasterCluster for Kubernetes instead of writing the file, and doesn't access the bucket.",
+      "Sets up a new cluster for your master. It checks the bucket, and then runs COMMAND once while you send the master typical writes. When you press Enter or Ctrl-C, it stops the master, prints what it observed, writes the configuration file and initializes the cluster. Afterward, start `metamaster run` on this machine to upload the data.\n\nIt refuses a master that the default `durability: OnReply` can't protect, unless you set `durability` yourself. It never overwrites a file or an existing cluster. The master's output goes to a temporary file. Settings given with --set are saved in the configuration file. The cluster is named after the master's program or the data directory, unless you pass `--set cluster=NAME`.\n\nWith `-o yaml`, it prints a MetaMasterCluster for Kubernetes instead of writing the file, and doesn't access the bucket.",
     )
     .argument("[command...]", "the master's command line, after --")
     .requiredOption("--data <directory>", "the directory with all of the master's state")
@@ -241,6 +241,7 @@ function addCopyVolumes(program: Command, invoke: Invoke): void {
       "--check",
       "copy nothing; check that the data has a database, is readable, is within a member's limits, and fits into --to if that is given. The master may still run",
     )
+    .option("--on-reply", "with --check: also check that `durability: OnReply` suits the databases")
     .option(
       "--exclude <glob...>",
       "the member's `exclude`, relative to --source. These files don't count for the limits, but are copied",

@@ -76,6 +76,10 @@ test.each([
   [{ successor: { member: "b" }, ship: { successorLagSeconds: 0 } }, /^ +It has every write/m],
   [{ successor: { member: "b" }, ship: { successorLagSeconds: 0.012 } }, /at most 12 ms behind/],
   [{ successor: { member: "b" }, ship: { successorLagSeconds: 75 } }, /at most 1 min 15 s behind/],
+  [
+    { members: [], successor: { problem: problem("NoStandbyConnected"), slowsWrites: true } },
+    /^successor +none. NoStandbyConnected: .*\n +This slows down writes/m,
+  ],
   [{ successor: { problem: problem("NoPeerAddress") } }, /^successor +none. NoPeerAddress: `peer/m],
   [{ successor: { member: "b", problem: problem("SameNode") } }, /b\nwarning +SameNode: /],
   [

@@ -237,11 +237,21 @@ function memberRows(status: Fields): Row[] {
 
   const lack = clusterProblemRow(status);
   // Without a standby no failover can happen, so leave out the rows on why it would be slow.
-  const isAlone = lack === NO_STANDBY && successorError(status) === undefined;
+  const slow = slowWritesRows(status);
+  const isAlone = lack === NO_STANDBY && successorError(status) === undefined && slow.length === 0;
   return [
     ...rows,
     ...(lack === undefined ? [] : [lack]),
     ...(isAlone ? [] : successorRows(status)),
+    ...slow,
+  ];
+}
+
+/** Builds the row that follows the successor's problem if that problem slows down writes. */
+function slowWritesRows({ successor }: Fields): Row[] {
+  if (!isObject(successor) || successor["slowsWrites"] !== true) return [];
+  return [
+    ["", "This slows down writes. Each one waits for the bucket instead of a successor's disk."],
   ];
 }
 

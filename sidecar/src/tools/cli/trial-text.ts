@@ -1,17 +1,12 @@
 /** The output of `metamaster init` and `metamaster drill`, which both run the master as a trial. */
 import { MetaMasterError } from "../../base/errors.ts";
 import { ownNameIn } from "../../replica/disk/database/substitute-rule.ts";
-import { formatAddress } from "../../runtime/config/address.ts";
+import { formatAddress, isLoopback, parseListenAddress } from "../../runtime/config/address.ts";
 import type { Config } from "../../runtime/config/config-schema.ts";
 import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";
 import { hiddenProcessWarnings, noWalWarning } from "../../runtime/durability/protection.ts";
 import type { Port } from "../trial/listeners.ts";
-import {
-  callsBarrier,
-  changedWithoutWal,
-  isMachineSpecific,
-  risksOf,
-} from "../trial/recommendation.ts";
+import { changedWithoutWal, isMachineSpecific } from "../trial/recommendation.ts";
 import type { Durability, ProxiedPort, Recommendation } from "../trial/recommendation.ts";
 import type { Proposal } from "../trial/proposal.ts";
 import type { Observation } from "../trial/watch.ts";
@@ -78,8 +73,6 @@ export function observationText(seen: Observation, recommendation?: Recommendati
   const changed = seen.files.map(({ path, changes }) =>
     changes === 1 ? `${path}: 1 time` : `${path}: ${changes} times`,
   );
-  // `init` prefers `OnSync`. So with `OnReply`, it shows why `OnSync` would not protect the writes.
-  const wantedSyncs = recommendation?.durability === "OnReply" && !callsBarrier(seen);
   const verdict = recommendation && `${recommendation.durability}. ${recommendation.reason}`;
 
   return labelled([
@@ -96,7 +89,6 @@ export function observationText(seen: Observation, recommendation?: Recommendati
     ["outside", seen.writtenOutside.map((path) => `${path}: written, but not replicated`)],
     ["hidden", hiddenProcessWarnings(seen.inspection.hidden)],
     ["changed", seen.files.length === 0 ? ["no file"] : oneLine(changed)],
-    ["with OnSync", wantedSyncs ? risksOf("OnSync", seen).slice(0, 1) : []],
     ["barriers", seen.barriers === 0 ? [] : [`${seen.barriers} calls`]],
     ["ports", [...seen.ports.map(portText), ...seen.unixClients]],
     ["health", seen.health ? Object.values(seen.health) : ["found no check; set `health`"]],
@@ -155,12 +147,19 @@ export function verdictOf(
  * Says what the chosen settings cost, and which setting changes that. The texts summarize
  * docs/guides/choose-a-durability.md.
  */
-export function costText(durability: Durability, waitFor: Config["barrier"]["waitFor"]): string {
+export function costText(
+  durability: Durability,
+  { waitFor }: Config["barrier"],
+  hasSuccessor: boolean,
+): string {
   const guide = "docs/guides/choose-a-durability.md compares the choices.";
-  const standby = "`barrier.waitFor: Standby` and a `peer.address` on each member";
+  const standby = [
+    ...(waitFor === "Standby" ? [] : ["`barrier.waitFor: Standby`"]),
+    ...(hasSuccessor ? [] : ["a `peer.address` on each member"]),
+  ].join(" and ");
   if (durability === "Async") {
     const lost = "If the primary's machine is lost, so are the unprotected writes of";
-    return waitFor === "Standby"
+    return standby === ""
       ? `${lost} about the last 20 ms. ${guide}`
       : `${lost} the last \`wal.maxDelay\`. That shrinks to about 20 ms with ${standby}. ${guide}`;
   }
@@ -168,7 +167,7 @@ export function costText(durability: Durability, waitFor: Config["barrier"]["wai
   const waiting =
     durability === "OnSync" ? "Each sync" : "After a write, every reply, even to a read,";
   const wait =
-    waitFor === "Standby"
+    standby === ""
       ? "waits a few milliseconds for a standby's disk."
       : `waits for an upload, so one client makes about 35 writes per second with S3. It waits only a few milliseconds with ${standby}.`;
   const fastest = "With `durability: Async`, nothing waits, but the newest writes can be lost.";
@@ -182,21 +181,26 @@ export interface NextSteps {
   readonly file: string;
   readonly command: readonly string[];
   readonly proxies: readonly ProxiedPort[];
+  /** What the first upload of the data means for the clients. */
+  readonly firstUpload: string;
 }
 
 /**
  * Returns the closing text of `metamaster init`: where clients must connect, and the `metamaster
  * run` command to run on each machine.
  */
-export function nextStepsText({ file, command, proxies }: NextSteps): string {
+export function nextStepsText({ file, command, proxies, firstUpload }: NextSteps): string {
   const config = file === DEFAULT_CONFIG_FILE ? [] : ["--config", file];
   const words = ["metamaster", "run", ...config, "--", ...command].map(quoteForShell);
   return [
-    ...proxies.map(
-      ({ listen, master }) =>
-        `CLIENTS MUST CONNECT TO ${listen}. Writes sent to ${master} are not protected.`,
-    ),
-    "Nothing is replicated yet. Run this here first. Until the data is uploaded, no write is protected.",
+    ...proxies.map(({ listen, master }) => {
+      const { host = "", port } = parseListenAddress(listen) ?? {};
+      const remote = isLoopback(host)
+        ? ` To admit other machines, change it to "*:${port}" in ${file}.`
+        : "";
+      return `CLIENTS MUST CONNECT TO ${listen} instead of ${master}.${remote}`;
+    }),
+    `Nothing is replicated yet. Run this here first. ${firstUpload}`,
     `Then copy ${file} to the other machines, and run the same there:`,
     `\n  ${words.join(" ")}`,
   ].join("\n");

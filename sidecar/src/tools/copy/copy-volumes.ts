@@ -1,6 +1,7 @@
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { excludedBy } from "../../base/glob.ts";
 import type { Logger } from "../../base/logger.ts";
 import { DataDirectory } from "../../replica/disk/files/data-directory.ts";
 import { Listings } from "../../replica/disk/files/listing.ts";
@@ -10,7 +11,7 @@ import { approximateSize } from "../../runtime/config/units.ts";
 import { lockedByAnyProcess } from "../../runtime/master/lock-probe.ts";
 import { holdersOf } from "../../runtime/proc/lock-holders.ts";
 import { shareRoot, TreeCopy } from "./copy-tree.ts";
-import { checkWalDirectories, surveySource, TreeSize } from "./survey-source.ts";
+import { checkWalDirectories, checkWalFlushes, surveySource, TreeSize } from "./survey-source.ts";
 import { TargetVolume } from "./target-volume.ts";
 import { fileCall } from "./walk-tree.ts";
 
@@ -48,6 +49,8 @@ export async function checkVolumes(
     readonly from: string;
     readonly to: string | undefined;
     readonly exclude: readonly string[];
+    /** The members will have `durability: OnReply`. */
+    readonly holdsReplies: boolean;
   },
   signal: AbortSignal,
 ): Promise<VolumeContent> {
@@ -57,6 +60,11 @@ export async function checkVolumes(
       ? contentOf(await readSource(deps, from, new Set(), signal))
       : await withCheckedVolumes(deps, from, to, signal, async () => undefined);
   await checkMemberLimits(deps, from, exclude, signal);
+  if (options.holdsReplies) {
+    const isExcluded = excludedBy(exclude);
+    const replicated = content.databases.filter((path) => !isExcluded(path));
+    await checkWalFlushes(deps.system.fs, from, replicated);
+  }
   return content;
 }
 

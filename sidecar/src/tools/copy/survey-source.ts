@@ -5,7 +5,8 @@ import { crc32 } from "node:zlib";
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { DirectoryEntry, FileSystem } from "../../base/file-system.ts";
 import { findWalDirectory, looksLikeDatabase } from "../../replica/disk/files/find-database.ts";
-import { parseFileName } from "../../rocksdb/file-names.ts";
+import { newestOptions, parseFileName } from "../../rocksdb/file-names.ts";
+import { flushesWalManually, OPTIONS_BYTES_MAX } from "../../rocksdb/options-file.ts";
 import { BATCH_SIZE, inodeKey, unlessMissing, walkTree, type TreeEntry } from "./walk-tree.ts";
 
 /** The unit in which ext4 and XFS allocate space. */
@@ -157,6 +158,46 @@ export async function checkWalDirectories(
         details: { database, directory: wals.elsewhere },
       },
     );
+  }
+}
+
+/**
+ * Throws `MasterUnsuited` if one of the databases below `from` was last opened with
+ * `manual_wal_flush`, whose writes `durability: OnReply` can't protect.
+ */
+export async function checkWalFlushes(
+  fs: FileSystem,
+  from: string,
+  databases: readonly string[],
+): Promise<void> {
+  for (const database of databases) {
+    const options = await readNewestOptions(fs, join(from, database));
+    if (options === undefined || !flushesWalManually(options)) continue;
+    throw new MetaMasterError(
+      "MasterUnsuited",
+      `The database ${database} has manual_wal_flush, so the master may reply before it writes to the WAL. \`durability: OnReply\` can't protect such writes.`,
+      { details: { database } },
+    );
+  }
+}
+
+/**
+ * Returns the newest OPTIONS file of an opened database. Returns undefined if there is none, or if
+ * the running master has just removed it.
+ */
+async function readNewestOptions(
+  fs: FileSystem,
+  directory: string,
+): Promise<Uint8Array | undefined> {
+  try {
+    const entries = await fs.list(directory);
+    const name = newestOptions(entries);
+    // Without LOCK it is a copy that no master has opened.
+    if (name === undefined || !entries.some((each) => each.name === "LOCK")) return undefined;
+    return await fs.readFile(join(directory, name), OPTIONS_BYTES_MAX);
+  } catch (error) {
+    if (hasCode(error, "FileNotFound")) return undefined;
+    throw error;
   }
 }
 

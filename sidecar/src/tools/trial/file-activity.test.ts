@@ -62,35 +62,28 @@ const onTimer =
   (ms) =>
     ms % everyMs === 0 ? commit(WAL) : write(WAL);
 
-/** What the master does before each sample, the status's reason with `OnSync`, and init's choice. */
-test.each<readonly [string, Habit, string, string]>([
-  ["syncs its WAL", () => commit(WAL), "OnSync", "OnSync"],
-  ["syncs a journal too", beside(() => commit("journal")), "OnSync", "OnSync"],
-  ["syncs with syncfs", () => [write(WAL), report(undefined)], "OnSync", "OnSync"],
-  ["writes two bytes once", beside((ms) => ms === 5000 && write("id")), "OnSync", "OnSync"],
-  ["writes them twice", beside((ms) => ms % 8000 === 5000 && write("id")), "OnSync", "OnSync"],
-  ["writes an excluded file", beside(() => write("text.log")), "OnSync", "OnSync"],
-  [
-    "has just written two bytes",
-    beside((ms) => ms === 19_000 && write("id")),
-    "NoSyncYet",
-    "OnReply",
-  ],
-  [
-    "writes them every 6 s",
-    beside((ms) => ms % 6000 === 1000 && write("id")),
-    "NeverSyncs",
-    "OnReply",
-  ],
-  ["never syncs a journal", beside(() => write("journal")), "NeverSyncs", "OnReply"],
-  ["never syncs a second database", beside(() => write("b/000003.log")), "NeverSyncs", "OnReply"],
-  ["syncs only at its start", onTimer(Infinity), "NeverSyncs", "OnReply"],
-  ["syncs every 5 s", onTimer(5000), "NeverSyncs", "OnReply"],
-  ["syncs a file outside", beside(syncOutside), "WritesOutside", "OnReply"],
-  ["is statically linked", () => write(WAL), "LibraryNotLoaded", "OnReply"],
+/**
+ * What the master does before each sample, the status's reason with `OnSync`, and whether init
+ * finds OnSync safe.
+ */
+test.each<readonly [string, Habit, string, boolean]>([
+  ["syncs its WAL", () => commit(WAL), "OnSync", true],
+  ["syncs a journal too", beside(() => commit("journal")), "OnSync", true],
+  ["syncs with syncfs", () => [write(WAL), report(undefined)], "OnSync", true],
+  ["writes two bytes once", beside((ms) => ms === 5000 && write("id")), "OnSync", true],
+  ["writes them twice", beside((ms) => ms % 8000 === 5000 && write("id")), "OnSync", true],
+  ["writes an excluded file", beside(() => write("text.log")), "OnSync", true],
+  ["has just written two bytes", beside((ms) => ms === 19_000 && write("id")), "NoSyncYet", false],
+  ["writes them every 6 s", beside((ms) => ms % 6000 === 1000 && write("id")), "NeverSyncs", false],
+  ["never syncs a journal", beside(() => write("journal")), "NeverSyncs", false],
+  ["never syncs a second database", beside(() => write("b/000003.log")), "NeverSyncs", false],
+  ["syncs only at its start", onTimer(Infinity), "NeverSyncs", false],
+  ["syncs every 5 s", onTimer(5000), "NeverSyncs", false],
+  ["syncs a file outside", beside(syncOutside), "WritesOutside", false],
+  ["is statically linked", () => write(WAL), "LibraryNotLoaded", false],
   // The status assumes that a master syncs before it answers. With this one, writes would be lost.
-  ["syncs every second", onTimer(1000), "OnSync", "OnReply"],
-])("init and the status find the same in a master that %s", async (_, act, reason, durability) => {
+  ["syncs every second", onTimer(1000), "OnSync", false],
+])("init and the status find the same in a master that %s", async (_, act, reason, isSafe) => {
   for (let ms = 0; ms <= 20_000; ms += SAMPLE_MS) {
     act(ms);
     await activity.sample(SERVING, ms);
@@ -105,11 +98,13 @@ test.each<readonly [string, Habit, string, string]>([
     unprotected: [],
     barriers: 0,
     ports: [{ host: "::", port: 8080, hasClients: true }],
+    udpPorts: [],
     unixClients: [],
   };
   expect(status.reason).toBe(reason);
   expect(behavior.syncs).toEqual(evidence.verdict);
-  expect(recommend(behavior)).toMatchObject({ durability, risks: [] });
+  expect(recommend(behavior)).toMatchObject({ durability: "OnReply", risks: [] });
+  expect(recommend(behavior, "OnSync")?.risks.length === 0).toBe(isSafe);
   if (status.state !== "Protected") {
     expect(recommend(behavior, "OnSync")?.risks).toEqual([status.message]);
   }

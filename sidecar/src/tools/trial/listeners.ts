@@ -1,4 +1,13 @@
-import { hostOf, tcpSockets, unixSockets, type TcpSocket } from "../../runtime/proc/sockets.ts";
+import { existsSync } from "node:fs";
+import { readProcFile } from "../../base/system/proc-file.ts";
+import {
+  ephemeralPorts,
+  hostOf,
+  parseTcpSockets,
+  tcpSockets,
+  unixSockets,
+  type TcpSocket,
+} from "../../runtime/proc/sockets.ts";
 
 /** A TCP address at which the master listens. */
 export interface Port {
@@ -17,6 +26,8 @@ export class Listeners {
   readonly #ignored = new Set(tcpSockets().map(keyOf));
   /** Paths of Unix sockets with a client. */
   readonly unixClients = new Set<string>();
+  /** The UDP ports on which the master was seen listening. */
+  readonly udpPorts = new Set<number>();
 
   /** Returns the TCP ports on which the master was seen listening, in ascending order. */
   get ports(): Port[] {
@@ -53,10 +64,26 @@ export class Listeners {
       }
     }
 
+    for (const port of udpPortsOf(inodes)) this.udpPorts.add(port);
     for (const { path, isListening, inode } of unixSockets()) {
       if (!isListening && path.startsWith("/") && inodes.has(inode)) this.unixClients.add(path);
     }
   }
+}
+
+/**
+ * Returns the UDP ports at which these sockets wait for any sender. A port that the kernel may have
+ * picked doesn't count, because a client of DNS or statsd has such a socket too.
+ */
+function udpPortsOf(inodes: ReadonlySet<string>): number[] {
+  const { min, max } = ephemeralPorts();
+  // These tables have the same columns as those of TCP.
+  return ["/proc/net/udp", "/proc/net/udp6"]
+    .filter((path) => existsSync(path))
+    .flatMap((path) => parseTcpSockets(readProcFile(path)))
+    .filter(({ inode, remotePort }) => inodes.has(inode) && remotePort === 0)
+    .map(({ port }) => port)
+    .filter((port) => port < min || port > max);
 }
 
 /** Returns a key made of a connection's two ports, which is the same for both of its ends. */

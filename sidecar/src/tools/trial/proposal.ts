@@ -12,7 +12,7 @@ type Settings = Readonly<Record<string, unknown>>;
 
 const COMMENT_COLUMNS = 94;
 /** Settings that have the same name and form in a resource. */
-const IN_SPEC = ["durability", "exclude", "health"];
+const IN_SPEC = ["durability", "barrier", "restoreInPlace", "exclude", "health"];
 const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
 
 /** Everything from which `metamaster init` builds its output. */
@@ -25,7 +25,8 @@ export interface Proposal {
 }
 
 /**
- * Returns the user's settings, completed with durability, proxies, exclusions and a health check.
+ * Returns the user's settings, completed with proxies, exclusions and a health check. The defaults
+ * that protect the data are spelled out, so that the reader knows of them.
  */
 function settingsOf({ given, observation, recommendation, proxies }: Proposal): Settings {
   const { health, exclude } = given;
@@ -39,6 +40,8 @@ function settingsOf({ given, observation, recommendation, proxies }: Proposal): 
     ...given,
     durability: recommendation.durability,
     ...(proxies.length > 0 && { proxy: proxies }),
+    barrier: configSchema.shape.barrier.parse(given["barrier"]),
+    restoreInPlace: configSchema.shape.restoreInPlace.parse(given["restoreInPlace"]),
     ...(excluded.length > 0 && { exclude: excluded }),
     ...(Object.keys(checks).length > 0 && { health: checks }),
   };
@@ -52,7 +55,11 @@ function commentsOf({ recommendation: { reason, risks } }: Proposal): Record<str
     dataDirectory: ["Everything in it is replicated, unless it is in `exclude`."],
     http: ["A load balancer asks `remoteAddress` for /primary. Any caller can read the metrics."],
     durability: [reason, ...risks.map((risk) => `NOT PROTECTED: ${risk}`)],
-    proxy: ["Clients must connect to `listen`. Those that connect to `master` are not protected."],
+    proxy: [
+      'Clients must connect to `listen`. To admit other machines, use the form "*:PORT" there. The master itself must listen only on loopback.',
+    ],
+    barrier: ["With `Standby`, a write is durable on two members' disks, or else in the bucket."],
+    restoreInPlace: ["`Allow` permits an undo, which is safe unless the master has data nodes."],
     exclude: ["Not replicated. Remove a line if the master needs that file after a failover."],
     health: ["If this check fails, the master is restarted, or another member takes over."],
   };
@@ -70,7 +77,7 @@ export function configText(proposal: Proposal): string {
     proposal.given["failover"],
   );
   if (!("peer" in proposal.given) && detection > 0 && detection < leaseDuration) {
-    const hint = `To notice a lost primary after ${formatDuration(detection)} instead of ${formatDuration(leaseDuration)}, give each member the address at which the others reach it:`;
+    const hint = `For faster writes, and to notice a lost primary after ${formatDuration(detection)} instead of ${formatDuration(leaseDuration)}, give each member the address at which the others reach it:`;
     document.comment = `${comment([hint])}\n${PEER_EXAMPLE}`;
   }
 
@@ -113,13 +120,20 @@ export function resourceText(proposal: Proposal, container: Container): string {
     spec,
   });
 
-  const local = used.filter((port) => isLoopback(port.host) || isMachineSpecific(port));
+  // Clients reach the master through the proxy, which connects over loopback, or else directly.
+  const hasProxy = proposal.recommendation.durability === "OnReply";
+  const wanted = hasProxy ? "127.0.0.1" : "0.0.0.0";
+  const local = used.filter(
+    (port) => isMachineSpecific(port) || (!hasProxy && isLoopback(port.host)),
+  );
   const comments = {
     ...commentsOf(proposal),
     bucket: ["Add `credentials`, unless the pods have a workload identity."],
     template: [
       "Set the image, and adapt the paths to it. Clients connect to the Service <name>-primary.",
-      ...local.map(({ host, port }) => `Let the master listen on 0.0.0.0:${port}, not on ${host}.`),
+      ...local.map(
+        ({ host, port }) => `Let the master listen on ${wanted}:${port}, not on ${host}.`,
+      ),
     ],
   };
   annotate(document.get("spec"), comments, proposal);

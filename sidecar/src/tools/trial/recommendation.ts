@@ -22,9 +22,10 @@ export const IN_MEMORY = {
   hint: "Turn the master's WAL on, and send it writes for a few seconds.",
 };
 
-/** The master's TCP ports, and the paths of its Unix sockets that had a client. */
+/** The master's TCP and UDP ports, and the paths of its Unix sockets that had a client. */
 export interface Clients {
   readonly ports: readonly Port[];
+  readonly udpPorts: readonly number[];
   readonly unixClients: readonly string[];
 }
 
@@ -61,9 +62,9 @@ export function hasTraffic(seen: Writes & Clients): boolean {
 }
 
 /**
- * Recommends a `durability` for the observed master, and lists the remaining risks. The user's
- * choice, `chosen`, wins. Returns undefined if there is no such choice and too few writes were
- * seen.
+ * Returns the `durability` for the observed master, and lists the remaining risks. That is the
+ * user's choice, `chosen`, or else `OnReply`. Returns undefined if there is no such choice and too
+ * few writes were seen.
  */
 export function recommend(behavior: Behavior, chosen?: Durability): Recommendation | undefined {
   if (!hasTraffic(behavior)) {
@@ -73,37 +74,34 @@ export function recommend(behavior: Behavior, chosen?: Durability): Recommendati
     return chosen && { durability: chosen, reason: "You have set it.", risks };
   }
 
-  const [durability, reason] = chosen ? [chosen, "You have set it."] : choose(behavior);
+  const durability = chosen ?? "OnReply";
+  const reason =
+    chosen === undefined
+      ? "This is the default. A proxy holds back each reply until the writes are durable."
+      : "You have set it.";
   return { durability, reason, risks: risksOf(durability, behavior) };
 }
 
-/**
- * Returns the best `durability` and the reason for it. It prefers the master's own barriers, then
- * `OnSync`, then `OnReply`. `OnSync` needs observed syncs, or the status would call the writes
- * unprotected. If no setting protects every write, it returns `OnReply` for a master with TCP
- * clients, and otherwise `Async`.
- */
-function choose(behavior: Behavior): readonly [Durability, string] {
-  const fits = (durability: Durability): boolean => risksOf(durability, behavior).length === 0;
-  if (callsBarrier(behavior)) {
-    return ["Async", "The master calls the barrier, so its syncs and replies need not be held."];
-  }
-  if (fits("OnSync")) return ["OnSync", "The master syncs what it writes."];
-  const replies =
-    "Holding syncs would not protect every write, so the proxy holds replies instead.";
-  if (fits("OnReply")) return ["OnReply", replies];
-  if (hasTcpClients(behavior)) {
-    return ["OnReply", "No setting protects every write. This one protects some."];
-  }
-  return ["Async", "No setting protects every write, and the master has no TCP clients."];
+/** Says which options of `init` choose another `durability`, and how well each suits this master. */
+export function otherChoices(behavior: Behavior): string {
+  const [syncRisk] = risksOf("OnSync", behavior);
+  const onSync =
+    syncRisk === undefined
+      ? "The master syncs what it writes, so `--set durability=OnSync` protects it."
+      : "`--set durability=OnSync` needs a master that syncs each write, which was not observed.";
+  const onAsync =
+    risksOf("Async", behavior).length === 0
+      ? "The master calls the barrier, so `--set durability=Async` protects it."
+      : "With `--set durability=Async`, a failover can lose the last writes.";
+  return `${onSync} ${onAsync}`;
 }
 
 /**
  * Returns a message for each way in which this master could lose acknowledged writes with
  * `durability`. It combines what the status would report with what only `init` can see.
  */
-export function risksOf(durability: Durability, behavior: Behavior): string[] {
-  const { inspection, unprotected, syncs, syncedLate, unixClients } = behavior;
+function risksOf(durability: Durability, behavior: Behavior): string[] {
+  const { inspection, unprotected, syncs, syncedLate, udpPorts, unixClients } = behavior;
   const inStatus = (mechanism: Verdict): string[] => {
     const { state, message } = protectionOf(mechanism, inspection, unprotected);
     return state === "Protected" ? [] : [message];
@@ -129,6 +127,7 @@ export function risksOf(durability: Durability, behavior: Behavior): string[] {
   return [
     ...inStatus({ reason: "OnReply" }),
     ...(hasTcpClients(behavior) ? [] : ["No client has used a TCP port."]),
+    ...udpPorts.map((port) => `The proxy can't hold back the replies on the UDP port ${port}.`),
     ...unixClients.map((path) => `Clients of ${path} bypass the proxy. Use TCP.`),
   ];
 }
@@ -143,7 +142,7 @@ export function changedWithoutWal({ files }: Writes): string[] {
  * Returns whether the master calls the barrier regularly: at least three times, and half as often
  * as its busiest file changed. A master that calls it only at its start protects no write.
  */
-export function callsBarrier({ files, barriers }: Behavior): boolean {
+function callsBarrier({ files, barriers }: Behavior): boolean {
   return barriers >= Math.max(CHANGES_MIN, ...files.map(({ changes }) => changes / 2));
 }
 
@@ -159,8 +158,8 @@ export interface ProxiedPort {
 
 /**
  * Proposes a proxy for each port that had clients, at that port plus 10,000 or the next one that
- * `isFree`. The master keeps its ports, so that its command stays the same. The proxy listens on
- * the same host as the master, so a local port stays local.
+ * `isFree`. The master keeps its ports. The proxy is reachable from the same places as the master's
+ * port, so a local port stays local.
  */
 export function proxiesFor(
   ports: readonly Port[],
@@ -175,8 +174,11 @@ export function proxiesFor(
         port = port >= 65_535 ? PROXY_PORT_OFFSET : port + 1;
       }
       given.add(port);
-      const host = isWildcardHost(master.host) ? "*" : master.host;
-      return { listen: formatAddress({ host, port }), master: localAddress(master) };
+      const isLocal = isLoopback(master.host);
+      return {
+        listen: formatAddress({ host: isLocal ? master.host : "*", port }),
+        master: formatAddress({ host: isLocal ? master.host : "127.0.0.1", port: master.port }),
+      };
     });
 }
 

@@ -168,9 +168,10 @@ class Watch {
     return hasTraffic({ ...this.#activity.writes, ...this.#clients });
   }
 
-  /** Returns the master's TCP ports, and its Unix sockets that had a client. */
+  /** Returns the master's ports, and its Unix sockets that had a client. */
   get #clients(): Clients {
-    return { ports: this.#listeners.ports, unixClients: [...this.#listeners.unixClients] };
+    const { ports, udpPorts, unixClients } = this.#listeners;
+    return { ports, udpPorts: [...udpPorts], unixClients: [...unixClients] };
   }
 
   /** Returns the user's `exclude` globs together with the suggested ones. */

@@ -14,6 +14,7 @@ export interface CopyVolumesOptions {
   readonly source: string;
   readonly to?: string;
   readonly check?: boolean;
+  readonly onReply?: boolean;
   readonly exclude?: readonly string[];
 }
 
@@ -41,7 +42,7 @@ export async function copyVolumesCommand(
     if (options.check === true) {
       const content = await checkVolumes(
         deps,
-        { from, to, exclude: options.exclude ?? [] },
+        { from, to, exclude: options.exclude ?? [], holdsReplies: options.onReply === true },
         signal,
       );
       console.result(content, () => `Found ${contentText(content)}`);

@@ -20,12 +20,14 @@ import { clusterName } from "../../trial/cluster-name.ts";
 import { takenPorts } from "../../trial/listeners.ts";
 import { MasterLog } from "../../trial/master-log.ts";
 import { configText, resourceText, type Proposal } from "../../trial/proposal.ts";
-import { callsBarrier, hasAnyClient, IN_MEMORY } from "../../trial/recommendation.ts";
+import { hasAnyClient, IN_MEMORY } from "../../trial/recommendation.ts";
 import { proxiesFor, recommend } from "../../trial/recommendation.ts";
+import { refuseExposed, refuseUnprotected } from "../../trial/refusal.ts";
 import { databasesIn, survey } from "../../trial/survey.ts";
 import { watchMaster, type EndOfWatch } from "../../trial/watch.ts";
 import type { Observation, WatchConfig } from "../../trial/watch.ts";
 import type { CommandContext } from "../command-context.ts";
+import { firstUploadText } from "../first-upload-text.ts";
 import {
   masterCommand,
   costText,
@@ -93,8 +95,19 @@ export async function initCommand(
     return propose(context, config, given, observation);
   });
   const { observation, recommendation, proxies } = proposal;
+  try {
+    refuseUnprotected(proposal);
+    // In a pod, the kubelet may have to probe the master's own port.
+    const masters = config.proxy.map(({ master }) => master);
+    if (!options.printsResource) refuseExposed(proposal, masters);
+  } catch (error) {
+    context.console.note(observationText(observation));
+    throw error;
+  }
+
   const verdict = verdictOf(proposal, [config.member, ...hostNames()]);
-  const cost = costText(recommendation.durability, config.barrier.waitFor);
+  const hasSuccessor = options.printsResource || config.peer.address !== undefined;
+  const cost = costText(recommendation.durability, config.barrier, hasSuccessor);
 
   if (options.printsResource) {
     const container = { command, workingDir: process.cwd(), dataDirectory: config.dataDirectory };
@@ -108,16 +121,23 @@ export async function initCommand(
   const { file } = context.configSource;
   await writeConfigAndInitialize(context, configText(proposal), end.signal);
   const { cluster, bucket } = config;
+  const firstUpload = firstUploadText(recommendation.durability, dataBytes(config));
   context.console.result({ file, cluster, observation, recommendation, proxies }, () =>
     [
       `\n${observationText(observation, recommendation)}\n`,
       cost,
       `Wrote ${file}, and initialized the cluster ${cluster} in ${bucket.url}.`,
       verdict.text,
-      nextStepsText({ file, command, proxies }),
+      nextStepsText({ file, command, proxies, firstUpload }),
     ].join("\n"),
   );
   return verdict.code;
+}
+
+/** Returns the disk space that the files in the data directory use. */
+function dataBytes({ dataDirectory }: Config): number {
+  const entries = [...survey(dataDirectory).values()];
+  return entries.reduce((sum, { allocatedBytes }) => sum + allocatedBytes, 0);
 }
 
 /**
@@ -144,12 +164,9 @@ function givenSettings(
     });
   }
 
-  // `OnReply` needs `proxy`, but the master's ports are not known yet. So validate as `Async`.
-  const lacksProxy = given["durability"] === "OnReply" && !("proxy" in given);
-  const assignments = lacksProxy ? [...set, "durability=Async"] : set;
   try {
-    const { config } = parseConfig(JSON.stringify(base), { ...configSource, assignments });
-    return { given, config: lacksProxy ? { ...config, durability: "OnReply" } : config };
+    const { config } = parseConfig(JSON.stringify(base), { ...configSource, assignments: set });
+    return { given, config };
   } catch (error) {
     throw error instanceof ConfigInvalid ? citingOptions(error, configSource.file) : error;
   }
@@ -284,8 +301,6 @@ function checkUnused(dataDirectory: string, folders: LocalFolders): void {
 /**
  * Returns the proposed configuration for the observed master: a `durability`, and free ports for
  * any proxies. If too little was observed, it prints the observation and throws `NothingObserved`.
- * It also throws if the choice depends on the master's syncs, and the library that observes them is
- * unusable.
  */
 function propose(
   { console }: CommandContext,
@@ -305,14 +320,8 @@ function propose(
     if (hasAnyClient(observation)) {
       throw new MetaMasterError("NothingObserved", IN_MEMORY.message, { hint: IN_MEMORY.hint });
     }
-    const message = "Too few writes of clients were seen to choose `durability`.";
+    const message = "Too few writes of clients were seen to tell whether they can be protected.";
     throw new MetaMasterError("NothingObserved", message);
-  }
-
-  // Unless the master calls the barrier, the recommendation depends on its syncs, which only the
-  // library can observe.
-  if (chosen === undefined && !callsBarrier(observation)) {
-    checkSyncLibrary(SYNC_LIBRARY, "metamaster init");
   }
 
   const taken = takenPorts();

@@ -13,7 +13,7 @@ let folder: string;
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "metamaster-run-"));
   await mkdir(join(folder, "bucket"));
-  const text = `cluster: demo\nmember: alpha\nbootstrap: { type: New }\ndataDirectory: data\nbucket:\n  url: file://${folder}/bucket\nhttp:\n  address: 127.0.0.1:0\nlogging:\n  level: error\n`;
+  const text = `cluster: demo\nmember: alpha\nbootstrap: { type: New }\ndurability: Async\ndataDirectory: data\nbucket:\n  url: file://${folder}/bucket\nhttp:\n  address: 127.0.0.1:0\nlogging:\n  level: error\n`;
   await writeFile(join(folder, "metamaster.yaml"), text);
 });
 

@@ -14,6 +14,7 @@ import {
 import { runMember } from "../../../runtime/app/run-member.ts";
 import { createLogger } from "../../../runtime/app/pino-logger.ts";
 import { LiveConfig } from "../../../runtime/config/live-config.ts";
+import { checkMemberConfig } from "../../../runtime/config/load-config.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { ProgressView } from "../progress-view.ts";
@@ -76,6 +77,7 @@ async function runUntilStopped(
   masterOf: (deps: MakeMasterDeps) => MasterMaker,
 ): Promise<number> {
   const loaded = await context.config();
+  checkMemberConfig(loaded);
   const { config, warnings } = loaded;
   const { isTerminal } = context.console;
   const loggerConfig = { ...config.logging, member: config.member };

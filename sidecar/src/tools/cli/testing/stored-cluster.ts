@@ -110,7 +110,7 @@ export class StoredCluster {
     const keys = isEncrypted ? `, encryptionKeysDirectory: ${this.path("keys")}` : "";
     writeFileSync(
       this.path("case/metamaster.yaml"),
-      `{cluster: test, member: m, dataDirectory: new, bucket: {url: "${this.url}"${keys}}}`,
+      `{cluster: test, member: m, dataDirectory: new, durability: Async, restoreInPlace: Allow, bucket: {url: "${this.url}"${keys}}}`,
     );
   }
 
