@@ -22,7 +22,7 @@ RUN npm ci --no-audit --no-fund --loglevel=error --ignore-scripts
 COPY . .
 # `make native` succeeds even if the compiler fails, so `ls` checks its files.
 # The example master's RocksDB needs libatomic, which the runtime image lacks.
-RUN make native && (cd dist/sidecar/app && ls sync-barrier.so hold hold-replies) \
+RUN make native && (cd dist/sidecar/app && ls sync-barrier.so hold hold-replies cut-network) \
     && npx tsc -p tsconfig.json && node scripts/bundle.js \
     && node scripts/app-tree.js /out sidecar operator \
     && node scripts/app-tree.js /kv-master examples/kv-master \

@@ -179,7 +179,7 @@ ifeq ($(shell command -v $(firstword $(CC))),)
 native:
 	@$(WITHOUT_CC)
 else
-native: $(addprefix $(NATIVE)/,sync-barrier.so hold hold-replies)
+native: $(addprefix $(NATIVE)/,sync-barrier.so hold hold-replies cut-network)
 endif
 
 HARDENED = -Wall -Wextra -fstack-protector-strong -fstack-clash-protection -Wl,-z,relro,-z,now,-z,noexecstack
@@ -192,7 +192,7 @@ $(NATIVE)/sync-barrier.so: sidecar/native/sync-barrier.c Makefile
 	@mkdir -p $(@D)
 	@$(CC) $(LIBRARY_FLAGS) -o $@ $< || $(WITHOUT_CC)
 
-$(NATIVE)/hold $(NATIVE)/hold-replies: $(NATIVE)/%: sidecar/native/%.c Makefile
+$(NATIVE)/hold $(NATIVE)/hold-replies $(NATIVE)/cut-network: $(NATIVE)/%: sidecar/native/%.c Makefile
 	@mkdir -p $(@D)
 	@$(CC) $(PROGRAM_FLAGS) -o $@ $< || $(WITHOUT_CC)
 

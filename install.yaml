@@ -1204,6 +1204,13 @@ spec:
                           x-kubernetes-validations:
                             - rule: duration(self) >= duration('10s') && duration(self) <= duration('48h')
                               message: must be a duration such as 500ms, 15s, 5m or 1h, between 10s and 48h
+                        network:
+                          default: Isolated
+                          description: network determines what the drill's master can reach. With `Isolated`, the pod is cut off from the network once it has downloaded the backup. That takes an init container with the capability NET_ADMIN, and the drill fails if Kubernetes refuses it. With `Open`, the master can reach your production systems, such as its data nodes, unless you prevent that with a NetworkPolicy. Defaults to "Isolated".
+                          type: string
+                          enum:
+                            - Isolated
+                            - Open
                         serviceAccount:
                           description: serviceAccount configures the ServiceAccount of the drill's pod. With workload identity it needs only to read the backups.
                           default:
@@ -2712,7 +2719,7 @@ spec:
       message: a Role of the operator may grant only what a member needs
     - expression: "!(variables.written in ['RoleBinding', 'ClusterRoleBinding']) || (object.roleRef.kind + ' ' + object.roleRef.name == (variables.written == 'RoleBinding' ? 'Role ' + variables.cluster : 'ClusterRole metamaster-member') && object.?subjects.orValue([]).all(s, s.kind == 'ServiceAccount' && s.?namespace.orValue(variables.space) == variables.space))"
       message: the operator may bind only a member's roles, and only to ServiceAccounts of the cluster's namespace
-    - expression: "!variables.startsPods || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || ( !variables.pod.?hostNetwork.orValue(false) && !variables.pod.?hostPID.orValue(false) && !variables.pod.?hostIPC.orValue(false) && !variables.pod.?securityContext.?windowsOptions.?hostProcess.orValue(false) && variables.pod.?volumes.orValue([]).all(v, !has(v.hostPath)) && (variables.pod.containers + variables.pod.?initContainers.orValue([])).all(c, !c.?securityContext.?privileged.orValue(false) && c.?securityContext.?capabilities.?add.orValue([]).all(name, name in [ 'AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'IPC_LOCK', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP', 'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT', 'SYS_NICE', 'SYS_PTRACE', 'SYS_RESOURCE'])))"
+    - expression: "!variables.startsPods || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || ( !variables.pod.?hostNetwork.orValue(false) && !variables.pod.?hostPID.orValue(false) && !variables.pod.?hostIPC.orValue(false) && !variables.pod.?securityContext.?windowsOptions.?hostProcess.orValue(false) && variables.pod.?volumes.orValue([]).all(v, !has(v.hostPath)) && (variables.pod.containers + variables.pod.?initContainers.orValue([])).all(c, !c.?securityContext.?privileged.orValue(false) && c.?securityContext.?capabilities.?add.orValue([]).all(name, name in [ 'AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'IPC_LOCK', 'KILL', 'MKNOD', 'NET_BIND_SERVICE', 'SETFCAP', 'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT', 'SYS_NICE', 'SYS_PTRACE', 'SYS_RESOURCE'] || (name == 'NET_ADMIN' && variables.kind != 'StatefulSet' && c.name == 'metamaster-isolate' && c.?command.orValue([]) == ['/app/dist/sidecar/app/cut-network']))))"
       message: privileged containers, hostPath, the node's namespaces and capabilities such as SYS_ADMIN need the label metamaster.io/host-access=true on the namespace; ask an administrator to add it
     - expression: "!variables.startsPods || !authorizer.serviceAccount(request.namespace, variables.pod.?serviceAccountName.orValue('default')) .group('').resource('secrets').check('get').allowed()"
       message: the pods' ServiceAccount may get secrets in the whole Kubernetes cluster; use one with fewer permissions

@@ -30,9 +30,10 @@ function noticeOf(folder: string): Notice {
   return { title: `${name} ${version}`, text };
 }
 
-/** Two of the C programs are linked statically. */
+/** Three of the C programs are linked statically. */
 export function glibcNotice(): Notice {
-  const use = "The programs hold and hold-replies contain parts of it. Their sources are in src/.";
+  const use =
+    "The programs hold, hold-replies and cut-network contain parts of it. Their sources are in src/.";
   const license = readFileSync("/usr/share/common-licenses/LGPL-2.1", "utf8");
   return { title: "The GNU C Library", text: `${use}\n\n${license}` };
 }

@@ -25,7 +25,7 @@ const ARCHITECTURES = [
 ] as const;
 type Architecture = (typeof ARCHITECTURES)[number];
 
-const NATIVE_PROGRAMS = ["sync-barrier.so", "hold", "hold-replies"];
+const NATIVE_PROGRAMS = ["sync-barrier.so", "hold", "hold-replies", "cut-network"];
 
 interface AppTree {
   readonly architecture: Architecture;

@@ -201,6 +201,12 @@ export const denied: Readonly<Record<string, readonly PolicyCase[]>> = {
     { volumes: [{ name: "root", hostPath: { path: "/" } }] },
     { containers: secured({ privileged: true }) },
     { initContainers: secured({ capabilities: { add: ["SYS_ADMIN"] } }) },
+    { initContainers: secured({ capabilities: { add: ["NET_ADMIN"] } }) },
+    {
+      initContainers: [
+        { ...secured({ capabilities: { add: ["NET_ADMIN"] } })[0], name: "metamaster-isolate" },
+      ],
+    },
   ].flatMap((spec) =>
     [statefulSet, cronJob].map((make) =>
       create(`${make.name} ${JSON.stringify(spec)}`, make(spec)),

@@ -159,16 +159,19 @@ describe.each([
     expect(programs.length).toBeGreaterThanOrEqual(11);
   });
 
-  test.each(["hold", "hold-replies", "sync-barrier.so"])("%s is hardened", async (name) => {
-    const path = join(place, architecture, "lib/app/dist/sidecar/app", name);
-    const headers = await run("readelf", ["--wide", "--file-header", "--segments", "-d", path]);
-    expect(headers).toMatch(/Type: +DYN/);
-    expect(headers).toContain("GNU_RELRO");
-    expect(headers).toMatch(/FLAGS.*NOW/);
-    expect(headers).toMatch(/GNU_STACK.* RW /);
-    const options = await run("readelf", ["--string-dump=.GCC.command.line", path]);
-    expect(options).toContain("-fstack-protector-strong");
-  });
+  test.each(["cut-network", "hold", "hold-replies", "sync-barrier.so"])(
+    "%s is hardened",
+    async (name) => {
+      const path = join(place, architecture, "lib/app/dist/sidecar/app", name);
+      const headers = await run("readelf", ["--wide", "--file-header", "--segments", "-d", path]);
+      expect(headers).toMatch(/Type: +DYN/);
+      expect(headers).toContain("GNU_RELRO");
+      expect(headers).toMatch(/FLAGS.*NOW/);
+      expect(headers).toMatch(/GNU_STACK.* RW /);
+      const options = await run("readelf", ["--string-dump=.GCC.command.line", path]);
+      expect(options).toContain("-fstack-protector-strong");
+    },
+  );
 });
 
 const unit = (): string =>

@@ -61,7 +61,8 @@ describe("with default settings,", () => {
     "the plugin makes, lists, tests and deletes a backup, and no member restarts",
     async () => {
       const before = await meta.pods();
-      await meta.apply({ backup: await backupSpec(meta, store, "true") });
+      const isIsolated = 'read state </sys/class/net/eth0/operstate && [ "$state" = down ]';
+      await meta.apply({ backup: await backupSpec(meta, store, isIsolated) });
       const plugin = await KubectlPlugin.open(cluster.kubeconfig);
       try {
         const run = async (...args: string[]): Promise<string> => await outputOf(plugin, ...args);

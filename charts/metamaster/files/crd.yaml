@@ -1201,6 +1201,13 @@ spec:
                           x-kubernetes-validations:
                             - rule: duration(self) >= duration('10s') && duration(self) <= duration('48h')
                               message: must be a duration such as 500ms, 15s, 5m or 1h, between 10s and 48h
+                        network:
+                          default: Isolated
+                          description: network determines what the drill's master can reach. With `Isolated`, the pod is cut off from the network once it has downloaded the backup. That takes an init container with the capability NET_ADMIN, and the drill fails if Kubernetes refuses it. With `Open`, the master can reach your production systems, such as its data nodes, unless you prevent that with a NetworkPolicy. Defaults to "Isolated".
+                          type: string
+                          enum:
+                            - Isolated
+                            - Open
                         serviceAccount:
                           description: serviceAccount configures the ServiceAccount of the drill's pod. With workload identity it needs only to read the backups.
                           default:

@@ -108,6 +108,7 @@ spec:
         (object.roleRef.kind + ' ' + object.roleRef.name == (variables.written == 'RoleBinding' ? 'Role ' + variables.cluster : 'ClusterRole metamaster-member') &&
         object.?subjects.orValue([]).all(s, s.kind == 'ServiceAccount' && s.?namespace.orValue(variables.space) == variables.space))
       message: the operator may bind only a member's roles, and only to ServiceAccounts of the cluster's namespace
+    # A drill needs NET_ADMIN to take down the interfaces of its own pod.
     - expression: >-
         !variables.startsPods || variables.spaceLabels[?'metamaster.io/host-access'] == optional.of('true') || (
         !variables.pod.?hostNetwork.orValue(false) && !variables.pod.?hostPID.orValue(false) && !variables.pod.?hostIPC.orValue(false) &&
@@ -117,7 +118,9 @@ spec:
         !c.?securityContext.?privileged.orValue(false) &&
         c.?securityContext.?capabilities.?add.orValue([]).all(name, name in [
         'AUDIT_WRITE', 'CHOWN', 'DAC_OVERRIDE', 'FOWNER', 'FSETID', 'IPC_LOCK', 'KILL', 'MKNOD', 'NET_BIND_SERVICE',
-        'SETFCAP', 'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT', 'SYS_NICE', 'SYS_PTRACE', 'SYS_RESOURCE'])))
+        'SETFCAP', 'SETGID', 'SETPCAP', 'SETUID', 'SYS_CHROOT', 'SYS_NICE', 'SYS_PTRACE', 'SYS_RESOURCE'] ||
+        (name == 'NET_ADMIN' && variables.kind != 'StatefulSet' && c.name == 'metamaster-isolate' &&
+        c.?command.orValue([]) == ['/app/dist/sidecar/app/cut-network']))))
       message: privileged containers, hostPath, the node's namespaces and capabilities such as SYS_ADMIN need the label metamaster.io/host-access=true on the namespace; ask an administrator to add it
     {{- range list "secrets//get" "secrets//list" "pods//create" "clusterrolebindings/rbac.authorization.k8s.io/create" }}
     {{- $check := splitList "/" . }}

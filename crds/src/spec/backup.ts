@@ -40,6 +40,10 @@ const drill = z
       "10s",
       "48h",
     ).default("1h"),
+    network: z.enum(["Isolated", "Open"]).default("Isolated").meta({
+      description:
+        "network determines what the drill's master can reach. With `Isolated`, the pod is cut off from the network once it has downloaded the backup. That takes an init container with the capability NET_ADMIN, and the drill fails if Kubernetes refuses it. With `Open`, the master can reach your production systems, such as its data nodes, unless you prevent that with a NetworkPolicy.",
+    }),
     serviceAccount: drillAccount,
   })
   .meta({

@@ -58,8 +58,10 @@ afterAll(async () => {
 
 const run = async (...args: string[]): Promise<string> => await outputOf(plugin, ...args);
 
+/** The namespace is restricted, and so refuses the container that would isolate a drill. */
 async function applyDrill(changes: object): Promise<void> {
-  await meta.apply({ backup: { ...backup, drill: { ...backup.drill, ...changes } } });
+  const drill = { ...backup.drill, network: "Open", ...changes };
+  await meta.apply({ backup: { ...backup, drill } });
 }
 
 /** The store keeps each object in a file. */

@@ -1,8 +1,9 @@
 import type { V1CronJob, V1Job, V1Pod } from "@kubernetes/client-node";
-import { BACKUP_NAME_ANNOTATION, RUN_LABEL } from "../../../api/src/labels.ts";
+import { BACKUP_NAME_ANNOTATION, CLUSTER_LABEL, RUN_LABEL } from "../../../api/src/labels.ts";
 import { SIDECAR_CONTAINER, type RunKind } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import {
+  awaitsProbe,
   crashOf,
   endOf,
   failureOf,
@@ -171,9 +172,9 @@ export async function drillCommand(
 ): Promise<number> {
   const api = await context.api();
   const job = jobManifestFrom(await fetchCurrentCronJob(context, cluster, "drill"));
-  // Warn because this master has network access, unlike the master of `metamaster drill`.
-  context.warnOfGoingBack();
-  const startSeconds = (await findCluster(api, cluster)).status?.masterStart?.lastSeconds;
+  const { spec, status } = await findCluster(api, cluster);
+  if (spec.backup?.drill?.network === "Open") context.warnOfGoingBack();
+  const startSeconds = status?.masterStart?.lastSeconds;
   const { name, pod } = await runJob(context, { kind: "drill", job, startSeconds }, timeout);
 
   const restore = await fetchLog(api, pod, SIDECAR_CONTAINER, 20);
@@ -291,7 +292,7 @@ async function runJob(
       const pod = await fetchNewestPod(api, job);
       problem =
         pod === undefined
-          ? (problem ?? `The Job has no pod. See: kubectl ${api.flags} describe job ${name}`)
+          ? await whyNoPod(api, request.kind, job, problem)
           : podProblem(pod, clock.wallMs(), request.startSeconds);
       // The timeout can pause during a start, because the Job's own deadline stops one that hangs.
       const isStarting = problem === undefined && isAwaitingStartupProbe(pod);
@@ -312,15 +313,36 @@ async function runJob(
   );
 }
 
-/** Returns the name of the master's container in a drill's Job: its last init container. */
+/**
+ * Says why a Job has no pod: what the operator has found out, or else the problem that was `known`
+ * while it had one, or else where to look.
+ */
+async function whyNoPod(
+  api: KubeApi,
+  kind: RunKind,
+  job: V1Job,
+  known: string | undefined,
+): Promise<string> {
+  const { status } = await findCluster(api, job.metadata?.labels?.[CLUSTER_LABEL] ?? "");
+  const active = status?.[kind]?.active;
+  const found = active?.job === nameOf(job) ? active.problem : undefined;
+  return (
+    found ?? known ?? `The Job has no pod. See: kubectl ${api.flags} describe job ${nameOf(job)}`
+  );
+}
+
+/**
+ * Returns the name of the master's container in a drill's Job: the last init container that keeps
+ * running.
+ */
 function drillMasterName(job: V1Job): string | undefined {
-  return job.spec?.template.spec?.initContainers?.at(-1)?.name;
+  const { initContainers = [] } = job.spec?.template.spec ?? {};
+  return initContainers.findLast(({ restartPolicy }) => restartPolicy === "Always")?.name;
 }
 
 /** Returns whether a drill's master is running, but has not passed its startup probe yet. */
 function isAwaitingStartupProbe(pod: V1Pod | undefined): boolean {
-  const { initContainerStatuses = [] } = pod?.status ?? {};
-  return initContainerStatuses.some(({ state, started }) => state?.running && started === false);
+  return (pod?.status?.initContainerStatuses ?? []).some(awaitsProbe);
 }
 
 /**

@@ -1,6 +1,9 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { expect, test } from "@jest/globals";
+import { statusHeaders } from "../../../api/src/status-token.ts";
+import { render } from "../objects/cluster-objects.ts";
+import { testCluster } from "../testing/test-cluster.ts";
 import { StatusClient } from "./status-client.ts";
 
 const status = { role: "Standby", reason: "follows", epoch: 1, since: "2026-01-01T00:00:00Z" };
@@ -39,4 +42,16 @@ test.each([
     server.closeAllConnections();
     server.close();
   }
+});
+
+test("the status token depends on the UIDs of the pod and of the resource, which causes no rollout", () => {
+  const first = render(testCluster({}, { uid: "first" }), "i");
+  const second = render(testCluster({}, { uid: "second" }), "i");
+  const tokens = [first, second].flatMap(({ template }) =>
+    ["a", "b"].map((uid) =>
+      JSON.stringify(statusHeaders({ metadata: { ...template.metadata, uid } })),
+    ),
+  );
+  expect(new Set(tokens).size).toBe(4);
+  expect(first.inputs).toBe(second.inputs);
 });

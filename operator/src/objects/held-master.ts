@@ -137,7 +137,7 @@ function graceOf(probe: V1Probe): string {
  * sidecar settings. Returns {} for other probes. A probe's `host` is left out, because the sidecar
  * always probes the pod's IP address.
  */
-function targetOf(
+export function targetOf(
   { httpGet, tcpSocket }: V1Probe,
   container: V1Container,
 ): Omit<ProbeSetting, "type" | "grace"> {

@@ -159,3 +159,24 @@ test("bootstrap.from takes only one of slot, time and backup", async () => {
   await expect(fixture.apply({ bootstrap: both })).rejects.toThrow("can't be combined");
   await fixture.apply({ bootstrap: { from } });
 });
+
+test("a drill that Pod Security keeps from being isolated is refused, with the ways out", async () => {
+  const { name, server } = fixture;
+  await applyToStoppedCluster();
+  await untilState("Pending");
+  await endJob("first", "2100-01-01T00:00:00Z");
+  await untilState("Succeeded");
+  const label = "pod-security.kubernetes.io/enforce";
+  await server.kubectl(["label", "namespace", "default", `${label}=restricted`]);
+  try {
+    await server.kubectl(["create", "job", "drill", `--from=cronjob/${name}-drill`]);
+    const drillStatus = async () => (await fixture.cluster()).status?.drill;
+    await fixture.until(
+      "the drill is blocked",
+      async () => (await drillStatus())?.state === "Blocked",
+    );
+    expect((await drillStatus())?.message).toMatch(/drill\.network: Open.*PodSecurity.*NET_ADMIN/);
+  } finally {
+    await server.kubectl(["label", "namespace", "default", `${label}-`]);
+  }
+});

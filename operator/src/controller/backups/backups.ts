@@ -52,6 +52,8 @@ const LATE_MS_MIN = 180_000;
 /** A Job whose pod is not ready is examined this often, and not before it has this age. */
 const EXAMINE_EVERY_MS = 15_000;
 const PROBLEM_CHARS_MAX = 1000;
+const ISOLATION_REFUSED =
+  "Its master can't be cut off from the network, which takes an init container with NET_ADMIN. Allow that container, or isolate the pod with a NetworkPolicy and then set spec.backup.drill.network: Open (docs/reference/drills.md). Kubernetes refuses its pod";
 
 type Results = Pick<RunStatus, "lastSuccess" | "lastFailure">;
 
@@ -335,13 +337,31 @@ export class Backups {
       const pod = await lookup.podOfJob(job);
       const problem =
         pod === undefined
-          ? await this.#dryRunPod(cluster, run)
+          ? await this.#whyNoPod(cluster, run)
           : podProblem(pod, clock.wallMs(), cluster.status?.masterStart?.lastSeconds);
       return { job: known.job, problem };
     } catch (error) {
       this.#warn(job, error);
       return known;
     }
+  }
+
+  /**
+   * Returns why Kubernetes refuses the pod of a backup or drill, or undefined if it doesn't. If the
+   * isolation of a drill is the only cause, the message has the ways out.
+   */
+  async #whyNoPod(cluster: MetaMasterCluster, run: Run): Promise<string | undefined> {
+    const refusal = await this.#dryRunPod(cluster, run);
+    if (refusal === undefined) return undefined;
+
+    const { settings } = run;
+    const isIsolationRefused =
+      "network" in settings &&
+      settings.network === "Isolated" &&
+      (await this.#dryRunPod(cluster, { ...run, settings: { ...settings, network: "Open" } })) ===
+        undefined;
+    const what = isIsolationRefused ? ISOLATION_REFUSED : "Kubernetes refuses its pod";
+    return `${what}: ${refusal}`.slice(0, PROBLEM_CHARS_MAX);
   }
 
   /**
@@ -363,7 +383,7 @@ export class Backups {
       spec,
     };
     const { refusal } = await this.#deps.lookup.dryRunCreate(pod);
-    return refusal && `Kubernetes refuses its pod: ${refusal}`.slice(0, PROBLEM_CHARS_MAX);
+    return refusal;
   }
 
   /** Logs a warning that the pod of a Job can't be read. */

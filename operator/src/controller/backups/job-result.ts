@@ -120,10 +120,23 @@ function problemOf(pod: V1Pod, nowMs: number, startSeconds: number): string | un
   if (all.every(({ state }) => state?.waiting !== undefined) && isLate(createdAt(pod))) {
     return `Its pod has not started. ${describe}`;
   }
-  const unready = all.find(({ state, started }) => state?.running && started === false);
-  return unready !== undefined && isLate(unready.state?.running?.startedAt, 2 * startSeconds * 1000)
-    ? `Container ${unready.name} has not passed its probe yet. ${describe}`
-    : undefined;
+  const unready = all.find(awaitsProbe);
+  if (
+    unready === undefined ||
+    !isLate(unready.state?.running?.startedAt, 2 * startSeconds * 1000)
+  ) {
+    return undefined;
+  }
+  const subject = unready.name === DATABASES_CONTAINER ? "The master" : `Container ${unready.name}`;
+  return `${subject} has not passed its probe yet. ${describe}`;
+}
+
+/**
+ * Returns whether a container is running, and waits for a startup probe: its own, or in an isolated
+ * drill the master's.
+ */
+export function awaitsProbe({ name, state, started }: V1ContainerStatus): boolean {
+  return state?.running !== undefined && (started === false || name === DATABASES_CONTAINER);
 }
 
 /** Returns a message if the container has crashed or can't start, and otherwise undefined. */

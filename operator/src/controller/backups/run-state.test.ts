@@ -109,6 +109,18 @@ test.each([
     podWith(running("11:00"), "10:00"),
     "has not passed its probe",
   ],
+  [
+    "has an isolated master that never serves",
+    podWith(
+      init({
+        name: "metamaster-databases",
+        started: true,
+        state: { running: { startedAt: at("11:00") } },
+      }),
+      "10:00",
+    ),
+    "The master has not passed its probe",
+  ],
   ["has a master that crashes", podWith(init(crashed)), "exit code 2: Corruption"],
 ])("the problem of a pod that %s", (_what, pod, expected) => {
   expect(podProblem(pod, nowMs)).toEqual(expected && expect.stringContaining(expected));

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import type { V1PodTemplateSpec } from "@kubernetes/client-node";
+import type { V1Container, V1PodTemplateSpec } from "@kubernetes/client-node";
 import { parse } from "yaml";
 import type { RunKind } from "../../../../crds/src/index.ts";
 import { parseConfig } from "../../../../sidecar/src/runtime/config/load-config.ts";
@@ -118,11 +118,49 @@ test.each(["backup", "drill"] as const)("the pod of a %s has nothing of a member
   });
 });
 
+const exec = { exec: { command: ["/ready"] } };
+const http = { httpGet: { port: 81, path: "/up" } };
+
+test.each<[what: string, probes: object, kubelet: object, awaited: object | undefined]>([
+  ["only a port", {}, { tcpSocket: { port: 80 } }, { port: 80 }],
+  ["an HTTP probe", { readinessProbe: http }, http, { port: 81, path: "/up" }],
+  ["a gRPC probe", { startupProbe: { grpc: { port: 82 } } }, { grpc: { port: 82 } }, { port: 82 }],
+  ["an exec probe", { readinessProbe: exec, livenessProbe: http }, exec, undefined],
+])(
+  "a drill waits for a master with %s, with and without a network",
+  (_what, probes, kubelet, awaited) => {
+    const containersWith = (network?: string): V1Container[] => {
+      const drill = { schedule: "@weekly", check: ["/check"], network };
+      const proxy = { name: "proxy", image: "p", restartPolicy: "Always", startupProbe: http };
+      const drilled = testCluster({
+        backup: { bucket: store("backups"), schedule: "@daily", drill },
+        template: { spec: { initContainers: [proxy], containers: [{ ...master, ...probes }] } },
+      });
+      return runTemplate(drilled, runOf(drilled, "drill")!, "i").spec?.initContainers ?? [];
+    };
+
+    const open = containersWith("Open");
+    expect(open.at(-2)?.startupProbe).toMatchObject({ ...kubelet });
+    expect(JSON.stringify(open)).not.toMatch(/NET_ADMIN|--set=probes/);
+
+    const isolated = containersWith();
+    expect(JSON.stringify(isolated)).not.toMatch(/httpGet|tcpSocket|grpc/);
+    const setting = isolated.at(-1)?.args?.find((each) => each.startsWith("--set=probes="));
+    const [probe] = JSON.parse(setting?.replace("--set=probes=", "") ?? "[]") as object[];
+    expect(probe).toEqual(awaited && expect.objectContaining({ ...awaited }));
+    expect(isolated.at(-2)?.startupProbe?.exec).toEqual(awaited ? undefined : exec.exec);
+  },
+);
+
 test("a drill can't write to shared volumes, takes no port of the node and knows no sidecar", () => {
   const { spec } = templateOf("drill");
-  const [restore, ...others] = [...(spec?.initContainers ?? []), ...(spec?.containers ?? [])];
-  expect([restore, ...others].map((each) => each?.name)).toEqual([
+  const [restore, isolation, ...others] = [
+    ...(spec?.initContainers ?? []),
+    ...(spec?.containers ?? []),
+  ];
+  expect([restore, isolation, ...others].map((each) => each?.name)).toEqual([
     "metamaster",
+    "metamaster-isolate",
     "prepare",
     "master",
     "metamaster-databases",
@@ -138,6 +176,5 @@ test("a drill can't write to shared volumes, takes no port of the node and knows
     ]);
   }
   expect(JSON.stringify(templateOf("drill"))).not.toMatch(/hostPort|s3:\/\/main/);
-  expect(others[1]).toMatchObject({ startupProbe: { tcpSocket: { port: 80 } } });
   expect(others[1]?.env).toEqual([{ name: "METAMASTER_URL" }]);
 });

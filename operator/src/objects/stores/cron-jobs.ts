@@ -165,7 +165,7 @@ export function runTemplate(
       },
     },
     spec: {
-      ...(isDrill ? drillPod(spec, image, settings.check) : backupPod(spec, image)),
+      ...(isDrill ? drillPod(spec, image, settings) : backupPod(spec, image)),
       serviceAccountName: settings.serviceAccount.name ?? runName(cluster, kind),
     },
   };

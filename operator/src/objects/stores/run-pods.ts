@@ -11,6 +11,7 @@ import { metamasterContainer, sidecarMounts, sidecarVolumes } from "../metamaste
 import { sidecarSecurity } from "../security-context.ts";
 import { CONFIG_DIRECTORY, CONFIG_FILE } from "../sidecar-config.ts";
 import { isTcp, masterContainerOf, userPodSpec } from "../user-pod.ts";
+import { isolationContainer, withMasterProbe, withoutNetworkProbes } from "./drill-network.ts";
 import type { Stores } from "./store-access.ts";
 
 // The pods of backups and drills (docs/decisions/0046).
@@ -27,6 +28,8 @@ const NEVER = 2_147_483_647;
 /** The volumes that no other pod shares. A drill may not write to the others. */
 const PRIVATE_VOLUMES = ["emptyDir", "ephemeral"] as const;
 
+type Drill = NonNullable<NonNullable<Spec["backup"]>["drill"]>;
+
 /** Builds the spec of the pod that runs `backup create`, as a user other than root. */
 export function backupPod(spec: Spec, image: string): V1PodSpec {
   const stores = { main: spec.bucket, backup: spec.backup?.bucket };
@@ -41,9 +44,10 @@ export function backupPod(spec: Spec, image: string): V1PodSpec {
 
 /**
  * Builds the spec of a drill's pod. The pod restores the newest backup to a temporary volume,
- * starts the master on it, and then runs the user's check `command` in the master's image.
+ * starts the master on it, and then runs the user's check in the master's image. Unless the drill's
+ * `network` is `Open`, the pod loses its network before any container of the user starts.
  */
-export function drillPod(spec: Spec, image: string, command: readonly string[]): V1PodSpec {
+export function drillPod(spec: Spec, image: string, { check, network }: Drill): V1PodSpec {
   const stores = { backup: spec.backup?.bucket };
   const { initContainers, volumes, runtimeClassName } = userPodSpec(spec);
   const args = ["restore", "--backup", "latest", "--to", RESTORED_DIRECTORY];
@@ -54,6 +58,17 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
     name: dataVolume(spec),
     ephemeral: { volumeClaimTemplate: { spec: withoutUnset(spec.volumeClaimTemplate.spec) } },
   };
+
+  const users = [...(initContainers ?? []).map((each) => isolatedContainer(spec, each)), master];
+  const databases = databasesCheck(spec, image);
+  const afterRestore =
+    network === "Open"
+      ? [...users, databases]
+      : [
+          isolationContainer(spec, image),
+          ...users.map(withoutNetworkProbes),
+          withMasterProbe(databases, master),
+        ];
 
   return withoutUnset({
     ...commonPodSettings(spec),
@@ -66,16 +81,14 @@ export function drillPod(spec: Spec, image: string, command: readonly string[]):
           { name: dataVolume(spec), mountPath: RESTORED_DIRECTORY },
         ],
       },
-      ...(initContainers ?? []).map((container) => isolatedContainer(spec, container)),
-      master,
-      databasesCheck(spec, image),
+      ...afterRestore,
     ],
     containers: [
       withoutUnset({
         name: CHECK_CONTAINER,
         image: master.image,
         imagePullPolicy,
-        command: [...command],
+        command: [...check],
         workingDir,
         env,
         envFrom,

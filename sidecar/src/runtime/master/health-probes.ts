@@ -41,6 +41,31 @@ export function healthProbe(check: HealthCheck, environment: ProbeEnvironment): 
   return (signal, ownMs) => runProbe(signal, (report) => probeTcp(check, report, ownMs));
 }
 
+/** A container's HTTP probe, or without a path its TCP probe. */
+export interface NetworkProbe {
+  readonly port: number;
+  readonly path?: string | undefined;
+  readonly scheme: "HTTP" | "HTTPS";
+  /** HTTP headers, each like `Host: example`. */
+  readonly headers: readonly string[];
+}
+
+/** Converts a container's HTTP or TCP probe to a health check against `host`. */
+export function checkOfProbe(
+  { port, path, scheme, headers }: NetworkProbe,
+  host: string,
+): HealthCheck {
+  if (path === undefined) return { type: "Tcp", host, port };
+  const authority = host.includes(":") ? `[${host}]` : host;
+  return {
+    type: "Http",
+    url: `${scheme.toLowerCase()}://${authority}:${port}${path}`,
+    headers: Object.fromEntries(headers.map((line) => line.split(/: (.*)/s, 2))),
+    // The kubelet accepts any too. The certificate is for the master's name, not the pod's address.
+    acceptsAnyCertificate: true,
+  };
+}
+
 type Report = (health: Health) => void;
 
 /**

@@ -2,6 +2,7 @@ import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
 import type { MasterUsage } from "../../member/master.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
 import type { Stopwatch } from "../../member/rules/stopwatch.ts";
+import { checkOfProbe } from "../master/health-probes.ts";
 import {
   PatientCommand,
   PatientProbe,
@@ -88,7 +89,7 @@ export class MasterProbes {
     const key = `${type} ${host}`;
     const patient =
       this.#probes.get(key) ??
-      new PatientProbe(probeOf(checkOf({ ...probe, port: probe.port }, host)), this.#deps);
+      new PatientProbe(probeOf(checkOfProbe({ ...probe, port: probe.port }, host)), this.#deps);
     this.#probes.set(key, patient);
     const health = await patient.check(signal, !mayFail);
 
@@ -111,7 +112,7 @@ export class MasterProbes {
     for (const probe of this.#deps.probes) {
       // The kubelet has finished the startup probe while the master waited.
       if (probe.type === "startup" || probe.port === undefined) continue;
-      const runProbe = this.#deps.probeOf(checkOf({ ...probe, port: probe.port }, host));
+      const runProbe = this.#deps.probeOf(checkOfProbe({ ...probe, port: probe.port }, host));
       const health = await runProbe(signal);
       if (!health.ok) return `its ${probe.type} probe fails: ${health.reason}`;
     }
@@ -168,20 +169,4 @@ export class MasterProbes {
     if (this.#start.stopwatch.isHeld) this.#start = { count, stopwatch: stopwatch() };
     return false;
   }
-}
-
-/** Converts a container's HTTP or TCP probe to a health check against `host`. */
-function checkOf(
-  { port, path, scheme, headers }: MasterProbe & { readonly port: number },
-  host: string,
-): HealthCheck {
-  if (path === undefined) return { type: "Tcp", host, port };
-  const authority = host.includes(":") ? `[${host}]` : host;
-  return {
-    type: "Http",
-    url: `${scheme.toLowerCase()}://${authority}:${port}${path}`,
-    headers: Object.fromEntries(headers.map((line) => line.split(/: (.*)/s, 2))),
-    // The kubelet accepts any too. The certificate is for the master's name, not the pod's address.
-    acceptsAnyCertificate: true,
-  };
 }

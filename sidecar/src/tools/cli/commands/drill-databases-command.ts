@@ -1,8 +1,14 @@
-import { messageWithHint } from "../../../base/errors.ts";
+import { withDeadline } from "../../../base/concurrency/deadline.ts";
+import { messageOf, messageWithHint } from "../../../base/errors.ts";
 import { hostNames } from "../../../base/system/host-names.ts";
 import { inspectCopy } from "../../../replica/disk/database/substitute-in-copy.ts";
 import { databaseIgnored } from "../../../replica/disk/database/substitute-rule.ts";
 import { layoutOf } from "../../../runtime/app/layer-config.ts";
+import {
+  checkOfProbe,
+  healthProbe,
+  type NetworkProbe,
+} from "../../../runtime/master/health-probes.ts";
 import { findLastingSubstitute } from "../../trial/lasting-substitute.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -12,16 +18,25 @@ import { exitCodes } from "../exit-codes.ts";
  * probes, and some masters open a database only on demand.
  */
 const OPEN_SECONDS = 30;
+const PROBE_EVERY_MS = 1000;
+const PROBE_MS_MAX = 10_000;
 
 /**
  * Checks in the pod of a drill that the running master uses the restored databases, and returns the
  * exit code. Throws `DatabaseIgnored` if the master serves a new database instead. It only prints a
  * note if that is unclear, or if the master opens no database within 30 s.
+ *
+ * It first waits for the probes in the setting `probes`, which the kubelet can't send to an
+ * isolated pod. The Job's deadline limits that wait.
  */
 export async function drillDatabasesCommand(context: CommandContext): Promise<number> {
   const { system, signal, console } = context;
-  const layout = layoutOf((await context.config()).config);
+  const { config } = await context.config();
+  const layout = layoutOf(config);
   const ownNames = hostNames();
+  for (const { port, ...probe } of config.probes) {
+    if (port !== undefined) await untilProbePasses(context, { ...probe, port });
+  }
 
   for (let seconds = 0; !(await inspectCopy(system, layout, ownNames)).hasOpenedAny; seconds++) {
     if (seconds >= OPEN_SECONDS) {
@@ -39,4 +54,26 @@ export async function drillDatabasesCommand(context: CommandContext): Promise<nu
   if (substitute.evidence !== "Unclear") throw error;
   console.note(messageWithHint(error));
   return exitCodes.ok.code;
+}
+
+/**
+ * Repeats an HTTP or TCP probe of the master until it passes, and prints each new failure. Like the
+ * kubelet it connects to the pod's address, which the operator passes in `POD_IP`.
+ */
+async function untilProbePasses(
+  { system: { clock }, signal, console }: CommandContext,
+  probe: NetworkProbe,
+): Promise<void> {
+  const host = process.env["POD_IP"] ?? "127.0.0.1";
+  const runProbe = healthProbe(checkOfProbe(probe, host), { env: {}, cwd: undefined });
+  const deadline = { clock, signal, ms: PROBE_MS_MAX, what: "the probe" };
+
+  for (let printed = ""; ; await clock.sleep(PROBE_EVERY_MS, signal)) {
+    const { ok, reason } = await withDeadline(deadline, (inner) => runProbe(inner)).catch(
+      (error: unknown) => ({ ok: false, reason: messageOf(error) }),
+    );
+    if (ok) return;
+    if (reason !== printed) console.note(`Waiting for the master's probe, which fails: ${reason}`);
+    printed = reason;
+  }
 }
