@@ -39,6 +39,15 @@ test("a program that this machine can't execute is reported with a remedy", () =
   );
 });
 
+/** The real clock, whose sleeps a test can shorten. */
+class HastyClock extends SystemClock {
+  speed = 1;
+
+  override sleep(ms: number, signal?: AbortSignal): Promise<void> {
+    return super.sleep(ms / this.speed, signal);
+  }
+}
+
 function isProgram(pid: string): boolean {
   return readFileSync(`/proc/${pid}/cmdline`, "utf8").startsWith(PROGRAM);
 }
@@ -56,6 +65,7 @@ describe("the program compares the master's files", () => {
   let directory: string;
   let wal: string;
   let master: Server;
+  let clock: HastyClock;
   let holder: NativeReplies;
   let stop: AbortController;
   let serving: Promise<unknown>;
@@ -84,12 +94,12 @@ describe("the program compares the master's files", () => {
       });
     });
     stop = new AbortController();
+    clock = new HastyClock();
     holder = new NativeReplies(PROGRAM, {
-      clock: new SystemClock(),
+      clock,
       logger: silent,
       master: { host: "localhost", port: await listening(master) },
-      connectionsMax: 16,
-      onRefused: () => undefined,
+      onFailure: () => undefined,
       durable: async () => {
         questions++;
         return cachedBarrier;
@@ -211,7 +221,8 @@ describe("the program compares the master's files", () => {
   });
 
   test("a program that hangs is killed, one that has nothing to do is not", async () => {
-    await sleep(3000);
+    clock.speed = 10;
+    await sleep(2000);
     await ask();
     const reset = once(client, "error");
     process.kill(programPid(), "SIGSTOP");
@@ -224,68 +235,5 @@ describe("the program compares the master's files", () => {
     process.kill(programPid(), "SIGKILL");
     expect((await reset)[0]).toMatchObject({ code: "ECONNRESET" });
     expect(String(await serving)).toMatch(/hold-replies has ended with SIGKILL/);
-  });
-});
-
-describe("a client that doesn't use its connection", () => {
-  const sockets: Socket[] = [];
-  let stop: () => Promise<unknown>;
-
-  afterEach(async () => {
-    for (const socket of sockets.splice(0)) socket.destroy();
-    await stop();
-  });
-
-  /** A proxy for one client. The master answers "large" with 32 MB, and echoes anything else. */
-  async function start(unreadMsMax: number, onMasterClosed?: () => void): Promise<() => Socket> {
-    const master = createServer((socket) => {
-      socket.on("error", () => undefined).on("close", () => onMasterClosed?.());
-      socket.on("data", (bytes) =>
-        socket.write(String(bytes) === "large" ? Buffer.alloc(32e6) : bytes),
-      );
-    });
-    const deps = {
-      clock: new SystemClock(),
-      logger: silent,
-      master: { host: "127.0.0.1", port: await listening(master) },
-      connectionsMax: 1,
-      onRefused: () => undefined,
-      durable: async () => ({ files: [], leadershipMs: 0 }),
-    };
-    const clients = createServer();
-    const port = await listening(clients);
-    const ended = new AbortController();
-    const serving = new NativeReplies(PROGRAM, deps, unreadMsMax).serve(
-      async () => clients,
-      ended.signal,
-    );
-    stop = () => (ended.abort(), master.close(), serving);
-    await sleep(TICK_MS);
-    return () => {
-      const socket = connect(port, "127.0.0.1").on("error", () => undefined);
-      sockets.push(socket);
-      return socket;
-    };
-  }
-
-  test("is reset when it has read nothing for too long", async () => {
-    const closed = Promise.withResolvers<void>();
-    (await start(300, closed.resolve))().write("large");
-    await closed.promise;
-  });
-
-  test.each([
-    ["reads", "large"],
-    ["sends", ""],
-  ])("makes room for another one if it %s nothing", async (_what, request) => {
-    const open = await start(3000);
-    open().write(request);
-    for (let isServed = false; !isServed; await sleep(TICK_MS)) {
-      const socket = open();
-      socket.write("hello");
-      isServed = await new Promise((done) =>
-        socket.on("data", () => done(true)).on("close", () => done(false)),
-      );
-    }
   });
 });

@@ -16,7 +16,6 @@ import { until as untilTrue } from "../tools/wait.ts";
 import { testProblems } from "../../sidecar/src/base/testing/test-problems.ts";
 import type { Problems } from "../../sidecar/src/base/problems.ts";
 
-const CONNECTIONS_MAX = 16;
 /** Other tests don't use it, so the master's port stays free while it is closed. */
 const MASTER_HOST = "127.0.0.77";
 
@@ -82,7 +81,6 @@ export function proxyTests(program: () => string): void {
         logger: silent,
         problems,
         program: program(),
-        connectionsMax: CONNECTIONS_MAX,
         barrier: (signal) =>
           new Promise<CachedBarrier>((resolve, reject) => {
             const unknown = { files: [], leadershipMs: 0 };
@@ -405,17 +403,6 @@ export function proxyTests(program: () => string): void {
     // The error ends without another client.
     master.listen(masterPort, MASTER_HOST);
     await until(() => problems.list().length === 0);
-  });
-
-  test("a client beyond the limit is refused, and the others are still served", async () => {
-    const first = await client();
-    for (let count = 1; count < CONNECTIONS_MAX; count++) await client();
-    const refused = connect({ port, host: "127.0.0.1" }).on("error", () => undefined);
-    await new Promise((resolve) => refused.resume().once("close", resolve));
-    first.socket.write("one");
-    await until(() => barriers.length === 1);
-    barriers[0]?.resolve();
-    await until(() => first.received() === "ONE");
   });
 
   test("a proxy that could not listen before a planned stop doesn't begin during it", async () => {

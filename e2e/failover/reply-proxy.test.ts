@@ -1,4 +1,5 @@
-import { rmSync } from "node:fs";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, test } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
 import { listKeys, tryPut } from "../cli/key-value.ts";
@@ -17,9 +18,11 @@ interface Served {
   readonly member: MemberProcess;
   /** The proxy, where clients connect. */
   readonly url: string;
+  readonly masterPort: number;
 }
 
-async function start(name: string): Promise<Served> {
+/** `wrapper` is a command that starts the master, and gets the master's command as arguments. */
+async function start(name: string, wrapper: readonly string[] = []): Promise<Served> {
   const listen = await freePort();
   const master = await freePort();
   // With this delay, a second of acknowledged rows would be lost.
@@ -28,9 +31,9 @@ async function start(name: string): Promise<Served> {
   const proxy = [{ listen: `127.0.0.1:${listen}`, master: `127.0.0.1:${master}` }];
   member.startWith(
     ["--set=durability=OnReply", `--set=proxy=${JSON.stringify(proxy)}`],
-    ["env", "-u", "METAMASTER_URL", ...run],
+    ["env", "-u", "METAMASTER_URL", ...wrapper, ...run],
   );
-  return { member, url: `http://127.0.0.1:${listen}` };
+  return { member, url: `http://127.0.0.1:${listen}`, masterPort: master };
 }
 
 test("no acknowledged row of a master without barriers is lost with two machines", async () => {
@@ -67,4 +70,41 @@ test("no acknowledged row of a master without barriers is lost with two machines
     });
     expect([...acknowledged].filter((key) => !keys.has(key))).toEqual([]);
   }
+});
+
+test("no client is served while the master listens on all addresses, and there is no failover", async () => {
+  const hostFile = join(cluster.root, "host");
+  const pidFile = join(cluster.root, "master.pid");
+  writeFileSync(hostFile, "0.0.0.0");
+  const script = `echo $$ >${pidFile}; exec "$@" --host "$(cat ${hostFile})"`;
+  const { member, url, masterPort } = await start("alpha", ["sh", "-c", script, "sh"]);
+  await member.untilRole("Primary");
+  const standby = await start("beta");
+  await until("the master is reported, and beta could take over", async () => {
+    expect(await tryPut(url, "row", "value", 1000)).not.toBe(200);
+    const problems = JSON.stringify((await member.status())?.["problems"]);
+    const canTakeOver = (await standby.member.status())?.["canTakeOver"] === true;
+    return problems.includes("MasterExposed") && canTakeOver;
+  });
+  const status = await member.cli("status");
+  expect(status.code).toBe(11);
+  expect(status.out.replaceAll(/\s+/g, " ")).toMatch(
+    new RegExp(`listens on 0\\.0\\.0\\.0:${masterPort}\\..*listen only on 127\\.0\\.0\\.1`),
+  );
+  await expect(fetch(url)).rejects.toMatchObject({ cause: { code: "ECONNREFUSED" } });
+  expect(await member.status()).toMatchObject({ role: "Primary", epoch: 1 });
+
+  // With the standby gone, the same sidecar starts the corrected master.
+  killTree(standby.member.pid);
+  writeFileSync(hostFile, "127.0.0.1");
+  process.kill(Number(readFileSync(pidFile, "utf8")), "SIGKILL");
+  await until("a row is acknowledged", async () => (await tryPut(url, "row", "1", 1000)) === 200);
+  expect(JSON.stringify((await member.status())?.["problems"])).not.toContain("MasterExposed");
+
+  // A probe at the master's own port is reported, and stops nothing.
+  await until("the probe is reported", async () => {
+    await fetch(`http://127.0.0.1:${masterPort}/healthz`);
+    return JSON.stringify(await member.status()).includes("DirectClients");
+  });
+  expect(await tryPut(url, "row", "2", 5000)).toBe(200);
 });

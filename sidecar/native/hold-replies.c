@@ -14,10 +14,18 @@
  * Every client socket is set to close with a TCP reset by default. So a client never mistakes a
  * truncated reply for a complete one, even if this program is killed.
  *
+ * Many masters trust a client that connects from a loopback address. So the proxy connects from
+ * such an address only for a local client (`bind_source`).
+ *
+ * The proxy has no limit on the number of clients, and no timeout for a slow one. It bounds its
+ * memory by reading less from the master (`room_for_reply`).
+ *
  * The proxy sends the sidecar these lines:
  * - "NUMBER": a question.
  * - "finishing" and "alive": the answers to "finish" and "check".
  * - "refused: REASON": a connection to the master has failed.
+ * - "exhausted: REASON": a client was not served, for lack of descriptors, ports or memory.
+ * - "no source: FAMILY": a remote client was not served, for lack of a source address.
  * - "+PORT" and "-PORT": a connection from this local port to the master was opened or closed.
  * - Any other line is a message to log.
  *
@@ -32,6 +40,7 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <ifaddrs.h>
 #include <netinet/tcp.h>
 #ifdef __GLIBC__
 #include <malloc.h>
@@ -42,6 +51,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/ioctl.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
@@ -54,10 +64,11 @@ enum { LISTENER = 3, SIDECAR = 4 };
 
 enum {
   BUFFER_BYTES = 1 << 16,
-  /* The size of one read from the master once ALL_HELD_BYTES_MAX is reached. */
-  FULL_BUFFER_BYTES = 1 << 14,
-  /* Limits on replies that wait for a barrier or a slow client: per connection, and in total. */
+  /* How many bytes of replies one connection may hold. `room_for_reply` chooses between them. */
+  HELD_BYTES_MIN = 1 << 14,
   HELD_BYTES_MAX = 1 << 20,
+  /* The totals of all connections at which that allowance shrinks, and falls to its minimum. */
+  ALL_HELD_BYTES_HIGH = 32 << 20,
   ALL_HELD_BYTES_MAX = 64 << 20,
   /* After holding more than this, the proxy returns free memory to the system once it is idle. */
   TRIM_BYTES = 8 << 20,
@@ -78,22 +89,39 @@ enum {
    * connections to the master, because some masters wait for their clients until they are killed.
    */
   FINISH_MS = 500,
-  ACCEPT_PAUSE_MS = 1000,
-  REFUSAL_PAUSE_MS = 1000,
+  /* While descriptors or memory are lacking, the proxy tries this often to accept a client. */
+  ACCEPT_PAUSE_MS = 100,
+  /* How long `bind_to_substitute` reuses an address. The machine may lose it at any time. */
+  SUBSTITUTE_MS = 1000,
+  /* The shortest time between two reports of the same kind of failure. */
+  REPORT_PAUSE_MS = 1000,
   /*
-   * After this time, an idle client gets a TCP keepalive probe. The master only sees our
-   * connection, so it can't find out that a client's machine is lost.
+   * After this time, an idle client gets a TCP keepalive probe, so that the connection of a lost
+   * machine doesn't use memory forever. The master only sees our connection, so it can't find that
+   * out. The system's settings decide how many probes may go unanswered, and for how long.
    */
   KEEP_ALIVE_S = 60,
-  /* How often the proxy looks for clients that don't read their replies. */
-  SWEEP_MS = 500,
-  /* When memory or connections run short, the timeout of such clients is divided by this. */
-  CROWDED_DIVISOR = 15,
 };
 
 #define NEVER INT64_MAX
 /* The question number of a new piece, until `hold_replies` assigns the real one. */
 #define UNASSIGNED UINT64_MAX
+
+/* Why a client was not served. */
+enum failure { REFUSED, EXHAUSTED, NO_SOURCE, FAILURE_COUNT };
+
+/* An IPv4 or IPv6 address with a port. */
+union address {
+  struct sockaddr any;
+  struct sockaddr_in ipv4;
+  struct sockaddr_in6 ipv6;
+};
+
+/* An address of this machine that stands for remote clients, and until when it may be reused. */
+struct substitute {
+  union address address;
+  int64_t until_ms;
+};
 
 struct connection;
 
@@ -127,15 +155,20 @@ struct connection {
   size_t request_size, request_sent;
   /* When the last piece arrived. */
   int64_t piece_ms;
-  /* Since when the client has read no byte of a deliverable reply, or 0 if no reply waits. */
-  int64_t unread_ms;
-  /* When the client was accepted, or 0 once it has sent something. */
-  int64_t silent_ms;
+  /* The highest question number of any piece so far. */
+  uint64_t question;
+  /* The address from which the master should see this client connect. */
+  union address source;
   /* The index in `addresses` of the master's address that is being tried or used. */
   int address;
+  /* Why the first of those addresses was of no use, and the errno. */
+  enum failure failure;
+  int error;
   /* The local port of the connection to the master, or 0 if there is no such connection. */
   int port;
   char is_connected, is_fresh, is_requested, is_closed;
+  /* The client is on this machine: it has connected from loopback to loopback. */
+  char is_local;
   /* A send has reported the master's reset. A later read then looks like a normal end. */
   char is_reset;
   /* Which streams have ended: from the client, from the master, and to the client. */
@@ -163,15 +196,17 @@ struct question {
 
 static int epoll;
 static struct side listener = {.file = LISTENER}, sidecar = {.file = SIDECAR};
-/* The head of the circular list of open connections, which has the newest first. */
+/*
+ * The head of the circular list of open connections. Those with the highest `question` come first,
+ * so that an answer costs no time for idle connections.
+ */
 static struct connection connections = {.next = &connections, .previous = &connections};
 /* The connections that got new pieces, or were closed, in this iteration of the event loop. */
 static struct connection *fresh, *closed;
-static int client_count, clients_max;
 static size_t all_held;
 static char buffer[BUFFER_BYTES];
 
-static struct sockaddr_storage addresses[ADDRESSES_MAX];
+static union address addresses[ADDRESSES_MAX];
 static int address_count;
 
 static struct question questions[QUESTIONS_MAX];
@@ -189,20 +224,13 @@ static struct marks durable_marks;
 /* When those marks expire, because this member may no longer be primary. */
 static int64_t durable_until_ms;
 
-/*
- * When to shut down the connections to the master, to accept again, and to look for stalled
- * clients.
- */
-static int64_t finish_ms = NEVER, accept_ms = NEVER, sweep_ms = NEVER;
-static int64_t unread_ms_max;
+/* When to shut down the connections to the master, and when to accept clients again. */
+static int64_t finish_ms = NEVER, accept_ms = NEVER;
 /*
  * The two phases of a planned stop. First no more requests are read. After FINISH_MS, they are read
  * and discarded.
  */
 static int is_finishing, is_finished;
-/* No refusal is reported before this time. */
-static int64_t refusal_ms;
-static int is_crowded;
 static int is_trimmed = 1;
 
 /* Returns monotonic milliseconds. Like the sidecar's clock, it also counts a suspend. */
@@ -222,6 +250,24 @@ static void tell_error(const char *text, int error) {
   char line[200];
   snprintf(line, sizeof line, "%s: %s\n", text, strerror(error));
   tell_sidecar(line);
+}
+
+/* Reports why a client was not served, unless the same kind of failure was just reported. */
+static void tell_failure(enum failure failure, const char *detail) {
+  static const char *const names[FAILURE_COUNT] = {"refused", "exhausted", "no source"};
+  static int64_t quiet_until_ms[FAILURE_COUNT];
+  if (now_ms() < quiet_until_ms[failure]) return;
+  quiet_until_ms[failure] = now_ms() + REPORT_PAUSE_MS;
+
+  char line[200];
+  snprintf(line, sizeof line, "%s: %s\n", names[failure], detail);
+  tell_sidecar(line);
+}
+
+/* Returns whether an error means that descriptors, memory or local ports have run out. */
+static int is_exhaustion(int error) {
+  return error == EMFILE || error == ENFILE || error == ENOBUFS || error == ENOMEM ||
+         error == EADDRNOTAVAIL;
 }
 
 /*
@@ -244,6 +290,35 @@ static int is_deliverable(const struct connection *c) {
   return c->first && c->first->question <= answered;
 }
 
+/* Returns roughly how many more bytes the kernel would take for sending on this socket. */
+static size_t send_buffer_room(int file) {
+  int size = 0, queued = 0;
+  getsockopt(file, SOL_SOCKET, SO_SNDBUF, &size, &(socklen_t){sizeof size});
+  /* For a socket, this is SIOCOUTQ (tcp(7)). */
+  ioctl(file, TIOCOUTQ, &queued);
+  return size > queued ? size - queued : 0;
+}
+
+/*
+ * Returns how many more bytes the proxy may read from the master for this client. The rest waits in
+ * the master, as it would for a slow client without the proxy.
+ *
+ * Slow clients keep their bytes here for any length of time, so they must not fill the memory that
+ * all share. Above ALL_HELD_BYTES_HIGH, a connection therefore holds only what its client's socket
+ * can take at once, and that memory is free again after the next barrier.
+ */
+static size_t room_for_reply(const struct connection *c) {
+  size_t allowed = HELD_BYTES_MAX;
+  if (all_held >= ALL_HELD_BYTES_MAX) {
+    allowed = HELD_BYTES_MIN;
+  } else if (all_held >= ALL_HELD_BYTES_HIGH) {
+    allowed = send_buffer_room(c->client.file);
+    if (allowed < HELD_BYTES_MIN) allowed = HELD_BYTES_MIN;
+    if (allowed > HELD_BYTES_MAX) allowed = HELD_BYTES_MAX;
+  }
+  return allowed > c->held ? allowed - c->held : 0;
+}
+
 /* Tells epoll what both sockets wait for in the connection's current state. */
 static void update_watches(struct connection *c) {
   if (c->is_closed) return;
@@ -258,9 +333,7 @@ static void update_watches(struct connection *c) {
   }
 
   if (!c->is_connected || has_request) master |= EPOLLOUT;
-  const int is_full =
-      c->held >= HELD_BYTES_MAX || (c->held > 0 && all_held >= ALL_HELD_BYTES_MAX);
-  if (c->is_connected && !c->master_ended && !is_full) master |= EPOLLIN;
+  if (c->is_connected && !c->master_ended && room_for_reply(c) > 0) master |= EPOLLIN;
 
   watch_socket(&c->client, client);
   watch_socket(&c->master, master);
@@ -295,6 +368,19 @@ static void drop_request(struct connection *c) {
   c->request_size = c->request_sent = 0;
 }
 
+/* Inserts a connection into the list of open connections, after `previous`. */
+static void link_after(struct connection *previous, struct connection *c) {
+  c->previous = previous;
+  c->next = previous->next;
+  c->next->previous = c;
+  previous->next = c;
+}
+
+static void unlink_connection(struct connection *c) {
+  c->previous->next = c->next;
+  c->next->previous = c->previous;
+}
+
 /*
  * Closes both sockets and discards all queued data. The peers get a reset, unless both directions
  * have ended normally. The event loop frees the struct later, because events may still refer to it.
@@ -318,11 +404,9 @@ static void close_connection(struct connection *c) {
   }
   all_held -= c->held;
 
-  c->previous->next = c->next;
-  c->next->previous = c->previous;
+  unlink_connection(c);
   c->next = closed;
   closed = c;
-  client_count--;
 }
 
 /*
@@ -332,6 +416,7 @@ static void close_connection(struct connection *c) {
 static void add_piece(struct connection *c, int type, const char *bytes, size_t size) {
   struct piece *piece = malloc(sizeof *piece + size);
   if (!piece) {
+    tell_failure(EXHAUSTED, strerror(ENOMEM));
     close_connection(c);
     return;
   }
@@ -368,15 +453,8 @@ static void deliver(struct connection *c) {
         close_connection(c);
         return;
       }
-      if (sent > 0) {
-        piece->sent += sent;
-        c->unread_ms = 0;
-      }
-      if (piece->sent < piece->size) {
-        if (!c->unread_ms) c->unread_ms = now_ms();
-        if (sweep_ms == NEVER) sweep_ms = now_ms() + SWEEP_MS;
-        break;
-      }
+      if (sent > 0) piece->sent += sent;
+      if (piece->sent < piece->size) break;
     } else if (piece->type == RESET) {
       close_connection(c);
       return;
@@ -421,6 +499,7 @@ static void send_request(struct connection *c, const char *bytes, size_t size) {
   } else if ((size_t)sent < size) {
     c->request = malloc(size - sent);
     if (!c->request) {
+      tell_failure(EXHAUSTED, strerror(ENOMEM));
       close_connection(c);
       return;
     }
@@ -447,15 +526,15 @@ static void receive_request(struct connection *c) {
     if (c->replies_ended) close_connection(c);
   } else if (is_passed_on) {
     c->is_requested = 1;
-    c->silent_ms = 0;
     send_request(c, buffer, size);
   }
 }
 
 /* Reads once from the master, and queues the bytes, the end of the stream or the reset. */
 static void receive_reply(struct connection *c) {
-  const size_t size_max = all_held < ALL_HELD_BYTES_MAX ? sizeof buffer : FULL_BUFFER_BYTES;
-  const ssize_t size = recv(c->master.file, buffer, size_max, 0);
+  const size_t room = room_for_reply(c);
+  if (room == 0) return;
+  const ssize_t size = recv(c->master.file, buffer, room < sizeof buffer ? room : sizeof buffer, 0);
   if (size > 0) {
     add_piece(c, BYTES, buffer, size);
     return;
@@ -472,37 +551,132 @@ static void receive_reply(struct connection *c) {
   }
 }
 
+/* Turns an IPv4 address in IPv6's form (::ffff:a.b.c.d) into a plain IPv4 address. */
+static void unmap_address(union address *address) {
+  if (address->any.sa_family != AF_INET6 || !IN6_IS_ADDR_V4MAPPED(&address->ipv6.sin6_addr)) return;
+  struct sockaddr_in ipv4 = {.sin_family = AF_INET, .sin_port = address->ipv6.sin6_port};
+  memcpy(&ipv4.sin_addr, address->ipv6.sin6_addr.s6_addr + 12, sizeof ipv4.sin_addr);
+  address->ipv4 = ipv4;
+}
+
+/* Returns whether this is a loopback address, or 0.0.0.0 or ::, which the kernel treats as one. */
+static int is_loopback(const union address *address) {
+  if (address->any.sa_family == AF_INET) {
+    const uint32_t ip = ntohl(address->ipv4.sin_addr.s_addr);
+    return ip >> 24 == IN_LOOPBACKNET || ip == INADDR_ANY;
+  }
+  const struct in6_addr *ip = &address->ipv6.sin6_addr;
+  return IN6_IS_ADDR_LOOPBACK(ip) || IN6_IS_ADDR_UNSPECIFIED(ip);
+}
+
 /*
- * Starts connecting to the master, trying its addresses from `c->address` on. If none is left, it
- * reports the last error to the sidecar and closes the client's connection.
+ * Binds a socket of this family to an IP address of this machine, and returns whether that worked.
+ * Refuses the addresses that can't stand for a remote client: loopback, and those that are valid on
+ * one link only, from which loopback can't be reached.
  */
-static void connect_master(struct connection *c, int error) {
-  for (; c->address < address_count; c->address++) {
-    const struct sockaddr *address = (struct sockaddr *)&addresses[c->address];
-    const int on = 1;
-    const int file = socket(address->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    if (file >= 0) {
-      const struct linger linger = {1, 0};
-      setsockopt(file, SOL_SOCKET, SO_LINGER, &linger, sizeof linger);
-      setsockopt(file, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-      if (connect(file, address, sizeof addresses[0]) == 0 || errno == EINPROGRESS) {
-        /* IPv4 has the port in the same place. */
-        struct sockaddr_in6 local = {0};
-        getsockname(file, (struct sockaddr *)&local, &(socklen_t){sizeof local});
-        c->master.file = file;
-        c->port = ntohs(local.sin6_port);
-        tell_port('+', c->port);
-        return;
-      }
-    }
-    error = errno;
-    if (file >= 0) close(file);
+static int bind_as_remote(int file, sa_family_t family, union address source) {
+  if (source.any.sa_family != family || is_loopback(&source)) return 0;
+  if (family == AF_INET6 && IN6_IS_ADDR_LINKLOCAL(&source.ipv6.sin6_addr)) return 0;
+  /* IPv6 has the port in the same place. */
+  source.ipv4.sin_port = 0;
+  return bind(file, &source.any, sizeof source) == 0;
+}
+
+/*
+ * Binds a socket to any address of this machine that can stand for a remote client, and returns
+ * whether there is one. It remembers that address, because listing all of them is slow.
+ */
+static int bind_to_substitute(int file, sa_family_t family) {
+  static struct substitute last_ipv4, last_ipv6;
+  struct substitute *last = family == AF_INET ? &last_ipv4 : &last_ipv6;
+  if (now_ms() < last->until_ms && bind_as_remote(file, family, last->address)) return 1;
+
+  /* The listing needs a descriptor of its own, and the last one may just have been taken. */
+  struct ifaddrs *all;
+  if (getifaddrs(&all) < 0) return bind_as_remote(file, family, last->address);
+
+  last->until_ms = now_ms() + SUBSTITUTE_MS;
+  int is_bound = 0;
+  for (const struct ifaddrs *each = all; each && !is_bound; each = each->ifa_next) {
+    if (!each->ifa_addr || each->ifa_addr->sa_family != family) continue;
+    const size_t size = family == AF_INET ? sizeof last->address.ipv4 : sizeof last->address.ipv6;
+    memcpy(&last->address, each->ifa_addr, size);
+    is_bound = bind_as_remote(file, family, last->address);
+  }
+  freeifaddrs(all);
+  return is_bound;
+}
+
+/*
+ * Chooses the address from which the socket connects to `master`. Returns false if the master
+ * would take a remote client for a local one, and then the socket must not be connected.
+ *
+ * A local client keeps its own address. A remote client gets the address that it has dialed. If
+ * that is of the other family or otherwise unusable, it gets another address of this machine.
+ */
+static int bind_source(int file, const struct connection *c, const union address *master) {
+  /* The kernel chooses a loopback source only for a loopback destination. */
+  if (!is_loopback(master)) return 1;
+
+  /* Leave the port to `connect`, which can share one port among several destinations. */
+  setsockopt(file, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &(int){1}, sizeof(int));
+  const sa_family_t family = master->any.sa_family;
+  if (!c->is_local) {
+    return bind_as_remote(file, family, c->source) || bind_to_substitute(file, family);
   }
 
-  if (now_ms() >= refusal_ms) {
-    tell_error("refused", error);
-    refusal_ms = now_ms() + REFUSAL_PAUSE_MS;
+  union address source = c->source;
+  source.ipv4.sin_port = 0;
+  /* If this fails, the kernel chooses another loopback address. */
+  if (source.any.sa_family == family) (void)bind(file, &source.any, sizeof source);
+  return 1;
+}
+
+/* Records why an address of the master was of no use, unless an earlier one has failed too. */
+static void record_failure(struct connection *c, enum failure failure, int error) {
+  if (c->address > 0) return;
+  c->failure = failure;
+  c->error = error;
+}
+
+/* Starts connecting to the address `c->address` of the master, and returns whether that worked. */
+static int try_address(struct connection *c) {
+  const union address *master = &addresses[c->address];
+  const int file = socket(master->any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+  if (file >= 0 && !bind_source(file, c, master)) {
+    record_failure(c, NO_SOURCE, 0);
+    close(file);
+    return 0;
   }
+  if (file < 0 || (connect(file, &master->any, sizeof *master) < 0 && errno != EINPROGRESS)) {
+    record_failure(c, is_exhaustion(errno) ? EXHAUSTED : REFUSED, errno);
+    if (file >= 0) close(file);
+    return 0;
+  }
+
+  const struct linger linger = {1, 0};
+  setsockopt(file, SOL_SOCKET, SO_LINGER, &linger, sizeof linger);
+  setsockopt(file, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+
+  union address local = {0};
+  getsockname(file, &local.any, &(socklen_t){sizeof local});
+  c->master.file = file;
+  c->port = ntohs(local.ipv4.sin_port);
+  tell_port('+', c->port);
+  return 1;
+}
+
+/*
+ * Starts connecting to the master, trying its addresses from `c->address` on. If none is left, it
+ * reports the failure of the first one to the sidecar, and closes the client's connection.
+ */
+static void connect_master(struct connection *c) {
+  for (; c->address < address_count; c->address++) {
+    if (try_address(c)) return;
+  }
+
+  const char *family = addresses[0].any.sa_family == AF_INET ? "IPv4" : "IPv6";
+  tell_failure(c->failure, c->failure == NO_SOURCE ? family : strerror(c->error));
   close_connection(c);
 }
 
@@ -517,89 +691,61 @@ static void finish_connecting(struct connection *c) {
     return;
   }
 
+  record_failure(c, REFUSED, error);
   close_master(c);
   c->address++;
-  connect_master(c, error);
+  connect_master(c);
 }
 
-/* Returns whether the time `ms` is set (not 0) and no later than `limit_ms`. */
-static int is_set_before(int64_t ms, int64_t limit_ms) { return ms && ms <= limit_ms; }
-
 /*
- * Closes the oldest idle connection, if there is one, so that a new client fits. A connection is
- * idle if the master has closed it, or if for a while its client has read no waiting reply or has
- * not sent its first byte.
+ * Sets `source` and `is_local` from the two ends of the client's socket. A client is remote if
+ * either end is not loopback: a service mesh passes remote clients on from 127.0.0.6 to the pod's
+ * address, and a firewall rule can redirect them to 127.0.0.1.
  */
-static void evict_idle_connection(void) {
-  const int64_t limit_ms = now_ms() - unread_ms_max / CROWDED_DIVISOR;
-  for (struct connection *c = connections.previous; c != &connections; c = c->previous) {
-    if (c->replies_ended || is_set_before(c->unread_ms, limit_ms) ||
-        is_set_before(c->silent_ms, limit_ms)) {
-      close_connection(c);
-      return;
-    }
-  }
-}
-
-/* Resets the clients that have read nothing for too long. */
-static void reset_stalled_clients(void) {
-  const int64_t now = now_ms();
-  const int lacks_memory = all_held >= ALL_HELD_BYTES_MAX;
-  const int64_t limit_ms = now - unread_ms_max / (lacks_memory ? CROWDED_DIVISOR : 1);
-  int ended = 0;
-  sweep_ms = NEVER;
-
-  for (struct connection *c = connections.next, *next; c != &connections; c = next) {
-    next = c->next;
-    /* Try to send, because epoll reports nothing until much of the kernel's buffer is free. */
-    if (c->unread_ms) deliver(c);
-    if (c->is_closed || !is_set_before(c->unread_ms, limit_ms)) continue;
-    close_connection(c);
-    ended = 1;
-  }
-  if (ended) tell_sidecar("Reset clients that don't read their replies\n");
+static void locate_client(struct connection *c, union address peer) {
+  union address dialed = {0};
+  getsockname(c->client.file, &dialed.any, &(socklen_t){sizeof dialed});
+  unmap_address(&dialed);
+  unmap_address(&peer);
+  c->is_local = dialed.any.sa_family != AF_UNSPEC && is_loopback(&dialed) && is_loopback(&peer);
+  c->source = c->is_local ? peer : dialed;
 }
 
 /*
- * Accepts one client, and starts connecting it to the master. At the connection limit, it evicts an
- * idle client or resets the new one. Pauses accepting if descriptors or memory have run out.
+ * Accepts one client, and starts connecting it to the master. If descriptors or memory have run
+ * out, the client stays in the listener's queue, and the proxy reports that and tries again soon.
  */
 static void accept_client(void) {
-  const int file = accept4(LISTENER, 0, 0, SOCK_NONBLOCK | SOCK_CLOEXEC);
+  union address peer;
+  struct connection *c = calloc(1, sizeof *c);
+  /* Reserve a descriptor for the connection to the master. */
+  const int spare = c ? dup(LISTENER) : -1;
+  const int flags = SOCK_NONBLOCK | SOCK_CLOEXEC;
+  const int file = spare < 0 ? -1 : accept4(LISTENER, &peer.any, &(socklen_t){sizeof peer}, flags);
+  const int error = errno;
+  if (spare >= 0) close(spare);
   if (file < 0) {
-    if (errno != EMFILE && errno != ENFILE && errno != ENOBUFS && errno != ENOMEM) return;
-    tell_error("Can't accept clients", errno);
+    free(c);
+    if (!is_exhaustion(error)) return;
+    tell_failure(EXHAUSTED, strerror(error));
     accept_ms = now_ms() + ACCEPT_PAUSE_MS;
     watch_socket(&listener, 0);
     return;
   }
 
   const struct linger linger = {1, 0};
-  const int on = 1, idle = KEEP_ALIVE_S, interval = 1;
+  const int on = 1, idle = KEEP_ALIVE_S;
   setsockopt(file, SOL_SOCKET, SO_LINGER, &linger, sizeof linger);
   setsockopt(file, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
   setsockopt(file, IPPROTO_TCP, TCP_KEEPIDLE, &idle, sizeof idle);
-  setsockopt(file, IPPROTO_TCP, TCP_KEEPINTVL, &interval, sizeof interval);
+  /* The master and the client decide how to batch their bytes, so the proxy adds no delay. */
   setsockopt(file, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-
-  if (client_count >= clients_max) evict_idle_connection();
-  struct connection *c = client_count < clients_max ? calloc(1, sizeof *c) : 0;
-  if (!c) {
-    if (!is_crowded) tell_sidecar("Refused a client: too many are connected already\n");
-    is_crowded = 1;
-    close(file);
-    return;
-  }
-  if (client_count < clients_max / 2) is_crowded = 0;
 
   c->client = (struct side){file, 0, c};
   c->master = (struct side){-1, 0, c};
-  c->silent_ms = now_ms();
-  c->next = connections.next;
-  c->previous = &connections;
-  c->next->previous = c->previous->next = c;
-  client_count++;
-  if (!is_finishing) connect_master(c, 0);
+  locate_client(c, peer);
+  link_after(connections.previous, c);
+  if (!is_finishing) connect_master(c);
   update_watches(c);
 }
 
@@ -670,9 +816,13 @@ static void hold_replies(void) {
     }
 
     if (!is_durable) {
+      c->question = asked + 1;
+      unlink_connection(c);
+      link_after(&connections, c);
+
       const int begins_reply = c->is_requested || now - c->piece_ms > SILENCE_MS;
       /* At the memory limit, nothing more is read that could share the question. */
-      const int is_full = c->gathered >= GATHER_BYTES || all_held >= ALL_HELD_BYTES_MAX;
+      const int is_full = c->gathered >= GATHER_BYTES || room_for_reply(c) == 0;
       const int64_t ms = begins_reply || is_full ? now : now + GATHER_MS;
       if (ms < ask_ms) ask_ms = ms;
       if (ms == now) c->gathered = 0;
@@ -716,6 +866,7 @@ static void end_requests(void) {
  */
 static void handle_answer(uint64_t number, int64_t ms, const char *files, size_t size) {
   if (number <= answered || number > asked) return;
+  const uint64_t answered_before = answered;
   answered = number;
 
   const struct question *question = &questions[number % QUESTIONS_MAX];
@@ -733,6 +884,7 @@ static void handle_answer(uint64_t number, int64_t ms, const char *files, size_t
   }
 
   for (struct connection *c = connections.next, *next; c != &connections; c = next) {
+    if (c->question <= answered_before) break;
     next = c->next;
     if (is_deliverable(c)) deliver(c);
   }
@@ -796,7 +948,6 @@ static void handle_events(struct side *side, uint32_t events) {
 /* Returns the milliseconds until the next timer is due, or -1 if no timer is set. */
 static int next_timeout_ms(void) {
   int64_t next = finish_ms < accept_ms ? finish_ms : accept_ms;
-  if (sweep_ms < next) next = sweep_ms;
   if (asked - answered < QUESTIONS_MAX && ask_ms < next) next = ask_ms;
   if (next == NEVER) return -1;
   const int64_t ms = next - now_ms();
@@ -804,10 +955,9 @@ static int next_timeout_ms(void) {
 }
 
 static void run_timers(void) {
-  if (finish_ms == NEVER && accept_ms == NEVER && ask_ms == NEVER && sweep_ms == NEVER) return;
+  if (finish_ms == NEVER && accept_ms == NEVER && ask_ms == NEVER) return;
   const int64_t now = now_ms();
   if (finish_ms <= now) end_requests();
-  if (sweep_ms <= now) reset_stalled_clients();
   if (accept_ms <= now) {
     accept_ms = NEVER;
     watch_socket(&listener, EPOLLIN);
@@ -815,23 +965,16 @@ static void run_timers(void) {
   if (ask_ms <= now && asked - answered < QUESTIONS_MAX) send_question();
 }
 
-/*
- * Runs the event loop. The arguments are the maximum number of clients, for how many milliseconds a
- * client may leave a reply unread, the port of the master, and the master's IP addresses.
- */
+/* Runs the event loop. The arguments are the port of the master, and its IP addresses. */
 int main(int argument_count, char **arguments) {
   /* The sidecar only wants to know whether this machine can execute it. */
-  if (argument_count < 4) return 0;
+  if (argument_count < 3) return 0;
 
-  clients_max = atoi(arguments[1]);
-  unread_ms_max = atoi(arguments[2]);
-
+  /* Each client needs two descriptors. */
   struct rlimit files;
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
     files.rlim_cur = files.rlim_max;
     setrlimit(RLIMIT_NOFILE, &files);
-    /* Each client needs two descriptors. Spare ones allow accepting a client before an eviction. */
-    if (files.rlim_max < 2 * (rlim_t)clients_max + 16) clients_max = ((int)files.rlim_max - 16) / 2;
   }
 
   /*
@@ -841,18 +984,16 @@ int main(int argument_count, char **arguments) {
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   for (int i = 0; i < 3; i++) signal((int[]){SIGINT, SIGTERM, SIGHUP}[i], SIG_IGN);
 
-  const in_port_t port = htons((uint16_t)atoi(arguments[3]));
-  for (int i = 4; i < argument_count && address_count < ADDRESSES_MAX; i++) {
-    struct sockaddr_in *ipv4 = (struct sockaddr_in *)&addresses[address_count];
-    struct sockaddr_in6 *ipv6 = (struct sockaddr_in6 *)&addresses[address_count];
-    if (inet_pton(AF_INET, arguments[i], &ipv4->sin_addr) == 1) {
-      *ipv4 = (struct sockaddr_in){AF_INET, port, ipv4->sin_addr, {0}};
-    } else if (inet_pton(AF_INET6, arguments[i], &ipv6->sin6_addr) == 1) {
-      *ipv6 = (struct sockaddr_in6){AF_INET6, port, 0, ipv6->sin6_addr, 0};
-    } else {
-      continue;
+  const in_port_t port = htons((uint16_t)atoi(arguments[1]));
+  for (int i = 2; i < argument_count && address_count < ADDRESSES_MAX; i++) {
+    struct sockaddr_in ipv4 = {.sin_family = AF_INET, .sin_port = port};
+    struct sockaddr_in6 ipv6 = {.sin6_family = AF_INET6, .sin6_port = port};
+    if (inet_pton(AF_INET, arguments[i], &ipv4.sin_addr) == 1) {
+      addresses[address_count++].ipv4 = ipv4;
+    } else if (inet_pton(AF_INET6, arguments[i], &ipv6.sin6_addr) == 1) {
+      addresses[address_count].ipv6 = ipv6;
+      unmap_address(&addresses[address_count++]);
     }
-    address_count++;
   }
 
   epoll = epoll_create1(EPOLL_CLOEXEC);

@@ -6,6 +6,7 @@ import { formatErrorCodes } from "./error-codes/format-codes.ts";
 import { kubeErrorCodes } from "./error-codes/kube-codes.ts";
 import { logErrorCodes } from "./error-codes/log-codes.ts";
 import { memberErrorCodes } from "./error-codes/member-codes.ts";
+import { proxyErrorCodes } from "./error-codes/proxy-codes.ts";
 import { replicaErrorCodes } from "./error-codes/replica-codes.ts";
 import { appErrorCodes } from "./error-codes/app-codes.ts";
 
@@ -15,6 +16,7 @@ import { appErrorCodes } from "./error-codes/app-codes.ts";
 export const errorCodesByPart: Readonly<Record<string, Catalog>> = {
   "Command line, configuration and HTTP": appErrorCodes,
   Member: memberErrorCodes,
+  Proxy: proxyErrorCodes,
   Replication: replicaErrorCodes,
   Backups: backupErrorCodes,
   Log: logErrorCodes,
@@ -28,6 +30,7 @@ export const errorCodesByPart: Readonly<Record<string, Catalog>> = {
 export const errorCodes = {
   ...appErrorCodes,
   ...memberErrorCodes,
+  ...proxyErrorCodes,
   ...replicaErrorCodes,
   ...backupErrorCodes,
   ...logErrorCodes,

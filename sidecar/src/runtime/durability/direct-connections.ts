@@ -60,6 +60,8 @@ export class DirectConnections {
   readonly #deps: DirectConnectionsDeps;
   /** When each connection of the proxy or of this process was closed, or Infinity while open. */
   readonly #own = new Map<string, number>();
+  /** How many of those are open. Connections from different addresses can have the same port. */
+  readonly #openCounts = new Map<string, number>();
   /** When each client was last seen. */
   readonly #reportedClients = new Map<string, number>();
   /** The connections that the last check found, and that the next check will judge. */
@@ -81,7 +83,11 @@ export class DirectConnections {
    * master, so that it is not reported as a client.
    */
   recordOwnConnection(port: number, masterPort: number, isOpen: boolean): void {
-    this.#own.set(`${port} ${masterPort}`, isOpen ? Infinity : this.#deps.clock.monotonicMs());
+    const key = `${port} ${masterPort}`;
+    const count = (this.#openCounts.get(key) ?? 0) + (isOpen ? 1 : -1);
+    if (count > 0) this.#openCounts.set(key, count);
+    else this.#openCounts.delete(key);
+    this.#own.set(key, count > 0 ? Infinity : this.#deps.clock.monotonicMs());
   }
 
   /**
@@ -214,17 +220,16 @@ export class DirectConnections {
     for (const master of masters) {
       const ends = await connectionEndsAt(master, sockets, where);
       const isOfMaster = this.#masterSocketTest(sockets, master);
-      const others = ends.filter(({ isClient, host, socket }) => {
+      const others = ends.filter(({ isClient, socket }) => {
         const isOwn = this.#own.get(`${socket.port} ${master.port}`) === Infinity;
-        return isClient && isLocalEnd(host, socket) && !isOwn && isOfMaster(socket);
+        return isClient && !isOwn && isOfMaster(socket);
       });
       const ofMaster = new Set(others.map(({ key }) => key));
 
-      for (const { key, host, port, socket } of ends) {
+      for (const { key, host, port, isLocal, socket } of ends) {
         if (ofMaster.has(key) || found.get(key)?.isOpen === true) continue;
         const isOpen = socket.state === "Established";
         const known = this.#last.get(key);
-        const isLocal = isLocalEnd(host, socket);
         const connection = { host, port, master, isLocal, isOpen, sinceMs };
         found.set(key, known?.isOpen === isOpen ? known : connection);
       }
@@ -256,14 +261,16 @@ interface End {
   readonly host: string;
   readonly port: number;
   readonly isClient: boolean;
+  readonly isLocal: boolean;
   readonly socket: TcpSocket;
 }
 
 /**
- * Returns whether a connection is local: `host` is loopback, or both ends have the same address.
+ * Returns whether both ends of a connection are on this machine: one of them is loopback, or both
+ * have the same address. For a remote client, the proxy connects to loopback from another address.
  */
-function isLocalEnd(host: string, { address, remoteAddress }: TcpSocket): boolean {
-  return isLoopback(host) || address === remoteAddress;
+function isLocalConnection(client: string, master: string): boolean {
+  return isLoopback(client) || isLoopback(master) || client === master;
 }
 
 /**
@@ -302,8 +309,9 @@ async function connectionEndsAt(
     const host = decoded(isClient ? socket.address : socket.remoteAddress);
     const to = decoded(isClient ? socket.remoteAddress : socket.address);
     const port = isClient ? socket.port : socket.remotePort;
-    if (isClient && !isLocalEnd(to, socket)) return [];
+    const isLocal = isLocalConnection(host, to);
+    if (isClient && !isLocal) return [];
     if (where !== "AnyAddress" && !listensAtAll && !configured.includes(to)) return [];
-    return [{ key: `${host} ${port} ${master.port}`, host, port, isClient, socket }];
+    return [{ key: `${host} ${port} ${master.port}`, host, port, isClient, isLocal, socket }];
   });
 }

@@ -42,12 +42,20 @@ const FILES_MAX = 32;
 const FINISHING_MS_MAX = 500;
 /** How often the sidecar checks that the program still responds. */
 const CHECK_MS = 500;
-/** After this many unanswered checks the program is killed, so that its clients stop waiting. */
-const SILENT_CHECKS_MAX = 4;
-/** A client that reads no byte of a deliverable reply for this long is reset. */
-const UNREAD_MS_MAX = 30_000;
-/** Starts a line that reports a failed connection to the master. */
-const REFUSED = "refused: ";
+/**
+ * After this many unanswered checks the program is killed, so that its clients stop waiting. That
+ * resets all of them, so a stall of a few seconds must not be enough.
+ */
+const SILENT_CHECKS_MAX = 20;
+/** The words that begin a line which says why a client was not served. */
+const FAILURE_KINDS = ["refused", "exhausted", "no source"] as const;
+
+/** Why the program did not serve a client. native/hold-replies.c describes each kind. */
+export interface ClientFailure {
+  readonly kind: (typeof FAILURE_KINDS)[number];
+  /** The system's error message. For `no source`, the master's family: `IPv4` or `IPv6`. */
+  readonly detail: string;
+}
 
 interface Running {
   readonly program: ChildProcess;
@@ -61,10 +69,10 @@ export interface NativeRepliesDeps {
   readonly logger: Logger;
   /** Where the master listens. */
   readonly master: Address;
-  /** Clients beyond this number are refused. */
-  readonly connectionsMax: number;
-  /** A client was reset, because no connection to the master could be opened. */
-  readonly onRefused: (reason: string) => void;
+  /** More IP addresses of the master, for clients that can't be connected to `master`. */
+  readonly fallbackHosts?: readonly string[] | undefined;
+  /** A client was not served. Each kind of failure is reported at most once per second. */
+  readonly onFailure: (failure: ClientFailure) => void;
   /** A connection from this local port to the master has begun or ended. */
   readonly onConnection?: ((port: number, isOpen: boolean) => void) | undefined;
   /** Resolves when the master's replies so far may pass. Rejects only if `signal` aborts. */
@@ -78,11 +86,9 @@ export interface NativeRepliesDeps {
 export class NativeReplies {
   readonly #program: string;
   readonly #deps: NativeRepliesDeps;
-  readonly #unreadMsMax: number;
   #running: Running | undefined;
 
-  constructor(program: string, deps: NativeRepliesDeps, unreadMsMax = UNREAD_MS_MAX) {
-    this.#unreadMsMax = unreadMsMax;
+  constructor(program: string, deps: NativeRepliesDeps) {
     this.#program = program;
     this.#deps = deps;
   }
@@ -93,7 +99,8 @@ export class NativeReplies {
    * can't start or exits earlier.
    */
   async serve(listen: () => Promise<Server>, signal: AbortSignal): Promise<void> {
-    const addresses = await addressesOf(this.#deps.master.host);
+    const { master, fallbackHosts = [] } = this.#deps;
+    const addresses = [...(await addressesOf(master.host)), ...fallbackHosts];
     const program = this.#start(await listen(), addresses);
     const end = (): void => kill(program);
     signal.addEventListener("abort", end, { once: true });
@@ -156,10 +163,8 @@ export class NativeReplies {
    * Spawns the program with the listening socket of `server`, and closes `server` in this process.
    */
   #start(server: Server, addresses: readonly string[]): ChildProcess {
-    const { connectionsMax, master } = this.#deps;
-    const numbers = [connectionsMax, this.#unreadMsMax, master.port].map(String);
     try {
-      return spawn(this.#program, [...numbers, ...addresses], {
+      return spawn(this.#program, [String(this.#deps.master.port), ...addresses], {
         stdio: ["ignore", "ignore", "ignore", descriptorOf(server), "pipe"],
       });
     } finally {
@@ -176,14 +181,18 @@ export class NativeReplies {
     connection.setEncoding("utf8");
     connection.on("error", () => undefined);
 
-    const ports = new Set<number>();
+    // Connections from different addresses can have the same port, so each port has a count.
+    const openCounts = new Map<number, number>();
     const report = (port: number, isOpen: boolean): void => {
-      if (isOpen) ports.add(port);
-      else ports.delete(port);
+      const count = (openCounts.get(port) ?? 0) + (isOpen ? 1 : -1);
+      if (count > 0) openCounts.set(port, count);
+      else openCounts.delete(port);
       this.#deps.onConnection?.(port, isOpen);
     };
     connection.on("close", () => {
-      for (const port of ports) report(port, false);
+      for (const port of openCounts.keys()) {
+        while (openCounts.has(port)) report(port, false);
+      }
     });
 
     connection.on("data", (more: string) => {
@@ -195,12 +204,18 @@ export class NativeReplies {
         if (/^\d+$/.test(line)) question = line;
         else if (/^[+-]\d+$/.test(line)) report(Number(line.slice(1)), line.startsWith("+"));
         else if (line === "finishing") onFinishing();
-        else if (line.startsWith(REFUSED)) this.#deps.onRefused(line.slice(REFUSED.length));
-        else if (line !== "alive") this.#deps.logger.warn({}, line);
+        else if (line !== "alive") this.#handleMessage(line);
       }
       // The answer to a question also answers those before it.
       if (question !== undefined) void this.#answer(question, connection, signal);
     });
+  }
+
+  /** Passes a line that reports a failure to `onFailure`, and logs any other line. */
+  #handleMessage(line: string): void {
+    const kind = FAILURE_KINDS.find((each) => line.startsWith(`${each}: `));
+    if (kind === undefined) this.#deps.logger.warn({}, line);
+    else this.#deps.onFailure({ kind, detail: line.slice(`${kind}: `.length) });
   }
 
   /** Pings the program until `signal` aborts, and kills it if it stops responding. */

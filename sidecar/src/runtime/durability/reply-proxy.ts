@@ -9,20 +9,13 @@ import { listen } from "../config/listen.ts";
 import type { RoleBoard } from "../../member/role-board.ts";
 import type { CachedBarrier } from "../../member/cached-barrier.ts";
 import { BarrierRetry } from "./barrier-retry.ts";
-import { MasterRefusals } from "./master-refusals.ts";
+import { ClientFailures } from "./client-failures.ts";
+import type { MasterExposure } from "./master-exposure.ts";
 import { NativeReplies, type NativeRepliesDeps } from "./native-replies.ts";
 
-/**
- * The most client connections that the proxy accepts at a time. Each takes two sockets: one to the
- * client, and one to the master.
- */
-const CONNECTIONS_MAX = 4096;
+/** The kernel shortens the queue of new connections to its own limit, `net.core.somaxconn`. */
+const BACKLOG = 2 ** 31 - 1;
 const LISTEN_RETRY_MS = 1000;
-/**
- * After this time, an idle client gets a TCP keepalive probe. The master only sees the sidecar's
- * connection, so it can't find out that a client's machine is lost.
- */
-const KEEP_ALIVE_MS = 60_000;
 /** How long a master may take to write to its files what it has answered already. */
 const SETTLE_MS = 50;
 
@@ -43,7 +36,7 @@ export interface ReplyProxyConfig {
   readonly master: Address;
 }
 
-export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection"> {
+export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection" | "fallbackHosts"> {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly problems: Problems;
@@ -51,7 +44,8 @@ export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection"> 
   readonly barrier: (signal: AbortSignal) => Promise<CachedBarrier>;
   /** The path of `hold-replies`. */
   readonly program: string;
-  readonly connectionsMax?: number;
+  /** Keeps the proxy closed while the master listens beyond loopback. Undefined in a pod. */
+  readonly exposure?: Pick<MasterExposure, "check" | "onExposed"> | undefined;
 }
 
 /**
@@ -66,7 +60,7 @@ export class ReplyProxy {
   readonly #retry: BarrierRetry;
   readonly #replies: NativeReplies;
   /** Set while the proxy serves. */
-  #refusals: MasterRefusals | undefined;
+  #failures: ClientFailures | undefined;
   #isListening = false;
   /**
    * The master is being stopped, so no client is served until this member next becomes writable.
@@ -88,8 +82,10 @@ export class ReplyProxy {
       clock: deps.clock,
       logger: deps.logger,
       master: config.master,
-      connectionsMax: deps.connectionsMax ?? CONNECTIONS_MAX,
-      onRefused: (reason) => this.#refusals?.reportRefusal(reason),
+      fallbackHosts: deps.fallbackHosts,
+      onFailure: (failure) => {
+        void this.#failures?.report(failure);
+      },
       onConnection: deps.onConnection,
       durable: (signal) => this.#waitUntilDurable(signal),
     });
@@ -145,18 +141,27 @@ export class ReplyProxy {
   }
 
   /**
-   * Runs the proxy program until this member is no longer writable or `signal` aborts. After a
-   * failure it reports a problem, pauses for a second, and returns so that the caller can retry.
+   * Runs the proxy program until this member is no longer writable, the master is exposed, or
+   * `signal` aborts. After a failure it reports a problem, pauses for a second, and returns so that
+   * the caller can retry. It also pauses and returns if the master is exposed from the start.
    */
   async #serve(roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const scope = new Scope(signal);
     const stopWatching = roles.onRole(({ writable, reason }) => {
       if (!writable) scope.abort(new MetaMasterError("NotPrimary", reason));
     });
-    this.#refusals = new MasterRefusals(this.#config.master, this.#deps, scope.signal);
+    this.#failures = new ClientFailures(this.#config.master, this.#deps, scope.signal);
 
+    const { clock, exposure } = this.#deps;
+    let stopWatchingExposure: (() => void) | undefined;
     try {
       if (!roles.state.writable) return;
+      if ((await exposure?.check()) === true) {
+        await pause(clock, LISTEN_RETRY_MS, scope.signal);
+        return;
+      }
+      stopWatchingExposure = exposure?.onExposed((error) => scope.abort(error));
+
       await this.#replies.serve(async () => {
         const server = await this.#listen();
         if (this.#isQuiet) {
@@ -172,13 +177,14 @@ export class ReplyProxy {
       this.#isListening = false;
       this.#problems.set("Proxy", error, "Clients can't reach the master");
       // If the pause is aborted, this member no longer serves clients, so the problem is gone.
-      if (!(await pause(this.#deps.clock, LISTEN_RETRY_MS, scope.signal))) {
+      if (!(await pause(clock, LISTEN_RETRY_MS, scope.signal))) {
         this.#problems.clear("Proxy");
       }
     } finally {
       this.#isListening = false;
-      this.#refusals = undefined;
+      this.#failures = undefined;
       stopWatching();
+      stopWatchingExposure?.();
       // No client waits for its barriers any more.
       scope.abort(new Error("serving has ended"));
     }
@@ -186,13 +192,8 @@ export class ReplyProxy {
 
   /** Opens the port for clients. Throws `AddressInUse` or `ProxyAddressInvalid`. */
   async #listen(): Promise<Server> {
-    const server = createServer({
-      keepAlive: true,
-      keepAliveInitialDelay: KEEP_ALIVE_MS,
-      allowHalfOpen: true,
-      noDelay: true,
-    });
-    await listen(server, this.#config.listen, listenTexts);
+    const server = createServer();
+    await listen(server, this.#config.listen, listenTexts, BACKLOG);
     server.on("error", (error) =>
       this.#deps.logger.error({ err: error }, `Clients can't connect: ${error.message}`),
     );
@@ -204,6 +205,9 @@ export class ReplyProxy {
    * while which files are unchanged, later replies may reuse this barrier.
    */
   async #waitUntilDurable(signal: AbortSignal): Promise<CachedBarrier> {
+    // The master may have opened its port after the last check. If it is exposed, `signal` aborts.
+    if (!this.#hasReplied) await this.#deps.exposure?.check();
+
     let cachedBarrier = NOT_REUSABLE;
     await this.#retry.retryUntilSuccess(async () => {
       cachedBarrier = await this.#deps.barrier(signal);

@@ -1,5 +1,5 @@
 import { closeSync, openSync, readSync } from "node:fs";
-import { open } from "node:fs/promises";
+import { open, type FileHandle } from "node:fs/promises";
 import { isIPv4, SocketAddress } from "node:net";
 import { messageOf, MetaMasterError } from "../../base/errors.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
@@ -18,6 +18,7 @@ const CONNECTION = /^\s*\d+: \S+ \S+ (?!0A)\w\w /m;
 /** The flags of a listening socket in /proc/net/unix. */
 const UNIX_ACCEPTS = "00010000";
 const PAGE_BYTES = 4096;
+const TCP_TABLES = ["/proc/net/tcp", "/proc/net/tcp6"];
 
 /** One row of /proc/net/tcp or /proc/net/tcp6. */
 export interface TcpSocket {
@@ -60,13 +61,8 @@ export function tcpSockets({ onlyListeners = false } = {}): TcpSocket[] {
 export async function tcpSocketsAt(ports: readonly number[]): Promise<TcpSocket[]> {
   const marks = ports.map((port) => `:${port.toString(16).toUpperCase().padStart(4, "0")} `);
   const sockets: TcpSocket[] = [];
-  for (const path of ["/proc/net/tcp", "/proc/net/tcp6"]) {
-    const file = await open(path).catch((error: unknown) => {
-      // A kernel without IPv6 has no second table.
-      if (path.endsWith("6") && errnoOf(error) === "ENOENT") return undefined;
-      const hint = "Let the sidecar read /proc/net.";
-      throw new MetaMasterError("FileDenied", messageOf(error), { cause: error, hint });
-    });
+  for (const path of TCP_TABLES) {
+    const file = await openTable(path);
     for await (const line of file?.readLines() ?? []) {
       if (marks.some((mark) => line.includes(mark))) {
         sockets.push(...parseTcpSockets(`\n${line}\n`));
@@ -74,6 +70,44 @@ export async function tcpSocketsAt(ports: readonly number[]): Promise<TcpSocket[
     }
   }
   return sockets;
+}
+
+/**
+ * Lists the listening TCP sockets without blocking the thread. It doesn't read the connections that
+ * follow them in the kernel's tables. Throws if the kernel doesn't list its sockets.
+ */
+export async function tcpListeners(): Promise<TcpSocket[]> {
+  const sockets: TcpSocket[] = [];
+  const buffer = Buffer.allocUnsafe(PAGE_BYTES);
+  for (const path of TCP_TABLES) {
+    const file = await openTable(path);
+    if (file === undefined) continue;
+
+    let text = "";
+    try {
+      let page = "";
+      do {
+        page = buffer.toString("latin1", 0, (await file.read(buffer)).bytesRead);
+        text += page;
+      } while (page !== "" && !CONNECTION.test(page));
+    } finally {
+      await file.close();
+    }
+    sockets.push(...parseTcpSockets(text));
+  }
+  return sockets.filter(({ state }) => state === "Listen");
+}
+
+/**
+ * Opens one of `TCP_TABLES`. Returns undefined for the second one if the kernel has no IPv6, and
+ * otherwise throws `FileDenied` if that fails.
+ */
+function openTable(path: string): Promise<FileHandle | undefined> {
+  return open(path).catch((error: unknown) => {
+    if (path.endsWith("6") && errnoOf(error) === "ENOENT") return undefined;
+    const hint = "Let the sidecar read /proc/net.";
+    throw new MetaMasterError("FileDenied", messageOf(error), { cause: error, hint });
+  });
 }
 
 /** Returns whether an IP address from `hostOf` is one that only this machine can reach. */

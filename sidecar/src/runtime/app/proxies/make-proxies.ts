@@ -3,11 +3,13 @@ import type { Problems } from "../../../base/problems.ts";
 import type { CachedBarrier } from "../../../member/cached-barrier.ts";
 import type { LoadedConfig } from "../../config/load-config.ts";
 import { DirectConnections } from "../../durability/direct-connections.ts";
+import { MasterExposure } from "../../durability/master-exposure.ts";
 import type { MasterInspectorDeps } from "../../durability/master-inspector.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../../durability/native-replies.ts";
 import { ReplyEvidence } from "../../durability/reply-evidence.ts";
 import { ReplyProxy } from "../../durability/reply-proxy.ts";
 import { lockHolders } from "../../proc/lock-holders.ts";
+import { groupOf, livingMembers } from "../../proc/processes.ts";
 import { healthCheckOf, lockDirectoriesOf } from "../layer-config.ts";
 import type { MasterMaker } from "../make-master.ts";
 import type { RunningMember } from "../running-member.ts";
@@ -29,13 +31,16 @@ interface ProxiesDeps {
 /**
  * Creates one proxy for each item of the setting `proxy`, for the caller to run. If there are any,
  * it also starts the background checks of whether they protect the writes: one for clients that
- * bypass them, and one of the master's replies.
+ * bypass them, one of the master's replies, and on a machine one of where the master listens.
  */
 export function makeProxies(run: ProxiesDeps): readonly ReplyProxy[] {
   const { config, system, logger, problems, served, files } = run;
   if (config.proxy.length === 0) return [];
   checkReplyProgram(REPLY_PROGRAM);
   const direct = watchDirectConnections(run);
+  // In a pod the master may listen on all addresses, because the kubelet probes it there.
+  const isInPod = run.master.container !== undefined;
+  const exposure = isInPod ? undefined : watchExposure(run);
 
   // The role is not enough, because it stays `Primary` while the master restarts in place.
   const isServing = (): boolean =>
@@ -59,12 +64,38 @@ export function makeProxies(run: ProxiesDeps): readonly ReplyProxy[] {
         problems,
         barrier,
         program: REPLY_PROGRAM,
+        exposure,
+        // A pod that has only IPv6 can't connect a remote client to 127.0.0.1. On a machine, the
+        // same port of ::1 could belong to another program.
+        fallbackHosts: isInPod && each.master.host === "127.0.0.1" ? ["::1"] : [],
         onConnection: (port, isOpen) => {
           direct.recordOwnConnection(port, each.master.port, isOpen);
           if (isOpen) replies.recordClient();
         },
       }),
   );
+}
+
+/** Starts a background watch for a master that listens beyond loopback, and returns the watch. */
+function watchExposure(run: ProxiesDeps): MasterExposure {
+  const { config, system, logger, problems, served, inBackground } = run;
+  // Another process of the master than the one with the database may have the listening socket.
+  const masterPids = (): number[] => {
+    const groups = lockHolders(lockDirectoriesOf(config)()).flatMap(
+      ({ pid }) => groupOf(pid) ?? [],
+    );
+    return [...new Set(groups)].flatMap((group) => livingMembers(group));
+  };
+  const exposure = new MasterExposure({
+    clock: system.clock,
+    logger,
+    problems,
+    proxies: config.proxy,
+    masterPids,
+    isServing: () => served.board.state.writable,
+  });
+  inBackground((signal) => exposure.run(signal));
+  return exposure;
 }
 
 /**
