@@ -275,6 +275,7 @@ export const publicFiles = {
     "member-config",
     "member-end",
     "role-board",
+    "rules/acknowledgement",
     "rules/start-limit",
     "rules/stopwatch",
     "standby/accept-loss",

@@ -30,6 +30,7 @@ export const problemSources = {
   Objects: ["Error", "An object that a restore needs is damaged or archived."],
   Certificate: ["Error", "The TLS certificate for requests from other machines can't be used."],
   Shipping: ["Error", "The master's writes don't become durable."],
+  Upload: ["Error", "New writes wait for the upload of a large extra file."],
   Checkpoint: ["Error", "Checkpoints fail. The master's writes may still reach the log."],
   Labels: ["Error", "The labels by which the Services select pods can't be set."],
   Files: ["Warning", "Credentials, keys or settings can't be reloaded, so a restart would fail."],

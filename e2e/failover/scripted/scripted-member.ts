@@ -1,3 +1,4 @@
+import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { tryPut } from "../../cli/key-value.ts";
@@ -62,6 +63,13 @@ export class ScriptedMember extends MemberProcess {
   /** Returns the master's command line. `steps` are separated by spaces. */
   command(steps: string): string[] {
     return [...this.#master, ...steps.split(" ")];
+  }
+
+  /** Runs the master without a sidecar, to create existing data. The last step must be `exit`. */
+  runAlone(steps: string): void {
+    const [python = "", script = "", data = "", port = ""] = this.#master;
+    const env = { ...process.env, ...this.environment };
+    execFileSync(python, [script, data, port, "OnSync", ...steps.split(" ")], { env });
   }
 
   /** Waits until this member is primary, and its master answers clients. */

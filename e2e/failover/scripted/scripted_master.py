@@ -9,8 +9,11 @@ GET /list       lists the rows; also /DB/list
 GET /hang       stops the thread forever
 """
 
+import glob
 import json
+import mmap
 import os
+import re
 import shutil
 import socket
 import sys
@@ -27,6 +30,7 @@ options.sync = durability == "OnSync"
 without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 databases = {}
 open_sockets = []
+mappings = []
 default_path = None
 
 
@@ -76,6 +80,31 @@ class Steps:
     def write():
         put(default_path, "own", "")
 
+    def manual_flush(path, flag):
+        """Turns `manual_wal_flush` on if the file `flag` exists. rocksdict takes it only from OPTIONS."""
+        Rdict(f"{data}/{path}").close()
+        value = str(os.path.exists(f"{data}/{flag}")).lower()
+        with open(max(glob.glob(f"{data}/{path}/OPTIONS-*")), "r+") as file:
+            text = re.sub(r"manual_wal_flush=\w+ *", f"manual_wal_flush={value:5}", file.read())
+            file.seek(0)
+            file.write(text)
+
+    def without_wal(flag):
+        """If the file `flag` exists, flushes rows that were in no WAL. Later unsynced writes skip it too."""
+        if not os.path.exists(f"{data}/{flag}"):
+            return
+        unlogged = WriteOptions()
+        unlogged.disable_wal = True
+        options.disable_wal = durability != "OnSync"
+        for _ in range(3):
+            database(default_path).put("own", "", unlogged)
+            database(default_path).flush()
+
+    def map(path):
+        Steps.file(path)
+        with open(f"{data}/{path}", "r+b") as file:
+            mappings.append(mmap.mmap(file.fileno(), 0))
+
     def copy(source):
         """Fills the database from another one, which it opens only for reading."""
         for key, value in Rdict(f"{data}/{source}", access_type=AccessType.read_only()).items():
@@ -91,6 +120,12 @@ class Steps:
 
     def move(path, new_path):
         os.rename(f"{data}/{path}", f"{data}/{new_path}")
+
+    def flush():
+        database(default_path).flush()
+
+    def exit():
+        os._exit(0)
 
     def sleep(seconds):
         time.sleep(float(seconds))

@@ -9,6 +9,6 @@ export interface CachedBarrier {
    * the next barrier has nothing to wait for. Empty if the result must not be reused.
    */
   readonly files: readonly ChangingFile[];
-  /** How long this member can still prove that it is the primary. */
+  /** How long the result may be reused. It is never longer than this member's leadership. */
   readonly leadershipMs: number;
 }

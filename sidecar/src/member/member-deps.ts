@@ -14,7 +14,8 @@ import type { StandbyAnswers } from "../log/standby-answers.ts";
 import type { PositionFound } from "../log/log-positions.ts";
 import type { Follower } from "../replica/follow/follower.ts";
 import type { Beginning, Reconciled } from "../replica/reconcile/reconciled.ts";
-import type { Shipper, UntilDownloaded } from "../replica/ship/ship-types.ts";
+import type { Shipper, UntilDownloaded, ShipStatus } from "../replica/ship/ship-types.ts";
+import type { BarrierCaller } from "./rules/acknowledgement.ts";
 import type { PreparedUndo, UndoInput } from "../replica/undo/prepared-undo.ts";
 import type { UndoRequest } from "../replica/undo/undo-watch.ts";
 import type { Election } from "./election/election.ts";
@@ -150,6 +151,20 @@ export interface MemberHooks {
   readonly failover?: (record: FailoverRecord) => void;
   /** Called after each successful barrier. */
   readonly acknowledged?: (waitedMs: number) => void;
+  /**
+   * Called in each barrier once the files are durable. Returns the error with which the barrier
+   * must fail if there is evidence that it doesn't cover the master's writes.
+   */
+  readonly findUnprotected?: (
+    caller: BarrierCaller,
+    files: ShipStatus["unprotectedFiles"],
+    signal: AbortSignal,
+  ) => Promise<Error | undefined>;
+  /**
+   * Called before the master restarts while its replies are refused. They must never be delivered,
+   * because their writes may have died with the process.
+   */
+  readonly repliesVoid?: () => void;
   readonly quarantined?: (directory: string) => void;
   /** Reports the age of the last ping that the successor has answered. */
   readonly grantAged?: (ageMs: number) => void;

@@ -2,7 +2,7 @@ import { messageOf, MetaMasterError } from "../base/errors.ts";
 import type { CachedBarrier } from "./cached-barrier.ts";
 import type { CheckpointReason } from "../replica/ship/ship-types.ts";
 import type { Position } from "../log/format/entry.ts";
-import { leads, notPrimary, type BarrierScope } from "./rules/acknowledgement.ts";
+import { leads, notPrimary, type BarrierCaller } from "./rules/acknowledgement.ts";
 import { Backoff } from "../base/concurrency/backoff.ts";
 import { KnownTerms } from "./known-terms.ts";
 import type { MemberContext, MemberMemory } from "./member-context.ts";
@@ -225,10 +225,10 @@ export class Member {
   /**
    * Resolves when everything that the master wrote before the call is durable. Rejects with
    * `NotPrimary` if this member is not the primary or can't prove it. It also rejects with
-   * `BarrierFailed`, or with the reason if the term ends first.
+   * `BarrierFailed` or `WritesUnprotected`, or with the reason if the term ends first.
    */
-  async barrier(signal: AbortSignal, scope: BarrierScope = "Configured"): Promise<Barrier> {
-    return await this.#writingTerm().barrier(signal, scope);
+  async barrier(signal: AbortSignal, caller: BarrierCaller = "Call"): Promise<Barrier> {
+    return await this.#writingTerm().barrier(signal, caller);
   }
 
   /**

@@ -1,4 +1,5 @@
 import { expect, test } from "@jest/globals";
+import { problemFrom } from "../../../../sidecar/src/base/testing/test-problems.ts";
 import { described, member } from "../../testing/test-status.ts";
 
 test.each([
@@ -18,3 +19,10 @@ test.each([
     expect(described([primary])["Ready"]).toMatch(ready);
   },
 );
+
+test("a primary that refuses unprotected writes is not ready", () => {
+  const problems = [problemFrom("Shipping", "WritesUnprotected", "The master maps index.")];
+  const acknowledgedWrites = { durable: false, reason: "MappedFile" };
+  const primary = member(0, "Primary", { problems, acknowledgedWrites });
+  expect(described([primary])["Ready"]).toMatch(/^False WritesNotDurable .*no write.*maps index/);
+});

@@ -366,14 +366,20 @@ function missingPort({ spec }: V1Service, slices: readonly V1EndpointSlice[]): n
 }
 
 /**
- * Returns an outage if the primary's writes don't reach the bucket. The status is False if writes
- * are known to wait for the bucket. Otherwise it is Unknown, because the master may still
- * acknowledge them.
+ * Returns an outage if the primary's writes don't reach the bucket, or it refuses them as
+ * unprotected. The status is False if writes are known to wait. Otherwise it is Unknown, because
+ * the master may still acknowledge them.
  */
 function bucketOutage(state: ClusterState, primary: Member): Outage | undefined {
   if (onlyCheckpointsFail(primary)) return undefined;
 
   const { name, report } = primary;
+  const refusal = report?.problems?.find(({ code }) => code === "WritesUnprotected");
+  if (refusal !== undefined) {
+    const message = `${name} is primary, but acknowledges no write. ${refusal.message}`;
+    return { status: "False", reason: "WritesNotDurable", message };
+  }
+
   const bucket = bucketReachable(state);
   const error =
     bucket.status === "False"

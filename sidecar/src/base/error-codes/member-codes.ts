@@ -258,4 +258,11 @@ export const memberErrorCodes = {
     remedy:
       "The member retries by itself. In a pod, check that the container metamaster-watchdog runs, and read its log.",
   },
+  WritesUnprotected: {
+    kind: "transient",
+    meaning:
+      "The primary acknowledges no write, because it has evidence that a failover could lose it. The message names the file or option.",
+    remedy:
+      "Remove the cause that the message describes. Barriers then succeed again by themselves.",
+  },
 } satisfies Catalog;

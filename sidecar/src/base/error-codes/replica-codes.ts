@@ -253,4 +253,11 @@ export const replicaErrorCodes = {
     remedy:
       "Nothing to do. The primary steps down, and repairs the WAL before its master starts again.",
   },
+  WritesDelayed: {
+    kind: "transient",
+    meaning:
+      "New writes have waited for more than 2 s for the upload of extra files. The message names the largest.",
+    remedy:
+      "If a failover doesn't need the file, add it to `exclude`, or create it outside the data directory.",
+  },
 } satisfies Catalog;

@@ -20,18 +20,18 @@ const objections: readonly (readonly [Partial<PrimaryFacts>, string])[] = [
   [{ bucketProblem: new Error("an object is lost") }, "BarrierFailed"],
 ];
 
-test.each(["Configured", "Existing"] as const)("a primary acknowledges %s databases", (scope) => {
-  expect(barrierRefusal(leading, scope, { absent: undefined })).toBeUndefined();
+test.each(["Reply", "Sync", "Call"] as const)("a primary acknowledges a %s", (caller) => {
+  expect(barrierRefusal(leading, caller, { absent: undefined })).toBeUndefined();
 });
 
-test("only a barrier for the configured databases needs all of them", () => {
-  expect(barrierRefusal(leading, "Existing", { absent })).toBeUndefined();
-  expect(barrierRefusal(leading, "Configured", { absent })).toMatchObject({ cause: absent });
+test("only the barrier of a sync succeeds while a database is missing", () => {
+  expect(barrierRefusal(leading, "Sync", { absent })).toBeUndefined();
+  expect(barrierRefusal(leading, "Call", { absent })).toMatchObject({ cause: absent });
 });
 
 test.each(objections)("%j refuses every barrier", (change, code) => {
-  for (const scope of ["Configured", "Existing"] as const) {
-    expect(barrierRefusal({ ...leading, ...change }, scope, { absent: undefined })).toMatchObject({
+  for (const caller of ["Reply", "Sync", "Call"] as const) {
+    expect(barrierRefusal({ ...leading, ...change }, caller, { absent: undefined })).toMatchObject({
       code,
     });
   }
@@ -49,7 +49,7 @@ test.each(objections)("%j counts after the wait, not before it", async (change, 
         return { position: { slot: 7, chain: "" }, waitedMs: 2, absent: undefined };
       },
     };
-    return barrier(primary, "Configured", signal);
+    return barrier(primary, "Call", signal);
   };
   await expect(across(leading, { ...leading, ...change })).rejects.toMatchObject({ code });
   await expect(across({ ...leading, ...change }, leading)).resolves.toMatchObject({ waitedMs: 2 });

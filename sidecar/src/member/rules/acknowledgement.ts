@@ -19,10 +19,16 @@ import type { RoleState } from "../role-board.ts";
  */
 
 /**
- * The databases that a barrier covers. With `Configured`, the barrier is refused if there is no
- * database, or if one that `databases` lists is missing, because the master may write elsewhere.
+ * Who asks for a barrier: the proxy of `OnReply`, the library of `OnSync`, or a caller of `POST
+ * /v1/barrier`.
  */
-export type BarrierScope = "Configured" | "Existing";
+export type BarrierCaller = "Reply" | "Sync" | "Call";
+
+/** What a barrier has found while it waited. */
+interface Findings extends Pick<ShippedCut, "absent"> {
+  /** `WritesUnprotected`, if this barrier is known not to cover the master's writes. */
+  readonly unprotected?: Error | undefined;
+}
 
 /** What a primary knows at one moment. */
 export interface PrimaryFacts {
@@ -52,12 +58,13 @@ export function leads({
 /**
  * Returns the error with which a barrier must fail although its writes are stored, or undefined if
  * they may be acknowledged (rule 19 in docs/protocol.md). The member must still lead, its master
- * must use the replicated databases, and the bucket must have all that a restore needs.
+ * must use the replicated databases in a way that the barrier covers, and the bucket must have all
+ * that a restore needs.
  */
 export function barrierRefusal(
   facts: PrimaryFacts,
-  scope: BarrierScope,
-  { absent }: Pick<ShippedCut, "absent">,
+  caller: BarrierCaller,
+  { absent, unprotected }: Findings,
 ): unknown {
   if (!facts.role.writable) return notPrimary(facts.member, facts.role);
   if (!leads(facts)) return leadershipUnproven(facts.epoch);
@@ -67,8 +74,9 @@ export function barrierRefusal(
       `The master has failed: ${facts.placement.reason}.`,
     );
   }
-  if (absent !== undefined && scope === "Configured") return barrierFailed(absent);
-  return facts.bucketProblem && barrierFailed(facts.bucketProblem);
+  // The master may write elsewhere while a database is missing. But it needs syncs to create one.
+  if (absent !== undefined && caller !== "Sync") return barrierFailed(absent);
+  return facts.bucketProblem ? barrierFailed(facts.bucketProblem) : unprotected;
 }
 
 /** Builds the `NotPrimary` error for a barrier on a member whose master may not write. */

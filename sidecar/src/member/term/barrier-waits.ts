@@ -10,6 +10,9 @@ const GAP_MS_MAX = 20_000;
  */
 const ROUND_TRIP_MS_MAX = 20;
 
+/** How long a caller may pause before it repeats a refused barrier, and still count as waiting. */
+const REFUSED_PAUSE_MS_MAX = 10_000;
+
 /** Records how long barriers keep their callers waiting. Times are monotonic. */
 export class BarrierWaits {
   readonly #clock: Clock;
@@ -17,6 +20,8 @@ export class BarrierWaits {
   /** The barriers in progress, oldest first. */
   readonly #waiting = new Set<{ readonly sinceMs: number }>();
   #slowEndedMs = -Infinity;
+  /** Until when the caller of the last refused barrier counts as waiting. */
+  #refusedUntilMs = -Infinity;
   /** `totalMs` at the time `#countedUntilMs`. */
   #countedMs = 0;
   #countedUntilMs = 0;
@@ -51,8 +56,21 @@ export class BarrierWaits {
    * Returns the total time in which any barrier was waiting, including short gaps between barriers.
    */
   get totalMs(): number {
-    const runningMs = this.isAnyWaiting ? this.#clock.monotonicMs() - this.#countedUntilMs : 0;
-    return this.#countedMs + runningMs;
+    return this.#countedMs + this.#uncountedMs(this.#clock.monotonicMs());
+  }
+
+  /** Returns the waiting time since `#countedUntilMs`, without short gaps between barriers. */
+  #uncountedMs(nowMs: number): number {
+    const untilMs = this.isAnyWaiting ? nowMs : Math.min(nowMs, this.#refusedUntilMs);
+    return Math.max(0, untilMs - this.#countedUntilMs);
+  }
+
+  /**
+   * Records that a barrier in progress is about to be refused. A caller that keeps repeating it
+   * counts like one that waits for a single slow barrier.
+   */
+  recordRefusal(): void {
+    this.#refusedUntilMs = this.#clock.monotonicMs() + REFUSED_PAUSE_MS_MAX;
   }
 
   /** Awaits `barrier` and returns its result. Records the time as a wait, even if it rejects. */
@@ -78,15 +96,18 @@ export class BarrierWaits {
    * Adds the time since the last call to the total, if a barrier was waiting or the gap was short.
    */
   #countUntil(nowMs: number): void {
-    const uncountedMs = nowMs - this.#countedUntilMs;
-    if (this.isAnyWaiting || uncountedMs < this.#roundTripMs) this.#countedMs += uncountedMs;
+    const gapMs = nowMs - this.#countedUntilMs;
+    this.#countedMs += gapMs < this.#roundTripMs ? gapMs : this.#uncountedMs(nowMs);
     this.#countedUntilMs = nowMs;
   }
 
-  /** Whether a single barrier has taken `slowMs`, and was still waiting at or after `sinceMs`. */
+  /**
+   * Whether a single barrier has taken `slowMs` or was refused, and was still waiting at or after
+   * `sinceMs`.
+   */
   wasSlowSince(sinceMs: number): boolean {
     const [oldest] = this.#waiting;
     const waitedMs = this.#clock.monotonicMs() - (oldest?.sinceMs ?? Infinity);
-    return waitedMs >= this.#slowMs || this.#slowEndedMs >= sinceMs;
+    return waitedMs >= this.#slowMs || Math.max(this.#slowEndedMs, this.#refusedUntilMs) >= sinceMs;
   }
 }

@@ -2,7 +2,7 @@ import { exponentialBackoff } from "../../base/concurrency/backoff.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { ShippedCut } from "../../replica/ship/ship-types.ts";
-import { barrierRefusal, type BarrierScope, type PrimaryFacts } from "../rules/acknowledgement.ts";
+import { barrierRefusal, type BarrierCaller, type PrimaryFacts } from "../rules/acknowledgement.ts";
 
 /** The result of a successful barrier. */
 export interface Barrier {
@@ -24,24 +24,27 @@ export interface Primary {
    * files are damaged or the master has lost durable writes.
    */
   ship(signal: AbortSignal): Promise<ShippedCut>;
+  /** See `MemberHooks.findUnprotected`. */
+  findUnprotected?(caller: BarrierCaller, signal: AbortSignal): Promise<Error | undefined>;
 }
 
 /**
  * Waits until everything that the master wrote before the call is durable, and then checks that
  * this primary may still acknowledge it (rule 19 in docs/protocol.md). Rejects with `NotPrimary`,
- * `BarrierFailed`, or the reason for the end of the term.
+ * `BarrierFailed`, `WritesUnprotected`, or the reason for the end of the term.
  */
 export async function barrier(
   primary: Primary,
-  scope: BarrierScope,
+  caller: BarrierCaller,
   signal: AbortSignal,
 ): Promise<Barrier> {
   const wait = new Scope(signal, primary.signal);
   try {
     const shipped = await primary.ship(wait.signal);
+    const unprotected = await primary.findUnprotected?.(caller, wait.signal);
     // Check only after the wait, during which leadership may expire, or be renewed by the new
     // entry.
-    const refusal = barrierRefusal(primary.facts, scope, shipped);
+    const refusal = barrierRefusal(primary.facts, caller, { absent: shipped.absent, unprotected });
     if (refusal !== undefined) throw refusal;
     return { position: shipped.position, waitedMs: shipped.waitedMs };
   } finally {

@@ -8,7 +8,7 @@ import type { MemberDeps, Replication } from "../member-deps.ts";
 import type { RoleBoard } from "../role-board.ts";
 import type { StatusRecord } from "../status/status-record.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
-import { leads, type BarrierScope, type PrimaryFacts } from "../rules/acknowledgement.ts";
+import { leads, type BarrierCaller, type PrimaryFacts } from "../rules/acknowledgement.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
 import type { Holds } from "../rules/stopwatch.ts";
 import { isEnding, phaseLimitMs, type Phase } from "../rules/term-phases.ts";
@@ -38,6 +38,12 @@ import { SubstituteCheck } from "./substitute-check.ts";
  * entry was appended and no bytes were uploaded.
  */
 const silentTimeouts = 10;
+
+/**
+ * The longest time for which a barrier may be reused. Some evidence of unprotected writes, such as
+ * a memory mapping, changes no file, so only the next barrier can act on it.
+ */
+const REUSE_MS_MAX = 100;
 
 const lossReasons: Readonly<Record<Exclude<LeadershipEnd["reason"], "Stopped">, string>> = {
   Fenced: "another member claimed",
@@ -121,6 +127,8 @@ export class Term implements Primary, Holds {
   /** When data of this epoch last became durable or, during `open`, an upload last advanced. */
   #progressMs = -Infinity;
   readonly #waits: BarrierWaits;
+  /** The last result of `findUnprotected` for each caller, in this run of the master. */
+  readonly #refusals = new Map<BarrierCaller, Error | undefined>();
   /** When new WAL became durable last, monotonic. */
   wroteMs = -Infinity;
   /** When the master last passed a health check that barriers had delayed, monotonic. */
@@ -417,7 +425,10 @@ export class Term implements Primary, Holds {
    */
   notifyMasterStarting(): void {
     this.shipper.recordMasterStart();
-    this.#context.deps.hooks?.masterStarting?.(this.isShipped);
+    const { hooks } = this.#context.deps;
+    if (this.#refusals.get("Reply") !== undefined) hooks?.repliesVoid?.();
+    this.#refusals.clear();
+    hooks?.masterStarting?.(this.isShipped);
   }
 
   /**
@@ -435,14 +446,32 @@ export class Term implements Primary, Holds {
 
   /**
    * Waits until everything that the master wrote before the call is durable and may be
-   * acknowledged, and records the wait. Rejects with `NotPrimary`, `BarrierFailed`, or the reason
-   * for the end of the term. See rules/acknowledgement.ts.
+   * acknowledged, and records the wait. Rejects with `NotPrimary`, `BarrierFailed`,
+   * `WritesUnprotected`, or the reason for the end of the term. See rules/acknowledgement.ts.
    */
-  async barrier(signal: AbortSignal, scope: BarrierScope): Promise<Barrier> {
-    const answer = await this.#waits.measure(barrier(this, scope, signal));
+  async barrier(signal: AbortSignal, caller: BarrierCaller): Promise<Barrier> {
+    const answer = await this.#waits.measure(barrier(this, caller, signal));
     this.#context.deps.hooks?.acknowledged?.(answer.waitedMs);
     this.#recordFirstWrite();
     return answer;
+  }
+
+  /**
+   * Returns the error for a barrier that is known not to cover the master's writes, or undefined.
+   * Such an error counts as a wait for a barrier, because a restart of the master would not help.
+   */
+  async findUnprotected(caller: BarrierCaller, signal: AbortSignal): Promise<Error | undefined> {
+    const { hooks, master } = this.#context.deps;
+    const found = await hooks?.findUnprotected?.(
+      caller,
+      this.shipper.status.unprotectedFiles,
+      signal,
+    );
+    // Some evidence disappears with the master's process, but the writes are still unprotected.
+    const error = master.running ? found : (found ?? this.#refusals.get(caller));
+    this.#refusals.set(caller, error);
+    if (error !== undefined) this.#waits.recordRefusal();
+    return error;
   }
 
   /**
@@ -507,7 +536,8 @@ export class Term implements Primary, Holds {
     if ((placement?.place ?? "Inside") !== "Inside") return { files: [], leadershipMs: 0 };
     // A successor may be named at any moment, and `hold-replies` would not know its deadline.
     const maxMs = this.succession ? this.#context.config.successor.detectionMs / 3 : Infinity;
-    return { files: this.shipper.changingFiles(), leadershipMs: Math.min(leadershipMs, maxMs) };
+    const files = this.shipper.changingFiles();
+    return { files, leadershipMs: Math.min(leadershipMs, maxMs, REUSE_MS_MAX) };
   }
 
   /**

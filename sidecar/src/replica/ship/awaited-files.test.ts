@@ -1,14 +1,19 @@
 import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { afterEach, expect, test } from "@jest/globals";
+import { SystemClock } from "../../base/system/system-clock.ts";
 import { eventually } from "../testing/replica-world.ts";
+import { AwaitedFiles } from "./checkpoint/awaited-files.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
 
 const MIB = 1024 ** 2;
 
-let bench: Bench;
-afterEach(() => bench.close());
+let bench: Bench | undefined;
+afterEach(async () => {
+  await bench?.close();
+  bench = undefined;
+});
 
 test.each([
   { what: "a large file", path: "export.tar", others: [] },
@@ -32,5 +37,21 @@ test.each([
 
   bucket.open();
   await barrier;
-  await eventually(() => bench.shipper.status.awaitedFile === undefined);
+  await eventually(() => bench?.shipper.status.awaitedFile === undefined);
+});
+
+test.each([
+  { what: "a large file", sizes: [MIB], ms: 2001, isProblem: true },
+  { what: "a large file", sizes: [MIB], ms: 2000, isProblem: false },
+  { what: "the last of several small files", sizes: [MIB / 2, MIB / 2], ms: 3000, isProblem: true },
+  { what: "a small file", sizes: [MIB - 1], ms: 60_000, isProblem: false },
+])("a wait of $ms ms for $what is a problem: $isProblem", ({ sizes, ms, isProblem }) => {
+  let nowMs = 0;
+  const awaited = new AwaitedFiles(Object.assign(new SystemClock(), { monotonicMs: () => nowMs }));
+  for (const [index, size] of sizes.entries()) awaited.add(`${index}.tar`, size);
+  awaited.remove("1.tar");
+  nowMs = ms;
+  expect(awaited.problem !== undefined).toBe(isProblem);
+  awaited.endRound();
+  expect(awaited.problem).toBeUndefined();
 });

@@ -248,6 +248,23 @@ test("`syncfs` ships a write through a mapping, and reads no file that has reste
   expect(await syncAll()).toEqual({ read: 0, uploaded: 0 });
 });
 
+test.each([
+  { what: "its header", chunks: [0], missesWrites: undefined },
+  { what: "a long range from its start", chunks: [0, 1, 2, 3, 4, 5], missesWrites: undefined },
+  { what: "its header and a page in its middle", chunks: [0, 100], missesWrites: true },
+])(
+  "of a large file that grows and changes $what, barriers miss writes: $missesWrites",
+  async ({ chunks, missesWrites }) => {
+    await start(randomBytes(200 * CHUNK));
+    write(200 * CHUNK, "a new page");
+    for (const index of chunks) write(index * CHUNK, "overwritten");
+    await bench.barrier();
+    expect(await isShipped()).toBe(true);
+    const named = [{ path: "journal", reason: "TooLarge", missesWrites }];
+    expect(bench.shipper.status.unprotectedFiles).toEqual(named);
+  },
+);
+
 test("a file that is too large is named, and barriers follow its sequential writer", async () => {
   await start(1000 * CHUNK);
   write(0, randomBytes(2 * BLOCK));
@@ -260,6 +277,7 @@ test("a file that is too large is named, and barriers follow its sequential writ
     expect((await cost()).read).toBeLessThan(20 * CHUNK);
     expect(await isShipped()).toBe(true);
   }
+  expect(bench.shipper.status.unprotectedFiles).toEqual([{ path: "journal", reason: "TooLarge" }]);
   write(500 * CHUNK, "elsewhere");
   await bench.barrier();
   expect(await isShipped()).toBe(false);

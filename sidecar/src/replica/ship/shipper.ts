@@ -121,6 +121,7 @@ export class PrimaryShipper implements Shipper {
     const problems = deps.problems.childUntil(signal);
     problems.watch("Shipping", () => this.#absentError);
     problems.watch("Verification", () => this.#files.use.doubt?.error);
+    problems.watch("Upload", () => this.#delayError);
     problems.watch("Disk", () => this.#files.linkError);
 
     this.writer = writer;
@@ -447,6 +448,15 @@ export class PrimaryShipper implements Shipper {
     const { absent } = this.#files;
     const isStarting = this.#deps.clock.monotonicMs() - this.#startedMs < CREATION_MS_MAX;
     return isStarting ? undefined : absent;
+  }
+
+  /**
+   * The error to report while writes wait for large extra files. It is undefined during the first
+   * upload of the databases, which the status reports by itself.
+   */
+  get #delayError(): Error | undefined {
+    const { problem } = this.#uploader.awaited;
+    return problem && this.#newTables.status.firstUpload === undefined ? problem : undefined;
   }
 
   /**

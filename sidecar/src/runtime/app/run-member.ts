@@ -11,6 +11,7 @@ import { hostNames } from "../../base/system/host-names.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
 import { runTask } from "../../base/concurrency/run-task.ts";
 import { Problems } from "../../base/problems.ts";
+import { BarrierGuard } from "../durability/barrier-guard.ts";
 import { MasterInspector, type MasterInspectorDeps } from "../durability/master-inspector.ts";
 import { SyncServer } from "../durability/sync-server.ts";
 import type { LiveConfig } from "../config/live-config.ts";
@@ -170,6 +171,11 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
       acknowledged: (waitedMs) => {
         metrics.recordBarrier(waitedMs);
         served.recordBarrier();
+      },
+      findUnprotected: async (caller, files, signal) =>
+        await served.guard?.findRefusal(caller, files, signal),
+      repliesVoid: () => {
+        for (const proxy of served.proxies) proxy.resetClients();
       },
       grantAged: (ageMs) => metrics.recordGrantAge(ageMs, system.clock.wallMs()),
       successorDropped: () => metrics.recordSuccessorDrop(),
@@ -337,7 +343,7 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
   if (config.durability !== "OnSync") return undefined;
   return new SyncServer(syncSocketOf(config), {
     ...masterFilesOf(run),
-    barrier: (signal) => served.member.barrier(signal, "Existing"),
+    barrier: (signal) => served.member.barrier(signal, "Sync"),
     whileMasterWaits: (wait) => served.member.whileMasterWaits(wait),
     onFileSynced: (inode, isMapping) => served.member.recordFileSync(inode, isMapping),
     manifestOf: (directory) => new CurrentFile(system.fs, directory).statManifest(),
@@ -347,14 +353,26 @@ function makeSyncServer(run: ServedRun): SyncServer | undefined {
 
 /**
  * Starts the background inspection of the master's process and files. The status uses the findings
- * to say whether acknowledged writes are protected.
+ * to say whether acknowledged writes are protected, and barriers fail if they show the opposite.
  */
 function startMasterInspector(run: ServedRun): void {
-  const { served, inBackground } = run;
+  const { config, system, problems, served, inBackground } = run;
   const inspector = new MasterInspector(masterFilesOf(run));
   served.inspector = inspector;
   served.board.onRole(() => inspector.serving.notify());
   inBackground((signal) => inspector.run(served.checks, signal));
+
+  const guard = new BarrierGuard({
+    clock: system.clock,
+    inspector,
+    durability: config.durability,
+    hasStarted: () => served.member.status.masterStart?.elapsedMs === undefined,
+  });
+  served.guard = guard;
+  problems.childUntil().watch("Shipping", () => {
+    if (!served.board.state.writable) return undefined;
+    return guard.problem(served.member.status.ship?.unprotectedFiles ?? []);
+  });
 }
 
 /**

@@ -11,6 +11,7 @@ import {
 import { putDefaults } from "../../log/slot-put.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import { BarrierEvidence } from "../durability/barrier-evidence.ts";
+import type { BarrierGuard } from "../durability/barrier-guard.ts";
 import type { DirectConnections } from "../durability/direct-connections.ts";
 import type { MasterInspector } from "../durability/master-inspector.ts";
 import { protectionOf, type Verdict } from "../durability/protection.ts";
@@ -86,8 +87,11 @@ export class RunningMember implements ServedMember {
   members: ServedMember["members"];
   /** Inspects the master's process and files. */
   inspector: Pick<MasterInspector, "latest" | "recordMasterStart"> | undefined;
+  /** Refuses barriers that would acknowledge unprotected writes. */
+  guard: Pick<BarrierGuard, "findRefusal" | "recordMasterStart"> | undefined;
   /** The proxies in front of the master's ports. Empty without `durability: OnReply`. */
-  proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "quiesce">[] = [];
+  proxies: readonly Pick<ReplyProxy, "isListening" | "hasReplied" | "quiesce" | "resetClients">[] =
+    [];
   /** Answers the master's syncs. Only with `durability: OnSync`. */
   syncServer: Pick<SyncServer, "verdict" | "recordMasterStart"> | undefined;
   /**
@@ -173,7 +177,7 @@ export class RunningMember implements ServedMember {
     const isInDoubt = !isShipped && state !== "Protected" && state !== "Idle";
     this.#unprotectedRestartMs = isInDoubt ? this.#clock.monotonicMs() : undefined;
     this.syncServer?.recordMasterStart(isShipped);
-    for (const each of [this.inspector, this.#barriers, this.direct, this.replies]) {
+    for (const each of [this.inspector, this.guard, this.#barriers, this.direct, this.replies]) {
       each?.recordMasterStart();
     }
   }

@@ -80,8 +80,10 @@ export class MasterInspector {
   readonly #files: SyncedFiles;
   /** The parsed OPTIONS files by path. They can be cached because RocksDB never changes one. */
   #options = new Map<string, { readonly isManual: boolean; readonly families: string[] }>();
-  /** Counts the master's starts, so that an inspection that overlaps a restart is discarded. */
-  #startCount = 0;
+  /** Numbers the inspections in the order in which they begin. */
+  #begun = 0;
+  /** Inspections up to this number began before `latest` did, or before the master's last start. */
+  #outdated = 0;
   /** Notify it when the master begins to serve, so that the status doesn't wait for a tick. */
   readonly serving = new Notify();
   /** The last result, or undefined if the master was not inspected since its last start. */
@@ -96,7 +98,7 @@ export class MasterInspector {
    * Discards all findings, including those of a running inspection, because the master restarts.
    */
   recordMasterStart(): void {
-    this.#startCount++;
+    this.#outdated = this.#begun;
     this.latest = undefined;
     this.#options = new Map();
   }
@@ -115,14 +117,21 @@ export class MasterInspector {
       const isDue = --ticksLeft <= 0 || this.latest?.hasDatabase !== true;
       if (!isDue || !this.#deps.isServing()) return;
 
-      const run = this.#startCount;
-      const found = await this.inspect();
-      if (run === this.#startCount) this.latest = found;
+      await this.update();
       ticksLeft = TICKS_BETWEEN_CHECKS;
     };
 
     const task: Task = { source: "Verification", name: "inspect the master", work, pause };
     return runTask(task, { ...this.#deps, problems }, signal);
+  }
+
+  /** Inspects the master, and stores the findings in `latest` unless they are outdated by then. */
+  async update(): Promise<void> {
+    const number = ++this.#begun;
+    const found = await this.inspect();
+    if (number <= this.#outdated) return;
+    this.#outdated = number;
+    this.latest = found;
   }
 
   /**
@@ -158,7 +167,8 @@ export class MasterInspector {
     }
 
     const logs = [...outside].filter((path) => isWalOrManifest(path));
-    const options = await this.#readOptions(directories);
+    const locked = new Set(holders.map(({ path }) => path));
+    const options = await this.#readOptions(directories, locked);
     const wasOpened = holders.length > 0 || this.latest?.hasDatabase === true;
     return {
       ...options,
@@ -203,8 +213,14 @@ export class MasterInspector {
     return this.#files.identify({ ...file, kind, isDeleted: false, born: 0n });
   }
 
-  /** Reads and caches the newest OPTIONS file of each database, and returns the risky options. */
-  async #readOptions(directories: readonly string[]): Promise<OptionFindings> {
+  /**
+   * Reads and caches the newest OPTIONS file of each database, and returns the risky options.
+   * `locked` has the paths of the `LOCK` files that a process holds.
+   */
+  async #readOptions(
+    directories: readonly string[],
+    locked: ReadonlySet<string>,
+  ): Promise<OptionFindings> {
     const { fs, dataDirectory } = this.#deps;
     const known = this.#options;
     this.#options = new Map();
@@ -227,7 +243,9 @@ export class MasterInspector {
       this.#options.set(path, options);
 
       const database = posix.relative(dataDirectory, directory) || ".";
-      if (options.isManual) manualWalFlush.push(database);
+      // A database beside those that the master has open may be an old copy.
+      const mayBeWritten = locked.size === 0 || locked.has(posix.join(directory, "LOCK"));
+      if (options.isManual && mayBeWritten) manualWalFlush.push(database);
       filteredMerges.push(...options.families.map((family) => `${family} in ${database}`));
     }
     return { hasDatabase, manualWalFlush, filteredMerges };

@@ -90,7 +90,7 @@ export const DURABILITY_REASONS = {
   ],
   FileTooLarge: [
     "Unprotected",
-    "The master writes to FILES. Such a file is too large to compare at each barrier, and the library of `durability: OnSync` doesn't see all these writes. Appends and sequential writes are durable at once, but other writes only after minutes. Configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
+    "The master writes to FILES. Such a file is too large to compare at each barrier, and the library of `durability: OnSync` doesn't see all these writes. Appends and sequential writes are durable at once, but other writes only after minutes. Use `durability: OnSync` with ordinary writes, or configure files of at most 128 MiB. If a failover doesn't need a file, add it to `exclude`.",
   ],
   FileNameUnsupported: [
     "Unprotected",
@@ -155,10 +155,10 @@ export function protectionOf(
   const state = isUnknown ? "Unknown" : usual;
   const message = hasLapsed
     ? `No synced write was seen since the master changed ${formatNames(files)} without protection. If it does that repeatedly, the status will say what to do.`
-    : text
-        .replace("{WHERE}", WHERE[waitFor])
-        .replace("{OR_REPLY}", replyAdvice(inspection))
-        .replace("FILES", () => formatNames(files));
+    : withFiles(
+        text.replace("{WHERE}", WHERE[waitFor]).replace("{OR_REPLY}", replyAdvice(inspection)),
+        files,
+      );
   const causes = reason === "NeverSyncs" && inspection ? unheldSyncs(inspection) : blind;
 
   const all = inspection === undefined ? [] : inspectionCautions(inspection);
@@ -166,7 +166,7 @@ export function protectionOf(
   if (reason === "OnReply" && files.length > 0) cautions.push(noWalWarning(files));
   for (const [why, caution] of Object.entries(fileCautionTemplates(reason))) {
     if (caution !== false && named(why).length > 0) {
-      cautions.push(caution.replace("FILES", () => formatNames(named(why))));
+      cautions.push(withFiles(caution, named(why)));
     }
   }
 
@@ -345,6 +345,11 @@ function inspectionCautions({ outside, filteredMerges, hidden }: Inspection): st
     );
   }
   return cautions;
+}
+
+/** Replaces the placeholder `FILES` in a text with these names. */
+export function withFiles(text: string, files: readonly string[]): string {
+  return text.replace("FILES", () => formatNames(files));
 }
 
 /**

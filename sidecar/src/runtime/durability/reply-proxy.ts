@@ -69,6 +69,8 @@ export class ReplyProxy {
   /** This proxy's own scope of problems, so that it doesn't clear those of another port's proxy. */
   readonly #problems: Problems;
   #hasReplied = false;
+  /** The scope of the latest `#serve`. */
+  #serving: Scope | undefined;
 
   constructor(config: ReplyProxyConfig, deps: ReplyProxyDeps) {
     this.#config = config;
@@ -123,6 +125,11 @@ export class ReplyProxy {
     await this.#deps.clock.sleep(SETTLE_MS);
   }
 
+  /** Resets all clients, so that no held reply is delivered. The proxy then listens again. */
+  resetClients(): void {
+    this.#serving?.abort(new Error("the held replies must not be delivered"));
+  }
+
   /**
    * Runs the proxy while this member is a writable primary, so that clients and load balancers find
    * the primary by connecting. Restarts the proxy program if it fails, except after `quiesce`.
@@ -147,6 +154,7 @@ export class ReplyProxy {
    */
   async #serve(roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const scope = new Scope(signal);
+    this.#serving = scope;
     const stopWatching = roles.onRole(({ writable, reason }) => {
       if (!writable) scope.abort(new MetaMasterError("NotPrimary", reason));
     });

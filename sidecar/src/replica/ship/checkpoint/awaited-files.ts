@@ -1,5 +1,11 @@
 import type { AwaitedFile } from "../../../../../api/src/status.ts";
 import type { Clock } from "../../../base/clock.ts";
+import { MetaMasterError } from "../../../base/errors.ts";
+
+/** A longer wait for extra files is a problem. */
+const WAIT_SECONDS_MAX = 2;
+/** If a round has waited long for fewer bytes, the bucket is the cause and not the files. */
+const LARGE_BYTES = 1 << 20;
 
 /**
  * Tracks the extra files that the current round still has to read or upload. No later write becomes
@@ -11,6 +17,8 @@ export class AwaitedFiles {
   readonly #sizes = new Map<string, number>();
   /** When the round began to wait for its first file, monotonic. */
   #sinceMs: number | undefined;
+  /** The total size of the files of the current plan, including those that are done. */
+  #plannedBytes = 0;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -19,6 +27,7 @@ export class AwaitedFiles {
   /** Records that the round waits for this file. The round's first file starts the timer. */
   add(path: string, bytes: number): void {
     this.#sinceMs ??= this.#clock.monotonicMs();
+    this.#plannedBytes += bytes - (this.#sizes.get(path) ?? 0);
     this.#sizes.set(path, bytes);
   }
 
@@ -30,11 +39,12 @@ export class AwaitedFiles {
   /** Forgets the files of an outdated plan. The time keeps running, because writes still wait. */
   beginPlan(): void {
     this.#sizes.clear();
+    this.#plannedBytes = 0;
   }
 
   /** Forgets all files, and resets the timer. */
   endRound(): void {
-    this.#sizes.clear();
+    this.beginPlan();
     this.#sinceMs = undefined;
   }
 
@@ -51,5 +61,16 @@ export class AwaitedFiles {
 
     const seconds = (this.#clock.monotonicMs() - this.#sinceMs) / 1000;
     return { ...largest, otherFiles: this.#sizes.size - 1, seconds };
+  }
+
+  /** Returns the error `WritesDelayed` while large files have held up the round for too long. */
+  get problem(): Error | undefined {
+    const file = this.#plannedBytes >= LARGE_BYTES ? this.largest : undefined;
+    if (file === undefined || file.seconds <= WAIT_SECONDS_MAX) return undefined;
+    const files = file.otherFiles === 0 ? file.path : `${file.path} and other files`;
+    return new MetaMasterError(
+      "WritesDelayed",
+      `No new write has become durable for more than ${WAIT_SECONDS_MAX} s, because the primary must first upload ${files}. Until then barriers wait, and a failover loses the writes that had none.`,
+    );
   }
 }

@@ -20,6 +20,7 @@ import {
 } from "../../../log/format/chunks.ts";
 import type { Chunk, ChunkChange, Digest, Patch } from "../../../log/format/entry.ts";
 import type { ChunkedFile } from "../../../log/format/image-state.ts";
+import { sameFile } from "../../disk/files/extra-files.ts";
 import { CutOutdated } from "../source/cut.ts";
 import type { FileChanges } from "../source/extra-file-changes.ts";
 import type { ChunkRange, ListedFile, WriteList } from "../source/write-list.ts";
@@ -81,6 +82,8 @@ export class ChunkPlan {
   readonly #file: Pick<ChunkedFile, "size" | "chunkBytes">;
   readonly #blockBytes: number;
   readonly #found: ChunkChange[] = [];
+  /** The chunks whose old bytes the master has changed in place. */
+  readonly #overwritten = new Set<number>();
   /** The chunks that were compared, or will be. */
   readonly #chosen = new Set<number>();
   readonly #buffers: Uint8Array[] = [];
@@ -107,6 +110,9 @@ export class ChunkPlan {
     const listed = { handle, chunkBytes: known.chunkBytes, size };
     const written = state === "unchanged" ? undefined : await list?.plan(listed);
     if (state !== "unchanged") changes.setListed(written !== undefined, state === "replaced");
+    const isPartial =
+      state !== "replaced" && !changes.isListed && changes.isTooLarge(chunkCount(this.#file));
+    const likely = isPartial ? new Set(this.#likelyChunks()) : undefined;
     this.#chooseChunks(written);
 
     let compared = 0;
@@ -121,6 +127,7 @@ export class ChunkPlan {
       });
     }
 
+    if (likely !== undefined) changes.hasScatteredWrites ||= await this.#hasScatteredWrites(likely);
     const found = this.#found.toSorted((left, right) => left.index - right.index);
     if (changes.isListed && state !== "replaced") await this.#checkList(listed);
     this.#pruneBlockDigests(found);
@@ -172,8 +179,7 @@ export class ChunkPlan {
    * if all are known. Without it a changed file is compared whole, unless it is too large.
    */
   #chooseChunks(written: ReadonlyMap<number, ChunkRange> | undefined): void {
-    const { known, changes, state, folded } = this.#input;
-    const { size, chunkBytes } = this.#file;
+    const { changes, state, folded } = this.#input;
     const { due } = changes;
     for (const index of [...folded, ...(due?.chunks ?? [])]) this.#queue(index);
 
@@ -182,15 +188,35 @@ export class ChunkPlan {
     if (written !== undefined) return this.#queueWritten(written);
     if (!changes.isTooLarge(chunkCount(this.#file))) return this.#queueAll();
 
-    // Compare only where writes are likely: at the start, at recent changes, before holes, and from
-    // the old end on.
-    const last = Math.floor(Math.max(0, Math.min(size, known.size) - 1) / chunkBytes);
+    for (const index of this.#likelyChunks()) this.#queue(index);
+  }
+
+  /**
+   * Returns the chunks that a barrier compares in a file that is too large: at the start, at recent
+   * changes, before holes, and from the old end on.
+   */
+  #likelyChunks(): number[] {
+    const { known, changes } = this.#input;
+    const { size, chunkBytes } = this.#file;
     const ends = [...known.chunks.keys()].filter((index) => !known.chunks.has(index + 1));
-    for (const index of [0, ...changes.recent, ...ends.slice(-DATA_ENDS_MAX)]) {
-      this.#queue(index);
-      this.#queue(index + 1);
-    }
-    for (let index = last; index < chunkCount(this.#file); index++) this.#queue(index);
+    const starts = [0, ...changes.recent, ...ends.slice(-DATA_ENDS_MAX)];
+    const likely = starts.flatMap((index) => [index, index + 1]);
+    const last = Math.floor(Math.max(0, Math.min(size, known.size) - 1) / chunkBytes);
+    for (let index = last; index < chunkCount(this.#file); index++) likely.push(index);
+    return likely;
+  }
+
+  /**
+   * Returns whether this plan has found overwritten chunks that a barrier would have missed,
+   * because neither they nor their overwritten neighbors before them are among the `likely` ones.
+   */
+  async #hasScatteredWrites(likely: ReadonlySet<number>): Promise<boolean> {
+    const { handle, stat } = this.#input;
+    const missed = [...this.#overwritten].filter(
+      (index) => !likely.has(index) && !this.#overwritten.has(index - 1),
+    );
+    // A fast sequential writer can pass the likely chunks during the reads, but only in one place.
+    return missed.length > 1 || (missed.length === 1 && sameFile(stat, await handle.stat()));
   }
 
   /**
@@ -349,6 +375,7 @@ export class ChunkPlan {
       else this.#queueAll();
     }
     changes.isOverwritten ||= !isRewritten;
+    if (!isRewritten) this.#overwritten.add(index);
   }
 
   /**

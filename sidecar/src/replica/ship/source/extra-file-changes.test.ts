@@ -55,3 +55,15 @@ test("the master's end costs no read of the journals that it has rotated", () =>
   const compared = comparedAtEnd([swept, old, unlisted, newest]);
   expect(compared.map(({ writtenMs }) => writtenMs)).toEqual([3, 2]);
 });
+
+test("a file with scattered writes lacks none once the sweeps after its last write have ended", () => {
+  const changes = new FileChanges();
+  changes.hasScatteredWrites = true;
+  changes.recordWrite(0, false);
+  let nowMs = 0;
+  for (; changes.mayLackWrites && nowMs < 600_000; nowMs += 1000) changes.sweep(200, 32, nowMs);
+  expect([nowMs > 60_000, nowMs < 90_000]).toEqual([true, true]);
+
+  changes.recordWrite(nowMs, false);
+  expect(changes.mayLackWrites).toBe(true);
+});

@@ -43,6 +43,8 @@ export class FileChanges {
   isWritten = false;
   /** The master has overwritten bytes that the log had. */
   isOverwritten = false;
+  /** The master has overwritten a chunk that barriers skip, because the file is too large. */
+  hasScatteredWrites = false;
   /** A copy in the log may have bytes that are newer than its cut. */
   wasMixed = false;
   /** At the file's last change, its write list had all writes to it. */
@@ -109,6 +111,14 @@ export class FileChanges {
    */
   isUnprotected(count: number): boolean {
     return this.#wasUnlisted && this.isTooLarge(count);
+  }
+
+  /**
+   * Returns true if the master was seen to write where a barrier doesn't look, and the sweeps after
+   * its last write have not finished. Appends and sequential writes never cause that.
+   */
+  get mayLackWrites(): boolean {
+    return this.hasScatteredWrites && this.#sweep !== undefined;
   }
 
   /**

@@ -55,6 +55,8 @@ export interface UnprotectedFile {
     | "Unreadable"
     | "NoWal"
     | "NoOwnWal";
+  /** With `TooLarge`: barriers were seen to miss the master's writes, and may lack one now. */
+  readonly missesWrites?: true;
 }
 
 /** An extra file as it was when it was last shipped. */
@@ -386,7 +388,11 @@ export class ShippedExtraFiles {
   get unprotected(): UnprotectedFile[] {
     return [...this.#changes]
       .flatMap(([path, changes]): UnprotectedFile[] => {
-        if (changes.isUnprotected(this.#chunkCountOf(path))) return [{ path, reason: "TooLarge" }];
+        if (changes.isUnprotected(this.#chunkCountOf(path))) {
+          return [
+            { path, reason: "TooLarge", ...(changes.mayLackWrites && { missesWrites: true }) },
+          ];
+        }
         return changes.wasMixed ? [{ path, reason: "ChangesWhileRead" }] : [];
       })
       .toSorted((left, right) => (left.path < right.path ? -1 : 1));

@@ -53,7 +53,7 @@ export function makeProxies(run: ProxiesDeps): readonly ReplyProxy[] {
 
   const barrier = async (signal: AbortSignal): Promise<CachedBarrier> => {
     const { member } = served;
-    await member.barrier(signal);
+    await member.barrier(signal, "Reply");
     return member.cachedBarrier();
   };
   return config.proxy.map(

@@ -1,0 +1,108 @@
+import type { Clock } from "../../base/clock.ts";
+import { withDeadline } from "../../base/concurrency/deadline.ts";
+import { sharedCall } from "../../base/concurrency/shared-call.ts";
+import type { BarrierCaller } from "../../member/rules/acknowledgement.ts";
+import type { MasterInspector } from "./master-inspector.ts";
+import type { UnprotectedFiles } from "./protection.ts";
+import { refusalOf } from "./refusals.ts";
+
+/** How long a barrier waits for an inspection. One that hangs is no evidence against the master. */
+const INSPECTION_MS_MAX = 10_000;
+/** How often the master is inspected again while a finding refuses barriers. */
+const RECHECK_MS = 1000;
+/** How long the status reports a refused call of the barrier, if its cause remains. */
+const CALL_REPORTED_MS = 60_000;
+
+/** The caller that asks for a barrier for each write, by the setting `durability`. */
+const CALLERS = { OnReply: "Reply", OnSync: "Sync", Async: undefined } as const;
+
+interface BarrierGuardDeps {
+  readonly clock: Clock;
+  readonly inspector: Pick<MasterInspector, "latest" | "update">;
+  readonly durability: keyof typeof CALLERS;
+  /** Returns whether the master has passed a health check since its last start. */
+  readonly hasStarted: () => boolean;
+}
+
+type Stage = "Starting" | "Serving";
+
+/** What the guard remembers of one run of the master. Times are monotonic. */
+class Run {
+  /** The last stage in which a barrier has had the master inspected with its database open. */
+  inspectedIn: Stage | undefined;
+  inspectedMs = -Infinity;
+  refusedCallMs = -Infinity;
+}
+
+/**
+ * Applies the table in refusals.ts to each barrier, and makes sure that it has an inspection of the
+ * running master to go by.
+ */
+export class BarrierGuard {
+  readonly #deps: BarrierGuardDeps;
+  readonly #update: (signal: AbortSignal) => Promise<void>;
+  #run = new Run();
+
+  constructor(deps: BarrierGuardDeps) {
+    this.#deps = deps;
+    this.#update = sharedCall(deps.clock, 0, () => deps.inspector.update());
+  }
+
+  /** Forgets the master's previous run. Call it before each start. */
+  recordMasterStart(): void {
+    this.#run = new Run();
+  }
+
+  /**
+   * Returns the error with which this barrier must fail, or undefined. Rejects only if `signal`
+   * aborts.
+   *
+   * The first barrier of a start inspects the master, and so does the first after that start. The
+   * periodic inspection may come too late, or too early to find all databases and their new
+   * options. A barrier also inspects the master if the cause of a refusal may be gone.
+   */
+  async findRefusal(
+    caller: BarrierCaller,
+    files: UnprotectedFiles,
+    signal: AbortSignal,
+  ): Promise<Error | undefined> {
+    const { clock, inspector, hasStarted } = this.#deps;
+    const run = this.#run;
+    const mayBeGone =
+      clock.monotonicMs() - run.inspectedMs >= RECHECK_MS &&
+      refusalOf(caller, { inspection: inspector.latest, files: [] }) !== undefined;
+    const stage = run.inspectedIn === "Serving" || hasStarted() ? "Serving" : "Starting";
+    if (run.inspectedIn !== stage || mayBeGone) await this.#inspect(stage, signal);
+
+    const refusal = refusalOf(caller, { inspection: inspector.latest, files });
+    if (refusal !== undefined && caller === "Call") run.refusedCallMs = clock.monotonicMs();
+    return refusal;
+  }
+
+  /**
+   * Returns the error for the status while barriers are refused, or else undefined. A master that
+   * never calls the barrier has no problem with `Async`.
+   */
+  problem(files: UnprotectedFiles): Error | undefined {
+    const { clock, inspector, durability } = this.#deps;
+    const wasCallRefused = clock.monotonicMs() - this.#run.refusedCallMs < CALL_REPORTED_MS;
+    const caller = CALLERS[durability] ?? (wasCallRefused ? "Call" : undefined);
+    return caller && refusalOf(caller, { inspection: inspector.latest, files });
+  }
+
+  /** Has the master inspected now. Rejects only if `signal` aborts. */
+  async #inspect(stage: Stage, signal: AbortSignal): Promise<void> {
+    const { clock, inspector } = this.#deps;
+    const run = this.#run;
+    try {
+      const limit = { clock, ms: INSPECTION_MS_MAX, signal, what: "inspecting the master" };
+      await withDeadline(limit, this.#update);
+      if (inspector.latest?.hasDatabase === true) run.inspectedIn = stage;
+    } catch {
+      signal.throwIfAborted();
+      // The periodic inspection meets the error again, and the status reports `NotInspected`.
+      run.inspectedIn = stage;
+    }
+    run.inspectedMs = clock.monotonicMs();
+  }
+}
