@@ -55,11 +55,13 @@ export function proxyTests(program: () => string): void {
   /** Called for every request; the default master answers in upper case. */
   let answer: (request: string, socket: Socket) => void;
   let sent: number;
+  let servesStandby: boolean;
   const sockets: Socket[] = [];
 
   beforeEach(async () => {
     barriers = [];
     sent = 0;
+    servesStandby = false;
     answer = (request, socket) => {
       sent += request.length;
       socket.write(request.toUpperCase());
@@ -81,6 +83,9 @@ export function proxyTests(program: () => string): void {
         logger: silent,
         problems,
         program: program(),
+        get servesStandby() {
+          return servesStandby;
+        },
         barrier: (signal) =>
           new Promise<CachedBarrier>((resolve, reject) => {
             const unknown = { files: [], leadershipMs: 0 };
@@ -143,6 +148,40 @@ export function proxyTests(program: () => string): void {
     barriers[1]?.resolve();
     await until(() => received() === "ONETWO");
   });
+
+  test.each([
+    ["Promoting", false],
+    ["Primary", true],
+  ] as const)(
+    "a hot standby's clients need no barrier, and are reset when it is %s",
+    async (...row) => {
+      const [role, writable] = row;
+      servesStandby = true;
+      roles.enter("Standby", "following");
+      await untilProgramEnded();
+      const reader = await client();
+      reader.socket.write("read");
+      await until(() => reader.received() === "READ");
+      expect([barriers, proxy.isListening]).toEqual([[], false]);
+
+      // This request reaches the master after the change, so it could be a write.
+      answer = (request, socket) => {
+        roles.enter(role, "taking over", { epoch: 2, writable });
+        socket.write(request.toUpperCase());
+      };
+      reader.socket.write("write");
+      await until(reader.closed);
+      expect(reader.received()).toBe("READ");
+
+      roles.enter("Primary", "serving", { epoch: 2, writable: true });
+      await until(() => proxy.isListening);
+      const writer = await client();
+      answer = (request, socket) => socket.write(request.toUpperCase());
+      writer.socket.write("write");
+      await until(() => barriers.length === 1);
+      expect(writer.received()).toBe("");
+    },
+  );
 
   test("the pieces of a long reply share barriers, and short replies don't wait for each other", async () => {
     const pieces = 300;

@@ -354,12 +354,12 @@ test("the API server accepts ports that don't conflict with the sidecar", async 
   const initContainers = [{ ...container("first"), ports: [{ containerPort: 1, protocol: null }] }];
   const changes = { containers, initContainers, hostNetwork: false, tolerations: null };
   const applied = await apply(
-    variant(
-      "ports",
-      Object.fromEntries(
+    variant("ports", {
+      "spec.durability": "Async",
+      ...Object.fromEntries(
         Object.entries(changes).map(([key, value]) => [`spec.template.spec.${key}`, value]),
       ),
-    ),
+    }),
   );
   const [master] = resource.parse(applied).spec.template.spec.containers;
   expect(master?.ports).toEqual(ports);

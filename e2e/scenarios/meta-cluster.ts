@@ -1,4 +1,5 @@
 import { statusHeaders } from "../../api/src/status-token.ts";
+import { WITHOUT_PROXY_AND_TAILS } from "../../operator/src/testing/test-cluster.ts";
 import type { Json } from "../cluster/api-reader.ts";
 import { nodeNamed, type Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { accessKey, secretKey, type StoreServer } from "../servers/server.ts";
@@ -15,12 +16,6 @@ const CALL_MS = 5000;
 export const LEASE_MS = 15_000;
 export const SIDECAR_PORT = 8400;
 export const MASTER_PORT = 8080;
-/** What a scenario gets unless it chooses otherwise. The example master calls the barrier. */
-const WITHOUT_PROXY_AND_TAILS = {
-  durability: "Async",
-  barrier: { waitFor: "Bucket" },
-  restoreInPlace: "Allow",
-};
 
 /** Installs or upgrades the operator with helm. `values` are like `replicas=1`. */
 export async function installOperator(

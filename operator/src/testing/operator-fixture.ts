@@ -12,6 +12,7 @@ import { SystemClock } from "../../../sidecar/src/base/system/system-clock.ts";
 import { withSharedConnections } from "../kube/connections.ts";
 import { Operator } from "../operator.ts";
 import { FakePods } from "./fake-pods.ts";
+import { WITHOUT_PROXY_AND_TAILS } from "./test-cluster.ts";
 
 export type { Json };
 
@@ -108,6 +109,8 @@ export class OperatorFixture {
     cluster["spec"] = {
       ...(cluster["spec"] as Json),
       bucket: { url: `s3://my-bucket/${namespace}/${name}` },
+      // The fake sidecars report these settings.
+      ...WITHOUT_PROXY_AND_TAILS,
       ...spec,
     };
     await this.create(cluster);

@@ -1,9 +1,13 @@
 import { resource, type MetaMasterCluster, type ObjectMeta } from "../../../crds/src/index.ts";
 
-/**
- * A valid cluster named `meta` that uses neither the proxy nor tails, with other values in its spec
- * and metadata.
- */
+/** What the spec of a test has, unless that test chooses otherwise. It also allows an undo. */
+export const WITHOUT_PROXY_AND_TAILS = {
+  durability: "Async",
+  barrier: { waitFor: "Bucket" },
+  restoreInPlace: "Allow",
+};
+
+/** A valid cluster named `meta`, with other values in its spec and metadata. */
 export function testCluster(
   spec: object = {},
   metadata: Partial<ObjectMeta> = {},
@@ -16,9 +20,7 @@ export function testCluster(
       bucket: { url: "s3://bucket/meta" },
       template: { spec: { containers: [{ name: "master", image: "m" }] } },
       volumeClaimTemplate: { spec: { resources: { requests: { storage: "1Gi" } } } },
-      durability: "Async",
-      barrier: { waitFor: "Bucket" },
-      restoreInPlace: "Allow",
+      ...WITHOUT_PROXY_AND_TAILS,
       ...spec,
     },
   }) as MetaMasterCluster;

@@ -125,6 +125,13 @@ export const appErrorCodes = {
     meaning: "The master refuses the connections of the sidecar's proxy.",
     remedy: "Check that the master has started, and that it listens on `proxy[0].master`.",
   },
+  MasterUnsuited: {
+    kind: "invalid",
+    meaning:
+      "`metamaster init` or the check before a cutover has found that `durability: OnReply` can't protect the master's writes. No cluster was initialized.",
+    remedy:
+      "Remove the cause, or choose another `durability`: `OnSync` if the master syncs each write, or `Async` if it calls the barrier or a failover may lose the last writes.",
+  },
   MemberUnreachable: {
     kind: "transient",
     meaning: "The local member does not answer over HTTP.",
@@ -137,13 +144,6 @@ export const appErrorCodes = {
       "A command of the kubectl plugin stopped, because the member's container has too little free memory.",
     remedy:
       "Stop other commands in this pod, or raise the memory limit of the container `metamaster`. Or run `metamaster` on another machine that can read the bucket.",
-  },
-  MasterUnsuited: {
-    kind: "invalid",
-    meaning:
-      "`metamaster init` or the check before a cutover has found that `durability: OnReply` can't protect the master's writes. No cluster was initialized.",
-    remedy:
-      "Remove the cause, or choose another `durability`: `OnSync` if the master syncs each write, or `Async` if it calls the barrier or a failover may lose the last writes.",
   },
   NativeCodeMissing: {
     kind: "invalid",

@@ -75,7 +75,7 @@ function httpIssues({ http }: Config): PlainIssue[] {
   const issues: PlainIssue[] = [];
   if (!isLoopback(http.address.host)) {
     const message =
-      "must be a loopback address, because it accepts changes; set http.remoteAddress to let other machines read status and metrics";
+      "must be a loopback address, because it accepts changes; set http.remoteAddress to let other machines read the role and metrics";
     issues.push({ path: ["http", "address"], message });
   }
   if (http.tlsDirectory !== undefined && http.remoteAddress === undefined) {

@@ -481,7 +481,7 @@ export const configSchema = z.strictObject({
         parseListenAddress,
       ).prefault("127.0.0.1:8401"),
       remoteAddress: parsed<Address>(
-        "Address at which other machines can read status, metrics and probes, such as `*:8400` for all addresses. Without it, only this machine can reach the HTTP API.",
+        "Address at which other machines can read the role, metrics and probes, such as `*:8400` for all addresses. Without it, only this machine can reach the HTTP API.",
         "host:port",
         parseListenAddress,
       ).optional(),

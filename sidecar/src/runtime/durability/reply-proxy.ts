@@ -46,7 +46,12 @@ export interface ReplyProxyDeps extends Pick<NativeRepliesDeps, "onConnection" |
   readonly program: string;
   /** Keeps the proxy closed while the master listens beyond loopback. Undefined in a pod. */
   readonly exposure?: Pick<MasterExposure, "check" | "onExposed"> | undefined;
+  /** Clients also read from the master while this member is a standby. */
+  readonly servesStandby?: boolean;
 }
+
+/** What the proxy does with replies. Those of a standby pass, because its master can't write. */
+type Mode = "Hold" | "Pass" | "Closed";
 
 /**
  * Stands between the clients and a master that does not call the barrier, while this member is
@@ -61,6 +66,7 @@ export class ReplyProxy {
   readonly #replies: NativeReplies;
   /** Set while the proxy serves. */
   #failures: ClientFailures | undefined;
+  #mode: Mode = "Closed";
   #isListening = false;
   /**
    * The master is being stopped, so no client is served until this member next becomes writable.
@@ -93,7 +99,7 @@ export class ReplyProxy {
     });
   }
 
-  /** Returns whether clients can connect to the proxy. */
+  /** Returns whether clients can connect to the proxy of a writable primary. */
   get isListening(): boolean {
     return this.#isListening;
   }
@@ -132,38 +138,52 @@ export class ReplyProxy {
 
   /**
    * Runs the proxy while this member is a writable primary, so that clients and load balancers find
-   * the primary by connecting. Restarts the proxy program if it fails, except after `quiesce`.
-   * Returns when `signal` aborts.
+   * the primary by connecting. With `servesStandby` it also runs on a standby, and resets those
+   * clients before the master may write. Restarts the proxy program if it fails, except after
+   * `quiesce`. Returns when `signal` aborts.
    */
   async run(roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const stopWatching = roles.onRole(({ writable }) => {
       if (!writable) this.#isQuiet = false;
     });
     while (!signal.aborted) {
-      const { writable, version } = roles.state;
-      if (writable && !this.#isQuiet) await this.#serve(roles, signal);
-      else await roles.after(version, signal).catch(() => undefined);
+      const mode = this.#modeOf(roles.state);
+      if (mode === "Pass" || (mode === "Hold" && !this.#isQuiet)) {
+        await this.#serve(mode, roles, signal);
+      } else {
+        await roles.after(roles.state.version, signal).catch(() => undefined);
+      }
     }
     stopWatching();
   }
 
+  #modeOf({ role, writable }: RoleBoard["state"]): Mode {
+    if (writable) return "Hold";
+    return role === "Standby" && this.#deps.servesStandby === true ? "Pass" : "Closed";
+  }
+
   /**
-   * Runs the proxy program until this member is no longer writable, the master is exposed, or
-   * `signal` aborts. After a failure it reports a problem, pauses for a second, and returns so that
-   * the caller can retry. It also pauses and returns if the master is exposed from the start.
+   * Runs the proxy program until this member's role no longer fits `mode`, the master is exposed,
+   * or `signal` aborts. After a failure it reports a problem, pauses for a second, and returns so
+   * that the caller can retry. It also pauses and returns if the master is exposed from the start.
    */
-  async #serve(roles: RoleBoard, signal: AbortSignal): Promise<void> {
+  async #serve(mode: Mode, roles: RoleBoard, signal: AbortSignal): Promise<void> {
     const scope = new Scope(signal);
     this.#serving = scope;
-    const stopWatching = roles.onRole(({ writable, reason }) => {
-      if (!writable) scope.abort(new MetaMasterError("NotPrimary", reason));
+    const stopWatching = roles.onRole((state) => {
+      if (this.#modeOf(state) === mode) return;
+      scope.abort(new MetaMasterError("NotPrimary", state.reason));
     });
-    this.#failures = new ClientFailures(this.#config.master, this.#deps, scope.signal);
+    this.#mode = mode;
+    // A standby's master may refuse clients, for example while it loads its state.
+    if (mode === "Hold") {
+      this.#failures = new ClientFailures(this.#config.master, this.#deps, scope.signal);
+    }
 
     const { clock, exposure } = this.#deps;
     let stopWatchingExposure: (() => void) | undefined;
     try {
-      if (!roles.state.writable) return;
+      if (this.#modeOf(roles.state) !== mode) return;
       if ((await exposure?.check()) === true) {
         await pause(clock, LISTEN_RETRY_MS, scope.signal);
         return;
@@ -172,11 +192,11 @@ export class ReplyProxy {
 
       await this.#replies.serve(async () => {
         const server = await this.#listen();
-        if (this.#isQuiet) {
+        if (mode === "Hold" && this.#isQuiet) {
           server.close();
           throw new Error("the master is being stopped");
         }
-        this.#isListening = true;
+        this.#isListening = mode === "Hold";
         this.#hasReplied = false;
         this.#problems.clear("Proxy");
         return server;
@@ -213,6 +233,10 @@ export class ReplyProxy {
    * while which files are unchanged, later replies may reuse this barrier.
    */
   async #waitUntilDurable(signal: AbortSignal): Promise<CachedBarrier> {
+    // The signal aborts as soon as the role changes, so this member is still a standby.
+    signal.throwIfAborted();
+    if (this.#mode === "Pass") return NOT_REUSABLE;
+
     // The master may have opened its port after the last check. If it is exposed, `signal` aborts.
     if (!this.#hasReplied) await this.#deps.exposure?.check();
 

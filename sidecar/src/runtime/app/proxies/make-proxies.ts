@@ -65,6 +65,8 @@ export function makeProxies(run: ProxiesDeps): readonly ReplyProxy[] {
         barrier,
         program: REPLY_PROGRAM,
         exposure,
+        // On a machine, a load balancer may take an open port for the sign of the primary.
+        servesStandby: isInPod && config.gate === "RoleAware",
         // A pod that has only IPv6 can't connect a remote client to 127.0.0.1. On a machine, the
         // same port of ::1 could belong to another program.
         fallbackHosts: isInPod && each.master.host === "127.0.0.1" ? ["::1"] : [],
