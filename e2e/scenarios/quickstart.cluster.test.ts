@@ -147,7 +147,6 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
     });
     expect(switched).toMatch(new RegExp(`^${target} is primary after`));
     expect(await outputOf(plugin, "checkpoint", "meta")).toContain("checkpoint written at slot");
-    await checkHistoryCommands(cluster, plugin, target);
     const undo = () =>
       plugin.run("restore", "meta", "--in-place", "--time", new Date().toISOString());
     expect((await undo()).err).toContain("restoreInPlace: Allow");
@@ -157,6 +156,7 @@ scenario("kubectl metamaster shows, controls and reports the cluster", async () 
       return result.err.includes("restoreInPlace") ? undefined : result;
     });
     expect(plan.out).toMatch(/^This returns the cluster meta to slot \d+.*Nothing was changed/s);
+    await checkHistoryCommands(cluster, plugin, target);
     const refused = await plugin.run("accept-loss", "meta");
     expect(refused.err).toContain("AcceptLossRefused");
     // After a failed command, `kubectl exec` prints a line of its own, which the plugin hides.
