@@ -129,6 +129,8 @@ async function startOnReply(name: string, layout: Layout): Promise<Pod & { url: 
   if (name === "alpha") writeFileSync(join(member.data, "something to adopt"), "x");
 
   const master = [process.execPath, KV_MASTER, "--db", oldJournal(), "--port", `${port}`];
+  // In a pod, unlike on a machine, the master may listen on all addresses.
+  master.push("--host", "0.0.0.0");
   // Without the variable, the example master doesn't call the barrier itself.
   const command = withMounts(member, layout, ["env", "METAMASTER_URL=", ...master]);
   return { ...startPod(member, command), url: `http://127.0.0.1:${listen}` };

@@ -287,9 +287,9 @@ export class RunningMember implements ServedMember {
    */
   get #replyVerdict(): Verdict {
     const { proxies } = this;
-    if (!proxies.every(({ isListening }) => isListening)) return { reason: "MasterStarting" };
     const clients = this.direct?.clients ?? [];
     if (clients.length > 0) return { reason: "DirectClients", files: clients };
+    if (!proxies.every(({ isListening }) => isListening)) return { reason: "MasterStarting" };
     const replies = proxies.some(({ hasReplied }) => hasReplied) ? this.replies : undefined;
     return replies?.verdict ?? { reason: "NoReplyYet" };
   }

@@ -45,7 +45,7 @@ export const DURABILITY_REASONS = {
   ],
   MasterStarting: [
     "Unknown",
-    "The master is starting, or has opened no database in the data directory.",
+    "The master is starting, or has opened no database in the data directory. With `OnReply`, an error of the proxy can also be the cause.",
   ],
   NoSyncYet: [
     "Idle",
