@@ -55,3 +55,23 @@ test.each([
   awaited.endRound();
   expect(awaited.problem).toBeUndefined();
 });
+
+test.each([
+  { roundMs: 1500, pauseMs: 0, isProblem: true },
+  { roundMs: 1500, pauseMs: 1000, isProblem: false },
+  { roundMs: 900, pauseMs: 0, isProblem: false },
+])(
+  "rounds of $roundMs ms for a growing file, $pauseMs ms apart, are a problem: $isProblem",
+  ({ roundMs, pauseMs, isProblem }) => {
+    let nowMs = 0;
+    const clock = Object.assign(new SystemClock(), { monotonicMs: () => nowMs });
+    const awaited = new AwaitedFiles(clock);
+    for (let round = 0; round < 5; round++) {
+      awaited.endRound();
+      nowMs += pauseMs;
+      awaited.add("export.tar", MIB);
+      nowMs += roundMs;
+    }
+    expect(awaited.problem !== undefined).toBe(isProblem);
+  },
+);

@@ -6,6 +6,8 @@ import { MetaMasterError } from "../../../base/errors.ts";
 const WAIT_SECONDS_MAX = 2;
 /** If a round has waited long for fewer bytes, the bucket is the cause and not the files. */
 const LARGE_BYTES = 1 << 20;
+/** A round that reaches its files this soon after the previous one continues the same wait. */
+const NEXT_ROUND_MS_MAX = 1000;
 
 /**
  * Tracks the extra files that the current round still has to read or upload. No later write becomes
@@ -19,6 +21,8 @@ export class AwaitedFiles {
   #sinceMs: number | undefined;
   /** The total size of the files of the current plan, including those that are done. */
   #plannedBytes = 0;
+  /** When the last round with large files began to wait for them, and when it ended. */
+  #previous = { sinceMs: -Infinity, endedMs: -Infinity };
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -44,6 +48,9 @@ export class AwaitedFiles {
 
   /** Forgets all files, and resets the timer. */
   endRound(): void {
+    if (this.#sinceMs !== undefined && this.#plannedBytes >= LARGE_BYTES) {
+      this.#previous = { sinceMs: this.#sinceMs, endedMs: this.#clock.monotonicMs() };
+    }
     this.beginPlan();
     this.#sinceMs = undefined;
   }
@@ -63,14 +70,21 @@ export class AwaitedFiles {
     return { ...largest, otherFiles: this.#sizes.size - 1, seconds };
   }
 
-  /** Returns the error `WritesDelayed` while large files have held up the round for too long. */
+  /** Returns the error `WritesDelayed` while large files have held up writes for too long. */
   get problem(): Error | undefined {
     const file = this.#plannedBytes >= LARGE_BYTES ? this.largest : undefined;
-    if (file === undefined || file.seconds <= WAIT_SECONDS_MAX) return undefined;
+    if (file === undefined || this.#sinceMs === undefined) return undefined;
+
+    // A file that is still being written takes several rounds. The writes of this round have been
+    // waiting since the previous one began.
+    const continues = this.#sinceMs - this.#previous.endedMs < NEXT_ROUND_MS_MAX;
+    const sinceMs = continues ? this.#previous.sinceMs : this.#sinceMs;
+    if (this.#clock.monotonicMs() - sinceMs <= 1000 * WAIT_SECONDS_MAX) return undefined;
+
     const files = file.otherFiles === 0 ? file.path : `${file.path} and other files`;
     return new MetaMasterError(
       "WritesDelayed",
-      `No new write has become durable for more than ${WAIT_SECONDS_MAX} s, because the primary must first upload ${files}. Until then barriers wait, and a failover loses the writes that had none.`,
+      `New writes need more than ${WAIT_SECONDS_MAX} s to become durable, because the primary must first upload ${files}. Until then barriers wait, and a failover loses the writes that had none.`,
     );
   }
 }
