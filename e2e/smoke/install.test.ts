@@ -49,20 +49,20 @@ test.each(["lib/metamaster/data/CURRENT", "bin/metamaster"])(
   },
 );
 
-/** Runs the installed `init` in a new directory, with writes. `variables` are the master's. */
-async function init(name: string, ...variables: string[]): Promise<string> {
+/** Runs the installed `init` with these options in a new directory, and sends the master writes. */
+async function init(name: string, ...options: string[]): Promise<string> {
   const cwd = join(cluster.root, name);
   const port = await freePort();
   mkdirSync(join(cwd, "bucket"), { recursive: true });
-  const master = [
-    "env",
-    ...variables,
-    process.execPath,
-    KV_MASTER,
-    "--db=data/meta",
-    `--port=${port}`,
+  const master = [process.execPath, KV_MASTER, "--db=data/meta", `--port=${port}`];
+  const args = [
+    "init",
+    "--data=data",
+    `--bucket=file://${cwd}/bucket`,
+    ...options,
+    "--",
+    ...master,
   ];
-  const args = ["init", "--data=data", `--bucket=file://${cwd}/bucket`, "--", ...master];
   const running = run(join(cluster.root, "bin/metamaster"), args, {
     cwd,
     env: { ...process.env, TMPDIR: cwd },
@@ -74,17 +74,19 @@ async function init(name: string, ...variables: string[]): Promise<string> {
   const write = async (): Promise<boolean> =>
     (await tryPut(`http://127.0.0.1:${port}`, "key", "value")) === 200 &&
     notes.includes("Writes are arriving");
-  await until("`init` has seen writes", write, { details: () => notes });
-  running.child.stdin?.write("\n");
+  const hasExited = (): boolean => running.child.exitCode !== null;
+  const isDone = async (): Promise<boolean> => hasExited() || (await write());
+  await until("`init` has seen writes", isDone, { details: () => notes });
+  if (!hasExited()) running.child.stdin?.write("\n");
   return await ended;
 }
 
-test("without a compiler, `init` founds a cluster only if the master calls the barrier", async () => {
+test("without a compiler, `init` founds a cluster only if the user chooses `Async`", async () => {
   await install(cluster.root);
   rmSync(join(cluster.root, "lib/metamaster/lib/app/dist/sidecar/app/sync-barrier.so"), {
     force: true,
   });
-  expect(await init("calls")).toMatch(/initialized the cluster/);
-  expect(await init("silent", "METAMASTER_URL=")).toMatch(/Install gcc.*\n.*NativeCodeMissing/);
-  expect(existsSync(join(cluster.root, "silent/metamaster.yaml"))).toBe(false);
+  expect(await init("chosen", "--set=durability=Async")).toMatch(/initialized the cluster/);
+  expect(await init("default")).toMatch(/Install gcc.*`durability: Async`.*\n.*NativeCodeMissing/);
+  expect(existsSync(join(cluster.root, "default/metamaster.yaml"))).toBe(false);
 }, 300_000);

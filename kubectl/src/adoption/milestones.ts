@@ -7,7 +7,6 @@ import {
   type Status,
 } from "../../../crds/src/index.ts";
 import { bestTarget } from "../../../operator/src/controller/switchover.ts";
-import { primaryOf } from "../../../operator/src/members/member.ts";
 import type { CommandContext } from "../command-context.ts";
 import { Failure } from "../failure.ts";
 import { findCluster } from "../find-cluster.ts";
@@ -22,7 +21,7 @@ const OPERATOR_SECONDS = 30;
 const MEMBER_START_SECONDS = 20;
 /** The sidecar looks for unprotected clients for some seconds after a master has started. */
 const UNPROTECTED_MS = 20_000;
-/** Asking all members is slower than reading the resource, and the service is up meanwhile. */
+/** Asking all members is slower than reading the resource, so a long wait asks less often. */
 const OBSERVE_PAUSE_MS = 1000;
 
 /**
@@ -67,7 +66,10 @@ export async function waitForPreflight(
   return { cluster, sidecar: { image, pullSecrets: imagePullSecrets } };
 }
 
-/** Waits until clients can reach the first member's master. Its start doesn't count as waiting. */
+/**
+ * Waits until clients can write to the first member's master. Neither its start nor the first
+ * upload counts as waiting.
+ */
 export async function waitForPrimary(
   context: CommandContext,
   name: string,
@@ -75,6 +77,7 @@ export async function waitForPrimary(
 ): Promise<void> {
   const api = await context.api();
   const hint = `The service is down. See why with \`kubectl metamaster logs ${name} ${api.flags}\`, correct the resource, and run this command again. After a change to a ConfigMap, also delete the pod ${name}-0. To see how to return to the plain master, run: kubectl metamaster leave ${name} ${api.flags}`;
+  const observer = new Observer(api, context.clock, name);
   let longestStart = 0;
   await waitUntilDone(
     context,
@@ -87,6 +90,16 @@ export async function waitForPrimary(
         return { text: "Waiting for the operator to start the first member." };
       }
 
+      // A master whose start waits for a sync isn't primary during the upload.
+      const { members } = await observer.observe();
+      const [upload] = members.flatMap(({ report }) => report?.ship?.firstUpload ?? []);
+      if (upload !== undefined) {
+        await context.clock.sleep(OBSERVE_PAUSE_MS);
+        const percent = Math.floor((100 * upload.doneBytes) / Math.max(1, upload.totalBytes));
+        const text = `Uploading the data: ${percent} %. No write is durable until this is done.`;
+        return { text, progress: upload.doneBytes };
+      }
+
       // Only a start that lasts longer than all before is progress, because a master that fails is
       // started again and again.
       longestStart = Math.max(longestStart, status?.masterStart?.elapsedSeconds ?? 0);
@@ -96,8 +109,8 @@ export async function waitForPrimary(
 }
 
 /**
- * Waits until the bucket has the data and a standby can take over, and returns that standby. The
- * first upload doesn't count as waiting, and the standby gets as long again for its download.
+ * Waits until a standby can take over, and returns that standby. Its download doesn't count as
+ * waiting.
  */
 export async function waitForStandby(
   context: CommandContext,
@@ -123,12 +136,6 @@ export async function waitForStandby(
       }
 
       await context.clock.sleep(OBSERVE_PAUSE_MS);
-      const upload = primaryOf(members)?.report?.ship?.firstUpload;
-      if (upload !== undefined) {
-        const percent = Math.floor((100 * upload.doneBytes) / Math.max(1, upload.totalBytes));
-        const text = `Uploading the data: ${percent} %. Writes are not protected until this is done.`;
-        return { text, progress: upload.doneBytes };
-      }
       // A member that downloads reports a problem by itself if it makes no progress.
       const isDownloading = members.some(({ role, hasError }) => role === "Syncing" && !hasError);
       const text = withCause(findCondition(status, "Replicating")?.message ?? "", status);

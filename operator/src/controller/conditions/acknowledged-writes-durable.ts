@@ -25,7 +25,6 @@ const STATUS_BY_REASON = {
   FileTooLarge: "False",
   FileNameUnsupported: "False",
   FileUnreadable: "False",
-  Adopting: "False",
   EarlierRun: "False",
 } as const satisfies Record<string, Value["status"]>;
 
