@@ -229,6 +229,6 @@ test("an invalid configuration exits with 2 and lists every problem with its lin
   expect(refused.err).toMatch(/metamaster\.yaml:1: cluster: expected letters.*, found "a b"/);
   expect(refused.err).toMatch(/metamaster\.yaml:5: bucket\.url: expected s3:.*, found "ftp:/);
   expect(refused.err).toMatch(
-    /metamaster\.yaml:8: failover\.leaseDuration: expected a duration.*, found "0s"/,
+    /metamaster\.yaml:10: failover\.leaseDuration: expected a duration.*, found "0s"/,
   );
 });

@@ -23,6 +23,8 @@ const CHUNK = 4096;
 const BLOCK = CHUNK / 64;
 const SIZE = 200 * CHUNK;
 const NAMED = [{ path: "journal", reason: "TooLarge" }];
+/** The sidecar has also found a write that a barrier would miss without the list. */
+const MISSED = [{ ...NAMED[0], missesWrites: true }];
 /** ext4, XFS and Btrfs. */
 const LISTING_FILE_SYSTEMS = [0xef53, 0x58465342, 0x9123683e];
 
@@ -167,11 +169,11 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     program.stdin.end(when === "before" ? `${unlisted} ${listed}` : `${listed} ${unlisted}`);
     await once(program, "exit");
     await synced();
-    expect(named()).toEqual(NAMED);
+    expect(named()).toEqual(MISSED);
     startProgram();
     await change("pwrite", 0, 20);
     await synced();
-    expect([named(), lists()]).toEqual([NAMED, []]);
+    expect([named(), lists()]).toEqual([MISSED, []]);
   });
 
   test.each([
@@ -275,7 +277,7 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     bench.shipper.startOver(0, new Set([key ?? ""]));
     await bench.barrier();
     await expectShipped();
-    expect(named()).toEqual(NAMED);
+    expect(named()).toEqual(MISSED);
   });
 
   test("with more writes than the list holds, each barrier compares the whole journal", async () => {
@@ -283,7 +285,7 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     for (const chunk of [100, 50, 150]) {
       await change("threads", chunk * CHUNK, LIST_FORMAT.records + 1);
       await synced();
-      expect(named()).not.toContainEqual(NAMED[0]);
+      expect(named()).not.toContainEqual(expect.objectContaining({ reason: "TooLarge" }));
     }
   });
 
