@@ -315,6 +315,7 @@ export const publicFiles = {
     "durability/sync-evidence",
     "durability/sync-listener",
     "durability/synced-files",
+    "durability/text-logs",
     "http/certificate-files",
     "http/member-client",
     "http/wait-limits",

@@ -19,6 +19,8 @@ export type HealthCheck =
        * the connection. Undefined: a connection is enough, as for Kubernetes' `tcpSocket`.
        */
       readonly reactionMs?: number;
+      /** A master that doesn't react is healthy too, if it has accepted the connection by then. */
+      readonly mayStaySilent?: boolean;
     };
 
 /** The result of one health check. */

@@ -165,6 +165,8 @@ export interface MemberHooks {
    * because their writes may have died with the process.
    */
   readonly repliesVoid?: () => void;
+  /** Returns why no client can reach a master that passes its health check, if that is known. */
+  readonly findUnreachable?: () => Promise<string | undefined>;
   readonly quarantined?: (directory: string) => void;
   /** Reports the age of the last ping that the successor has answered. */
   readonly grantAged?: (ageMs: number) => void;

@@ -570,12 +570,21 @@ export class MasterSupervisor {
         (inner) => master.healthy(inner, patience?.ownMs),
       );
       if (!master.running) return this.#failureOfExit(await master.exited());
-      if (ok) return term.probation?.check?.();
+      if (ok) return await this.#checkProbation(term);
       return { cause: isFinal ? "WrongDatabase" : "Unhealthy", reason, isFinal };
     } catch (error) {
       if (!master.running) return this.#failureOfExit(await master.exited());
       return { cause: "Unhealthy", reason: messageOf(error) };
     }
+  }
+
+  /** Returns why clients can't reach a healthy master on probation, or undefined. */
+  async #checkProbation({ probation }: Term): Promise<CheckFailure | undefined> {
+    if (probation === undefined) return undefined;
+    const reason = await this.#deps.deps.hooks?.findUnreachable?.();
+    return reason === undefined
+      ? probation.check?.()
+      : { cause: "Unhealthy", reason, isFinal: true };
   }
 
   /**

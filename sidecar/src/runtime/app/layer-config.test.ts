@@ -19,7 +19,7 @@ test.each([
 test.each([
   ["tcp: localhost:80", { host: "127.0.0.2", port: 9000, reactionMs: 1800 }],
   ["tcp: localhost:81", { host: "localhost", port: 81, reactionMs: 1800 }],
-  ["timeout: 1s", { type: "Tcp", host: "127.0.0.2", port: 9000, reactionMs: 900 }],
+  ["timeout: 1s", { type: "Tcp", host: "127.0.0.2", port: 9000, mayStaySilent: true }],
   ["http: http://store/up?a", { url: "http://127.0.0.2:9000/up?a", headers: { host: "store" } }],
   ["http: http://localhost:81/up", { url: "http://localhost:81/up" }],
 ])("with a proxy on port 80, the check `%s` goes to the master", (check, expected) => {

@@ -247,6 +247,8 @@ function collectorConfigOf(live: Live): CollectorConfig {
  * that the check can report a silent port before it times out.
  */
 const REACTION_SHARE = 0.9;
+/** The same for the default check, which then needs time to read the kernel's table of sockets. */
+const DEFAULT_REACTION_SHARE = 0.7;
 
 /**
  * Translates the settings under `health` into a description of the master's health check, without
@@ -260,11 +262,17 @@ export function healthCheckOf({ health, proxy }: Config): HealthCheck {
   const [command, ...args] = health.exec ?? [];
   if (command !== undefined) return { type: "Exec", command: [command, ...args] };
 
-  if (health.http === undefined) {
-    const { tcp } = health;
-    const address = tcp === undefined ? proxy[0]?.master : (behind(tcp.port) ?? tcp);
-    if (address === undefined) return { type: "None" };
+  if (health.tcp !== undefined) {
+    const address = behind(health.tcp.port) ?? health.tcp;
     return { type: "Tcp", ...address, reactionMs: REACTION_SHARE * health.timeout };
+  }
+
+  if (health.http === undefined) {
+    const address = proxy[0]?.master;
+    if (address === undefined) return { type: "None" };
+    // Nobody has chosen this check, so it must suit a master that ignores a client without requests.
+    const reactionMs = DEFAULT_REACTION_SHARE * health.timeout;
+    return { type: "Tcp", ...address, reactionMs, mayStaySilent: true };
   }
 
   const url = new URL(health.http);

@@ -177,6 +177,7 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
       repliesVoid: () => {
         for (const proxy of served.proxies) proxy.resetClients();
       },
+      findUnreachable: async () => (await served.exposure?.check())?.message,
       grantAged: (ageMs) => metrics.recordGrantAge(ageMs, system.clock.wallMs()),
       successorDropped: () => metrics.recordSuccessorDrop(),
       quarantined: () => metrics.recordQuarantine(),
@@ -367,6 +368,7 @@ function startMasterInspector(run: ServedRun): void {
     inspector,
     durability: config.durability,
     hasStarted: () => served.member.status.masterStart?.elapsedMs === undefined,
+    usesWal: () => served.replies?.hasWalWrite === true,
   });
   served.guard = guard;
   problems.childUntil().watch("Shipping", () => {

@@ -13,11 +13,13 @@ import type { LiveConfig } from "../config/live-config.ts";
 import { BarrierEvidence } from "../durability/barrier-evidence.ts";
 import type { BarrierGuard } from "../durability/barrier-guard.ts";
 import type { DirectConnections } from "../durability/direct-connections.ts";
+import type { MasterExposure } from "../durability/master-exposure.ts";
 import type { MasterInspector } from "../durability/master-inspector.ts";
 import { protectionOf, type Verdict } from "../durability/protection.ts";
 import type { ReplyEvidence } from "../durability/reply-evidence.ts";
 import type { ReplyProxy } from "../durability/reply-proxy.ts";
 import type { SyncServer } from "../durability/sync-server.ts";
+import type { UnproxiedListeners } from "../durability/unproxied-listeners.ts";
 import type { ServedMember } from "../http/served-member.ts";
 import {
   statusDocument,
@@ -82,7 +84,13 @@ export class RunningMember implements ServedMember {
    * Judges whether holding back the master's replies protects its writes. Only with `durability:
    * OnReply`.
    */
-  replies: Pick<ReplyEvidence, "verdict" | "recordShippedWal" | "recordMasterStart"> | undefined;
+  replies:
+    | Pick<ReplyEvidence, "verdict" | "hasWalWrite" | "recordShippedWal" | "recordMasterStart">
+    | undefined;
+  /** Finds a master that listens beyond loopback. Only with `durability: OnReply` on a machine. */
+  exposure: Pick<MasterExposure, "check"> | undefined;
+  /** Finds the master's listeners that have no proxy. Only together with `exposure`. */
+  unproxied: Pick<UnproxiedListeners, "cautions"> | undefined;
   /** Lists the cluster's members. Only without Kubernetes. */
   members: ServedMember["members"];
   /** Inspects the master's process and files. */
@@ -323,7 +331,8 @@ export class RunningMember implements ServedMember {
       files,
       waitFor,
     );
-    return { durable: protection.state === "Protected", ...protection };
+    const cautions = [...protection.cautions, ...(this.unproxied?.cautions ?? [])];
+    return { durable: protection.state === "Protected", ...protection, cautions };
   }
 
   /**

@@ -1,3 +1,4 @@
+import { isIP } from "node:net";
 import { dirname, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { isWithin, excludedBy, globFault } from "../../base/glob.ts";
@@ -40,7 +41,9 @@ export function crossCheck(config: Config, file: string, real: typeof realPath):
  * file to reach the bucket or a running member.
  */
 export function memberIssues({ durability, proxy }: Config): PlainIssue[] {
-  if (durability !== "OnReply" || proxy.length > 0) return [];
+  if (durability !== "OnReply") return [];
+  if (proxy.length > 0) return proxy.flatMap(({ master }, index) => masterIssues(master, index));
+
   const message = [
     "is required with `durability: OnReply`, which is the default. Choose one of these:",
     'To lose no acknowledged write, make the master listen on 127.0.0.1, and send its clients to a proxy: `proxy: [{ listen: "*:8080", master: "127.0.0.1:18080" }]`',
@@ -48,6 +51,13 @@ export function memberIssues({ durability, proxy }: Config): PlainIssue[] {
     "If the master syncs each write before it replies: `durability: OnSync`",
   ].join("\n    - ");
   return [{ path: ["proxy"], message }];
+}
+
+/** Returns a mistake if the master's address in `proxy` is an IP address beyond loopback. */
+function masterIssues({ host }: Address, index: number): PlainIssue[] {
+  if (isIP(host) === 0 || isLoopback(host)) return [];
+  const message = `clients could bypass the proxy at ${host}; make the master listen on 127.0.0.1, and use that address`;
+  return [{ path: ["proxy", index, "master"], message }];
 }
 
 /**
@@ -186,7 +196,9 @@ function databaseIssues(
  */
 function durabilityIssues({ durability, proxy }: Config): PlainIssue[] {
   if (durability !== "OnReply" && proxy.length > 0) {
-    return [{ path: ["proxy"], message: "has no effect without `durability: OnReply`" }];
+    const message =
+      "has no effect without `durability: OnReply`; remove it, let the master listen where its clients connect, and set `health`";
+    return [{ path: ["proxy"], message }];
   }
 
   // The proxy would pass each client on to itself.

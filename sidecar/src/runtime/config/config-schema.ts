@@ -198,7 +198,7 @@ const health = z.strictObject({
   }),
   http: webUrl("URL that returns a status from 200 to 399 if the master is healthy.").optional(),
   tcp: parsed<Address>(
-    "Address of a TCP health check. The check connects and sends no data. A healthy master answers or closes the connection. If no check is set, this defaults to `proxy[0].master`.",
+    "Address of a TCP health check. The check connects and sends no data. A healthy master answers or closes the connection. If no check is set, `proxy[0].master` gets a milder one, for which it is enough that the master accepts the connection.",
     "host:port",
     (value) => parseAddress(value, 1),
   ).optional(),

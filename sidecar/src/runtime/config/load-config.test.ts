@@ -144,7 +144,7 @@ describe("each mistake gets one clear line:", () => {
     [
       "a proxy that holds nothing back",
       `${good}proxy:\n  - listen: "*:80"\n    master: localhost:81\ndurability: Async\n`,
-      "f:9: proxy: has no effect without `durability: OnReply`",
+      "f:9: proxy: has no effect without `durability: OnReply`; remove it, let the master listen where its clients connect, and set `health`",
     ],
     [
       "a certificate that no address uses",
@@ -378,4 +378,18 @@ test("a master with forty ports gets a proxy for each, and needs no health check
   }));
   const { config, warnings } = parse(`${good}proxy: ${JSON.stringify(proxy)}`);
   expect([config.proxy.length, warnings]).toEqual([40, []]);
+});
+
+test.each([
+  ["10.0.0.5", true],
+  ["0.0.0.0", true],
+  ["[2001:db8::1]", true],
+  ["127.0.0.2", false],
+  ["[::1]", false],
+  ["localhost", false],
+])("a member refuses a master at %s: %s", (host, isRefused) => {
+  const loaded = parse(`${good}proxy: [{ listen: "*:80", master: "${host}:81" }]`);
+  const check = () => checkMemberConfig(loaded);
+  if (isRefused) expect(check).toThrow(/proxy\[0\]\.master: clients could bypass/);
+  else expect(check).not.toThrow();
 });

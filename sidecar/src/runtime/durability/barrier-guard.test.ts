@@ -20,7 +20,7 @@ const PLAIN: Inspection = {
 
 /** Returns a guard whose inspections find `master.state`, and a clock that the test sets. */
 function guardOf(state: Partial<Inspection> | Error, durability: "OnReply" | "Async" = "OnReply") {
-  const master = { state, inspections: 0, nowMs: 0, hasStarted: true };
+  const master = { state, inspections: 0, nowMs: 0, hasStarted: true, usesWal: false };
   const inspector = {
     latest: undefined as Inspection | undefined,
     update: async (): Promise<void> => {
@@ -33,7 +33,13 @@ function guardOf(state: Partial<Inspection> | Error, durability: "OnReply" | "As
   return {
     master,
     inspector,
-    guard: new BarrierGuard({ clock, inspector, durability, hasStarted: () => master.hasStarted }),
+    guard: new BarrierGuard({
+      clock,
+      inspector,
+      durability,
+      hasStarted: () => master.hasStarted,
+      usesWal: () => master.usesWal,
+    }),
   };
 }
 
@@ -141,4 +147,13 @@ test("with Async, the status has a problem only while calls are refused", async 
   expect(guard.problem(files)).toBeDefined();
   master.nowMs = 60_000;
   expect(guard.problem(files)).toBeUndefined();
+});
+
+test("a bulk load without the WAL is not refused if the master has used its WAL for clients", async () => {
+  const { master, guard } = guardOf({});
+  const files = [{ path: "x/", reason: "NoWal" }] as const;
+  const refusal = () => guard.findRefusal("Reply", files, new AbortController().signal);
+  expect(await refusal()).toMatchObject({ code: "WritesUnprotected" });
+  master.usesWal = true;
+  expect([await refusal(), guard.problem(files)]).toEqual([undefined, undefined]);
 });

@@ -22,6 +22,8 @@ interface BarrierGuardDeps {
   readonly durability: keyof typeof CALLERS;
   /** Returns whether the master has passed a health check since its last start. */
   readonly hasStarted: () => boolean;
+  /** Returns whether the master has written to a WAL since its first client. */
+  readonly usesWal: () => boolean;
 }
 
 type Stage = "Starting" | "Serving";
@@ -66,15 +68,15 @@ export class BarrierGuard {
     files: UnprotectedFiles,
     signal: AbortSignal,
   ): Promise<Error | undefined> {
-    const { clock, inspector, hasStarted } = this.#deps;
+    const { clock, hasStarted } = this.#deps;
     const run = this.#run;
     const mayBeGone =
       clock.monotonicMs() - run.inspectedMs >= RECHECK_MS &&
-      refusalOf(caller, { inspection: inspector.latest, files: [] }) !== undefined;
+      this.#refusalOf(caller, []) !== undefined;
     const stage = run.inspectedIn === "Serving" || hasStarted() ? "Serving" : "Starting";
     if (run.inspectedIn !== stage || mayBeGone) await this.#inspect(stage, signal);
 
-    const refusal = refusalOf(caller, { inspection: inspector.latest, files });
+    const refusal = this.#refusalOf(caller, files);
     if (refusal !== undefined && caller === "Call") run.refusedCallMs = clock.monotonicMs();
     return refusal;
   }
@@ -84,10 +86,15 @@ export class BarrierGuard {
    * never calls the barrier has no problem with `Async`.
    */
   problem(files: UnprotectedFiles): Error | undefined {
-    const { clock, inspector, durability } = this.#deps;
+    const { clock, durability } = this.#deps;
     const wasCallRefused = clock.monotonicMs() - this.#run.refusedCallMs < CALL_REPORTED_MS;
     const caller = CALLERS[durability] ?? (wasCallRefused ? "Call" : undefined);
-    return caller && refusalOf(caller, { inspection: inspector.latest, files });
+    return caller && this.#refusalOf(caller, files);
+  }
+
+  #refusalOf(caller: BarrierCaller, files: UnprotectedFiles): Error | undefined {
+    const { inspector, usesWal } = this.#deps;
+    return refusalOf(caller, { inspection: inspector.latest, files, usesWal: usesWal() });
   }
 
   /** Has the master inspected now. Rejects only if `signal` aborts. */

@@ -36,19 +36,21 @@ export interface MasterExposureDeps {
  * Finds out whether the master is exposed, which means that it listens beyond loopback on a proxied
  * port. Other machines could then go around the proxy, so the proxies serve no one while it lasts.
  * The member stays primary, because the master of the next member would listen in the same way.
+ * Only a switchover to it fails.
  *
  * Only listening sockets count. Connections don't, so a probe or an exporter has no effect.
  */
 export class MasterExposure {
   readonly #deps: MasterExposureDeps;
   readonly #listeners = new Set<(error: Error) => void>();
-  #isExposed = false;
+  #error: Error | undefined;
 
   /**
    * Reads the master's listening sockets, sets or clears the problem `MasterExposed`, and returns
-   * whether the master is exposed. Never rejects: if it can't read them, the last result stands.
+   * that error if the master is exposed. Never rejects: if it can't read them, the last result
+   * stands.
    */
-  readonly check: () => Promise<boolean>;
+  readonly check: () => Promise<Error | undefined>;
 
   constructor(deps: MasterExposureDeps) {
     this.#deps = { ...deps, problems: deps.problems.childUntil() };
@@ -71,26 +73,26 @@ export class MasterExposure {
     while (await pause(this.#deps.clock, CHECK_MS, signal)) await this.check();
   }
 
-  async #checkNow(): Promise<boolean> {
+  async #checkNow(): Promise<Error | undefined> {
     const { logger, problems, isServing } = this.#deps;
     let exposed: readonly Address[];
     try {
       exposed = isServing() ? await this.#findExposedAddresses() : [];
     } catch (error) {
       logger.debug({ err: error }, `Can't see where the master listens: ${messageOf(error)}`);
-      return this.#isExposed;
+      return this.#error;
     }
 
-    this.#isExposed = exposed.length > 0;
-    if (!this.#isExposed) {
+    const error = exposed.length === 0 ? undefined : exposedError(exposed);
+    this.#error = error;
+    if (error === undefined) {
       problems.clear("Proxy");
-      return false;
+      return undefined;
     }
 
-    const error = exposedError(exposed);
     problems.set("Proxy", error);
     for (const listener of this.#listeners) listener(error);
-    return true;
+    return error;
   }
 
   /**

@@ -19,6 +19,8 @@ import {
 export interface Evidence {
   readonly inspection: Inspection | undefined;
   readonly files: UnprotectedFiles;
+  /** The master has written to a WAL since its first client. */
+  readonly usesWal: boolean;
 }
 
 interface Refusal {
@@ -34,7 +36,11 @@ const EVERY_CALLER = ["Reply", "Sync", "Call"] as const;
 const REFUSALS: Readonly<Record<Verdict["reason"], Refusal | undefined>> = {
   // Such a write is in no file yet when the master replies. A master that syncs or calls the barrier
   // can flush first, and its flushes are what makes the writes durable.
-  NoWal: { callers: ["Reply"], find: ({ files }) => pathsOf(files, "NoWal") },
+  NoWal: {
+    callers: ["Reply"],
+    // A master that has used its WAL may be loading in bulk, and flush before it replies.
+    find: ({ files, usesWal }) => (usesWal ? [] : pathsOf(files, "NoWal")),
+  },
   ManualWalFlush: { callers: ["Reply"], find: ({ inspection }) => inspection?.manualWalFlush },
   // A sync tells the sidecar which mapping has changed, and a caller knows what it needs.
   MappedFile: { callers: ["Reply"], find: ({ inspection }) => inspection?.mapped },

@@ -18,6 +18,8 @@ test.each([
   ["client excluded", "Unknown", 0],
   ["journal client", "Unknown", 0],
   ["client journal", "Protected", 1],
+  ["client server.log", "Unknown", 0],
+  ["client server.log journal.log", "Protected", 1],
   ["client journal wal", "Protected", 0],
   ["client wal restart serves client", "Unknown", 0],
   ["client journal restart serves client", "Unknown", 0],
@@ -43,6 +45,8 @@ test.each([
         isServing = event === "serves";
       } else if (event === "compression") {
         appendFileSync(join(dataDirectory, "000004.log"), Buffer.alloc(11));
+      } else if (event === "server.log") {
+        appendFileSync(join(dataDirectory, event), "2027-01-05 09:00:00 INFO Flushed\n");
       } else {
         appendFileSync(join(dataDirectory, event === "wal" ? "000004.log" : event), "x");
       }

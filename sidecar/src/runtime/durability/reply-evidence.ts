@@ -1,9 +1,11 @@
+import { join } from "node:path";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 import { FileChanges } from "./file-changes.ts";
 import type { Verdict } from "./protection.ts";
 import { tickMsFor } from "./sync-evidence.ts";
 import type { SyncedFilesDeps } from "./synced-files.ts";
+import { isTextLog, mayBeDiagnostic, readStart } from "./text-logs.ts";
 
 interface ReplyEvidenceDeps extends SyncedFilesDeps {
   readonly isServing: () => boolean;
@@ -16,7 +18,7 @@ interface Run {
   readonly changes: FileChanges;
   hasClient?: true;
   hasWalWrite?: true;
-  extraFiles?: readonly string[];
+  extraFiles?: readonly string[] | undefined;
 }
 
 /**
@@ -54,6 +56,11 @@ export class ReplyEvidence {
     if (!this.#run.hasWalWrite) this.serving.notify();
   }
 
+  /** Returns whether the master has written to a WAL since its first client. */
+  get hasWalWrite(): boolean {
+    return this.#run.hasWalWrite === true;
+  }
+
   /**
    * Returns `OnReply` if the master has written to a file since its first client, and otherwise
    * `RepliesOnly`. If none was a WAL, it lists the files of the first scan that found changes. Use
@@ -84,7 +91,7 @@ export class ReplyEvidence {
   /**
    * Scans for changed files while the master serves, and records them for `verdict`, until a WAL
    * has changed. Changes are ignored until a client has connected. Extra files count, too, because
-   * a master with its own journal may never write to a WAL.
+   * a master with its own journal may never write to a WAL. A text log doesn't.
    */
   async check(): Promise<void> {
     const run = this.#run;
@@ -94,6 +101,15 @@ export class ReplyEvidence {
     const changed = await run.changes.scan();
     if (!run.hasClient || changed.length === 0) return;
     if (changed.some(({ isWal }) => isWal)) run.hasWalWrite = true;
-    else run.extraFiles ??= changed.map(({ path }) => path);
+    else run.extraFiles ??= this.#possibleJournals(changed.map(({ path }) => path));
+  }
+
+  /** Returns the paths without those of text logs, or undefined if none is left. */
+  #possibleJournals(paths: readonly string[]): readonly string[] | undefined {
+    const others = paths.filter(
+      (path) =>
+        !mayBeDiagnostic(path) || !isTextLog(path, readStart(join(this.#deps.dataDirectory, path))),
+    );
+    return others.length === 0 ? undefined : others;
   }
 }

@@ -184,7 +184,7 @@ export class ReplyProxy {
     let stopWatchingExposure: (() => void) | undefined;
     try {
       if (this.#modeOf(roles.state) !== mode) return;
-      if ((await exposure?.check()) === true) {
+      if ((await exposure?.check()) !== undefined) {
         await pause(clock, LISTEN_RETRY_MS, scope.signal);
         return;
       }

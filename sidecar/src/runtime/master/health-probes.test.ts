@@ -120,12 +120,17 @@ describe("tcp with a reaction", () => {
     const child = spawn(process.execPath, ["-e", script], { stdio: ["ignore", "pipe", "inherit"] });
     try {
       const port = Number(String(await once(child.stdout, "data")));
-      const ask = (limit: { reactionMs?: number }) =>
+      const ask = (limit: { reactionMs?: number; mayStaySilent?: boolean }) =>
         healthProbe({ type: "Tcp", host: "127.0.0.1", port, ...limit }, environment)(signal);
       expect(await ask({ reactionMs: expected.ok ? 60_000 : 200 })).toMatchObject(expected);
+      expect(await ask({ reactionMs: 2000, mayStaySilent: true })).toMatchObject({ ok: true });
       child.kill("SIGSTOP");
       while (livingStatOf(child.pid ?? 0)?.state !== "T") await new Promise(setImmediate);
       expect(await ask({ reactionMs: 200 })).toMatchObject(silent);
+      expect(await ask({ reactionMs: 200, mayStaySilent: true })).toEqual({
+        ok: false,
+        reason: expect.stringContaining("doesn't accept the connection"),
+      });
       expect(await ask({})).toMatchObject({ ok: true });
     } finally {
       child.kill("SIGKILL");

@@ -5,6 +5,7 @@ import { messageOf } from "../../base/errors.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
 import { http } from "../../base/system/node-http.ts";
 import type { Health, HealthCheck, HealthProbe } from "../../member/health.ts";
+import { tcpSocketsAt } from "../proc/sockets.ts";
 
 const reasonCharsMax = 300;
 /**
@@ -14,6 +15,8 @@ const reasonCharsMax = 300;
 const WAIT_MS_MIN = 20;
 const SILENT =
   " is open but silent: the master neither sent a byte nor closed the connection. If it works, use health.http or health.exec";
+const NOT_ACCEPTED =
+  " is open, but the master doesn't accept the connection. If it is only busy, raise health.timeout or health.failureThreshold";
 
 /** The environment variables and the working directory for the command of an `Exec` check. */
 export interface ProbeEnvironment {
@@ -189,19 +192,24 @@ function probeHttp(
  * against this limit, which excludes waits for barriers.
  */
 function probeTcp(
-  { host, port, reactionMs }: HealthCheck & { readonly type: "Tcp" },
+  { host, port, reactionMs, mayStaySilent }: HealthCheck & { readonly type: "Tcp" },
   report: Report,
   ownMs: () => number = () => Infinity,
 ): () => void {
   const socket = connect({ host, port });
   const end = (ok: boolean, what: string): void => report({ ok, reason: `${host}:${port}${what}` });
   const reacted = (): void => end(true, " answers");
+  const endIfAccepted = async (): Promise<void> => {
+    const isAccepted = await wasAccepted(port, socket.localPort);
+    end(isAccepted, isAccepted ? " accepts connections" : NOT_ACCEPTED);
+  };
   socket.on("connect", () => {
     if (reactionMs === undefined) return end(true, " accepts connections");
     socket.on("data", reacted).on("end", reacted).end();
     socket.setTimeout(reactionMs).on("timeout", () => {
       const leftMs = reactionMs - ownMs();
       if (leftMs > 0) socket.setTimeout(Math.max(leftMs, WAIT_MS_MIN));
+      else if (mayStaySilent === true) void endIfAccepted();
       else end(false, SILENT);
     });
   });
@@ -210,4 +218,16 @@ function probeTcp(
     errnoOf(error) === "ECONNRESET" ? reacted() : end(false, `: ${error.message}`),
   );
   return () => socket.destroy();
+}
+
+/**
+ * Returns whether a process has accepted the connection from `clientPort` to its `port`. Until then
+ * the kernel lists its end without an inode. Returns true if the kernel hides its sockets, because
+ * nothing speaks against the master then.
+ */
+async function wasAccepted(port: number, clientPort = 0): Promise<boolean> {
+  const sockets = await tcpSocketsAt([clientPort]).catch(() => []);
+  return !sockets.some(
+    (each) => each.port === port && each.remotePort === clientPort && each.inode === "0",
+  );
 }

@@ -177,6 +177,20 @@ export function unixSockets(): UnixSocket[] {
     }));
 }
 
+/**
+ * Returns the UDP ports at which the sockets with these inodes wait for any sender. A port that the
+ * kernel may have picked doesn't count, because a client of DNS or statsd has such a socket too.
+ */
+export function udpPortsOf(inodes: ReadonlySet<string>): number[] {
+  const { min, max } = ephemeralPorts();
+  // These tables have the same columns as those of TCP.
+  return ["udp", "udp6"]
+    .flatMap((name) => parseTcpSockets(readTable(name, false)))
+    .filter(({ inode, remotePort }) => inodes.has(inode) && remotePort === 0)
+    .map(({ port }) => port)
+    .filter((port) => port < min || port > max);
+}
+
 /** Reads the range of ports from which the kernel picks for a program that asks for any port. */
 export function ephemeralPorts(): { readonly min: number; readonly max: number } {
   const range = readProcFile("/proc/sys/net/ipv4/ip_local_port_range");

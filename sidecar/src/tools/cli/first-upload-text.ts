@@ -10,7 +10,8 @@ const BYTES_PER_SECOND = 100 * 1024 ** 2;
 export function firstUploadText(durability: string, bytes: number): string {
   if (durability === "Async") return "Until the data is uploaded, no write is protected.";
 
-  const time = approximateDuration(Math.ceil(bytes / BYTES_PER_SECOND));
+  const seconds = bytes / BYTES_PER_SECOND;
+  const time = seconds < 1 ? "less than a second" : `about ${approximateDuration(seconds)}`;
   const waiting = durability === "OnReply" ? "All replies" : "Writes";
-  return `${waiting} wait until the data is uploaded, which takes about ${time} for ${approximateSize(bytes)} at ${approximateSize(BYTES_PER_SECOND)} per second. To avoid that pause, start with \`durability: Async\`, and change it after the upload.`;
+  return `${waiting} wait until the data is uploaded, which takes ${time} for ${approximateSize(bytes)} at ${approximateSize(BYTES_PER_SECOND)} per second. To avoid that pause, start with \`durability: Async\`, and change it after the upload.`;
 }

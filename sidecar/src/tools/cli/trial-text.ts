@@ -63,10 +63,12 @@ function oneLine(items: readonly string[]): string[] {
 
 /** Formats what `metamaster init` has observed of the master, and the recommended `durability`. */
 export function observationText(seen: Observation, recommendation?: Recommendation): string {
+  const unusedText =
+    recommendation?.durability === "OnReply" ? "no client, so no proxy" : "no client";
   const portText = (port: Port): string =>
     [
       formatAddress(port),
-      port.hasClients ? "used by clients" : "no client",
+      port.hasClients ? "used by clients" : unusedText,
       ...(seen.randomPorts.includes(port.port) ? ["may change at each start"] : []),
       ...(isMachineSpecific(port) ? ["an address that other members don't have"] : []),
     ].join(", ");

@@ -1,10 +1,9 @@
-import { closeSync, openSync, readSync } from "node:fs";
 import { hostname } from "node:os";
 import { basename, dirname, extname, join } from "node:path";
 import { excludedBy } from "../../base/glob.ts";
+import { isTextLog, mayBeDiagnostic, readStart } from "../../runtime/durability/text-logs.ts";
 import { databasesIn, isDatabaseFile, survey } from "./survey.ts";
 
-const START_BYTES = 16 * 1024;
 /** The files by which `databasesIn` finds a database. */
 const OF_DATABASE = /(^|\/)(CURRENT|MANIFEST-\d+)$/;
 
@@ -13,10 +12,6 @@ export interface Exclusion {
   readonly glob: string;
   readonly reason: "a process ID" | "a text log";
 }
-
-/** A time and a level near the start of a line, or the prefix of glog. */
-const LOG_LINE =
-  /^(?=.{0,40}\d\d:\d\d:\d\d)(?:.{0,80}\b(?:TRACE|DEBUG|INFO|WARN|WARNING|ERROR|Note|Warning)\b|.{0,40}\[(?:[IWE]|info|warn)\]|\[?[IWEF]\d{4,8} |\[[^\]]{19,26} [IWE] )/;
 
 /**
  * Finds pid files and text logs in a data directory, which need not be replicated. It runs several
@@ -59,11 +54,6 @@ export class DiagnosticFiles {
   }
 }
 
-/** Returns whether the path looks like that of a pid file or a text log. */
-function mayBeDiagnostic(path: string): boolean {
-  return /(\.(pid|log|err|out|INFO|WARNING|ERROR)(\.[\d._-]+)?$)|(^|\/)logs?\//.test(path);
-}
-
 /**
  * Returns a glob to exclude if the file is a pid file or a text log, and otherwise undefined.
  * `start` has the first bytes of the file. Name and contents must both fit, because a journal can
@@ -77,31 +67,11 @@ export function exclusionOf(path: string, start: string, host: string): Exclusio
     return /^\d{1,7}\s*$/.test(start) ? { glob, reason: "a process ID" } : undefined;
   }
 
-  const lines = start.split("\n").slice(0, -1);
-  const isLog =
-    !start.includes("\0") && lines.filter((line) => LOG_LINE.test(line)).length > lines.length / 2;
-  return isLog ? { glob, reason: "a text log" } : undefined;
+  return isTextLog(path, start) ? { glob, reason: "a text log" } : undefined;
 }
 
 /** Turns a file name into a glob that also matches the same file of another host or another day. */
 function globOf(name: string, host: string): string {
   if (name === `${host}.pid` || name === `${host}.err`) return `*${extname(name)}`;
   return name.replace(/(?<=[A-Za-z][._-])20\d\d-?\d\d-?\d\d/, "20*");
-}
-
-/**
- * Reads the first 16 KiB of a file. Returns "" after any error, so that the file stays replicated.
- */
-function readStart(path: string): string {
-  try {
-    const file = openSync(path, "r");
-    const bytes = Buffer.alloc(START_BYTES);
-    try {
-      return bytes.toString("latin1", 0, readSync(file, bytes));
-    } finally {
-      closeSync(file);
-    }
-  } catch {
-    return "";
-  }
 }

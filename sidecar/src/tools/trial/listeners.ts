@@ -1,10 +1,8 @@
-import { existsSync } from "node:fs";
-import { readProcFile } from "../../base/system/proc-file.ts";
+import { isLoopback } from "../../runtime/config/address.ts";
 import {
-  ephemeralPorts,
   hostOf,
-  parseTcpSockets,
   tcpSockets,
+  udpPortsOf,
   unixSockets,
   type TcpSocket,
 } from "../../runtime/proc/sockets.ts";
@@ -19,7 +17,10 @@ export interface Port {
 
 /** Follows where the master listens, and whether clients connect. */
 export class Listeners {
-  /** The address at which the master listens, by port. Of several, an IPv4 address is preferred. */
+  /**
+   * The address at which the master listens, by port. Of several, it is the one with the highest
+   * `rankOf`.
+   */
   readonly #hosts = new Map<number, string>();
   readonly #used = new Set<number>();
   /** Connections from before the start, and those of the master to itself. */
@@ -48,9 +49,10 @@ export class Listeners {
     const all = tcpSockets();
     const own = all.filter(({ inode }) => inodes.has(inode));
     for (const { address, port, state } of own) {
-      if (state === "Listen" && !this.#hosts.get(port)?.includes(".")) {
-        this.#hosts.set(port, hostOf(address));
-      }
+      if (state !== "Listen") continue;
+      const host = hostOf(address);
+      const known = this.#hosts.get(port);
+      if (known === undefined || rankOf(host) > rankOf(known)) this.#hosts.set(port, host);
     }
 
     for (const socket of own) if (!this.#hosts.has(socket.port)) this.#ignored.add(keyOf(socket));
@@ -71,19 +73,9 @@ export class Listeners {
   }
 }
 
-/**
- * Returns the UDP ports at which these sockets wait for any sender. A port that the kernel may have
- * picked doesn't count, because a client of DNS or statsd has such a socket too.
- */
-function udpPortsOf(inodes: ReadonlySet<string>): number[] {
-  const { min, max } = ephemeralPorts();
-  // These tables have the same columns as those of TCP.
-  return ["/proc/net/udp", "/proc/net/udp6"]
-    .filter((path) => existsSync(path))
-    .flatMap((path) => parseTcpSockets(readProcFile(path)))
-    .filter(({ inode, remotePort }) => inodes.has(inode) && remotePort === 0)
-    .map(({ port }) => port)
-    .filter((port) => port < min || port > max);
+/** Ranks the addresses of one port. One that other machines can reach comes first, and then IPv4. */
+function rankOf(host: string): number {
+  return (isLoopback(host) ? 0 : 2) + (host.includes(".") ? 1 : 0);
 }
 
 /** Returns a key made of a connection's two ports, which is the same for both of its ends. */

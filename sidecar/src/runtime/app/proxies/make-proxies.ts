@@ -8,6 +8,7 @@ import type { MasterInspectorDeps } from "../../durability/master-inspector.ts";
 import { checkReplyProgram, REPLY_PROGRAM } from "../../durability/native-replies.ts";
 import { ReplyEvidence } from "../../durability/reply-evidence.ts";
 import { ReplyProxy } from "../../durability/reply-proxy.ts";
+import { UnproxiedListeners } from "../../durability/unproxied-listeners.ts";
 import { lockHolders } from "../../proc/lock-holders.ts";
 import { groupOf, livingMembers } from "../../proc/processes.ts";
 import { healthCheckOf, lockDirectoriesOf } from "../layer-config.ts";
@@ -78,7 +79,7 @@ export function makeProxies(run: ProxiesDeps): readonly ReplyProxy[] {
   );
 }
 
-/** Starts a background watch for a master that listens beyond loopback, and returns the watch. */
+/** Starts the watches of where the master listens, and returns the one of its proxied ports. */
 function watchExposure(run: ProxiesDeps): MasterExposure {
   const { config, system, logger, problems, served, inBackground } = run;
   // Another process of the master than the one with the database may have the listening socket.
@@ -96,7 +97,12 @@ function watchExposure(run: ProxiesDeps): MasterExposure {
     masterPids,
     isServing: () => served.board.state.writable,
   });
+  served.exposure = exposure;
   inBackground((signal) => exposure.run(signal));
+
+  const unproxied = new UnproxiedListeners(config.proxy, masterPids);
+  served.unproxied = unproxied;
+  inBackground((signal) => unproxied.run({ ...system, logger, problems: served.checks }, signal));
   return exposure;
 }
 
