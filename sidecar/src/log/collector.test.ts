@@ -315,7 +315,7 @@ describe("a round", () => {
     },
   );
 
-  test("keeps a base whose snapshot came late, and continues once that has expired", async () => {
+  test("keeps a base whose snapshot came late without stalling, and deletes it once that has expired", async () => {
     const { store, clock, primary } = setUp();
     await primary.claim();
     await grow(primary, 1);
@@ -333,10 +333,13 @@ describe("a round", () => {
       never,
     );
     clock.spend(graceMs);
-    await expect(collector.runRound(never)).rejects.toMatchObject({ code: "TrimRefused" });
+    await collector.runRound(never);
     expect(keys(store, "tables/")).toContain(key);
     await grow(next, 2);
-    await collector.runRound(never);
+    for (let round = 0; round < 3; round++) {
+      await collector.runRound(never);
+      clock.spend(graceMs);
+    }
     expect(keys(store, "tables/")).not.toContain(key);
     await expectWhole(store, next, 2);
   });

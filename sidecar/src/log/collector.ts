@@ -453,6 +453,9 @@ export class Collector {
    * Returns the due trims that are safe to execute. It stops at the first trim that lists a slot or
    * an object which is still needed, and returns the error for that trim as `refusal`. If no
    * snapshot is kept, no trim is safe.
+   *
+   * The bases of a snapshot that was stored or listed late may have been marked as orphans. They
+   * are left out of the trims, and a later trim marks them once that snapshot has expired.
    */
   #allowedTrims(due: readonly PendingTrim[]): {
     trims: readonly PendingTrim[];
@@ -467,19 +470,23 @@ export class Collector {
       this.#config.retention,
     );
     const inUse = objectKeysOf(now);
-    for (const { bases } of kept) for (const key of bases) inUse.add(key);
     for (const { slot } of kept) inUse.add(snapshotKey(slot));
+    const bases = new Set(kept.flatMap((each) => each.bases));
+    const trims = due.map((trim) => ({
+      ...trim,
+      keys: trim.keys.filter((key) => !bases.has(key)),
+    }));
 
-    for (const [index, trim] of due.entries()) {
+    for (const [index, trim] of trims.entries()) {
       const used = trim.keys.find((key) => inUse.has(key));
       const isNeeded = kept.length === 0 || firstSlotNeededBy(kept) <= trim.throughSlot;
       if (!isNeeded && used === undefined) continue;
       const why = isNeeded
         ? `a snapshot needs slots up to ${trim.throughSlot}`
         : `${used} is in use`;
-      return { trims: due.slice(0, index), refusal: trimRefusedError(trim, why) };
+      return { trims: trims.slice(0, index), refusal: trimRefusedError(trim, why) };
     }
-    return { trims: due };
+    return { trims };
   }
 
   /**
