@@ -270,7 +270,7 @@ export function healthCheckOf({ health, proxy }: Config): HealthCheck {
   if (health.http === undefined) {
     const address = proxy[0]?.master;
     if (address === undefined) return { type: "None" };
-    // Nobody has chosen this check, so it must suit a master that ignores a client without requests.
+    // The user has not chosen this check, so it must also pass a master that waits for a request.
     const reactionMs = DEFAULT_REACTION_SHARE * health.timeout;
     return { type: "Tcp", ...address, reactionMs, mayStaySilent: true };
   }

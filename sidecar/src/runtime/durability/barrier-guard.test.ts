@@ -3,20 +3,10 @@ import { SystemClock } from "../../base/system/system-clock.ts";
 import { BarrierGuard } from "./barrier-guard.ts";
 import type { Inspection } from "./master-inspector.ts";
 import type { UnprotectedFiles } from "./protection.ts";
+import { inspection } from "./testing/inspection.ts";
 
 const { signal } = new AbortController();
 const CALLERS = ["Reply", "Sync", "Call"] as const;
-const PLAIN: Inspection = {
-  hasDatabase: true,
-  manualWalFlush: [],
-  filteredMerges: [],
-  outside: [],
-  outsideDatabases: [],
-  syncEachWrite: [],
-  mapped: [],
-  hasIoUring: false,
-  hidden: [],
-};
 
 /** Returns a guard whose inspections find `master.state`, and a clock that the test sets. */
 function guardOf(state: Partial<Inspection> | Error, durability: "OnReply" | "Async" = "OnReply") {
@@ -26,7 +16,7 @@ function guardOf(state: Partial<Inspection> | Error, durability: "OnReply" | "As
     update: async (): Promise<void> => {
       master.inspections++;
       if (master.state instanceof Error) throw master.state;
-      inspector.latest = { ...PLAIN, ...master.state };
+      inspector.latest = inspection(master.state);
     },
   };
   const clock = Object.assign(new SystemClock(), { monotonicMs: () => master.nowMs });
@@ -102,7 +92,7 @@ test.each(rows)(
 test("barriers inspect each run of the master until it has a database, and then no more", async () => {
   const { guard, master, inspector } = guardOf({ hasDatabase: false });
   // A periodic inspection has read the OPTIONS of the previous run.
-  inspector.latest = PLAIN;
+  inspector.latest = inspection();
   await guard.findRefusal("Reply", [], signal);
   master.state = {};
   for (let count = 0; count < 3; count++) await guard.findRefusal("Reply", [], signal);
@@ -152,7 +142,7 @@ test("with Async, the status has a problem only while calls are refused", async 
 test("a bulk load without the WAL is not refused if the master has used its WAL for clients", async () => {
   const { master, guard } = guardOf({});
   const files = [{ path: "x/", reason: "NoWal" }] as const;
-  const refusal = () => guard.findRefusal("Reply", files, new AbortController().signal);
+  const refusal = () => guard.findRefusal("Reply", files, signal);
   expect(await refusal()).toMatchObject({ code: "WritesUnprotected" });
   master.usesWal = true;
   expect([await refusal(), guard.problem(files)]).toEqual([undefined, undefined]);
