@@ -66,6 +66,7 @@ export class BenchMember {
     lines.push(
       "http:",
       `  address: ${new URL(member.sidecarUrl).host}`,
+      "restoreInPlace: Allow",
       ...more,
       ...(more.some((line) => line.startsWith("durability")) ? [] : ["durability: Async"]),
       ...(more.some((line) => line.startsWith("bootstrap")) ? [] : ["bootstrap: { type: New }"]),
