@@ -25,6 +25,7 @@ export class Overwriter {
   }
 
   start(bytesPerSecond: number): void {
+    this.#isStopping = false;
     this.#acknowledgedMs = performance.now();
     this.#running = this.#run(Math.ceil(bytesPerSecond / VALUE_BYTES / BATCHES_PER_SECOND));
   }

@@ -44,10 +44,6 @@ export class RowHistory {
     this.#batchOfRow = new Uint32Array(rows);
   }
 
-  get isBetweenBatches(): boolean {
-    return this.acknowledged === this.#batches.length - 1;
-  }
-
   get allRows(): number[] {
     return [...this.#batchOfRow.keys()];
   }

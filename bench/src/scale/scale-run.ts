@@ -62,9 +62,7 @@ export class ScaleRun {
         await this.#measure(event, index === events.length - 1 ? endMs : 0);
       }
     }
-    await this.#cluster.until("the client stops", () =>
-      Promise.race([this.#client.stop().then(() => true), sleep(1000, false)]),
-    );
+    await this.#stopClient();
     const rate = this.#client.writtenBytes / (performance.now() - this.#startMs) / 1000;
     console.log(`The client overwrote ${rate.toFixed(2)} MB/s on average.`);
     await step("Reading all rows", () => this.#check("at the end", this.#history.allRows));
@@ -168,12 +166,14 @@ export class ScaleRun {
   /** Undoes the writes of two gaps. The next check finds a row that has not gone back. */
   async #undo(primary: Machine): Promise<void> {
     const history = this.#history;
-    const { slot, kept } = await this.#cluster.until("no batch is on its way", async () => {
-      const { acknowledged } = history;
-      const durable = (await primary.member.status())?.ship?.durable;
-      if (durable === undefined || history.acknowledged !== acknowledged) return undefined;
-      return history.isBetweenBatches && { slot: durable.slot, kept: acknowledged };
+    // An acknowledged batch may be in the tails only, and then no slot has it yet.
+    await this.#stopClient();
+    const kept = history.acknowledged;
+    const { slot } = await this.#cluster.until("the bucket has every batch", async () => {
+      const ship = (await primary.member.status())?.ship;
+      return ship?.durableLagSeconds === 0 && ship.durable;
     });
+    this.#client.start(this.#plan.bytesPerSecond);
     await sleep(2 * GAP * this.#plan.durationMs);
     await this.#untilWritten();
     await step("  The undo", () =>
@@ -185,6 +185,12 @@ export class ScaleRun {
     if (last <= kept) throw new Error("The undo had no write to discard, so it proves nothing.");
     history.discard(kept, last);
     console.log(`  The undo must have discarded the batches ${kept + 1} to ${last}.`);
+  }
+
+  async #stopClient(): Promise<void> {
+    await this.#cluster.until("the client stops", () =>
+      Promise.race([this.#client.stop().then(() => true), sleep(1000, false)]),
+    );
   }
 
   /** Waits for a batch that begins from now on. */
