@@ -2,8 +2,9 @@
  * Decides who may read the files of a `file://` bucket, which have the rows in plain text.
  *
  * They follow the bucket's folder, because its permissions say with whom the user shares it. The
- * exception is a folder that all users may read but not write. `mkdir` creates such folders, so
- * nobody has chosen that, and read permission alone then counts for nothing.
+ * exception is a folder that all users may read but not write. That is the default of `mkdir` and
+ * not a decision to share, so only the owner, and a group that may write there, can read the
+ * files.
  */
 import type { Stats } from "node:fs";
 import type { FileHandle } from "node:fs/promises";

@@ -247,7 +247,10 @@ function collectorConfigOf(live: Live): CollectorConfig {
  * that the check can report a silent port before it times out.
  */
 const REACTION_SHARE = 0.9;
-/** The same for the default check, which then needs time to read the kernel's table of sockets. */
+/**
+ * The share of `health.timeout` for which the default check waits for the master to react. It is
+ * smaller, because that check then needs time to read the kernel's table of sockets.
+ */
 const DEFAULT_REACTION_SHARE = 0.7;
 
 /**

@@ -59,9 +59,10 @@ export class BarrierGuard {
    * Returns the error with which this barrier must fail, or undefined. Rejects only if `signal`
    * aborts.
    *
-   * The first barrier of a start inspects the master, and so does the first after that start. The
-   * periodic inspection may come too late, or too early to find all databases and their new
-   * options. A barrier also inspects the master if the cause of a refusal may be gone.
+   * The first barrier while the master is starting inspects it, and so does the first barrier after
+   * it has passed a health check. The periodic inspection is not enough: it may come after a reply,
+   * or before the master has opened all its databases. A barrier also inspects the master if the
+   * cause of a refusal may be gone.
    */
   async findRefusal(
     caller: BarrierCaller,

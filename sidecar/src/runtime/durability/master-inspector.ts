@@ -82,7 +82,10 @@ export class MasterInspector {
   #options = new Map<string, { readonly isManual: boolean; readonly families: string[] }>();
   /** Numbers the inspections in the order in which they begin. */
   #begun = 0;
-  /** Inspections up to this number began before `latest` did, or before the master's last start. */
+  /**
+   * The results of inspections up to this number are dropped. They are no newer than `latest`, or
+   * they began before the master's last start.
+   */
   #outdated = 0;
   /** Notify it when the master begins to serve, so that the status doesn't wait for a tick. */
   readonly serving = new Notify();

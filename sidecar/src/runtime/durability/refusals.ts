@@ -42,7 +42,8 @@ const REFUSALS: Readonly<Record<Verdict["reason"], Refusal | undefined>> = {
     find: ({ files, usesWal }) => (usesWal ? [] : pathsOf(files, "NoWal")),
   },
   ManualWalFlush: { callers: ["Reply"], find: ({ inspection }) => inspection?.manualWalFlush },
-  // A sync tells the sidecar which mapping has changed, and a caller knows what it needs.
+  // Only replies are refused. A sync tells the sidecar which mapped file has changed, and a master
+  // that calls the barrier decides by itself which of its writes must be durable.
   MappedFile: { callers: ["Reply"], find: ({ inspection }) => inspection?.mapped },
 
   // No barrier covers these. Size alone is no evidence, because barriers find appends and sequential

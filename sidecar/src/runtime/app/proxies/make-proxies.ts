@@ -82,7 +82,7 @@ export function makeProxies(run: ProxiesDeps): readonly ReplyProxy[] {
 /** Starts the watches of where the master listens, and returns the one of its proxied ports. */
 function watchExposure(run: ProxiesDeps): MasterExposure {
   const { config, system, logger, problems, served, inBackground } = run;
-  // Another process of the master than the one with the database may have the listening socket.
+  // The process that listens may not be the one that has the database open, so take its whole group.
   const masterPids = (): number[] => {
     const groups = lockHolders(lockDirectoriesOf(config)()).flatMap(
       ({ pid }) => groupOf(pid) ?? [],
