@@ -69,6 +69,34 @@ test("a standby that is behind leaves with all rows, and no member serves them a
   await expectEnded(alpha);
 });
 
+test("a rehearsal with production's prefix ends nothing, on a copy or in a new directory", async () => {
+  const alpha = await cluster.start("alpha", "Primary");
+  await put(await alpha.masterUrl(), "row", "1");
+  const beta = await cluster.start("beta", "Standby");
+  const copy = cluster.member("copy");
+  copy.copyDataOf(beta);
+  const empty = cluster.member("empty");
+  mkdirSync(empty.data, { recursive: true });
+  const expectRefusals = async (): Promise<void> => {
+    for (const rehearsal of [copy, empty]) {
+      expect(await rehearsal.cli("leave", "--yes", "--set=member=beta")).toMatchObject({
+        code: 1,
+        err: expect.stringContaining("It may be new or a copy"),
+      });
+    }
+  };
+
+  await alpha.stop();
+  await beta.untilRole("Primary");
+  await expectRefusals();
+  await beta.stop();
+  await expectRefusals();
+
+  beta.startKeyValueMaster();
+  await beta.untilRole("Primary");
+  expect(await listKeys(await beta.masterUrl())).toEqual(["row"]);
+});
+
 slowTest(
   "a standby that still runs halts, and leave can be repeated beside the master",
   async () => {

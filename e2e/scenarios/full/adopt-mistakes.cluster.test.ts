@@ -87,6 +87,8 @@ scenario("each mistake is found while the old master serves", () =>
     await user.served("leave", async () => {
       await user.shell("kubectl delete mmc/kvrocks service/kvrocks");
       await user.shell("kubectl apply -f examples/kvrocks-statefulset.yaml");
+      await expect(user.shell(tutorial.leave)).rejects.toThrow("Apply its manifest again");
+      await user.shell(REAPPLY);
       await user.shell(`${tutorial.leave}\nkubectl delete pvc storage-kvrocks-1 storage-kvrocks-2`);
     });
     await user.undisturbed(async () => {

@@ -94,6 +94,9 @@ scenario("a cluster whose last primary has failed leaves on that member's volume
 
     await user.served("leave", async () => {
       await deleteWithoutHandover(user);
+      // With members, a standby would take over.
+      await user.shell(`kubectl patch --local -f kvrocks-cluster.yaml -o yaml \\
+        --type=merge -p '{"spec":{"replicas":0}}' | kubectl apply -f -`);
       const { stdout } = await user.shell(tutorial.leave);
       expect(stdout).toContain(`serves the data on the claim storage-${primary}.`);
     });
@@ -101,20 +104,22 @@ scenario("a cluster whose last primary has failed leaves on that member's volume
   }),
 );
 
-scenario("a cluster whose last primary has failed with tails must run once more to leave", () =>
-  inNamespace("tails", async (user) => {
-    await start(user, "kvrocks", []);
-    await user.adopt();
-    await user.shell(`${tutorial.apply}\n${tutorial.cutover}`);
+scenario(
+  "a deleted cluster whose last primary has failed with tails leaves once it runs again",
+  () =>
+    inNamespace("tails", async (user) => {
+      await start(user, "kvrocks", []);
+      await user.adopt();
+      await user.shell(`${tutorial.apply}\n${tutorial.cutover}`);
 
-    await user.served("leave", async () => {
-      await deleteWithoutHandover(user);
-      await expect(user.shell(tutorial.leave)).rejects.toThrow("Apply its manifest again");
-      await user.shell(`kubectl apply -f kvrocks-cluster.yaml
+      await user.served("leave", async () => {
+        await deleteWithoutHandover(user);
+        await expect(user.shell(tutorial.leave)).rejects.toThrow("Apply its manifest again");
+        await user.shell(`kubectl apply -f kvrocks-cluster.yaml
         kubectl wait mmc/kvrocks --for=condition=Ready --timeout=2m`);
-      await user.shell(tutorial.leave);
-    });
-  }),
+        await user.shell(tutorial.leave);
+      });
+    }),
 );
 
 scenario(

@@ -106,6 +106,12 @@ export async function stopMembers(
   });
 }
 
+/** What the Job of `metamaster leave` needs besides the record. `timeout` is in seconds. */
+interface EndOptions {
+  readonly namespaceUid: string;
+  readonly timeout: number;
+}
+
 /**
  * Runs `metamaster leave` on the first member's volume, or on the last primary's if only that one
  * has the newest data. Returns the member whose volume is then ready for the plain master. Throws a
@@ -115,13 +121,13 @@ export async function endCluster(
   context: CommandContext,
   objects: Objects,
   record: AdoptionRecord,
-  timeout: number,
+  options: EndOptions,
 ): Promise<string> {
   const { cluster } = record;
   const first = `${cluster.metadata.name}-0`;
   await ensureFirstClaim(objects, cluster);
   try {
-    await leaveOn(first, context, objects, record, timeout);
+    await leaveOn(first, context, objects, record, options);
     return first;
   } catch (error) {
     const other = error instanceof CommandFailure ? error.details["member"] : undefined;
@@ -130,7 +136,7 @@ export async function endCluster(
     if (claim === undefined) throw error;
 
     context.printNote(`Trying the volume of ${other} instead, which was used last.`);
-    await leaveOn(other, context, objects, record, timeout);
+    await leaveOn(other, context, objects, record, options);
     return other;
   }
 }
@@ -141,7 +147,7 @@ async function leaveOn(
   context: CommandContext,
   objects: Objects,
   { cluster, sidecar }: AdoptionRecord,
-  timeout: number,
+  { namespaceUid, timeout }: EndOptions,
 ): Promise<void> {
   const { metadata, spec, status } = cluster;
   const claim = claimOfMember(cluster, member);
@@ -151,7 +157,7 @@ async function leaveOn(
     cluster,
     sidecar,
     name: `${member}-leave`,
-    command: ["leave", "--yes", `--set=member=${member}`, ...(await namespaceFlag(objects))],
+    command: ["leave", "--yes", `--set=member=${member}`, `--namespace-uid=${namespaceUid}`],
     mounts: [{ claim, mountPath: spec.dataDirectory }],
     timeout,
   });
@@ -174,9 +180,16 @@ async function leaveOn(
   }
 }
 
-/** Returns the flag that keeps a copy of a namespace from ending the original's cluster. */
-async function namespaceFlag({ api, namespace }: Objects): Promise<string[]> {
+/**
+ * Fetches the UID of the namespace, which shows `metamaster leave` that this is not a copy of the
+ * cluster's namespace. Throws a `Failure` if the user may not read it.
+ */
+export async function readNamespaceUid({ api, namespace }: Objects): Promise<string> {
   const path = `/api/v1/namespaces/${namespace}`;
   const found = await unlessRefused(403, api.get<{ metadata: { uid: string } }>(path));
-  return found === undefined ? [] : [`--namespace-uid=${found.metadata.uid}`];
+  if (found !== undefined) return found.metadata.uid;
+  throw new Failure(
+    `You may not read the namespace ${namespace}, so this command can't show that the cluster in the bucket belongs to it.`,
+    "Nothing was changed. Ask for the permission to get that namespace, and run this command again.",
+  );
 }

@@ -97,20 +97,14 @@ async function permissionsOf(objects: Objects, account: string | undefined): Pro
 }
 
 /**
- * Fetches the Secrets in which Helm stores the revisions of a release. Throws a `Failure` if there
- * are none, or if Helm is changing the release.
+ * Fetches the Secrets in which Helm stores the revisions of a release. Throws a `Failure` if Helm
+ * is changing the release.
  */
 async function readRevisions(objects: Objects, release: HelmRelease): Promise<V1Secret[]> {
   const selector = `owner=helm,name=${release.name}`;
   const revisions = await objects.list("Secret", selector);
   const [newest] = revisions.toSorted((a, b) => versionOf(b) - versionOf(a));
-  if (newest === undefined) {
-    throw new Failure(
-      `The StatefulSet belongs to the Helm release ${release.name}, but the namespace ${release.namespace} has no Secrets of that release.`,
-      `Only Helm's default storage is supported. If the release is gone, remove the annotation ${RELEASE_ANNOTATION} from the StatefulSet.`,
-    );
-  }
-  const status = newest.metadata?.labels?.["status"] ?? "";
+  const status = newest?.metadata?.labels?.["status"] ?? "";
   if (status.startsWith("pending") || status === "uninstalling") {
     throw new Failure(
       `The Helm release ${release.name} has the status ${status}.`,
@@ -120,16 +114,29 @@ async function readRevisions(objects: Objects, release: HelmRelease): Promise<V1
   return revisions;
 }
 
+/** Like `readRevisions`, but also throws a `Failure` if there are none. */
+export async function requireRevisions(
+  objects: Objects,
+  release: HelmRelease,
+): Promise<V1Secret[]> {
+  const revisions = await readRevisions(objects.inNamespace(release.namespace), release);
+  if (revisions.length > 0) return revisions;
+  throw new Failure(
+    `The StatefulSet belongs to the Helm release ${release.name}, but the namespace ${release.namespace} has no Secrets of that release.`,
+    `Only Helm's default storage is supported. If the release is gone, remove the annotation ${RELEASE_ANNOTATION} from the StatefulSet.`,
+  );
+}
+
 function versionOf({ metadata }: V1Secret): number {
   return Number(metadata?.labels?.["version"]);
 }
 
 /**
  * Returns the names of the hooks that Helm runs for this release after its installation. They can
- * do anything, such as delete volumes. Throws like `takeFromRelease` if the release is unusable.
+ * do anything, such as delete volumes. Throws like `requireRevisions` if the release is unusable.
  */
 export async function laterHooks(objects: Objects, release: HelmRelease): Promise<string[]> {
-  const revisions = await readRevisions(objects.inNamespace(release.namespace), release);
+  const revisions = await requireRevisions(objects, release);
   const hooks = revisions.flatMap((secret) => decode(secret).hooks ?? []);
   const later = hooks.filter(({ events }) =>
     events?.some((event) => /-(delete|rollback|upgrade)$/.test(event)),
@@ -139,7 +146,7 @@ export async function laterHooks(objects: Objects, release: HelmRelease): Promis
 
 /**
  * Takes `release.objects` out of all revisions of the release, and removes Helm's annotation from
- * them. It can be repeated. Throws a `Failure` if Helm's records are missing or in use.
+ * them. It can be repeated. Throws a `Failure` if Helm is changing the release.
  */
 export async function takeFromRelease(objects: Objects, release: HelmRelease): Promise<void> {
   const storage = objects.inNamespace(release.namespace);

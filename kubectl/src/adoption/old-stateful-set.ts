@@ -6,9 +6,15 @@ import { nameOf } from "../../../operator/src/base/object.ts";
 import type { CommandContext } from "../command-context.ts";
 import { Failure } from "../failure.ts";
 import { firstClaim } from "./adopted-data.ts";
-import { returnToRelease } from "./helm-release.ts";
+import { returnToRelease, takeFromRelease } from "./helm-release.ts";
 import { unlessRefused, type Objects } from "./objects.ts";
-import { recordName, type Cutover, type Original } from "./record.ts";
+import {
+  recordName,
+  writeRecord,
+  type AdoptionRecord,
+  type Cutover,
+  type Original,
+} from "./record.ts";
 import { applyRoute, portsWithoutProxy } from "./services.ts";
 import { deleteVolumeJobs } from "./volume-job.ts";
 import { waitUntilDone } from "./wait.ts";
@@ -136,6 +142,23 @@ export async function isHandedOver(
 }
 
 /**
+ * Takes the adopted objects out of their Helm release, unless that is done, and returns the record
+ * that says so. Call it only once the old StatefulSet is gone, because the edits to Helm's history
+ * can't be undone.
+ */
+export async function leaveRelease(
+  objects: Objects,
+  record: AdoptionRecord,
+): Promise<AdoptionRecord> {
+  const release = record.original?.release;
+  if (release === undefined || record.isInRelease !== true) return record;
+  await takeFromRelease(objects, release);
+  const taken = { ...record, isInRelease: false };
+  await writeRecord(objects, taken);
+  return taken;
+}
+
+/**
  * Undoes a cutover that has not started a member yet. It deletes an unfinished copy and the record,
  * and leaves the resource. Throws a `Failure` if it is too late for that.
  */
@@ -149,8 +172,10 @@ export async function abandonCutover(
   if (await isHandedOver(objects, cutover)) {
     throw new Failure(`The old StatefulSet ${name} is deleted already.`);
   }
-  if (isStopping === true) await restoreOriginal(objects, original, cluster);
-  else if (original.release !== undefined) await returnToRelease(objects, original.release);
+  if (isStopping === true) {
+    await ensureStatefulSet(objects, original.set);
+    await restoreSurroundings(objects, original, cluster);
+  }
   await deleteVolumeJobs(context, objects, name);
 
   const claim = firstClaim(cluster);

@@ -11,7 +11,7 @@ import { returnToRelease, withReleaseSaved } from "./helm-release.ts";
 import type { Objects } from "./objects.ts";
 import { ensureStatefulSet, restoreOriginal, restoreSurroundings } from "./old-stateful-set.ts";
 import { isPodLabel, withoutPodIdentity } from "./pod-identity.ts";
-import type { Original } from "./record.ts";
+import type { Cutover, Original } from "./record.ts";
 import { applyRoute, leadsToPrimary, routeOf, routeToPlainMaster } from "./services.ts";
 import { waitUntilDone } from "./wait.ts";
 import { claimTemplatesOf, ordinalOf, podNamesOf, referencesOf } from "./workload.ts";
@@ -39,16 +39,17 @@ export function isInPlace({ isCopy, pod }: Original, member: string): boolean {
 
 /**
  * Starts the master on the volume of `member`, with the template that the cluster had last. The old
- * template might start an older version of the master on newer data. But if no master has ever
- * started with the cluster's template, that template may be the reason, so the old one is used.
+ * template might start an older version of the master on newer data. But if the status shows that
+ * no master has ever started with the cluster's template, that template may be the reason, so the
+ * old one is used.
  */
 export async function startPlainMaster(
   objects: Objects,
-  original: Original,
-  cluster: MetaMasterCluster,
+  { original, cluster, isRecreated = false }: Cutover,
   member: string,
 ): Promise<void> {
-  if (isInPlace(original, member) && cluster.status?.masterStart?.lastSeconds === undefined) {
+  const mayHaveRun = isRecreated || cluster.status?.masterStart?.lastSeconds !== undefined;
+  if (isInPlace(original, member) && !mayHaveRun) {
     return await restoreOriginal(objects, original, cluster);
   }
   await ensureStatefulSet(objects, plainStatefulSet(original, cluster, member));

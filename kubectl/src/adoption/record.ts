@@ -38,13 +38,17 @@ export interface Left {
 
 /** The content of the ConfigMap. */
 export interface AdoptionRecord {
-  /** The resource as it was last seen, for when it has been deleted. */
+  /** The resource as it was last seen. `leave` still needs it after it has deleted the resource. */
   readonly cluster: MetaMasterCluster;
   readonly sidecar: SidecarImage;
   /** Undefined if `leave` has written the record for a cluster that `cutover` didn't start. */
   readonly original: Original | undefined;
   /** Set once `cutover` has passed all checks, just before it stops the first old pod. */
   readonly isStopping?: boolean;
+  /** Set while the adopted objects are still part of their Helm release. */
+  readonly isInRelease?: boolean;
+  /** Set if the resource was deleted and applied again, so that its status omits earlier members. */
+  readonly isRecreated?: boolean;
   /** Set once `leave` has ended the cluster. A plain master may be running from then on. */
   readonly left?: Left;
 }
@@ -69,8 +73,8 @@ export async function readRecord(
 /** Creates or replaces a record. */
 export async function writeRecord(objects: Objects, record: AdoptionRecord): Promise<void> {
   const { cluster } = record;
-  const { name, namespace } = cluster.metadata;
-  const saved = { ...record, cluster: { ...cluster, metadata: { name, namespace } } };
+  const { name, namespace, uid } = cluster.metadata;
+  const saved = { ...record, cluster: { ...cluster, metadata: { name, namespace, uid } } };
   const data = { [KEY]: JSON.stringify(saved) };
 
   // A ConfigMap of that name without our key is the user's, so its creation must fail.

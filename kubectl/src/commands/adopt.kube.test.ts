@@ -1,13 +1,15 @@
 import { once } from "node:events";
-import type { V1PodSpec, V1Service, V1StatefulSet } from "@kubernetes/client-node";
+import { gunzipSync, gzipSync } from "node:zlib";
+import type { V1PodSpec, V1Secret, V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { parseAllDocuments } from "yaml";
-import { KubectlPlugin } from "../../../e2e/cluster/kubectl-plugin.ts";
+import { KubectlPlugin, type PluginResult } from "../../../e2e/cluster/kubectl-plugin.ts";
 import { textOf } from "../../../e2e/docs/documents.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
-import { failPodOfJob, jobsOf } from "../../../operator/src/testing/fake-jobs.ts";
+import { failPodOfJob, jobsOf, passPodOfJob } from "../../../operator/src/testing/fake-jobs.ts";
 import { OperatorFixture } from "../../../operator/src/testing/operator-fixture.ts";
 import { Objects } from "../adoption/objects.ts";
+import { readRecord, writeRecord } from "../adoption/record.ts";
 import { readWorkload } from "../adoption/workload.ts";
 import { KubeApi } from "../kube-api.ts";
 
@@ -197,6 +199,147 @@ test("leave waits for a first member that doesn't answer, and stops nothing in t
   } finally {
     leaving.kill();
   }
+});
+
+/** Reports the pods of the plain StatefulSet as ready, as its controller would. */
+async function observeStatefulSet(): Promise<void> {
+  const { metadata, spec, status } = await fixture.statefulSet();
+  const { replicas } = spec ?? {};
+  const isObserved = status?.observedGeneration === metadata?.generation;
+  const isReady = isObserved && (status?.readyReplicas ?? 0) === replicas;
+  if (isReady || metadata?.ownerReferences !== undefined) return;
+  const observed = { observedGeneration: metadata?.generation, replicas, readyReplicas: replicas };
+  await fixture.patchStatus("statefulset", fixture.name, observed);
+}
+
+/** Waits for a run of the plugin, and acts as the controller of StatefulSets meanwhile. */
+async function withController(run: Promise<PluginResult>): Promise<PluginResult> {
+  let hasEnded = false;
+  const result = run.finally(() => (hasEnded = true));
+  await fixture.until("the plugin has ended", async () => {
+    if (!hasEnded) await observeStatefulSet();
+    return hasEnded;
+  });
+  return await result;
+}
+
+/** Applies the resource for a StatefulSet that Helm has installed, and returns its manifest. */
+async function adoptFromHelm(): Promise<object> {
+  const { name, server } = fixture;
+  // This access mode spares the Job that checks the data.
+  const [resource = {}] = objectsOf((await adopt("ReadWriteOnce", "ReadWriteOncePod")).out);
+  const owner = [`meta.helm.sh/release-name=${name}`, "meta.helm.sh/release-namespace=default"];
+  await server.kubectl(["annotate", `sts/${name}`, `service/${name}`, ...owner]);
+
+  const manifest = ["StatefulSet", "Service", "Job"]
+    .map((kind) => `---\nkind: ${kind}\nmetadata: { name: ${name} }\n`)
+    .join("");
+  const stringData = { release: gzipSync(JSON.stringify({ manifest })).toString("base64") };
+  const metadata = { name, labels: { owner: "helm", name, version: "1", status: "deployed" } };
+  await fixture.create(object("Secret", name, { metadata, stringData }));
+  await fixture.create(resource);
+  return resource;
+}
+
+/** Returns the kinds in Helm's stored manifest, and Helm's annotations on the Service. */
+async function helmView(): Promise<object> {
+  const text = await fixture.server.kubectl(["get", "secret", fixture.name, "-o=json"]);
+  const stored = Buffer.from((JSON.parse(text) as V1Secret).data?.["release"] ?? "", "base64");
+  const release = gunzipSync(Buffer.from(stored.toString(), "base64")).toString();
+  const { annotations = {} } = ((await fixture.get("service")) as V1Service).metadata ?? {};
+  return {
+    kinds: release.match(/(?<=kind: )\w+/g),
+    annotations: Object.keys(annotations).filter((key) => key.includes("helm.sh")),
+  };
+}
+
+/** Lets the checks of a running `cutover` pass, and waits until it has scaled the old pods down. */
+async function untilCutoverStops(): Promise<void> {
+  await fixture.until("the checks have passed", async () => {
+    const { preflight } = (await fixture.cluster()).status ?? {};
+    if (preflight?.requestedAt === undefined) return false;
+    await passPodOfJob(fixture, "preflight");
+    return preflight.state === "Passed";
+  });
+  await fixture.until(
+    "the StatefulSet is scaled down",
+    async () => (await fixture.statefulSet()).spec?.replicas === 0,
+  );
+}
+
+/** Runs a cutover up to the start of the members, which never become ready. */
+async function handOver(): Promise<PluginResult> {
+  const cutover = plugin.run("cutover", fixture.name, "--timeout=5s");
+  await untilCutoverStops();
+  return await withController(cutover);
+}
+
+test("a cutover that fails leaves Helm's release as it was", async () => {
+  const { name } = fixture;
+  await adoptFromHelm();
+  const before = await helmView();
+
+  const cutover = plugin.run("cutover", name);
+  await untilCutoverStops();
+  await fixture.patch("statefulset", { spec: { replicas: 1 } });
+  expect((await withController(cutover)).err).toMatch(/Something has changed.*as it did before/s);
+  expect(await helmView()).toEqual(before);
+});
+
+test("a cutover that is interrupted and cancelled leaves Helm's release as it was", async () => {
+  const { name } = fixture;
+  await adoptFromHelm();
+  const before = await helmView();
+
+  const cutover = plugin.start("cutover", name);
+  await untilCutoverStops().finally(() => cutover.kill());
+  const { out } = await withController(plugin.run("leave", name, "--yes"));
+  expect(out).toContain("The adoption is cancelled");
+  expect(await helmView()).toEqual(before);
+});
+
+test("after the handover, deleted claims or a deleted resource never bring the old StatefulSet back", async () => {
+  const { name, server } = fixture;
+  const resource = await adoptFromHelm();
+  expect((await handOver()).err).toContain("The service is down");
+  expect(await helmView()).toEqual({
+    kinds: ["Job"],
+    annotations: ["meta.helm.sh/release-namespace"],
+  });
+  const expectPlanToEnd = async (): Promise<void> =>
+    expect((await plugin.run("leave", name)).out).toContain("ends the cluster in s3://bucket/db");
+
+  await fixture.startMembers(1);
+  await server.kubectl(["delete", `pvc/storage-${name}-0`, "--wait=false"]);
+  await fixture.patch("pvc", { metadata: { finalizers: null } }, `storage-${name}-0`);
+  await expectPlanToEnd();
+
+  await fixture.operator.stop();
+  await fixture.patch("mmc", { metadata: { finalizers: null } });
+  await server.kubectl(["delete", `mmc/${name}`, `sts/${name}`, `pod/${name}-0`]);
+  expect(await plugin.run("leave", name, "--yes")).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("Apply its manifest again"),
+  });
+  expect(await fixture.isGone("statefulset")).toBe(true);
+
+  // The new resource has no status, so nothing but its UID shows that members may have run.
+  await fixture.create(resource);
+  const image = { op: "replace", path: "/spec/template/spec/containers/0/image", value: "newer" };
+  await server.kubectl(["patch", "mmc", name, "--type=json", "-p", JSON.stringify([image])]);
+  await expectPlanToEnd();
+
+  // No kubelet runs the Job, so the test records its success.
+  const leaving = plugin.start("leave", name, "--yes");
+  const hasJob = async () => (await server.kubectl(["get", "jobs"])).includes(`${name}-0-leave`);
+  await fixture.until("the Job exists", hasJob).finally(() => leaving.kill());
+  const api = await KubeApi.open({ kubeconfig: server.kubeconfig }, plugin.kubectl);
+  const objects = new Objects(api);
+  const left = { member: `${name}-0`, usesOldVolumes: false };
+  await writeRecord(objects, { ...(await readRecord(objects, name))!, left }).finally(api.close);
+
+  expect((await withController(plugin.run("leave", name, "--yes"))).code).toBe(0);
+  expect(await fixture.offeredImage()).toBe("newer");
 });
 
 function requiring(key: string, operator: string, ...values: string[]): object {

@@ -12,7 +12,7 @@ import { aliasesByService, isHeadless } from "../../../operator/src/objects/alia
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { postRendererFlags, sharedBudgets } from "../adoption/adoption-notes.ts";
 import { checkData, copyData, firstClaim } from "../adoption/adopted-data.ts";
-import { findRelease, takeFromRelease } from "../adoption/helm-release.ts";
+import { findRelease, requireRevisions, takeFromRelease } from "../adoption/helm-release.ts";
 import {
   waitForHealthy,
   waitForPreflight,
@@ -23,6 +23,7 @@ import { Objects, ownMetadata, unlessRefused } from "../adoption/objects.ts";
 import { refuseBrokenGroup, refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
 import {
   abandonCutover,
+  leaveRelease,
   shrinkSteps,
   stopOldPods,
   waitForNoEndpoints,
@@ -89,14 +90,11 @@ export async function cutoverCommand(
       `See: kubectl metamaster status ${name} ${objects.api.flags}`,
     );
   }
-  await deleteVolumeJobs(context, objects, name);
+  const saved = await finishHandOver(context, objects, name);
 
   await waitForPrimary(context, name, timeout);
   const serving = await findCluster(objects.api, name);
   context.printNote(`The master serves again, in the member ${serving.status?.primary}.`);
-  const saved = await readRecord(objects, name);
-  // If the resource is deleted later, `leave` still learns from the record that it has served.
-  if (saved !== undefined) await writeRecord(objects, { ...saved, cluster: serving });
   const primary = await proveFailover(context, cluster, timeout);
   await waitForHealthy(context, name, timeout);
 
@@ -145,6 +143,26 @@ async function replaceStatefulSet(
   }
 }
 
+/**
+ * Runs the steps that must wait until the old StatefulSet is gone, and returns the record. The
+ * operator starts the first member meanwhile.
+ */
+async function finishHandOver(
+  context: CommandContext,
+  objects: Objects,
+  name: string,
+): Promise<AdoptionRecord | undefined> {
+  try {
+    const record = await readRecord(objects, name);
+    const current = record && (await leaveRelease(objects, record));
+    await deleteVolumeJobs(context, objects, name);
+    return current;
+  } catch (error) {
+    const hint = `The members take over, but the cutover is not complete. Remove the cause, and run this command again. Until then, don't upgrade or uninstall a Helm release that had the StatefulSet ${name}.`;
+    throw new Failure(messageOf(error), hint, error);
+  }
+}
+
 /** Whether an earlier run has scaled the old StatefulSet down, and nobody has scaled it up again. */
 async function isBeingStopped(
   objects: Objects,
@@ -189,7 +207,7 @@ async function prepare(
       .map((budget) => ({ metadata: ownMetadata(budget), spec: budget.spec ?? {} })),
     release: await findRelease(objects, workload, cluster.spec),
   };
-  const cutover = { cluster, sidecar, original };
+  const cutover = { cluster, sidecar, original, isInRelease: original.release !== undefined };
   await writeRecord(objects, cutover);
   return cutover;
 }
@@ -237,7 +255,7 @@ async function readCandidate(
   return candidate;
 }
 
-/** Tries the later changes in dry runs, checks the data, and takes the objects from Helm. */
+/** Tries the later changes in dry runs, and checks the data. */
 async function checkWithoutStopping(
   context: CommandContext,
   objects: Objects,
@@ -254,8 +272,8 @@ async function checkWithoutStopping(
   await checkData(context, objects, cutover, timeout);
   await redirect(dryRun, cutover);
   if (original.release !== undefined) {
+    await requireRevisions(objects, original.release);
     await takeFromRelease(dryRun, original.release);
-    await takeFromRelease(objects, original.release);
   }
   // Check the group again. A follower may have failed during the checks above, and the leader
   // needs its quorum until it has stopped.

@@ -11,13 +11,20 @@ import {
   SIDECAR_CONTAINER,
   type MetaMasterCluster,
 } from "../../../crds/src/index.ts";
+import { hasHadPrimary } from "../../../operator/src/controller/failover.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { claimOfMember, firstClaim } from "../adoption/adopted-data.ts";
-import { checkBeforeStop, endCluster, stopMembers } from "../adoption/end-cluster.ts";
+import {
+  checkBeforeStop,
+  endCluster,
+  readNamespaceUid,
+  stopMembers,
+} from "../adoption/end-cluster.ts";
 import { Objects, unlessRefused } from "../adoption/objects.ts";
 import {
   abandonCutover,
   isHandedOver,
+  leaveRelease,
   restoreOriginal,
   stopOldPods,
 } from "../adoption/old-stateful-set.ts";
@@ -36,7 +43,7 @@ import {
   type AdoptionRecord,
   type Left,
 } from "../adoption/record.ts";
-import { CommandFailure, deleteVolumeJobs, type SidecarImage } from "../adoption/volume-job.ts";
+import { deleteVolumeJobs, type SidecarImage } from "../adoption/volume-job.ts";
 import { waitUntilDone } from "../adoption/wait.ts";
 import { claimsFrom, claimTemplatesOf, podNamesOf } from "../adoption/workload.ts";
 import type { CommandContext } from "../command-context.ts";
@@ -74,9 +81,8 @@ export async function leaveCommand(
 ): Promise<number> {
   const objects = new Objects(await context.api());
   const found = await findParts(objects, name);
-  const record = (await hasMemberStarted(objects, found))
-    ? currentRecord(found, options)
-    : undefined;
+  const hasStarted = await hasMemberStarted(objects, found);
+  const record = hasStarted ? currentRecord(found, options) : undefined;
   if (options.yes !== true) {
     const plan = record === undefined ? cancelPlan(name) : leavePlan(record, options);
     context.printResult({ plan }, () => `${plan}\nNothing was changed. To go ahead, add --yes.`);
@@ -87,8 +93,9 @@ export async function leaveCommand(
   if (record === undefined) {
     outcome = await cancelAdoption(context, objects, found, options);
   } else {
-    const left = record.left ?? (await stopAndEnd(context, objects, found, record, options));
-    outcome = await startMaster(context, objects, { ...record, left }, options);
+    const current = await leaveRelease(objects, record);
+    const left = current.left ?? (await stopAndEnd(context, objects, found, current, options));
+    outcome = await startMaster(context, objects, { ...current, left }, options);
   }
   context.printResult({ outcome }, () => outcome);
   return exitCodes.ok;
@@ -118,9 +125,12 @@ async function hasMemberStarted(
   objects: Objects,
   { resource, record, set }: Found,
 ): Promise<boolean> {
+  if (hasHadPrimary(resource?.status)) return true;
   if (record !== undefined) {
     const { original, left } = record;
     if (original === undefined || left !== undefined) return true;
+    // Only the resource of the cutover knows whether members have run since.
+    if (!isSameResource(record, resource)) return set?.metadata?.uid !== original.uid;
     return await isHandedOver(objects, { ...record, original });
   }
 
@@ -133,7 +143,17 @@ async function hasMemberStarted(
   return claim?.metadata?.labels?.[CLUSTER_LABEL] !== undefined;
 }
 
-/** Brings the record up to date with the resource, or builds one for a cluster without a record. */
+/** Whether the resource exists, and has never been deleted since the record was first written. */
+function isSameResource(record: AdoptionRecord, resource: MetaMasterCluster | undefined): boolean {
+  if (resource === undefined || record.isRecreated === true) return false;
+  return resource.metadata.uid === record.cluster.metadata.uid;
+}
+
+/**
+ * Brings the record up to date with the resource, or builds one for a cluster without a record.
+ * Throws a `Failure` if the resource is deleted, because the record may have an older image of the
+ * master than the one that has written the data.
+ */
 function currentRecord(
   { name, resource, record, set }: Found,
   options: LeaveOptions,
@@ -146,34 +166,41 @@ function currentRecord(
   }
   if (record?.left !== undefined) return record;
 
-  const cluster = resource ?? record?.cluster;
+  if (resource === undefined) {
+    throw new Failure(
+      `The MetaMasterCluster ${name} is deleted, and only it says which image and settings the master had last.`,
+      "Nothing was changed. Apply its manifest again, with the master's image that ran last, and run this command again.",
+    );
+  }
   const sidecar = sidecarOf(set, resource) ?? record?.sidecar;
-  if (cluster === undefined || sidecar === undefined) {
+  if (sidecar === undefined) {
     throw new Failure(
       `The operator has not reported which image the sidecar of ${name} has.`,
       `See: kubectl metamaster status ${name}`,
     );
   }
   // An interrupted run has set the replicas to 0. After a failure, the earlier number is restored.
-  const replicas = cluster.spec.replicas || (record?.cluster.spec.replicas ?? 0);
+  const replicas = resource.spec.replicas || (record?.cluster.spec.replicas ?? 0);
   return {
-    cluster: { ...cluster, spec: { ...cluster.spec, replicas } },
+    ...record,
+    cluster: { ...resource, spec: { ...resource.spec, replicas } },
     sidecar,
     original: record?.original,
+    isRecreated: record !== undefined && !isSameResource(record, resource),
   };
 }
 
 /** Returns the image of the members' sidecar, or else the one that the operator has checked. */
 function sidecarOf(
   set: V1StatefulSet | undefined,
-  resource: MetaMasterCluster | undefined,
+  resource: MetaMasterCluster,
 ): SidecarImage | undefined {
   const { initContainers = [], imagePullSecrets = [] } = set?.spec?.template.spec ?? {};
   const image = initContainers.find(({ name }) => name === SIDECAR_CONTAINER)?.image;
   const pullSecrets = imagePullSecrets.map(({ name = "" }) => name);
   if (image !== undefined) return { image, pullSecrets };
 
-  const checked = resource?.status?.preflight;
+  const checked = resource.status?.preflight;
   return checked && { image: checked.image, pullSecrets: checked.imagePullSecrets ?? [] };
 }
 
@@ -221,13 +248,14 @@ async function cancelAdoption(
 async function stopAndEnd(
   context: CommandContext,
   objects: Objects,
-  { name, resource, set }: Found,
+  { name, set }: Found,
   record: AdoptionRecord,
   { oldVolumes = false, timeout }: LeaveOptions,
 ): Promise<Left> {
   const { cluster } = record;
   if (!oldVolumes) refuseOutdatedSet(set, firstClaim(cluster), record);
-  if (resource !== undefined) await checkBeforeStop(context, objects, record, timeout);
+  const options = { namespaceUid: await readNamespaceUid(objects), timeout };
+  await checkBeforeStop(context, objects, record, timeout);
   await writeRecord(objects, record);
 
   // A StatefulSet that was applied by hand can't open the locked databases, but keeps trying.
@@ -236,8 +264,8 @@ async function stopAndEnd(
     if (handApplied !== undefined) {
       await stopOldPods(context, objects, { set: handApplied, pod: `${name}-0` });
     }
-    if (resource !== undefined) await stopMembers(context, objects, cluster, timeout);
-    const member = await endCluster(context, objects, record, timeout).catch((error: unknown) => {
+    await stopMembers(context, objects, cluster, timeout);
+    const member = await endCluster(context, objects, record, options).catch((error: unknown) => {
       // The old volumes don't depend on the copy, which may be the very thing that is lost.
       if (!oldVolumes) throw error;
       context.printNote(
@@ -256,7 +284,6 @@ async function stopAndEnd(
     if ((handApplied?.status?.readyReplicas ?? 0) > 0) {
       await objects.patch("StatefulSet", name, { spec: { replicas: 1 } });
     }
-    if (resource === undefined) throw withoutResource(error, name);
     await objects.patch(KIND, name, { spec: { replicas: cluster.spec.replicas } });
     const hint = `The members are starting again. If they halt with ClusterEnded, the cluster has already ended. In both cases, remove the cause and run this command again. See: kubectl metamaster status ${name} ${objects.api.flags}`;
     throw new Failure(messageOf(error), hint, error);
@@ -305,8 +332,11 @@ async function startMaster(
     await restoreOriginal(objects, original, cluster);
   } else {
     refuseOutdatedSet(set, claim, record);
-    if (original !== undefined) await startPlainMaster(objects, original, cluster, left.member);
-    else if (set !== undefined) await objects.patch("StatefulSet", name, { spec: { replicas: 1 } });
+    if (original !== undefined) {
+      await startPlainMaster(objects, { ...record, original }, left.member);
+    } else if (set !== undefined) {
+      await objects.patch("StatefulSet", name, { spec: { replicas: 1 } });
+    }
   }
   await releaseServices(objects, cluster);
 
@@ -315,16 +345,6 @@ async function startMaster(
   if (hasMaster) await waitUntilReady(context, objects, name, timeout + 2 * startSeconds);
   await objects.delete("ConfigMap", recordName(name));
   return await summary(objects, record, hasMaster);
-}
-
-/**
- * Returns the error to report when the resource is deleted. If the tails may have writes, the
- * sidecar advises to start a member, and this adds how to do that. Other errors stay as they are.
- */
-function withoutResource(error: unknown, name: string): unknown {
-  if (!(error instanceof CommandFailure) || error.details["reason"] !== "TailsNamed") return error;
-  const hint = `The MetaMasterCluster ${name} is deleted, so no member can start. Apply its manifest again, wait until it is ready, and run this command again.`;
-  return new Failure(error.message, hint, error);
 }
 
 async function removeStatefulSet(

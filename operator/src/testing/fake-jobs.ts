@@ -26,6 +26,19 @@ export async function jobsOf({ server, name }: OperatorFixture, run: string): Pr
   return (JSON.parse(text) as { items: V1Job[] }).items;
 }
 
+/** Gives each such Job a pod whose containers have all succeeded. */
+export async function passPodOfJob(fixture: OperatorFixture, run: string): Promise<void> {
+  for (const job of await jobsOf(fixture, run)) {
+    const { metadata, spec } = job.spec?.template ?? {};
+    const name = `job-${job.metadata?.uid}`;
+    await fixture.create({ apiVersion: "v1", kind: "Pod", metadata: { ...metadata, name }, spec });
+    const state = { terminated: { exitCode: 0 } };
+    const ended = { image: "", imageID: "", ready: false, restartCount: 0, state };
+    const containerStatuses = spec?.containers.map((each) => ({ ...ended, name: each.name }));
+    await fixture.patchStatus("pod", name, { containerStatuses });
+  }
+}
+
 /** Waits for a Job without a result, and lets its command and then the Job fail with this error. */
 export async function failJob(
   fixture: OperatorFixture,

@@ -116,7 +116,7 @@ export const appErrorCodes = {
   LeaveRefused: {
     kind: "conflict",
     meaning:
-      "`metamaster leave` has not ended the cluster, because it can't be sure that this data directory would have the newest data.",
+      "`metamaster leave` has not ended the cluster, because it can't be sure that this data directory is part of the cluster, and would have the newest data.",
     remedy:
       "Stop all members, the primary last. Then run `metamaster leave` on the member that was primary last.",
   },

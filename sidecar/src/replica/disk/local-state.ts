@@ -64,7 +64,7 @@ export interface LocalState {
    * `Expectation` in damage.ts.
    */
   readonly shippedThroughMs?: number;
-  /** Only for a `primary`: the inode of `.metamaster`. A copy of the directory has another one. */
+  /** The inode of `.metamaster`. A copy of the directory has another one. */
   readonly inode?: string;
   /** Only for a `primary`: the device that it ran on. */
   readonly device?: string;
@@ -183,16 +183,17 @@ export class StateStore {
   }
 
   /**
-   * Saves the state durably and atomically, and sets `written`. For a primary it adds the inode and
-   * device of `.metamaster`, by which a copy of the directory is recognized.
+   * Saves the state durably and atomically, and sets `written`. It adds the inode of `.metamaster`,
+   * and for a primary its device, by which a copy of the directory is recognized.
    */
   async write(state: LocalState): Promise<void> {
     if (!this.#pathSynced) await this.#syncPath();
 
-    const now = state.role === "primary" ? await this.#inodeAndDevice() : undefined;
+    const now = await this.#inodeAndDevice();
     // Keep a device that the state already has, so that a cloned volume stays recognizable after it
     // has saved its original's state again.
-    const place = now && { inode: now.inode, device: state.device ?? now.device };
+    const device = now && state.role === "primary" ? { device: state.device ?? now.device } : {};
+    const place = now && { inode: now.inode, ...device };
     const bytes = await encodeState({ ...state, ...place });
 
     // The file is private, because it holds the content of small extra files.
@@ -201,7 +202,7 @@ export class StateStore {
   }
 
   /**
-   * Returns whether this data directory is a copy of the one in which a primary saved `state`. A
+   * Returns whether this data directory is a copy of the one in which a member saved `state`. A
    * copy has another inode. A clone of the whole volume keeps its inodes, and is recognized if both
    * the member's name and the boot ID differ.
    */

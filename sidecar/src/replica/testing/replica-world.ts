@@ -16,7 +16,13 @@ import { SystemRandom } from "../../base/system/system-random.ts";
 import { ZstdCompression } from "../../base/system/zstd-compression.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
-import { CLUSTER_KEY, snapshotKey, type Position, type ReadEntry } from "../../log/format/entry.ts";
+import {
+  CLUSTER_KEY,
+  snapshotKey,
+  type Position,
+  type PrimarySettings,
+  type ReadEntry,
+} from "../../log/format/entry.ts";
 import { encodeCluster } from "../../log/cluster-identity.ts";
 import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
 import { encodeSnapshot } from "../../log/format/snapshot.ts";
@@ -78,6 +84,8 @@ export class World {
   readonly clock = new SystemClock();
   readonly random = new SystemRandom();
   readonly members: Member[] = [];
+  /** What the members' later claims say about their settings. */
+  settings: PrimarySettings | undefined;
 
   private constructor(root: string, uid: string) {
     this.root = root;
@@ -357,6 +365,7 @@ export class Member {
     const claimant = {
       cluster: world.cluster.uid,
       writer: { member: this.name, nonce: this.nonce },
+      settings: world.settings,
     };
     const { bucket, clock, random, compression } = world;
     const claimed = await makeClaim(claimant, {

@@ -321,10 +321,10 @@ function addLeave(program: Command, invoke: Invoke): void {
     .command("leave")
     .summary("end the cluster, and keep its newest data for the master alone")
     .description(
-      "Prepares this member's data directory for a master that runs without MetaMaster, and ends the cluster in its bucket, so that no member can serve outdated data later. Stop all members first, the primary last. The command refuses if another member may have newer data.\n\nIt shows its plan, and changes nothing without --yes. If it is interrupted, run it again. The ended cluster and its backups can still be restored.\n\nIf the data directory has never joined a cluster, as after a failed adoption, the command only removes MetaMaster's own files, and changes nothing in the bucket.",
+      "Prepares this member's data directory for a master that runs without MetaMaster, and ends the cluster in its bucket, so that no member can serve outdated data later. Stop all members first, the primary last. The command refuses if another member may have newer data, and in a directory that is new or a copy. On Kubernetes, use `kubectl metamaster leave` instead.\n\nIt shows its plan, and changes nothing without --yes. If it is interrupted, run it again. The ended cluster and its backups can still be restored.\n\nIf the data directory has never joined a cluster, as after a failed adoption, the command only removes MetaMaster's own files, and changes nothing in the bucket.",
     )
     .option("--yes", "carry out the plan")
-    // The kubectl plugin passes this, so that it can't end the cluster of another namespace.
+    // The kubectl plugin passes this. A cluster on Kubernetes is ended only from its own namespace.
     .addOption(new Option("--namespace-uid <name>").hideHelp())
     .action(
       actionOf(invoke)<LeaveOptions>(async (context, options) =>

@@ -2,8 +2,8 @@
  * The rule: `leave` either gives a directory the newest data and ends the cluster for good, or it
  * changes neither the databases nor the cluster.
  *
- * Its dimensions are the disk on which it runs, the end of the log, the step at which it is
- * interrupted, and the moment at which another process writes to the log.
+ * Its dimensions are the disk on which it runs, who calls it, the end of the log, the step at which
+ * it is interrupted, and the moment at which another process writes to the log.
  */
 import {
   cpSync,
@@ -23,7 +23,7 @@ import { MetaMasterError } from "../../../base/errors.ts";
 import { readProcFile } from "../../../base/system/proc-file.ts";
 import { codeOf } from "../../../base/testing/error-code.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
-import { makeClaim, makeRecoveryWriter } from "../../../log/claim.ts";
+import { makeRecoveryWriter } from "../../../log/claim.ts";
 import {
   encodeCluster,
   openCluster,
@@ -58,9 +58,14 @@ import { leave, type LeaveResult } from "./leave.ts";
 const system = openSystem();
 let world: World;
 
-beforeEach(async () => {
+/** Opens a world on Kubernetes, where `leave` accepts the most kinds of disks. */
+async function openWorld(): Promise<void> {
   world = await World.open();
-});
+  const namespace = { name: "production", uid: "production" };
+  world.settings = { election: "Lease", leaseMs: 5000, durability: "Async", namespace };
+}
+
+beforeEach(openWorld);
 afterEach(() => world.close());
 
 /** Runs before each call of a method, and may throw to make that call fail. */
@@ -85,15 +90,15 @@ interface RunOptions {
   readonly yes?: boolean;
   /** Sees each call to the disk and the bucket. */
   readonly before?: Hook;
-  readonly namespaceUid?: string;
+  /** By default, the caller is in the cluster's namespace, if that has one. */
+  readonly namespaceUid?: string | undefined;
   readonly report?: Progress["report"];
 }
 
 /** Runs `leave` on the member's directory. */
-function runLeave(
-  member: Member,
-  { yes = true, before = () => undefined, namespaceUid, report = () => undefined }: RunOptions = {},
-): Promise<LeaveResult | undefined> {
+function runLeave(member: Member, options: RunOptions = {}): Promise<LeaveResult | undefined> {
+  const { yes = true, before = () => undefined, report = () => undefined } = options;
+  const { namespaceUid } = { namespaceUid: world.settings?.namespace?.uid, ...options };
   const settings = {
     cluster: "test",
     member: member.name,
@@ -162,8 +167,8 @@ function newMember(name: string, directory = `${world.root}/${name}`): Member {
   return member;
 }
 
-function copyOf(original: Member, name: string): Member {
-  const copy = newMember(name, `${world.root}/copy`);
+function copyOf(original: Member, name: string, folder = "copy"): Member {
+  const copy = newMember(name, `${world.root}/${folder}`);
   cpSync(original.directory, copy.directory, { recursive: true });
   return copy;
 }
@@ -175,6 +180,8 @@ interface Cluster {
   readonly behind: Member;
   /** The last primary. Its disk has 32 rows, of which the log has 30. */
   readonly primary: Member;
+  /** A copy of the last primary's directory, from when the same process was still a standby. */
+  readonly earlier: Member;
   readonly database: ModelDatabase;
   /** The database as it was with the first 10 rows. */
   readonly first: ModelDatabase;
@@ -194,6 +201,8 @@ async function makeCluster(): Promise<Cluster> {
   const primary = newMember("primary");
   // Only a new process records this machine's boot ID, without which the disk may be a clone.
   await primary.restart();
+  await primary.follow();
+  const earlier = copyOf(primary, "primary", "earlier");
   await primary.lead();
   const database = first.clone(`${primary.directory}/db`);
   const shared = first.clone();
@@ -203,7 +212,7 @@ async function makeCluster(): Promise<Cluster> {
   await primary.checkpoint();
   await primary.die();
   await database.put(2);
-  return { diverged, behind, primary, database, first: shared };
+  return { diverged, behind, primary, earlier, database, first: shared };
 }
 
 const RELEASE = handoverDraft("release", "", 0);
@@ -272,6 +281,8 @@ const DISKS = {
   },
   "a copy of the last primary": ({ primary }) => copyOf(primary, "primary"),
   "a standby that is behind": ({ behind }) => behind,
+  "a copy of a standby": ({ behind }) => copyOf(behind, "behind"),
+  "a copy of the last primary from its time as a standby": ({ earlier }) => earlier,
   "a standby with the primary's name": async () => {
     const member = newMember("primary", `${world.root}/namesake`);
     await member.restart();
@@ -364,6 +375,7 @@ const cases = (Object.keys(DISKS) as Disk[]).flatMap((disk) =>
 const KEY_CASES = new Set([
   "the last primary, damaged/a release",
   "a standby with the primary's name/a crash",
+  "a copy of the last primary from its time as a standby/a crash",
   "a standby that a plain master has used/a release",
   "a standby that has not saved its last entries/a release",
 ]);
@@ -395,24 +407,40 @@ test.each([...new Set([...keyCases, ...casesOfTurn(cases, 23)])])(
   },
 );
 
-test.each([
-  ["production", "Left"],
-  ["staging", "OtherNamespace"],
-])("in the namespace %s, the outcome for production's cluster is %s", async (uid, expected) => {
-  const writer = { member: "primary", nonce: "0".repeat(32) };
-  const settings = { election: "Lease", leaseMs: 5000, durability: "Async" };
-  const namespace = { name: "production", uid: "production" };
-  const { behind } = await makeCluster();
-  const { position } = (await world.entries()).at(-1)!;
-  const claim = makeClaim(
-    { cluster: world.cluster.uid, writer, settings },
-    { ...system, bucket: world.bucket, onError: () => undefined },
-  );
-  const claimed = await claim(position, 3, deadline(), { namespace });
-  if (claimed.outcome === "won") await claimed.writer.append(RELEASE, deadline());
+describe("after all members have stopped cleanly", () => {
+  const OWN: Disk[] = ["the last primary", "a standby that is behind"];
+  const OTHERS: Disk[] = [
+    "a copy of the last primary",
+    "a copy of a standby",
+    "an empty directory",
+  ];
+  /** The outcomes in a member's own directory, and in any other. "none" is outside of Kubernetes. */
+  const CALLERS = [
+    { cluster: "none", caller: "none", own: "Left", other: "NotAMember" },
+    { cluster: "none", caller: "staging", own: "Left", other: "NotAMember" },
+    { cluster: "production", caller: "none", own: "OtherNamespace", other: "OtherNamespace" },
+    { cluster: "production", caller: "staging", own: "OtherNamespace", other: "OtherNamespace" },
+    { cluster: "production", caller: "production", own: "Left", other: "Left" },
+  ];
 
-  expect(await outcomeOf(runLeave(behind, { namespaceUid: uid }))).toBe(expected);
-  expect((await readEnd()) !== undefined).toBe(expected === "Left");
+  test.each(
+    CALLERS.flatMap(({ own, other, ...namespaces }) => [
+      ...OWN.map((disk) => ({ ...namespaces, disk, expected: own })),
+      ...OTHERS.map((disk) => ({ ...namespaces, disk, expected: other })),
+    ]),
+  )(
+    "with the cluster's namespace $cluster and the caller's $caller, on $disk, the outcome is $expected",
+    async ({ cluster, caller, disk, expected }) => {
+      if (cluster === "none") world.settings = undefined;
+      const member = await prepare(disk, "a release");
+      const before = snapshotOf(member);
+
+      const namespaceUid = caller === "none" ? undefined : caller;
+      expect(await outcomeOf(runLeave(member, { namespaceUid }))).toBe(expected);
+      if (expected === "Left") await expectLeft(member, disk);
+      else expect(snapshotOf(member)).toEqual(before);
+    },
+  );
 });
 
 // Dimensions: what the disk has in place of the log's version, when that was written, and whether
@@ -575,6 +603,14 @@ describe("after an adoption that has failed", () => {
   });
 });
 
+test("a copy of a member whose first upload has not begun can't end its cluster", async () => {
+  world.settings = undefined;
+  const member = await adopt();
+  await claimWithoutUpload(member);
+  expect(await outcomeOf(runLeave(copyOf(member, member.name)))).toBe("NotAMember");
+  expect(await outcomeOf(runLeave(member))).toBe("Left");
+});
+
 describe("after an interruption", () => {
   const CHANGES = /^(put|putIfAbsent|writeFileAtomic|rename|removeTree)$/;
   const CHANGES_MAX = 100;
@@ -597,7 +633,7 @@ describe("after an interruption", () => {
     async (disk, end) => {
       for (const count of casesOfTurn([...Array(CHANGES_MAX).keys()], 25)) {
         await world.close();
-        world = await World.open();
+        await openWorld();
         const member = await prepare(disk, end);
         const error = await codeOf(runLeave(member, { before: dieAfter(count) }));
         expect([count, await outcomeOf(runLeave(member))]).toEqual([count, "Left"]);

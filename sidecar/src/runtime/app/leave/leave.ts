@@ -25,7 +25,7 @@ import type { Store } from "../store.ts";
 import type { System } from "../system.ts";
 import { leaveNonce } from "./closing-claim.ts";
 import { closeLog, endCluster } from "./end-cluster.ts";
-import { checkNamespace } from "./leave-rule.ts";
+import { checkCaller } from "./leave-rule.ts";
 import { LeavingDirectory } from "./leaving-directory.ts";
 import { findNewestData, prepareNewestData, type DataSource } from "./newest-data.ts";
 
@@ -37,7 +37,7 @@ export interface LeaveDeps {
   readonly system: System;
   readonly logger: Logger;
   readonly progress: Progress;
-  /** The UID of the caller's Kubernetes namespace. A cluster of another one is not ended. */
+  /** The UID of the caller's Kubernetes namespace. Only the kubectl plugin passes one. */
   readonly namespaceUid?: string | undefined;
   /** Opens the cluster's store. `leave` closes it. */
   readonly openStore: () => Promise<Store>;
@@ -85,8 +85,9 @@ interface Leaving extends LeaveDeps {
  * that returns true, it carries out the plan and returns the result. Otherwise it changes nothing,
  * and returns undefined.
  *
- * Throws `LeaveRefused` if another member may have newer data, `ClusterEnded` if the cluster was
- * ended from another directory, and `DirectoryInUse` if a member or a master runs in this one.
+ * Throws `LeaveRefused` if the caller is not part of the cluster or another member may have newer
+ * data, `ClusterEnded` if the cluster was ended from another directory, and `DirectoryInUse` if a
+ * member or a master runs in this one.
  */
 export async function leave(
   deps: LeaveDeps,
@@ -238,16 +239,23 @@ async function planEnd(leaving: Leaving, history: History): Promise<Planned> {
       details: { reason: "EmptyLog" },
     });
   }
-  checkNamespace(last, leaving.namespaceUid);
 
   const end = { member: config.member, slot: last.position.slot };
   const bootId = readProcFile("/proc/sys/kernel/random/boot_id").trim();
+  const run = { member: config.member, nonce: leaveNonce(cluster, end), bootId };
+  const store = new StateStore(system.fs, directory.folders);
+  checkCaller(last, {
+    namespaceUid: leaving.namespaceUid,
+    dataDirectory: config.dataDirectory,
+    hasMemberRun: state !== undefined && !(await store.isCopy(state, run)),
+  });
+
   const replica = replicaDeps(history, layoutOf(config), leaving);
   const found = {
     replica,
     snapshots,
-    store: new StateStore(system.fs, directory.folders),
-    run: { member: config.member, nonce: leaveNonce(cluster, end), bootId },
+    store,
+    run,
     system,
     directory,
     state,

@@ -55,7 +55,7 @@ export class LeavingDirectory {
     const { dataDirectory } = this.#layout;
     if ((await fs.stat(dataDirectory)) === undefined) {
       throw new MetaMasterError("LeaveRefused", `${dataDirectory} doesn't exist.`, {
-        hint: "Check `dataDirectory`. To download the cluster's data into a new directory, create that directory first.",
+        hint: "Check `dataDirectory`.",
         details: { reason: "NoDirectory" },
       });
     }

@@ -79,9 +79,9 @@ async function hasFilesOfLastPrimary(found: DiskAndLog): Promise<boolean> {
 function isLastPrimaryAsStandby({ state, last }: DiskAndLog): boolean {
   if (state === undefined || state.role === "primary") return false;
   const { kind, writer, epoch } = last.header;
-  if (state.runs.includes(writer.nonce)) return true;
-  // A restart has replaced the nonce. But a standby elsewhere can have the name of a primary that
-  // still runs, so the name counts only after a release.
+  // The nonce proves nothing, because a process keeps it when it turns from a standby into a
+  // primary. A standby can also have the name of a primary that still runs, so the name counts only
+  // after a release.
   return kind === "release" && state.member === writer.member && state.image.epoch === epoch;
 }
 
