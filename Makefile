@@ -153,7 +153,7 @@ recording: build ### record `make demo` for the README
 	@node scripts/record-demo.js docs/images/demo.svg
 
 screenshot: test-tools ### take the README's picture of `metamaster ui` (three minutes)
-	@METAMASTER_SCREENSHOTS=.cache/screenshots $(JEST) --selectProjects=integration --runInBand e2e/ui/
+	@METAMASTER_SCREENSHOTS=.cache/screenshots $(JEST) --selectProjects=integration --runInBand e2e/ui/ -t 'mass deletion'
 	@cp .cache/screenshots/light.png docs/images/ui.png
 
 ##@ Build

@@ -216,6 +216,7 @@ export const publicFiles = {
     "log-positions",
     "log-reader",
     "log-types",
+    "member-records",
     "own-objects",
     "segments",
     "staged",

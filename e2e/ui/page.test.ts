@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
-import { mkdirSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync, renameSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, jest, test } from "@jest/globals";
 import { chromium, type Page } from "playwright-core";
@@ -26,6 +26,8 @@ const HOSTILE_KEYS = [
   ["</script><script>document.title=1</script>"],
   ["'; $(id)", String.raw`\x27;\x20$(id)`],
   ["a\u0000\n\u001B[2J\u202Egpj", String.raw`a\x00\x0a\x1b[2J\xe2\x80\xaegpj`],
+  ["größe/名前/हिंदी/🙂"],
+  ["no\u00A0break\u200B\u3164", String.raw`no\xc2\xa0break\xe2\x80\x8b\xe3\x85\xa4`],
   ["w".repeat(5000), `${"w".repeat(256)}… (5000 bytes)`],
 ] as const;
 
@@ -164,14 +166,55 @@ async function expectReadable(page: Page): Promise<void> {
 }
 
 function startUi(member: MemberProcess, ...more: string[]): UiProcess {
-  const child = spawn(process.execPath, [METAMASTER, "ui", "--since", "1h", ...more], {
-    env: { ...process.env, ...member.environment, METAMASTER_CONFIG: member.config },
+  const options = ["--since", "1h", "--config", basename(member.config), ...more];
+  const child = spawn(process.execPath, [METAMASTER, "ui", ...options], {
+    cwd: dirname(member.config),
+    env: { ...process.env, ...member.environment },
     stdio: ["ignore", "pipe", "pipe"],
   });
   return cluster.endsWithTest(new UiProcess(child));
 }
 
-(program === undefined ? test.skip : test)(
+/** Waits until the page has read all that the primary has written. */
+async function untilRead(page: Page, primary: MemberProcess): Promise<void> {
+  await primary.cli("checkpoint");
+  const { slot } = (await primary.untilRole("Primary"))["position"] as { slot: number };
+  await until("the page has read the log", async () => {
+    const [, shown] = await untilShown(page, "#connection", /Live, slot (\d+)/);
+    return Number(shown) >= slot;
+  });
+}
+
+/** Presses a key in the list of keys, and waits until that list has read what it lacks. */
+async function moveLine(page: Page, key: string): Promise<void> {
+  await page.keyboard.press(key);
+  await page.waitForSelector("#keys[aria-busy=false]:focus");
+}
+
+/** Repeats `move` until no delete is before the red line. Each move passes at least a second. */
+async function moveToFirstDelete(page: Page, move: () => Promise<void>): Promise<void> {
+  const hasEarlier = async (): Promise<boolean> =>
+    (await page.innerText("#kept")).includes("stay deleted");
+  for (let moves = 0; moves < 20 && (await hasEarlier()); moves++) {
+    await move();
+    await page.waitForSelector("#keys[aria-busy=false]");
+  }
+  expect(await page.innerText("#kept")).toBe("The log shows no deletes before the line.");
+}
+
+/** Presses Tab until the element has the focus. Fails if that takes more than `pressesMax`. */
+async function tabTo(page: Page, selector: string, pressesMax: number): Promise<void> {
+  const isFocused = async (): Promise<boolean> =>
+    (await page.locator(`${selector}:focus`).count()) > 0;
+  for (let presses = 0; presses < pressesMax && !(await isFocused()); presses++) {
+    await page.keyboard.press("Tab");
+  }
+  expect([selector, await isFocused()]).toEqual([selector, true]);
+}
+
+const browserTest = program === undefined ? test.skip : test;
+
+browserTest(
   "the page shows a failover and a mass deletion, and its command undoes the deletion",
   async () => {
     const backups = join(cluster.root, "backups");
@@ -221,26 +264,28 @@ function startUi(member: MemberProcess, ...more: string[]): UiProcess {
     }
     for (const key of ["later-1", "later-2", "later-3"]) await put(url, key, "{}");
     await workFor(15);
-    const { slot } = (await second.untilRole("Primary"))["position"] as { slot: number };
-    await until("the page has read the log", async () => {
-      const [, shown] = await untilShown(page, "#connection", /Live, slot (\d+)/);
-      return Number(shown) >= slot;
-    });
+    await untilRead(page, second);
     await clickSpike(page);
-    const [, command = ""] = await untilShown(page, "#undo", /^metamaster (restore .*)$/m);
-    expect(command).toMatch(/^restore --in-place --slot \d+$/);
+    await untilShown(page, "#effect", /^An undo/);
+    // The longest bar need not be the first one.
+    if (SCREENSHOTS === undefined) await moveToFirstDelete(page, () => page.click("#earlier"));
+    const [, command = "", target] = await untilShown(
+      page,
+      "#command",
+      /^metamaster (restore --in-place --slot (\d+) .*)$/,
+    );
     expect(problems).toEqual([]);
     if (SCREENSHOTS !== undefined) return await takePictures(page, ui);
 
-    expect(await page.innerText("#title")).toBe(`${all.length} deletes`);
-    await untilShown(page, "#events", /Deletion[^]*About \d+ deletes\. Show/);
-    expect(await page.innerText("#effect")).toContain("It also undoes 3 other writes");
+    expect(await page.innerText("#effect")).toContain(
+      `It takes back ${all.length} deletes, and discards 3 other writes`,
+    );
     expect(await page.innerText("#effect")).toContain(`returns the cluster ${LONG_NAME} to slot`);
     const shown = await page.locator("#keys code").allTextContents();
     const expected = HOSTILE_KEYS.map(([key, text = key]) => text);
     expect(shown).toEqual(expect.arrayContaining(expected));
     expect(await page.locator("#keys :is(img, script)").count()).toBe(0);
-    const [, list = ""] = await untilShown(page, "#more", /All keys: metamaster (.*)/);
+    const [, list = ""] = await untilShown(page, "#more", /after the line: metamaster (.*)/);
     const listed = await second.cli(...list.split(" "));
     expect(listed.out.match(/ delete /g)).toHaveLength(all.length);
     expect(await page.innerText("#caution")).toBe(GOING_BACK_WARNING);
@@ -253,6 +298,7 @@ function startUi(member: MemberProcess, ...more: string[]): UiProcess {
     await refusing
       .locator("#events")
       .getByText(/deletes\. Show/)
+      .first()
       .click();
     await untilShown(refusing, "#caution", /turned off .*restoreInPlace: Forbid.*data-nodes\.md/);
     expect(await refusing.innerText("#undo")).not.toMatch(/--in-place|Copy|command below/);
@@ -260,7 +306,7 @@ function startUi(member: MemberProcess, ...more: string[]): UiProcess {
 
     expect(await second.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
     expect(await listKeys(await second.masterUrl())).toEqual(keysBefore);
-    await untilShown(page, "#events", new RegExp(`Undo[^]*slot ${command.split(" ").at(-1)}`));
+    await untilShown(page, "#events", new RegExp(`Undo[^]*slot ${target}`));
     expect(problems).toEqual([]);
 
     await ui.end();
@@ -270,8 +316,108 @@ function startUi(member: MemberProcess, ...more: string[]): UiProcess {
   },
 );
 
+browserTest(
+  "with only a keyboard in a narrow window, five batches are undone, also after a restart of ui",
+  async () => {
+    const member = await cluster.start("meta-0", "Primary");
+    const url = await member.masterUrl();
+    const rows = Array.from({ length: 500 }, (_, row) => `row-${1000 + row}`);
+    await inParallel(rows, (key) => put(url, key, "{}"));
+    // The restarted command won't read these rows, so it counts from another start.
+    await member.cli("checkpoint");
+    await sleep(1100);
+    const since = new Date().toISOString();
+    for (let at = 0; at < rows.length; at += 100) {
+      await inParallel(rows.slice(at, at + 100), (key) => remove(url, key));
+      await member.cli("checkpoint");
+      await sleep(1500);
+    }
+    await inParallel(rows.slice(0, 60), (key) => put(url, `later-${key}`, "{}"));
+
+    const ui = startUi(member);
+    const problems: string[] = [];
+    const page = await openPage(await ui.url(), problems);
+    await untilRead(page, member);
+    const deletions = (): Promise<string[]> => page.locator("#events button").allTextContents();
+    const wide = await deletions();
+    expect(wide).not.toEqual([]);
+    await page.setViewportSize({ width: 390, height: 800 });
+
+    await tabTo(page, "#chart", 3);
+    await page.keyboard.press("ArrowLeft");
+    await untilShown(page, "#readout", /[1-9]\d* deletes?$/);
+    await moveLine(page, "Enter");
+    expect(await deletions()).toEqual(wide);
+    await untilShown(page, "#kept", /doesn't take back \d{3} deletes before the line/);
+
+    await moveToFirstDelete(page, () => page.keyboard.press("PageUp"));
+    const effect = /takes back 500 deletes, and discards 60 other writes/;
+    expect(await page.innerText("#effect")).toMatch(effect);
+    await moveLine(page, "ArrowDown");
+    expect(await page.innerText("#kept")).toContain("stay deleted");
+    await moveLine(page, "ArrowUp");
+    await tabTo(page, "#copy", 1);
+    await page.press("#chart", "+");
+    await page.waitForSelector("#periods [name=All][aria-pressed=false]");
+    await page.press("#periods [name=All]", "Enter");
+    await page.waitForSelector("#periods [name=All][aria-pressed=true]:focus");
+    expect(problems).toEqual([]);
+
+    const { port } = new URL(await ui.url());
+    await ui.end();
+    await untilShown(page, "#effect", /discards at least 60 other writes/);
+    await page.goto(await startUi(member, "--port", port, "--since", since).url());
+    await untilShown(page, "#kept", /The log before .* was not read/);
+    expect(await page.innerText("#effect")).toMatch(effect);
+
+    const [, command = ""] = await untilShown(page, "#command", /^metamaster (.*)$/);
+    expect(command).toContain(`--config ${member.config}`);
+    expect(await member.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
+    expect(await listKeys(await member.masterUrl())).toEqual(rows);
+  },
+);
+
+browserTest("the page follows a new backup, the loss of its member and of the bucket", async () => {
+  const backups = join(cluster.root, "backups");
+  mkdirSync(backups);
+  const options = { more: `backup: { bucket: { url: "file://${backups}" } }`, lease: "4s" };
+  const first = await cluster.start("meta-0", "Primary", options);
+  await cluster.start("meta-1", "Standby", options);
+  await put(await first.masterUrl(), "row", "1");
+  await remove(await first.masterUrl(), "row");
+  const page = await openPage(await startUi(first).url(), []);
+  await untilRead(page, first);
+  await page.press("#chart", "ArrowLeft");
+  await moveLine(page, "Enter");
+
+  await untilShown(page, "#backups", /^No backup/);
+  expect(await first.cli("backup", "create")).toMatchObject({ code: 0 });
+  await untilShown(page, "#backups", /^Last backup/);
+
+  await first.end();
+  await untilShown(page, "#members", /meta-0\s+Unknown[^]*meta-1\s+Primary/);
+  await untilShown(page, "#notices", /^meta-0: /);
+
+  const bucket = join(cluster.root, "bucket");
+  await untilShown(page, "#restorable", /^Restorable since/);
+  renameSync(bucket, `${bucket}.away`);
+  await untilShown(page, "#connection", /Can't read the log/);
+  expect(await page.innerText("#restorable")).toContain("unknown");
+  expect(await page.locator("#restorable.Good, #marks .window").count()).toBe(0);
+  expect(await page.innerText("#caution")).toMatch(
+    /unknown whether slot \d+ can still be restored/,
+  );
+
+  renameSync(`${bucket}.away`, bucket);
+  await untilShown(page, "#restorable", /^Restorable since/);
+});
+
 async function takePictures(page: Page, ui: UiProcess): Promise<void> {
   await untilShown(page, "#summary", /2 of 2/);
+  await page.click("#earlier");
+  await page.waitForSelector("#keys[aria-busy=false]");
+  await page.locator("#keys code", { hasText: "users/" }).first().click();
+  await page.locator("#keys").blur();
   await screenshot(page, "light");
   await page.emulateMedia({ colorScheme: "dark" });
   await screenshot(page, "dark");

@@ -8,7 +8,7 @@ import { rmSync } from "node:fs";
 import { mkdtemp } from "node:fs/promises";
 import { request, type IncomingMessage } from "node:http";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve as resolvePath } from "node:path";
 import type { Readable } from "node:stream";
 import { messageOf } from "../../sidecar/src/base/errors.ts";
 import { isObject, tryParseJson } from "../../sidecar/src/base/text/json.ts";
@@ -73,7 +73,7 @@ export class KubeApi {
     const { context, kubeconfig } = options;
     const command = [
       program,
-      ...(kubeconfig === undefined ? [] : ["--kubeconfig", kubeconfig]),
+      ...(kubeconfig === undefined ? [] : ["--kubeconfig", resolvePath(kubeconfig)]),
       ...(context === undefined ? [] : ["--context", context]),
     ];
 

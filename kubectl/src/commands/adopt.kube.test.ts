@@ -5,6 +5,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/
 import { parseAllDocuments } from "yaml";
 import { KubectlPlugin, type PluginResult } from "../../../e2e/cluster/kubectl-plugin.ts";
 import { textOf } from "../../../e2e/docs/documents.ts";
+import { slowTest } from "../../../e2e/tools/slow-test.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { failPodOfJob, jobsOf, passPodOfJob } from "../../../operator/src/testing/fake-jobs.ts";
 import { OperatorFixture } from "../../../operator/src/testing/operator-fixture.ts";
@@ -286,7 +287,7 @@ test("a cutover that fails leaves Helm's release as it was", async () => {
   expect(await helmView()).toEqual(before);
 });
 
-test("a cutover that is interrupted and cancelled leaves Helm's release as it was", async () => {
+slowTest("a cancelled cutover leaves Helm's release as it was", async () => {
   const { name } = fixture;
   await adoptFromHelm();
   const before = await helmView();

@@ -36,7 +36,7 @@ export interface MemberRecordsDeps {
 
 /**
  * Stores this member's status in the bucket as `members/<name>.status`, and reads those of the
- * others. Only `metamaster status` uses them, and no decision depends on them
+ * others. Only `metamaster status` and `ui` use them, and no decision depends on them
  * (docs/decisions/0059).
  */
 export class MemberRecords {

@@ -63,6 +63,16 @@ test.each([
     "Unknown Standby Primary",
   ],
   ["there is no primary", "Unknown", { members: [b] }, "Standby"],
+  [
+    "only the bucket has the list",
+    "Warning",
+    {
+      role: undefined,
+      ownError: "It is down.",
+      members: [{ ...a, isSilent: true }, listed("b", "Primary")],
+    },
+    "Unknown Primary",
+  ],
   ["the list fails", "Unknown", { members: undefined, membersError: "403" }, "Primary"],
   ["another cluster answers", "Unknown", { clusterUid: "other" }, ""],
 ])("if %s, the level is %s", (_name, level, status, roles) => {

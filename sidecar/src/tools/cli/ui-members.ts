@@ -13,7 +13,8 @@ type Status = Record<string, unknown>;
 
 /**
  * Builds the table of members that `metamaster ui` shows without Kubernetes, with a summary of
- * their health. `status` is the document of `metamaster status`, so both list the same members.
+ * their health. `status` is the document of `metamaster status`, so both list the same members. If
+ * the member on this machine doesn't answer, it has only `member`, `members` and `ownError`.
  */
 export function membersView(
   status: Status,
@@ -31,8 +32,9 @@ export function membersView(
   const lack = clusterProblemRow(status);
   // Without the list of members, the exit code reflects only this member.
   const own = statusExitCode({ ...status, members: undefined, membersError: undefined });
+  const isWorking = own === exitCodes.ok.code && status["ownError"] === undefined;
   const problems = [
-    ...(own === exitCodes.ok.code ? [] : [`${self}: ${problemOf(status)}`]),
+    ...(isWorking ? [] : [`${self}: ${problemOf(status)}`]),
     ...(lack === undefined ? [] : [lack.join(" ")]),
   ];
   if (members === undefined) {
@@ -98,9 +100,10 @@ function secondsBehind(slot: number, { spans }: Timeline, log: LogEnd): number |
 
 /** Returns the message of a member's most serious problem, or general advice if it reports none. */
 function problemOf(status: Status): string {
-  const { halt, acknowledgedWrites: writes } = status;
+  const { ownError, halt, acknowledgedWrites: writes } = status;
   const unproven = isObject(writes) && lacksProof(writes);
   const text = [
+    ownError,
     isObject(halt) && halt["message"],
     successorError(status),
     firstError(problemsOf(status))?.message,

@@ -8,7 +8,7 @@ export function addUi(program: Command): Command {
     .command("ui")
     .summary("show the members and the history in a browser")
     .description(
-      "Serves a read-only web page on 127.0.0.1 until you press Ctrl-C, and prints its URL, which includes an access token. The page shows the members and a timeline of puts and deletes. Click a deletion to see its keys and the command that plans an undo.",
+      "Serves a read-only web page on 127.0.0.1 until you press Ctrl-C, and prints its URL, which includes an access token. The page shows the members and a timeline of puts and deletes. Choose a moment to see the keys that were deleted before and after it, and the command that plans an undo.",
     )
     .addOption(sinceOption())
     .option("--port <port>", "the port on 127.0.0.1; default: a free one", port);

@@ -1,14 +1,15 @@
 import { describe, expect, test } from "@jest/globals";
-import { findDeletion, findSpikes, type Deletion } from "./deletion.ts";
+import { findSpikes, readSteps, type Choice, type Step, type Steps } from "./deletion.ts";
 import { Timeline } from "./timeline.ts";
 import { KEYS_MAX, type Feed, type Span } from "./ui-types.ts";
+
+// The rule: wherever the line is, the page has the deletes on both sides of it, and counts them all.
 
 interface Write {
   readonly timeMs: number;
   readonly puts?: number;
   readonly deletes?: number;
   readonly ranges?: number;
-  readonly text?: string;
   readonly isMistake?: boolean;
 }
 
@@ -21,8 +22,7 @@ function logOf(writes: readonly Write[]): { spans: Span[]; mistakes: Span[] } {
   const sorted = writes.toSorted((a, b) => a.timeMs - b.timeMs);
   const point = (slot: number) => ({ slot, cursor: "", timeMs: sorted[slot]?.timeMs ?? 0 });
   const spans = sorted.map(({ timeMs, puts = 0, deletes = 0, ranges = 0 }, slot): Span => {
-    const text = sorted[slot]?.text ?? "k";
-    const key = { op: "delete", database: "meta", columnFamily: "default", text } as const;
+    const key = { op: "delete", database: "meta", columnFamily: "default", text: "k" } as const;
     const keys = Array.from({ length: Math.min(KEYS_MAX, deletes + ranges) }, () => key);
     const counts = { puts, deletes, ranges, gaps: 0 };
     return { before: point(slot - 1), last: point(slot), fromMs: timeMs, ...counts, keys };
@@ -30,24 +30,28 @@ function logOf(writes: readonly Write[]): { spans: Span[]; mistakes: Span[] } {
   return { spans, mistakes: spans.filter((_, slot) => sorted[slot]?.isMistake) };
 }
 
-async function click(
-  spans: readonly Span[],
-  atMs: number,
-  barMs: number,
-  timeline = new Timeline(),
-): Promise<(Deletion & { slotsRead: number }) | undefined> {
+function timelineOf(spans: readonly Span[], spansMax?: number): Timeline {
+  const timeline = new Timeline(spansMax);
   timeline.add(spans, []);
+  return timeline;
+}
+
+/** Reads the steps for a choice from a log whose entries before `oldestSlot` are trimmed. */
+async function choose(
+  log: readonly Span[],
+  choice: Choice,
+  { timeline = timelineOf(log), oldestSlot = -1 } = {},
+): Promise<Steps & { slotsRead: number }> {
   let slotsRead = 0;
   const feed: Feed = async (request, onMessage) => {
     if (!("throughSlot" in request)) throw new Error("A search has an end");
-    const part = spans.slice(request.after.slot + 1, request.throughSlot + 1);
+    if (request.after.slot < oldestSlot) throw new Error("These slots are trimmed");
+    const part = log.slice(request.after.slot + 1, request.throughSlot + 1);
     slotsRead += part.length;
     onMessage({ spans: part, events: [], entries: 0 });
   };
-  const fromMs = atMs - (atMs % barMs);
-  const bar = { fromMs, toMs: fromMs + barMs };
-  const found = await findDeletion(timeline, bar, feed, new AbortController().signal);
-  return found && { ...found, slotsRead };
+  const source = { spans: timeline.spans, oldestSlot, feed };
+  return { ...(await readSteps(source, choice, new AbortController().signal)), slotsRead };
 }
 
 const total = (spans: Span[], of: (span: Span) => number): number =>
@@ -66,101 +70,97 @@ const mistakes: Record<string, Write[]> = {
   "a start just before the bar": series(299_995, 4, 500, { deletes: 2 }),
   "an end just after the bar": series(300_402, 4, 152, { deletes: 2 }),
   "batches with pauses": series(291_400, 2000, 10, { deletes: 300 }),
+  "batches with long pauses": series(100_400, 90_000, 5, { deletes: 100 }),
   "a range deletion": [{ timeMs: 300_400, ranges: 1 }],
 };
 
+/** Returns the step that a span of the log must become. */
+function stepOf(log: Span[], span: Span): Partial<Step> {
+  const earlier = log.slice(0, span.last.slot);
+  const before = {
+    writes: total(earlier, (each) => each.puts + each.deletes + each.ranges),
+    deletes: total(earlier, (each) => each.deletes + each.ranges),
+    ranges: total(earlier, (each) => each.ranges),
+  };
+  return { slot: span.last.slot, target: span.before, before };
+}
+
 describe.each(Object.keys(backgrounds))("next to %s", (background) => {
-  test.each(
-    Object.keys(mistakes).flatMap((mistake) => [1, 10, 60].map((bar) => [mistake, bar] as const)),
-  )("the target is the last slot before %s, with bars of %d s", async (mistake, barSeconds) => {
+  describe.each(Object.keys(mistakes))("with %s", (mistake) => {
     const wrong = mistakes[mistake]!.map((write) => ({ ...write, isMistake: true }));
     const log = logOf([...backgrounds[background]!, ...wrong]);
-    const first = log.mistakes[0]!;
-    const last = log.mistakes.at(-1)!;
-    const found = await click(log.spans, wrong[wrong.length >> 1]!.timeMs, barSeconds * 1000);
-    expect(found).toMatchObject({ isExact: true, isAtStart: false, last: last.last });
-    expect(found?.steps[0]).toMatchObject({
-      target: first.before,
-      deletes: total(
-        log.spans.slice(first.last.slot, last.last.slot + 1),
-        (s) => s.deletes + s.ranges,
-      ),
-      writesBefore: total(
-        log.spans.slice(0, first.last.slot),
-        (s) => s.puts + s.deletes + s.ranges,
-      ),
+    const withDeletes = log.spans.filter(({ deletes, ranges }) => deletes + ranges > 0);
+    const middle = log.mistakes[wrong.length >> 1]!;
+
+    async function expectLineBefore(span: Span, choice: Choice): Promise<void> {
+      const { earlier, steps, slotsRead } = await choose(log.spans, choice);
+      const index = withDeletes.indexOf(span);
+      const expected = [-1, 0, 1].map((offset) => withDeletes[index + offset]);
+      expect([earlier.at(-1), steps[0], steps[1]]).toMatchObject(
+        expected.map((each) => each && stepOf(log.spans, each)),
+      );
+      expect(slotsRead).toBeLessThan(1000);
+    }
+
+    test.each([1, 10, 60])(
+      "a bar of %d s puts the line before its first delete",
+      async (seconds) => {
+        const fromMs = middle.fromMs - (middle.fromMs % (seconds * 1000));
+        const first = withDeletes.find((span) => span.fromMs >= fromMs)!;
+        await expectLineBefore(first, { fromMs, toMs: fromMs + seconds * 1000 });
+      },
+    );
+
+    test("a slot puts the line before that slot", async () => {
+      for (const span of [log.mistakes[0]!, middle, log.mistakes.at(-1)!]) {
+        await expectLineBefore(span, { slot: span.last.slot });
+      }
     });
-    expect(found?.steps.flatMap(({ keys }) => keys).length).toBeLessThanOrEqual(KEYS_MAX);
-    expect(found?.slotsRead).toBeLessThan(600);
+
+    test("the spikes have all wrong deletes, and no time without one", () => {
+      const spikes = findSpikes(timelineOf(log.spans).spans);
+      const wrongOnes = total(log.mistakes, ({ deletes, ranges }) => deletes + ranges);
+      const listed = spikes.reduce((sum, { deletes, ranges }) => sum + deletes + ranges, 0);
+      // A second with only a few wrong deletes may look like normal work.
+      expect(listed).toBeGreaterThan(0.99 * wrongOnes);
+      for (const { timeMs, lastMs } of spikes) {
+        expect(wrong.some((each) => each.timeMs >= timeMs && each.timeMs <= lastMs)).toBe(true);
+      }
+    });
   });
 });
 
-test("a bar without a spike shows all its deletes, and one without deletes shows nothing", async () => {
-  const { spans } = logOf(backgrounds["steady deletes"]!);
-  const found = await click(spans, 305_000, 10_000);
-  expect(found?.last.timeMs).toBeGreaterThanOrEqual(309_633);
-  expect(found?.steps[0]).toMatchObject({ timeMs: 300_133 });
-  expect(await click(logOf(puts).spans, 300_000, 10_000)).toBeUndefined();
+test("a bar without deletes, or a slot before the timeline, has no steps", async () => {
+  const { spans } = logOf([...puts, { timeMs: 400_000, deletes: 5 }]);
+  expect((await choose(spans, { fromMs: 300_000, toMs: 310_000 })).steps).toEqual([]);
+  const timeline = timelineOf(spans.slice(100));
+  expect((await choose(spans, { slot: 99 }, { timeline })).steps).toEqual([]);
 });
 
-test.each([
-  ["only puts", 297_000, "other"],
-  ["steady deletes", 299_700, "users/1"],
-])("next to %s, a deletion includes its slow start", async (background, timeMs, text) => {
-  const rest = series(300_900, 10, 100, { deletes: 9, text: "users/1" });
-  const log = logOf([
-    ...backgrounds[background]!,
-    { timeMs, deletes: 1, text, isMistake: true },
-    ...rest,
-  ]);
-  const found = await click(log.spans, 301_000, 1000);
-  expect(found?.steps[0]?.target).toEqual(log.mistakes[0]?.before);
+test("earlier deletes that are trimmed are still counted, and not read", async () => {
+  const { spans } = logOf([...puts, ...series(100_000, 200_000, 2, { deletes: 7 })]);
+  expect(await choose(spans, { slot: 2500 }, { oldestSlot: 2000 })).toMatchObject({
+    earlier: [],
+    steps: [{ before: { deletes: 7 } }],
+  });
 });
 
-test("a larger deletion minutes earlier is another one", async () => {
-  const earlier = { timeMs: 100_000, deletes: 1_000_000 };
-  const { spans } = logOf([...puts, earlier, { timeMs: 300_400, deletes: 500 }]);
-  expect((await click(spans, 300_400, 1000))?.steps[0]).toMatchObject({ deletes: 500 });
-});
-
-test("on an idle cluster, the deletes of another hour are no part of a deletion", async () => {
-  const log = logOf([
-    { timeMs: 0, puts: 5 },
-    { timeMs: 60_000, puts: 40, deletes: 1 },
-    { timeMs: 3_000_000, deletes: 50, isMistake: true },
-    { timeMs: 6_000_000, deletes: 500 },
-  ]);
-  const found = await click(log.spans, 3_000_000, 15_000);
-  expect(found?.steps).toMatchObject([{ target: log.mistakes[0]?.before, deletes: 50 }]);
-});
-
-test("only the start of a long deletion is read again", async () => {
-  const log = logOf([...puts, ...series(300_400, 4, 30_000, { deletes: 1, isMistake: true })]);
-  const found = await click(log.spans, 400_000, 1000);
-  expect(found?.steps[0]).toMatchObject({ target: log.mistakes[0]?.before, deletes: 30_000 });
-  expect(found?.isExact).toBe(false);
-  expect(found?.slotsRead).toBeLessThanOrEqual(5000);
-});
-
-test("a deletion at the start of the timeline may have begun earlier", async () => {
-  const { spans } = logOf([...puts, ...series(0, 4, 100, { deletes: 9 })]);
-  expect(await click(spans, 0, 1000)).toMatchObject({ isAtStart: true });
-});
-
-test("a full timeline gets coarser, and keeps its sums and exact targets", async () => {
-  const log = logOf([...puts, { timeMs: 100_400, deletes: 900, isMistake: true }]);
-  const timeline = new Timeline(100);
-  const found = await click(log.spans, 100_400, 60_000, timeline);
+test("a full timeline gets coarser, and keeps its sums, its spikes and exact targets", async () => {
+  const wrong = { timeMs: 100_400, deletes: 900, isMistake: true };
+  const log = logOf([...puts, wrong]);
+  const timeline = timelineOf(log.spans, 100);
   expect(timeline.spans.length).toBeLessThanOrEqual(100);
   expect(timeline.bars(0, LENGTH_MS, 1)).toMatchObject({ puts: [18_000], deletes: [900] });
-  expect(found?.steps[0]).toMatchObject({ target: log.mistakes[0]?.before, deletes: 900 });
+
+  const [{ slot } = { slot: 0 }] = findSpikes(timeline.spans);
+  const { steps } = await choose(log.spans, { slot }, { timeline });
+  expect(steps).toMatchObject([stepOf(log.spans, log.mistakes[0]!)]);
 });
 
-test("a spike counts both its deletes and its range deletions, and normal deletes are none", () => {
-  const deletes = [0, 0, 0, 0, 0, 9, 9, 160, 0, 9, 30, 9];
-  const ranges = [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0];
-  const bars = { fromMs: 0, widthMs: 1000, deletes, ranges, puts: [], gaps: [] };
-  expect(findSpikes(bars, 5000)).toEqual([
-    { timeMs: 7000, deletes: 160, ranges: 1, peak: { fromMs: 7000, toMs: 8000 } },
+test("a huge deletion hides no smaller one, also if an idle primary writes nothing else", () => {
+  const { spans } = logOf([
+    { timeMs: 100_000, deletes: 1_000_000 },
+    { timeMs: 3_000_000, deletes: 50 },
   ]);
+  expect(findSpikes(spans)).toMatchObject([{ deletes: 1_000_000 }, { deletes: 50 }]);
 });

@@ -2,7 +2,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { ReadEntry } from "../../log/format/entry.ts";
 import { targetText, undoIn } from "../../log/format/undos.ts";
 import type { Change, Resolved } from "../changes/change.ts";
-import { escapeBytes, gapTexts } from "../changes/change-lines.ts";
+import { escapeBytes, gapTexts, unescapeBytes } from "../changes/change-lines.ts";
 import type { ChangesDeps, ChangeStart } from "../changes/change-start.ts";
 import { readChanges, type ChangesRequest } from "../changes/read-changes.ts";
 import { countChange, noWrites } from "../changes/write-counts.ts";
@@ -25,6 +25,10 @@ const KEY_BYTES_MAX = 256;
 /** After this many keys in one request, a span has only its first key. */
 const REQUEST_KEYS_MAX = 20_000;
 const MESSAGE_EVENTS_MAX = 1000;
+/** The escapes of a first byte of UTF-8 and of its continuation bytes. */
+const ESCAPED_UTF8 = /\\x[c-f][\da-f](?:\\x[89ab][\da-f])+/g;
+/** One character that is no control, no space, not invisible, and no sign of invalid UTF-8. */
+const VISIBLE = /^[^\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\uFFFD]$/u;
 
 /** What `logFeed` needs to read the log. */
 export interface FeedDeps {
@@ -237,10 +241,13 @@ function pointOf({ slot, cursor, wallTimeMs }: Resolved): Point {
 
 /**
  * Formats a key for display, shortened to 256 bytes. It is escaped as in `metamaster changes`, so
- * that no key can hide or reorder text.
+ * that no key can hide or reorder text, except that visible characters in UTF-8 stay readable.
  */
 function keyText(key: Buffer): string {
   if (key.length === 0) return "(empty key)";
-  const text = escapeBytes(key.subarray(0, KEY_BYTES_MAX));
+  const text = escapeBytes(key.subarray(0, KEY_BYTES_MAX)).replaceAll(ESCAPED_UTF8, (escaped) => {
+    const character = String(unescapeBytes(escaped));
+    return VISIBLE.test(character) ? character : escaped;
+  });
   return key.length > KEY_BYTES_MAX ? `${text}… (${key.length} bytes)` : text;
 }

@@ -38,9 +38,24 @@ export function appendSpan(spans: Span[], span: Span, intervalMs = SPAN_MS): voi
   else spans[spans.length - 1] = joined(last, span);
 }
 
-/** Returns the total number of puts, deletes and range deletions in a span. */
-export function writesOf({ puts, deletes, ranges }: Span): number {
-  return puts + deletes + ranges;
+/** The numbers of writes in a part of the log. */
+export interface Totals {
+  /** All puts, deletes and range deletions. */
+  readonly writes: number;
+  /** The deletes and range deletions among them. */
+  readonly deletes: number;
+  readonly ranges: number;
+}
+
+export const noTotals: Totals = { writes: 0, deletes: 0, ranges: 0 };
+
+/** Returns the totals with the writes of one more span. */
+export function addSpan(totals: Totals, { puts, deletes, ranges }: Span): Totals {
+  return {
+    writes: totals.writes + puts + deletes + ranges,
+    deletes: totals.deletes + deletes + ranges,
+    ranges: totals.ranges + ranges,
+  };
 }
 
 /**
@@ -51,8 +66,8 @@ export class Timeline {
   /** In the order of the log. */
   spans: Span[] = [];
   readonly events: TimelineEvent[] = [];
-  /** The total number of writes in all spans. */
-  writes = 0;
+  /** The writes in all spans. */
+  totals: Totals = noTotals;
   readonly #spansMax: number;
 
   constructor(spansMax = SPANS_MAX) {
@@ -63,7 +78,7 @@ export class Timeline {
   add(spans: readonly Span[], events: readonly TimelineEvent[]): void {
     for (const span of spans) {
       appendSpan(this.spans, span);
-      this.writes += writesOf(span);
+      this.totals = addSpan(this.totals, span);
     }
     if (this.spans.length > this.#spansMax) this.#coarsen();
 

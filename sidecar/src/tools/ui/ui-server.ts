@@ -103,7 +103,7 @@ async function handleRequest(
   }
 
   const parameters = new URLSearchParams(query);
-  const [fromMs, toMs, bars = 0] = ["from", "to", "bars"].map((name) => {
+  const [fromMs, toMs, slot, bars = 0] = ["from", "to", "slot", "bars"].map((name) => {
     const text = parameters.get(name) ?? "";
     return /^\d{1,15}$/.test(text) ? Number(text) : undefined;
   });
@@ -111,13 +111,15 @@ async function handleRequest(
     const barsMax = Math.min(BARS_MAX, bars || BARS_MAX);
     return send(response, 200, session.state({ fromMs, toMs, barsMax }));
   }
-  if (path !== "/api/deletion" || fromMs === undefined || toMs === undefined) {
+  const period = fromMs === undefined || toMs === undefined ? undefined : { fromMs, toMs };
+  const choice = slot === undefined ? period : { slot };
+  if (path !== "/api/deletion" || choice === undefined) {
     return send(response, 404, { error: "There is no such call." });
   }
 
   const closed = new AbortController();
   response.once("close", () => closed.abort());
-  send(response, 200, await session.deletion({ fromMs, toMs }, closed.signal));
+  send(response, 200, await session.deletion(choice, closed.signal));
 }
 
 /** Responds with an error as JSON: status 403 for `HttpForbidden`, and 500 for anything else. */

@@ -3,7 +3,7 @@ import type { Clock } from "../../base/clock.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import { messageWithHint } from "../../base/errors.ts";
-import { findDeletion, findSpikes, type Period, type Step } from "./deletion.ts";
+import { findSpikes, readSteps, type Choice, type Step } from "./deletion.ts";
 import { Timeline } from "./timeline.ts";
 import type { BackupsView, Feed, FeedMessage, MembersView } from "./ui-types.ts";
 
@@ -48,10 +48,7 @@ const LIVE_MS = 10_000;
  */
 const SILENT_MS_MAX = 60_000;
 const MEMBERS_MS = 2000;
-/**
- * The time between two listings of the backups. It is long, because each backup costs a request.
- */
-const BACKUPS_MS = 300_000;
+const BACKUPS_MS = 5000;
 /** A polled answer is no longer shown once its refresh is overdue by this long. */
 const OVERDUE_MS = 15_000;
 /** The preferred widths of a bar. */
@@ -161,7 +158,7 @@ export class UiSession {
    */
   state(view: View): object {
     this.#viewed.notify();
-    const { spans, events, writes } = this.#timeline;
+    const { spans, events, totals } = this.#timeline;
     const { name, place } = this.#source;
     const readToMs = Math.max(spans.at(-1)?.last.timeMs ?? 0, this.#endSeen?.wallMs ?? 0);
     const nowMs = Math.max(this.#clock.wallMs(), readToMs);
@@ -181,7 +178,8 @@ export class UiSession {
       nowMs,
       members: this.#members.read(),
       backups: this.#backups.read(),
-      oldest: this.#oldest,
+      // Only a reader that reaches the bucket would notice that its history is gone.
+      oldest: this.#isLive ? this.#oldest : undefined,
       log: {
         isLive: this.#isLive,
         error: this.#error,
@@ -189,27 +187,28 @@ export class UiSession {
         fromMs: readFromMs,
         toMs: Math.max(readFromMs, readToMs),
         slot: spans.at(-1)?.last.slot,
-        writes,
+        isFromStart: spans[0]?.before.slot === -1,
+        ...totals,
       },
       events,
       bars,
-      spikes: findSpikes(bars, readFromMs),
+      spikes: findSpikes(spans),
     };
   }
 
   /**
-   * Returns the response of `/api/deletion`: the deletion behind a bar, with the commands that undo
-   * it and list its keys. `steps` is empty if nothing was deleted. It aborts the previous search,
-   * so that only one search reads the bucket at a time.
+   * Returns the response of `/api/deletion`: the deletes on both sides of the chosen moment. Each
+   * step has the commands that undo it with all later writes, and that list the keys from there on.
+   * It aborts the previous search, so that only one search reads the bucket at a time.
    */
-  async deletion(bar: Period, signal: AbortSignal): Promise<object> {
+  async deletion(choice: Choice, signal: AbortSignal): Promise<object> {
     this.#search?.abort(new Error("Another search has started."));
     this.#search = new AbortController();
     const either = AbortSignal.any([signal, this.#search.signal]);
-    const found = await findDeletion(this.#timeline, bar, this.#feed, either);
-    if (found === undefined) return { steps: [] };
+    const spans = [...this.#timeline.spans];
+    const source = { spans, oldestSlot: this.#oldest?.slot ?? -1, feed: this.#feed };
+    const { earlier, steps } = await readSteps(source, choice, either);
 
-    const filter = ["--until", String(found.last.slot), "--op", "delete"];
     const refusal = await this.#source.undoRefusal();
     const withCommands = (step: Step): object => {
       const { slot, cursor } = step.target;
@@ -217,15 +216,11 @@ export class UiSession {
       return {
         ...step,
         restore: refusal === undefined ? shellText(plan) : undefined,
-        list: shellText(this.#source.command("changes", ["--after", cursor, ...filter])),
+        list: shellText(this.#source.command("changes", ["--after", cursor, "--op", "delete"])),
       };
     };
-
-    const { earlier, steps } = found;
-    const warning = refusal === undefined ? GOING_BACK_WARNING : messageWithHint(refusal);
     return {
-      ...found,
-      warning,
+      warning: refusal === undefined ? GOING_BACK_WARNING : messageWithHint(refusal),
       earlier: earlier.map(withCommands),
       steps: steps.map(withCommands),
     };

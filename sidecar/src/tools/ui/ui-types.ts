@@ -36,7 +36,7 @@ export interface Span {
   readonly keys?: readonly DeletedKey[];
 }
 
-/** The maximum number of keys that are kept for one span, or for one run of deletes. */
+/** The maximum number of keys that are kept for one span. */
 export const KEYS_MAX = 200;
 
 /** Something in the log that the UI marks in its chart and lists under "Events". */

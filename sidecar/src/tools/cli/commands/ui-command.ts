@@ -1,3 +1,7 @@
+import { resolve } from "node:path";
+import { messageOf } from "../../../base/errors.ts";
+import { MemberRecords } from "../../../log/member-records.ts";
+import type { BackupSummary, ListedBackup } from "../../../replica/restore/backup-store.ts";
 import { openBackupPrefix } from "../../../runtime/app/open-backups.ts";
 import { changesDeps } from "../../changes/changes-deps.ts";
 import { openHistory, type History } from "../../../runtime/app/open-history.ts";
@@ -64,7 +68,7 @@ export async function uiCommand(context: CommandContext, options: UiOptions): Pr
 
 /**
  * Builds the object through which the page reads the log, the members and the backups. The commands
- * that the page suggests get the same `--config` and `--set` as this one.
+ * that the page suggests get this one's configuration file and `--set`, and work in any directory.
  */
 function sourceOf(
   context: CommandContext,
@@ -74,36 +78,94 @@ function sourceOf(
   options: UiOptions,
 ): UiSource {
   const settings = [
-    ...(options.config === undefined ? [] : ["--config", options.config]),
+    "--config",
+    resolve(context.configSource.file),
     ...(options.set ?? []).flatMap((each) => ["--set", each]),
   ];
+  const summaries = new Map<string, BackupSummary>();
   return {
     name: history.cluster.name,
     place: history.store.retrying.url,
     feed,
     members: async (timeline, log) =>
-      membersView(await statusWithMembers(config), history.cluster.uid, timeline, log),
-    backups: () => backupsOf(context, config),
+      membersView(await statusOf(context, config, history), history.cluster.uid, timeline, log),
+    backups: () => backupsOf(context, config, summaries),
     undoRefusal: async () => undoRefusal(config),
     command: (name, words) => ["metamaster", name, ...words, ...settings],
   };
 }
 
 /**
- * Reads the list of backups for the page. Adds a note if some are unreadable or `backup` isn't set.
+ * Returns the status of the member on this machine, with the list of all members. If that member
+ * doesn't answer, the list comes from the bucket, and `ownError` says why.
  */
-async function backupsOf(context: CommandContext, config: Config): Promise<BackupsView> {
+async function statusOf(
+  { system: { clock }, signal }: CommandContext,
+  config: Config,
+  { store, cluster }: History,
+): Promise<Record<string, unknown>> {
+  try {
+    return await statusWithMembers(config);
+  } catch (error) {
+    // This command is no member, so all records are those of others.
+    const records = new MemberRecords({
+      bucket: store.once,
+      clock,
+      cluster: cluster.uid,
+      member: "",
+    });
+    const stored = await records.readOthers(signal);
+    if (stored.length === 0) throw error;
+    const { member } = config;
+    const members = stored.map((each) =>
+      each.name === member ? { ...each, isSilent: true } : each,
+    );
+    return { member, members, ownError: messageOf(error) };
+  }
+}
+
+/**
+ * Lists the backups for the page, with a note if some are unreadable or `backup` isn't set. It adds
+ * what it reads to `summaries`, so that it downloads each readable backup only once.
+ */
+async function backupsOf(
+  context: CommandContext,
+  config: Config,
+  summaries: Map<string, BackupSummary>,
+): Promise<BackupsView> {
   if (config.backup === undefined) return { backups: [], note: "The setting `backup` is not set." };
+  const { signal } = context;
   const { store, prefix } = await openBackupPrefix(config, context);
   try {
-    const backupStore = await openBackups(prefix, context.signal);
-    const all = (await backupStore?.summaries(context.signal)) ?? [];
-    const backups = all.flatMap(({ id, time, names }) =>
-      time === undefined ? [] : [{ timeMs: Date.parse(time), text: [id, ...names].join(", ") }],
-    );
-    const unreadable = all.length - backups.length;
-    return { backups, note: unreadable === 0 ? "" : `${unreadable} can't be read.` };
+    const backupStore = await openBackups(prefix, signal);
+    if (backupStore === undefined) return { backups: [], note: "" };
+
+    const listed = await backupStore.listExpected(signal);
+    const unknown = listed.filter((each) => summaries.get(versionOf(each))?.time === undefined);
+    for await (const [each, snapshot] of backupStore.readEach(unknown, signal)) {
+      if (snapshot === undefined) continue;
+      summaries.set(versionOf(each), backupStore.summaryOf(each, snapshot));
+    }
+    return backupsView(listed.flatMap((each) => summaries.get(versionOf(each)) ?? []));
   } finally {
     await store.once.close();
   }
+}
+
+function versionOf({ key, modifiedMs }: ListedBackup): string {
+  return `${key} ${modifiedMs}`;
+}
+
+/** Converts the summaries of the stored objects to one row for each backup, with all its names. */
+function backupsView(all: readonly BackupSummary[]): BackupsView {
+  const readable = all.filter(({ time }) => time !== undefined);
+  const backups = [...Map.groupBy(readable, ({ id }) => id)].map(([id, same]) => ({
+    timeMs: Date.parse(same[0]?.time ?? ""),
+    text: [id, ...same.flatMap(({ names }) => names)].join(", "),
+  }));
+  const unreadable = all.length - readable.length;
+  return {
+    backups: backups.toSorted((a, b) => a.timeMs - b.timeMs),
+    note: unreadable === 0 ? "" : `${unreadable} can't be read.`,
+  };
 }
