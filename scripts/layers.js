@@ -243,6 +243,7 @@ export const publicFiles = {
     "disk/unreadable-object",
     "follow/follower",
     "reconcile/reconciled",
+    "restore/ambiguous-time",
     "restore/backup-id",
     "restore/backup-prefix",
     "restore/backup-store",

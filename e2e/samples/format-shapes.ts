@@ -71,7 +71,8 @@ const fields = {
     ),
     ...all<keyof Successor>()("member connection detectionMs tails"),
   ],
-  snapshot: all<keyof Snapshot>()(
+  // `clockSetbacks` needs no version, because a reader that ignores it restores the same files.
+  snapshot: all<Exclude<keyof Snapshot, "clockSetbacks">>()(
     "cluster wallTimeMs name continues position epoch files sequences garbage uploads claims trimmedThrough trims lastUndo",
   ),
   state: all<keyof LocalState>()(

@@ -8,7 +8,8 @@ int main(int argc, char** argv) {
        "cfs",         "value-bytes", "write-buffer", "table-bytes", "max-manifest", "recycle",     "wal-compression", "wal-dir",
        "wal-ttl",     "track-wals",  "no-flush-on-open", "blob",        "2pc", "hold-prepared",          "atomic-flush", "delete-range", "merge",       "log-data",
        "ingest",      "add-cf",      "drop-cf",     "disable-wal",  "mixed-wal",    "flush",       "manual-wal-flush", "sync",
-       "absolute-consistency", "from", "to",        "read-only",    "mixed-merge", "random", "comparator"});
+       "absolute-consistency", "from", "to",        "read-only",    "mixed-merge", "random", "comparator", "expire",
+       "drop-table"});
   const std::string command = flags.positional.size() == 2 ? flags.positional[0] : "";
   if (command == "write") return WriteCommand(flags);
   if (command == "verify") return VerifyCommand(flags);

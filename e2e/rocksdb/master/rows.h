@@ -1,5 +1,6 @@
 // Numbered rows with checksums, and the options of every database.
 #pragma once
+#include <rocksdb/compaction_filter.h>
 #include <rocksdb/comparator.h>
 #include <rocksdb/db.h>
 #include <rocksdb/merge_operator.h>
@@ -67,6 +68,15 @@ class Concatenate : public rocksdb::AssociativeMergeOperator {
   const char* Name() const override { return "metamaster.test.Concatenate"; }
 };
 
+// Removes the rows whose value is `expired`.
+class Expiry : public rocksdb::CompactionFilter {
+ public:
+  bool Filter(int, const rocksdb::Slice&, const rocksdb::Slice& value, std::string*, bool*) const override {
+    return value == "expired";
+  }
+  const char* Name() const override { return "metamaster.test.Expiry"; }
+};
+
 // The order of bytes under another name, which opens the database of another program.
 class NamedComparator : public rocksdb::Comparator {
  public:
@@ -98,6 +108,10 @@ inline rocksdb::Options DatabaseOptions(const Flags& flags) {
   if (flags.Has("comparator")) {
     static const NamedComparator comparator(flags.Text("comparator"));
     options.comparator = &comparator;
+  }
+  if (flags.Has("expire")) {
+    static const Expiry expiry;
+    options.compaction_filter = &expiry;
   }
   if (flags.Has("wal-compression")) options.wal_compression = rocksdb::kZSTD;
   if (flags.Has("wal-ttl")) options.WAL_ttl_seconds = flags.Number("wal-ttl", 60);

@@ -1,4 +1,6 @@
 // `write DIR` writes numbered rows.
+#include <rocksdb/convenience.h>
+
 #include "commands.h"
 #include "database.h"
 #include "random-changes.h"
@@ -17,6 +19,8 @@ class Writer {
   void Write(uint64_t row) {
     ChangeFamilies(row);
     if (flags_.Has("random")) random_.Write();
+    if (Every("expire", row)) MergeIntoExpiredKey(row);
+    if (Every("drop-table", row)) DropTables();
     if (Every("ingest", row)) return Ingest(row);
     if (Every("mixed-merge", row)) return MergeIntoRowWithoutWal(row);
     if (flags_.Has("2pc")) return WriteTwoTransactions(row);
@@ -91,6 +95,25 @@ class Writer {
     Check(database_.db()->Put(without_wal, database_.Family(row), Key('r', row), value.substr(0, value.size() / 2)), "put");
     Check(database_.db()->Merge(options_, database_.Family(row), Key('r', row), value.substr(value.size() / 2)), "merge");
     Flush();
+  }
+
+  // The key eN ends up with the value `new`, because the compaction filter removes its old value.
+  void MergeIntoExpiredKey(uint64_t row) {
+    Check(database_.db()->Put(options_, database_.Family(row), Key('e', row), "expired"), "put");
+    Compact(database_.Family(row));
+    Check(database_.db()->Merge(options_, database_.Family(row), Key('e', row), "new"), "merge");
+  }
+
+  // Removes all earlier rows of the default column family, without a record in the WAL.
+  void DropTables() {
+    auto* family = database_.db()->DefaultColumnFamily();
+    Compact(family);
+    Check(rocksdb::DeleteFilesInRange(database_.db(), family, nullptr, nullptr), "deletion of tables");
+  }
+
+  // Flushes the column family and compacts all its tables.
+  void Compact(rocksdb::ColumnFamilyHandle* family) {
+    Check(database_.db()->CompactRange(rocksdb::CompactRangeOptions(), family, nullptr, nullptr), "compaction");
   }
 
   void Ingest(uint64_t row) {

@@ -167,3 +167,18 @@ test("a flush in a database without WALs is dependent", () => {
     "dependent",
   );
 });
+
+const compaction = { deletedTables: [deleted(10)], addedTables: [table(12, 100, 200, 3)] };
+const move = { deletedTables: [deleted(10)], addedTables: [table(10, 100, 200, 3)] };
+test.each<[string, EditSpec, string, string]>([
+  ["a compaction", compaction, "default", "dependent"],
+  ["a compaction", compaction, "one", "deferrable"],
+  ["a move to another level", move, "default", "deferrable"],
+  ["a flush", { logNumber: 8, addedTables: [table(12, 310, 390)] }, "default", "deferrable"],
+])(
+  "%s is dependent only if it can apply a filter before a merge (case %#)",
+  (_, edit, name, kind) => {
+    const context = { state, walCovers: () => true, filteredMerges: [name] };
+    expect(classify(unit(edit), context).kind).toBe(kind);
+  },
+);

@@ -32,6 +32,10 @@ import type { AddedTable, VersionEdit } from "./version-edit.ts";
  *   (`atomic_replace_range`), so only epoch and sequence numbers distinguish it from a compaction.
  * - Deletions without an added table (DeleteFilesInRange, FIFO, a compaction without output) drop
  *   data that is still in the WALs: dependent. They need no table upload.
+ * - A compaction filter removes or changes rows without a WAL record. If that is lost, the filter
+ *   normally does the same again later. But a merge that follows would be applied to the old value,
+ *   and give a result that the master never had. So a compaction is dependent if its column family
+ *   has both a filter and a merge operator.
  */
 export type Classification =
   | { readonly kind: "deferrable" }
@@ -46,6 +50,8 @@ export interface ClassifyContext {
    * and of those between the older WALs and the range (see `SequenceCoverage`).
    */
   readonly walCovers: (oldestWal: number, first: bigint, last: bigint) => boolean;
+  /** The names of the column families that have both a compaction filter and a merge operator. */
+  readonly filteredMerges?: readonly string[];
 }
 
 const DEFERRABLE: Classification = { kind: "deferrable" };
@@ -58,10 +64,30 @@ const DEFERRABLE: Classification = { kind: "deferrable" };
  */
 export function classify(unit: ManifestUnit, context: ClassifyContext): Classification {
   for (const edit of unit.edits) {
-    const reason = alwaysDependent(edit, context) ?? dependentFiles(edit, context);
+    const reason =
+      alwaysDependent(edit, context) ??
+      dependentFiles(edit, context) ??
+      filtersMerges(edit, context);
     if (reason !== undefined) return { kind: "dependent", reason };
   }
   return DEFERRABLE;
+}
+
+/** Whether the edit removes a table from the database, and doesn't just move it to another level. */
+export function removesTables({ addedTables, deletedTables }: VersionEdit): boolean {
+  const added = new Set(addedTables.map(({ number }) => number));
+  return deletedTables.some(({ number }) => !added.has(number));
+}
+
+/** Returns a reason if the edit is a compaction whose filter can change the result of a merge. */
+function filtersMerges(
+  edit: VersionEdit,
+  { state, filteredMerges = [] }: ClassifyContext,
+): string | undefined {
+  const name = state.columnFamilies.get(edit.columnFamily)?.name;
+  const isAffected = name !== undefined && filteredMerges.includes(name);
+  if (!isAffected || !removesTables(edit)) return undefined;
+  return `the compaction filter of ${name} may have changed rows that a merge builds on`;
 }
 
 /**

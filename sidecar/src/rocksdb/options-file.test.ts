@@ -1,5 +1,10 @@
 import { expect, test } from "@jest/globals";
-import { checkOptions, rewriteOptions, usesOnlyBlockBasedTables } from "./options-file.ts";
+import {
+  filteredFamilies,
+  checkOptions,
+  rewriteOptions,
+  usesOnlyBlockBasedTables,
+} from "./options-file.ts";
 
 const text = [
   "[DBOptions]",
@@ -89,4 +94,23 @@ test.each([
 ])("the table factories %j are only block-based: %s", (factories, expected) => {
   const lines = factories.map((name) => `[CFOptions "a"]\n  table_factory=${name}\n`);
   expect(usesOnlyBlockBasedTables(Buffer.from(text + lines.join("")))).toBe(expected);
+});
+
+test("the column families with a compaction filter are found by their real names", () => {
+  const families = {
+    none: ["nullptr", "nullptr", "nullptr"],
+    filter: ["Expiry", "nullptr", "nullptr"],
+    merge: ["nullptr", "nullptr", "{id=StringAppendOperator;delimiter=,;}"],
+    "ü\\:both": ["Expiry", "nullptr", "UInt64AddOperator"],
+    factory: ["nullptr", "{id=TtlCompactionFilterFactory;ttl=5;}", "UInt64AddOperator"],
+  };
+  const sections = Object.entries(families).map(
+    ([name, [filter, factory, merge]]) =>
+      `[CFOptions "${name}"]\n  compaction_filter=${filter}\n  compaction_filter_factory=${factory}\n  merge_operator=${merge}\n`,
+  );
+  expect(filteredFamilies(Buffer.from(sections.join("\n")))).toEqual([
+    { name: "filter", hasMergeOperator: false },
+    { name: "ü:both", hasMergeOperator: true },
+    { name: "factory", hasMergeOperator: true },
+  ]);
 });

@@ -90,7 +90,15 @@ export function checkOptions(bytes: Uint8Array, path: string): void {
  */
 export function walDirectoryOf(bytes: Uint8Array): string {
   const value = /^[ \t]*wal_dir[ \t]*=[ \t]*(.*?)[ \t\r]*$/m.exec(textOf(bytes))?.[1] ?? "";
-  return Buffer.from(value.replaceAll(/\\(.)/g, "$1"), "latin1").toString();
+  return unescapeValue(value);
+}
+
+/** Reverses `escapeValue`. */
+function unescapeValue(value: string): string {
+  const unescaped = value.replaceAll(/\\(.)/g, (_, character: string) =>
+    character.replace("n", "\n").replace("r", "\r"),
+  );
+  return Buffer.from(unescaped, "latin1").toString();
 }
 
 /**
@@ -101,19 +109,22 @@ export function flushesWalManually(bytes: Uint8Array): boolean {
   return isOn(bytes, "manual_wal_flush");
 }
 
-/**
- * Returns the names of the column families in an OPTIONS file that have both a compaction filter
- * and a merge operator.
- */
-export function filteredMergeFamilies(bytes: Uint8Array): string[] {
+/** A column family with a compaction filter. */
+export interface FilteredFamily {
+  readonly name: string;
+  readonly hasMergeOperator: boolean;
+}
+
+/** Returns the column families in an OPTIONS file that have a compaction filter. */
+export function filteredFamilies(bytes: Uint8Array): FilteredFamily[] {
   return textOf(bytes)
     .split(/^[ \t]*\[/m)
     .flatMap((section) => {
-      const [, name] = /^CFOptions "(.*)"\]/.exec(section) ?? [];
+      const [, name] = /^CFOptions "([^\n]*)"\]/.exec(section) ?? [];
       const isSet = (option: string): boolean =>
         new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*(?!nullptr\\s*$)\\S`, "m").test(section);
-      const isBoth = isSet("compaction_filter(_factory)?") && isSet("merge_operator");
-      return name !== undefined && isBoth ? [name] : [];
+      if (name === undefined || !isSet("compaction_filter(_factory)?")) return [];
+      return [{ name: unescapeValue(name), hasMergeOperator: isSet("merge_operator") }];
     });
 }
 

@@ -217,6 +217,13 @@ export const replicaErrorCodes = {
     remedy:
       "Restore the object from the bucket's versions, or from a member that has a file with the same sha256.",
   },
+  TargetAmbiguous: {
+    kind: "invalid",
+    meaning:
+      "A time or `latest` fits more than one state, because a clock has gone back or two clusters write their backups to one prefix.",
+    remedy:
+      "Choose one of the candidates in the message: a slot with `--slot`, or a backup by its ID. `metamaster changes --after SLOT` shows the writes that follow a slot.",
+  },
   TargetNotReached: {
     kind: "invalid",
     meaning: "The log ends before the requested slot.",

@@ -42,6 +42,7 @@ export function imageToJson(image: ImageState): object {
     trimmedThrough: image.trimmedThrough,
     trims: image.trims.map(({ slot, throughSlot, keys }) => ({ slot, throughSlot, keys })),
     lastUndo: image.lastUndo && undoToJson(image.lastUndo),
+    clockSetbacks: image.clockSetbacks,
     sequences: [...image.sequences].toSorted(byName),
     garbage: [...image.garbage].toSorted(byName),
     uploads: [...image.uploads.values()].map((each) => ({ ...partToJson(each), slot: each.slot })),
@@ -172,6 +173,11 @@ export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageSt
     trimmedThrough: check.count(raw["trimmedThrough"], "trimmedThrough", -1, slot),
     trims: check.list(raw["trims"], "trims").map((item) => trimFromJson(item, check, slot)),
     ...(raw["lastUndo"] !== undefined && { lastUndo: undoFromJson(raw["lastUndo"], check) }),
+    ...(raw["clockSetbacks"] !== undefined && {
+      clockSetbacks: check
+        .list(raw["clockSetbacks"], "clockSetbacks")
+        .map((item) => check.count(item, "clockSetbacks[]", 0, slot)),
+    }),
   };
 }
 

@@ -100,6 +100,11 @@ export interface ImageState {
    * The most recent undo. It stays after its entry is trimmed, so that every member can report it.
    */
   readonly lastUndo?: Undo | undefined;
+  /**
+   * The slots whose time is before that of the previous entry, ascending. Claims and the entries
+   * right after them are left out, and so are trimmed slots. Undefined if there are none.
+   */
+  readonly clockSetbacks?: readonly number[] | undefined;
 }
 
 /** A table that is in the bucket, but that no file uses yet. */

@@ -48,6 +48,9 @@ export class Image {
   #claims: readonly number[];
   #trims: readonly PendingTrim[];
   #lastUndo: Undo | undefined;
+  #clockSetbacks: readonly number[];
+  /** The time of the last entry in ms since 1970, or 0 if that is unknown or was a claim. */
+  #lastWallMs = 0;
   readonly #files: Map<ImagePath, ImageFile>;
   readonly #sequences: Map<string, string>;
   readonly #garbage: Map<string, number>;
@@ -74,6 +77,7 @@ export class Image {
     this.#claims = state.claims;
     this.#trims = state.trims;
     this.#lastUndo = state.lastUndo;
+    this.#clockSetbacks = state.clockSetbacks ?? [];
     this.#files = new Map(state.files);
     this.#sequences = new Map(state.sequences);
     this.#garbage = new Map(state.garbage);
@@ -109,6 +113,9 @@ export class Image {
 
   /** Returns a copy of the current state, which later entries don't change. */
   state(): ImageState {
+    const clockSetbacks = this.#clockSetbacks.filter(
+      (slot) => slot > this.#trimmedThrough && slot <= this.#position.slot,
+    );
     return {
       position: this.#position,
       epoch: this.#epoch,
@@ -120,6 +127,7 @@ export class Image {
       trimmedThrough: this.#trimmedThrough,
       trims: this.#trims,
       ...(this.#lastUndo && { lastUndo: this.#lastUndo }),
+      ...(clockSetbacks.length > 0 && { clockSetbacks }),
     };
   }
 
@@ -144,6 +152,7 @@ export class Image {
 
     const effective = this.#group.push(entry);
     this.#seen = slot;
+    this.#recordTime(entry);
     if (this.#group.open) {
       if (isAboutObjects(kind)) this.#waiting.push(entry);
       return effective;
@@ -157,6 +166,16 @@ export class Image {
     this.#epoch = epoch;
     this.#position = entry.position;
     return effective;
+  }
+
+  /** Adds the entry's slot to the clock's setbacks if its time is before that of the last entry. */
+  #recordTime({ header: { slot, kind, wallTimeMs } }: ReadEntry): void {
+    // A new primary applies a stand-in for its claim, which has no time.
+    if (kind !== "claim" && wallTimeMs < this.#lastWallMs) {
+      const kept = this.#clockSetbacks.filter((each) => each > this.#trimmedThrough);
+      this.#clockSetbacks = [...kept, slot];
+    }
+    this.#lastWallMs = kind === "claim" ? 0 : wallTimeMs;
   }
 
   /**

@@ -279,7 +279,7 @@ const OUT_OF_TIME = new Error("no time is left for tables");
 async function findFaultWithinTimeLimit(
   replica: Deps,
   each: readonly [ImagePath, ImageFile],
-  { untilMs, identities }: Expectation & { readonly untilMs: number },
+  { untilMs, identities, isAhead }: Expectation & { readonly untilMs: number },
   signal: AbortSignal,
 ): Promise<string | undefined> {
   const { fs, clock, layout } = replica;
@@ -287,7 +287,10 @@ async function findFaultWithinTimeLimit(
   const known = identities?.get(path);
   const isLarge = file.kind === "table" || file.kind === "chunked";
   const stat = isLarge ? await fs.stat(layout.toLocal(path)) : undefined;
-  const maySkip = file.kind === "table" || (file.kind === "chunked" && hasIdentity(stat, known));
+  // RocksDB notices if one of its tables was replaced, but a master may not check an extra file.
+  const isTrusted =
+    file.kind === "table" && (isAhead || databaseOf(path) !== "" || known === undefined);
+  const maySkip = isLarge && (isTrusted || hasIdentity(stat, known));
   const isModifiedInPlace = stat?.inode === known?.inode && stat?.modifiedNs !== known?.modifiedNs;
   if (!maySkip || stat?.size !== file.size || isModifiedInPlace) {
     return await findFileFault(replica, each, signal);

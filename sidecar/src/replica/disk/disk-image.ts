@@ -11,12 +11,22 @@ import { Staging } from "./staging.ts";
 import { bytesToFetch, checkFits, TableFetcher, type FetchRequest } from "./table-fetch.ts";
 import { localFilesOf, removeIfPermitted, removeIfUnused } from "./local-files.ts";
 import { OwnFiles, type NewFile } from "./own-files.ts";
-import type { FileIdentity } from "./local-state.ts";
+import { hasIdentity, type FileIdentity } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 type TableOperation = Extract<Operation, { type: "table" }>;
 type DirectoryOperation = Extract<Operation, { type: "directory" }>;
 type WriteOperation = Extract<Operation, { type: "write" }>;
+
+/** The identities of a chunked file around a series of patches. */
+interface PatchedFile {
+  /**
+   * The identity before the first patch, or `created` if a patch has created the file. Undefined if
+   * another program has changed the file between two patches.
+   */
+  readonly before: FileIdentity | "created" | undefined;
+  readonly after: FileIdentity | undefined;
+}
 
 /**
  * Returns the inode, size and modification time of a file, which show later whether it has changed.
@@ -57,6 +67,8 @@ export class DiskImage {
   readonly #removals = new Set<string>();
   /** Files that were removed since the last call of `updateIdentities`. */
   readonly #removed = new Set<ImagePath>();
+  /** Files that were patched since the last call of `updateIdentities`. */
+  readonly #patched = new Map<ImagePath, PatchedFile>();
   #hasDisplaced = false;
   #unsavedBytes = 0;
 
@@ -185,13 +197,23 @@ export class DiskImage {
     await this.directories.sync();
   }
 
-  /** Updates `identities` with the files that changed since the last call. */
+  /**
+   * Updates `identities` with the files that changed since the last call. An identity says that a
+   * file need not be read before a master opens it. So a patched file loses its identity if another
+   * program has changed it too, because the patch would hide that change.
+   */
   async updateIdentities(identities: Map<ImagePath, FileIdentity>): Promise<void> {
     for (const path of this.#removed) identities.delete(path);
     this.#removed.clear();
     for (const path of this.#touched) {
       const stat = await this.#replica.fs.stat(this.#replica.layout.toLocal(path));
-      if (stat !== undefined) identities.set(path, fileIdentity(stat));
+      const patched = this.#patched.get(path);
+      if (patched !== undefined && !isOnlyPatched(patched, identities.get(path), stat)) {
+        identities.delete(path);
+      } else if (stat !== undefined) {
+        identities.set(path, fileIdentity(stat));
+      }
+      this.#patched.delete(path);
       this.#touched.delete(path);
     }
   }
@@ -314,11 +336,31 @@ export class DiskImage {
     this.#addTable(local, sha256);
   }
 
+  /** Calls `#writePatches`, and records the identities of the files before and after. */
+  async #applyPatches(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
+    const { fs, layout } = this.#replica;
+    const before = new Map<ImagePath, PatchedFile["before"]>();
+    for (const { file, creates } of operations) {
+      const stat = await fs.stat(layout.toLocal(file));
+      const earlier = this.#patched.get(file) ?? { before: stat, after: stat };
+      if (creates) before.set(file, "created");
+      else before.set(file, hasIdentity(stat, earlier.after) ? earlier.before : undefined);
+    }
+
+    try {
+      await this.#writePatches(operations, signal);
+    } finally {
+      for (const [file, identity] of before) {
+        this.#patched.set(file, { before: identity, after: await fs.stat(layout.toLocal(file)) });
+      }
+    }
+  }
+
   /**
    * Applies changes to chunked files, and sets their sizes, permissions and owners. Each operation
    * must be for a different file, because their chunks are downloaded in parallel.
    */
-  async #applyPatches(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
+  async #writePatches(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
     for (const { file, creates } of operations) if (creates) await this.#vacatePath(file);
 
     // First write the chunks that are replaced as a whole.
@@ -417,6 +459,7 @@ export class DiskImage {
   async #displace(path: ImagePath, local: string): Promise<void> {
     await this.appends.forget(local);
     await this.displace(local);
+    this.#patched.delete(path);
     this.#touched.add(path);
     this.#hasDisplaced = true;
   }
@@ -464,4 +507,13 @@ function lastOperationByFile(operations: readonly Operation[]): Map<ImagePath, O
 /** Returns whether the operation removes the CURRENT file of a database. */
 function removesDatabase(operation: Operation): boolean {
   return operation.type === "remove" && databaseOfCurrentFile(operation.file) !== undefined;
+}
+
+/** Returns whether only the patches have changed a file since it had the identity `saved`. */
+function isOnlyPatched(
+  { before, after }: PatchedFile,
+  saved: FileIdentity | undefined,
+  now: FileIdentity | undefined,
+): boolean {
+  return (before === "created" || hasIdentity(before, saved)) && hasIdentity(now, after);
 }

@@ -208,11 +208,7 @@ export async function removeUnknownFiles(
   const unknown = (await listLocalFiles(replica, image, own)).filter(
     ({ path }) => !image.files.has(path) && !keep(path),
   );
-  const foreign = new Set<string>();
-  for (const { local } of unknown) {
-    if (await own.isForeign(local, await fs.stat(local))) foreign.add(local);
-  }
-  await own.quarantine(await onlyMovable(replica, [...foreign]));
+  const foreign = await quarantineForeign(replica, own, unknown);
 
   const ours = unknown.filter(({ local }) => !foreign.has(local));
   const changed = new Set<string>();
@@ -231,6 +227,23 @@ export async function removeUnknownFiles(
     );
   }
   return [...changed];
+}
+
+/**
+ * Moves those of `files` to quarantine that are not MetaMaster's, and returns their local paths.
+ * Files that this process may not move stay, with a warning.
+ */
+export async function quarantineForeign(
+  replica: Pick<ReplicaDeps, "fs" | "logger">,
+  own: OwnFiles,
+  files: readonly Pick<LocalFile, "local">[],
+): Promise<ReadonlySet<string>> {
+  const foreign = new Set<string>();
+  for (const { local } of files) {
+    if (await own.isForeign(local, await replica.fs.stat(local))) foreign.add(local);
+  }
+  await own.quarantine(await onlyMovable(replica, [...foreign]));
+  return foreign;
 }
 
 /**

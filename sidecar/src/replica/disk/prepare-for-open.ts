@@ -1,7 +1,14 @@
+import type { DataListing } from "./files/data-directory.ts";
 import type { ExtraFileListing } from "./files/extra-files.ts";
 import { EXTRA_FILES } from "../../log/format/database-name.ts";
 import { directoriesOf, type DatabaseLocation } from "./files/layout.ts";
-import { checkExcluded, listDataDirectory, removeExcluded } from "./local-files.ts";
+import {
+  checkExcluded,
+  listDataDirectory,
+  listLocalFiles,
+  quarantineForeign,
+  removeExcluded,
+} from "./local-files.ts";
 import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
 import type { Position } from "../../log/format/entry.ts";
 import type { Image } from "../../log/format/image.ts";
@@ -73,7 +80,8 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
  * files if the log no longer has any. Then it syncs the disk, and saves the state as primary of the
  * new epoch.
  *
- * If the disk equals the log, it also deletes the shipper's old hard links, and restores the
+ * If the disk equals the log, it also moves files that the log lacks to quarantine, so that they
+ * don't pass for the master's writes. And it deletes the shipper's old hard links, and restores the
  * permissions of extra files. If the disk is ahead, it truncates the WALs that `findTornWals`
  * finds.
  *
@@ -86,7 +94,17 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   if (matchesImage) await removeLinks(fs, replica.folders);
   await removeExcluded(replica, disk.own, image);
 
-  const { databases, extraFiles } = await listDataDirectory(replica, image);
+  let listing = await listDataDirectory(replica, image);
+  if (matchesImage && hasUnknownFiles(listing, image)) {
+    const files = await listLocalFiles(replica, image);
+    await quarantineForeign(
+      replica,
+      disk.own,
+      files.filter(({ path }) => !image.files.has(path)),
+    );
+    listing = await listDataDirectory(replica, image);
+  }
+  const { databases, extraFiles } = listing;
   if (matchesImage) await restoreAccess(input, extraFiles);
   for (const database of databases) await breakHardLinks(input, database);
 
@@ -125,6 +143,17 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
     identities,
     shippedThroughMs: 0,
   });
+}
+
+/**
+ * Returns whether the disk has a database or an extra file that the image lacks. False while the
+ * image is empty, because the first primary supplies the files.
+ */
+function hasUnknownFiles({ found, extraFiles }: DataListing, { files }: ImageState): boolean {
+  const isUnknown = extraFiles.some(
+    ({ path, stat }) => stat.kind === "file" && !files.has(`${EXTRA_FILES}/${path}`),
+  );
+  return files.size > 0 && (found.length > 0 || isUnknown);
 }
 
 /**

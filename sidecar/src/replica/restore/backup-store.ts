@@ -1,5 +1,5 @@
 import type { Compression } from "../../base/compression.ts";
-import { MetaMasterError } from "../../base/errors.ts";
+import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { isBackupName } from "../../bucket/backup-name.ts";
 import { listPages } from "../../bucket/list-pages.ts";
@@ -18,6 +18,14 @@ export const NAME_PREFIX = "names/";
 export const TIMELINE_PREFIX = "timelines/";
 export const LAST_RUN_KEY = "last-run";
 const PARALLEL_READS = 4;
+
+/**
+ * Returns the key of the object which records that another cluster was refused because of the
+ * backups in this timeline.
+ */
+export function rivalKey(timeline: number): string {
+  return `${TIMELINE_PREFIX}${timeline}.rival`;
+}
 
 /**
  * A backup as a listing shows it. A backup is a snapshot that needs no log. A named backup is a
@@ -244,10 +252,16 @@ export class BackupStore {
 
   /**
    * Finds the backup that `selector` specifies: a name, an ID or `latest`. The backup may be
-   * unreadable. Throws `BackupMissing` if there is none.
+   * unreadable. Throws `BackupMissing` if there is none, and `TargetAmbiguous` for `latest` if two
+   * clusters compete for the prefix.
    */
   async select(selector: string, signal: AbortSignal): Promise<ListedBackup> {
     const all = await this.listExpected(signal);
+    if (selector === "latest") {
+      const newest = all.findLast((each) => !isNamed(each))?.position;
+      await this.#checkNoRival(newest, "the latest", signal);
+    }
+
     const wanted = parseBackupId(selector);
     const isWanted = (position: BackupPosition | undefined): boolean =>
       wanted !== undefined && position !== undefined && compareBackups(position, wanted) === 0;
@@ -262,6 +276,38 @@ export class BackupStore {
       if (isReadable(snapshot) && isWanted(this.positionOf(snapshot))) return each;
     }
     throw backupMissing(this.bucket, selector === "latest" ? "" : ` ${selector}`);
+  }
+
+  /**
+   * Throws `TargetAmbiguous` if another cluster was refused because of the timeline of `backup`.
+   * Nothing in the store shows which of the two clusters is the real one: the old cluster that
+   * returns after a recovery looks just like the original of a test cluster. `wanted` completes
+   * "which backup is ...".
+   */
+  async #checkNoRival(
+    backup: BackupPosition | undefined,
+    wanted: string,
+    signal: AbortSignal,
+  ): Promise<void> {
+    if (backup === undefined) return;
+    const key = rivalKey(backup.timeline);
+    if ((await this.bucket.head(key, { signal })) === undefined) return;
+
+    const newestByTimeline = new Map<number, ListedSnapshot>();
+    for (const each of await this.listSnapshots(signal)) {
+      newestByTimeline.set(each.position.timeline, each);
+    }
+    const candidates: BackupSummary[] = [];
+    for await (const [each, snapshot] of this.readEach([...newestByTimeline.values()], signal)) {
+      if (snapshot !== undefined) candidates.push(this.summaryOf(each, snapshot));
+    }
+
+    const refusedAt = (await this.readLine(key, signal)) ?? "an unknown time";
+    throw ambiguousBackup(
+      `It is unclear which backup in ${this.bucket.url} is ${wanted}, because two clusters write there. One has timeline ${backup.timeline}, and the other was last refused at ${refusedAt}. The newest backup of each timeline is`,
+      candidates,
+      `Choose a backup by its ID, from \`metamaster backup list\`. To end the conflict, stop the wrong cluster, or give it another \`backup.bucket.url\`. If it has timeline ${backup.timeline}, delete its backups with \`metamaster backup delete\`. Then remove the object ${key}.`,
+    );
   }
 
   /**
@@ -299,7 +345,8 @@ export class BackupStore {
   /**
    * Reads the last backup whose slot was written at or before `wallMs` (milliseconds since 1970).
    * Throws `BackupMissing` if there is none, and `BackupDamaged` if an unreadable backup might be
-   * the right one.
+   * the right one. Throws `TargetAmbiguous` if the backups pass that time more than once, or if two
+   * clusters compete for the prefix.
    */
   async loadAt(wallMs: number, signal: AbortSignal): Promise<Snapshot> {
     const time = new Date(wallMs).toISOString();
@@ -320,7 +367,36 @@ export class BackupStore {
     }
 
     if (last?.id === undefined) throw backupMissing(this.bucket, ` from ${time} or earlier`);
+    await this.#checkNoRival(parseBackupId(last.id), `the last one before ${time}`, signal);
+    checkTimePassedOnce(this.bucket, all, time);
     return await this.load(last.id, signal);
+  }
+
+  /**
+   * Adds to the error about a damaged object which backup is the newest one without that object.
+   * Backups share objects, so the one just before the damaged backup is usually damaged too.
+   * Returns other errors as they are.
+   */
+  async withCandidate(error: unknown, signal: AbortSignal): Promise<unknown> {
+    if (!hasCode(error, "BackupDamaged") || typeof error.details["key"] !== "string") return error;
+
+    let newest: Snapshot | undefined;
+    for await (const [, snapshot] of this.readEach(await this.list(signal), signal)) {
+      if (!isReadable(snapshot)) continue;
+      if (partsIn(snapshot).some(({ key }) => key === error.details["key"])) continue;
+      const position = this.positionOf(snapshot);
+      if (compareBackups(position, newest && this.positionOf(newest)) > 0) newest = snapshot;
+    }
+
+    const { id, time } = newest === undefined ? {} : this.summaryOf({}, newest);
+    const text =
+      id === undefined
+        ? "Every readable backup needs this object."
+        : `The newest backup that doesn't need this object is ${id} (${time}).`;
+    return new MetaMasterError(error.code, `${error.message} ${text}`, {
+      cause: error.cause,
+      details: { ...error.details, ...(id !== undefined && { candidates: id }) },
+    });
   }
 
   /**
@@ -386,6 +462,36 @@ export class BackupStore {
     const time = new Date(snapshot.wallTimeMs).toISOString();
     return { id, slot: snapshot.position.slot, time, names, bytes: bytesIn(snapshot) };
   }
+}
+
+/**
+ * Throws `TargetAmbiguous` if a backup from after `time` is followed by one from before it, because
+ * a clock has gone back. `all` is sorted by ID, and `time` is in ISO 8601.
+ */
+function checkTimePassedOnce({ url }: Bucket, all: readonly BackupSummary[], time: string): void {
+  const readable = all.filter((each) => each.time !== undefined);
+  const isBefore = readable.map((each) => each.time! <= time);
+  const firstAfter = isBefore.indexOf(false);
+  if (firstAfter < 0 || !isBefore.includes(true, firstAfter)) return;
+
+  throw ambiguousBackup(
+    `The backups in ${url} pass ${time} more than once, because a clock has gone back. The candidates are`,
+    readable.filter((_, index) => isBefore[index] === true && isBefore[index + 1] !== true),
+    "Choose a backup by its ID, from `metamaster backup list`.",
+  );
+}
+
+/** Builds a `TargetAmbiguous` error whose message is `text`, followed by the candidates. */
+function ambiguousBackup(
+  text: string,
+  candidates: readonly BackupSummary[],
+  hint: string,
+): MetaMasterError {
+  const list = candidates.map(({ id, time = "unreadable" }) => `${id} (${time})`).join(", ");
+  return new MetaMasterError("TargetAmbiguous", `${text}: ${list}.`, {
+    hint,
+    details: { candidates: candidates.map(({ id }) => id).join(" ") },
+  });
 }
 
 function isNamed({ name }: ListedBackup): boolean {

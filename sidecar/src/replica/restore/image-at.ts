@@ -1,5 +1,6 @@
 import type { ImageState } from "../../log/format/image-state.ts";
 import { comparePosition } from "../../log/log-positions.ts";
+import { checkTimeIsUnique } from "./ambiguous-time.ts";
 import { replayFrom, type RestoreDeps } from "./restore.ts";
 import { findReplayStart, type RestoreTarget } from "./restore-target.ts";
 
@@ -19,7 +20,7 @@ export interface ImageAtOptions {
 
 /**
  * Computes the image at a point in the log: the newest snapshot before it, with the later entries
- * applied. Writes no file. Throws like `findReplayStart` and `replayFrom`.
+ * applied. Writes no file. Throws like `checkTimeIsUnique`, `findReplayStart` and `replayFrom`.
  */
 export async function imageAt(
   { replica, snapshots }: Pick<RestoreDeps, "replica" | "snapshots">,
@@ -27,6 +28,7 @@ export async function imageAt(
   signal: AbortSignal,
   { saved, isEnough, needsEntries = false }: ImageAtOptions = {},
 ): Promise<ImageState> {
+  if (target.kind === "time") await checkTimeIsUnique(replica, snapshots, target.wallMs, signal);
   const imageOnly = !needsEntries;
   const found = await findReplayStart(replica, snapshots, target, signal, { imageOnly });
   if (isEnough !== undefined && (await isEnough(found.image))) return found.image;

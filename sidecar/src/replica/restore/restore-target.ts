@@ -7,6 +7,8 @@ import type { Snapshot } from "../../log/format/snapshot.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
+import type { BackupStore } from "./backup-store.ts";
+import { findForeignEpoch } from "./foreign-snapshot.ts";
 
 /** A point in the log. Entries and groups are restored completely or not at all. */
 export type RestoreTarget =
@@ -17,7 +19,12 @@ export type RestoreTarget =
   /** Before the first entry with a later time, by its writer's clock. */
   | { readonly kind: "time"; readonly wallMs: number }
   /** A snapshot that needs no log. No other one is used instead. */
-  | { readonly kind: "backup"; readonly snapshot: Snapshot }
+  | {
+      readonly kind: "backup";
+      readonly snapshot: Snapshot;
+      /** Lets the error about a damaged object suggest another backup. */
+      readonly backups?: Pick<BackupStore, "withCandidate">;
+    }
   /**
    * Up to and including the first claim after `slot` by a process whose nonce is not in `runs`.
    * Without such a claim, the end of the log.
@@ -59,8 +66,9 @@ export interface ReplayStart {
 
 /**
  * Finds the image from which to replay the log: the newest snapshot before the target, or else the
- * empty image, which needs the whole log. Skips snapshots that are corrupt or need trimmed entries,
- * with a warning, because an older one leads to the same result. Throws like `ImageLayout.check`.
+ * empty image, which needs the whole log. Skips snapshots that are corrupt, need trimmed entries or
+ * come from a copy of the bucket, with a warning, because an older one leads to the same result.
+ * Throws like `ImageLayout.check`.
  *
  * Set `imageOnly` if no files will be built, so that trimmed entries don't matter. `before` limits
  * the search to snapshots of earlier slots.
@@ -86,7 +94,13 @@ export async function findReplayStart(
       const snapshot = await snapshots.read(slot, signal);
       if (snapshot === undefined) continue;
       if (!isAtOrBeforeTarget(target, snapshot)) continue;
-      const problem = imageOnly ? undefined : await findMissingEntry(replica, snapshot, signal);
+      // A former primary only looks for a takeover. If there was one, it restores to the end.
+      const foreign =
+        target.kind === "takeover"
+          ? undefined
+          : await findForeignEpoch(replica.reader, snapshot, signal);
+      const problem =
+        foreign ?? (imageOnly ? undefined : await findMissingEntry(replica, snapshot, signal));
       if (problem === undefined) {
         replica.layout.check(snapshot.files);
         return { image: snapshot, errorIfTrimmed: unusable };
@@ -106,9 +120,9 @@ export async function findReplayStart(
  * Returns the slot of the first snapshot after the target's time, by binary search. Returns
  * Infinity if there is none, or if the target is not a time.
  *
- * If a clock has gone back, the log passes that time more than once, and this finds one of those
- * places. It skips a snapshot whose time is after that of a later one, because a clock that was far
- * ahead must not hide all later snapshots.
+ * The log must pass that time only once (see `checkTimeIsUnique`), or else this finds any one of
+ * those places. It skips a snapshot whose time is after that of a later one, because a clock that
+ * was far ahead must not hide all later snapshots.
  */
 async function firstSlotAfter(
   snapshots: SnapshotReader,

@@ -10,6 +10,7 @@ import { checkMatchesImage } from "../disk/database/consistency.ts";
 import { allChunks, placeChunks, type LocalChunks } from "../disk/chunked-files.ts";
 import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
 import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
+import { checkTimeIsUnique } from "./ambiguous-time.ts";
 import { DiskSink } from "./disk-sink.ts";
 import { basesOf, LogReplay, type AppendSink } from "./log-replay.ts";
 import {
@@ -65,6 +66,10 @@ export async function restore(
   signal: AbortSignal,
 ): Promise<Restored> {
   const { replica, store } = deps;
+  if (target.kind === "time") {
+    await checkTimeIsUnique(replica, deps.snapshots, target.wallMs, signal);
+  }
+
   const known = await knownFiles(replica, store);
   await writeRestoring(deps, known);
 
@@ -123,7 +128,9 @@ export async function restore(
       logBytes: sink.writtenBytes + chunkBytes,
     };
   } catch (error) {
-    throw target.kind === "backup" ? asBackupError(replica.bucket, error) : error;
+    if (target.kind !== "backup") throw error;
+    const damage = asBackupError(replica.bucket, error);
+    throw (await target.backups?.withCandidate(damage, signal)) ?? damage;
   } finally {
     await disk.close();
   }

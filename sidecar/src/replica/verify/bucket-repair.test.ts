@@ -70,7 +70,7 @@ async function expectRestorable(rows: bigint): Promise<void> {
 }
 
 test.each([
-  ["the newest log entries", () => keys(LOG_PREFIX).slice(-4)],
+  ["the newest log entries", () => keys(LOG_PREFIX).slice(1).slice(-4)],
   ["a log entry that the newest snapshot needs", () => keys(LOG_PREFIX).slice(-2, -1)],
   ["a table", () => keys(TABLE_PREFIX)],
   ["the newest snapshot", () => keys(SNAPSHOT_PREFIX).slice(-1)],
@@ -204,6 +204,28 @@ test("cluster.json is not stored again if the claim is missing too, as after a d
   expect(keys("")).not.toContain(CLUSTER_KEY);
   for (const [key, bytes] of entries) world.bucket.poke(key, bytes);
   await eventually(() => task.problem === undefined);
+});
+
+test.each([
+  ["everything", () => keys("")],
+  ["all but cluster.json", () => keys("").filter((key) => key !== CLUSTER_KEY)],
+  ["cluster.json and the log so far", () => [CLUSTER_KEY, ...keys(LOG_PREFIX)]],
+])("the primary gives up, and stores nothing, if someone has deleted %s", async (_, chosen) => {
+  await lose(chosen());
+  const left = keys("");
+  const task = new BucketRepair({ intervalMs: 20 }, depsOf(primary)).of(primary.shipper!, listed);
+  await expect(task.run(stop.signal)).rejects.toMatchObject({ code: "ClusterDeleted" });
+  expect(keys("")).toEqual(left);
+});
+
+test("a table is stored again after a lifecycle rule has deleted it with the claims", async () => {
+  await database.flush();
+  await database.put(1);
+  await primary.checkpoint();
+  await lose([logKey(0), ...keys(TABLE_PREFIX)]);
+  const repair = watch();
+  await eventually(() => repair.lastLoss?.isRepaired === true);
+  await expectRestorable(31n);
 });
 
 test("nothing is repaired or acknowledged in a prefix that belongs to another cluster", async () => {

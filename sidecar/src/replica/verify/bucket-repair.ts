@@ -7,6 +7,7 @@ import { exponentialBackoff } from "../../base/concurrency/backoff.ts";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { retry } from "../../base/concurrency/retry.ts";
 import { hasCode, isKind, messageOf, MetaMasterError, messageWithHint } from "../../base/errors.ts";
+import { KEEP_DISK } from "../../base/only-copy.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
 import type { Problems } from "../../base/problems.ts";
 import { putFile } from "../../bucket/put-file.ts";
@@ -152,8 +153,8 @@ export class BucketRepair {
 
   /**
    * Checks and repairs the bucket until `signal` aborts: at once, after each new snapshot, and once
-   * per interval. Reports failed checks to `problems`. Rejects if the prefix belongs to another
-   * cluster.
+   * per interval. Reports failed checks to `problems`. Rejects if the prefix was emptied, or
+   * belongs to another cluster.
    */
   async #run(shipper: RepairingShipper, problems: Problems, signal: AbortSignal): Promise<void> {
     const { clock } = this.#replica;
@@ -170,11 +171,13 @@ export class BucketRepair {
       try {
         const lost = await this.#findLost(shipper, signal);
         if (lost.length > 0) await this.#reportAndRepair(lost, shipper, signal);
+        this.#problem = undefined;
         listingError = undefined;
       } catch (error) {
         // Keep reporting the error until the next check, because listings cost too much to repeat
-        // sooner.
+        // sooner. A repair that had to wait for `cluster.json` continues as soon as that is back.
         listingError = error;
+        if (this.#identityProblem !== undefined) checkedMs = -Infinity;
       }
     };
 
@@ -184,7 +187,10 @@ export class BucketRepair {
       work: async () => {
         const [identity] = await Promise.allSettled([this.#checkIdentity(shipper, signal)]);
         if (isClusterGone(this.#identityProblem)) throw this.#identityProblem;
-        if (!signal.aborted) await checkObjects();
+        if (this.#identityProblem !== undefined) {
+          await this.#checkNotEmptied(await this.#findLost(shipper, signal), shipper, signal);
+        }
+        if (!signal.aborted && this.#identityProblem === undefined) await checkObjects();
         if (identity.status === "rejected") throw identity.reason;
         if (listingError !== undefined) throw listingError;
       },
@@ -323,7 +329,6 @@ export class BucketRepair {
     }
 
     await this.#recreate(lost, shipper, signal);
-    this.#problem = undefined;
     if (!isNew || this.#lastLoss === undefined) return;
 
     const snapshot = shipper.newestSnapshot?.slot ?? shipper.writer.position.slot;
@@ -341,6 +346,29 @@ export class BucketRepair {
       { snapshot, ...this.#lastLoss },
       `Restores from the bucket work again, beginning with the snapshot at slot ${snapshot}.${history} Find out what deleted or changed the objects.`,
     );
+  }
+
+  /**
+   * Throws `ClusterDeleted`, which ends this task and the term, if the loss of these objects looks
+   * like a deletion of the cluster: they include log entries, and the first and the last claim are
+   * gone too. A store that loses its newest objects keeps the first claim, and a lifecycle rule
+   * spares the newest entries. `cluster.json` proves nothing here, because this primary may have
+   * stored it again while the prefix was being emptied.
+   */
+  async #checkNotEmptied(
+    lost: readonly string[],
+    { image }: RepairingShipper,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { bucket } = this.#replica;
+    const claims = new Set([0, image.claims.at(-1) ?? 0]);
+    const claimKeys = [...claims].map((slot) => logKey(slot));
+    if (!lost.some((key) => isLogKey(key) && !claimKeys.includes(key))) return;
+    for (const key of claimKeys) {
+      if ((await bucket.head(key, { signal })) !== undefined) return;
+    }
+    this.#identityProblem = prefixEmptied(bucket.url);
+    throw this.#identityProblem;
   }
 
   /**
@@ -377,7 +405,8 @@ export class BucketRepair {
 
   /**
    * Uploads lost tables again, and makes a checkpoint whose snapshot needs no lost entries. Retries
-   * until nothing is missing, and rejects only if this primary is fenced or `signal` aborts.
+   * until nothing is missing, and rejects only if this primary is fenced, the prefix no longer
+   * holds its cluster, or `signal` aborts.
    */
   async #recreate(
     lost: readonly string[],
@@ -387,7 +416,7 @@ export class BucketRepair {
     const { clock, logger } = this.#replica;
     let missing = lost;
     const onError = (error: unknown): void => {
-      if (isKind(error, "fenced")) throw error;
+      if (isKind(error, "fenced") || this.#identityProblem !== undefined) throw error;
       logger.error(
         { err: error },
         `Can't re-create what the bucket has lost, retrying: ${messageOf(error)}`,
@@ -395,6 +424,10 @@ export class BucketRepair {
     };
 
     await retry({ clock, signal, pauseMs: exponentialBackoff(RETRY), onError }, async () => {
+      // The prefix may have been emptied, or given to a new cluster, since the loss was noticed.
+      await this.#checkIdentity(shipper, signal);
+      await this.#checkNotEmptied(missing, shipper, signal);
+
       // Append a heartbeat first. The append fails if the cluster was deleted, shows the gap to
       // standbys that are waiting for a lost entry, and gives the new snapshot another key than the
       // last one.
@@ -488,6 +521,17 @@ function objectsLost(lost: readonly string[]): MetaMasterError {
     "ObjectsLost",
     `The bucket has lost or damaged ${describeKeys(lost)}. No write is acknowledged until this primary has re-created what a restore needs.`,
     { details: { objects: lost.length, first: lost[0] } },
+  );
+}
+
+/** Builds the error for a prefix that has lost the whole log while the primary was running. */
+function prefixEmptied(url: string): MetaMasterError {
+  return new MetaMasterError(
+    "ClusterDeleted",
+    `The log in ${url} is gone: someone has emptied the prefix, or the bucket has lost its objects. This primary doesn't upload its data again.`,
+    {
+      hint: `If you meant to delete the cluster, stop all members and empty the prefix again. Otherwise restore the objects from their versions. ${KEEP_DISK}`,
+    },
   );
 }
 

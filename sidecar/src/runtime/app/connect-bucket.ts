@@ -17,7 +17,7 @@ import type { LoadedConfig } from "../config/load-config.ts";
 import { sourceBucketOf, startsFromOwnBackups } from "../config/source-bucket.ts";
 import { ConformanceCheck } from "./conformance-check.ts";
 import { beginningOf, checkMayFound, checkNoBackups, clusterExistsError } from "./founding.ts";
-import { isFounder, readOrigin, readCloneSource } from "./founding.ts";
+import { checkNoEarlierData, isFounder, readOrigin, readCloneSource } from "./founding.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import { haltingAtClosingClaim } from "./leave/closing-claim.ts";
 import { lockDirectory } from "./lock-directory.ts";
@@ -45,7 +45,9 @@ export async function connectBucket(
 
     const folders = new LocalFolders(config.ship.layout.dataDirectory);
     const local = await new StateStore(system.fs, folders).read();
+    let wasPrefixEmpty = false;
     const beforeCreation = async (inner: AbortSignal): Promise<ClusterOrigin> => {
+      wasPrefixEmpty = true;
       const hasData = async (): Promise<boolean> =>
         (await listDataFiles(diskOf(wiring))).length > 0;
       const source = config.bootstrapFrom;
@@ -65,6 +67,9 @@ export async function connectBucket(
 
     const opened = historyOf(store, cluster, system, logger, config.segmentSlots);
     const history = { ...opened, reader: haltingAtClosingClaim(opened.reader, store.retrying.url) };
+    if (uid === undefined && !wasPrefixEmpty) {
+      await checkNoEarlierData(wiring, history, store.retrying.url, signal);
+    }
     await wrapped(wiring, "clone", clone)(cloneDepsOf(wiring, history), signal);
 
     const lastBootId = local.found === "state" ? local.state.bootId : undefined;
@@ -139,9 +144,10 @@ export function storesOf(
         ? openStore(config, system, logger, { problems, watcher })
         : openStore({ ...config, bucket }, system, logger, { problems });
     },
-    checkNoBackups: startsFromOwnBackups(config)
-      ? undefined
-      : (signal) => checkNoBackups(config, deps, signal),
+    checkNoBackups:
+      config.backup === undefined || startsFromOwnBackups(config)
+        ? undefined
+        : (signal) => checkNoBackups(config, deps, signal),
     isRetryable: (error) => isRetryable(error, config.bucket),
   };
 }

@@ -2,7 +2,8 @@ import { expect, test } from "@jest/globals";
 import { isKind, MetaMasterError } from "../../base/errors.ts";
 import { parseConfig } from "../config/load-config.ts";
 import type { LeaseStore } from "../../member/election/lease-store.ts";
-import { beginningOf, checkMayFound } from "./founding.ts";
+import { beginningOf, checkMayFound, checkNoEarlierData } from "./founding.ts";
+import type { History } from "./open-history.ts";
 import { layerConfigOf } from "./layer-config.ts";
 import type { Wiring } from "./wiring.ts";
 
@@ -81,6 +82,55 @@ test("a pod of the operator founds no cluster without a Lease", async () => {
     code: "ClusterNotFounded",
   });
 });
+
+/** The kinds of the entries that a prefix has besides `cluster.json`. */
+const logs = { "no log": [], "only a claim": ["claim"], data: ["claim", "checkpoint"] };
+const POD = "{ type: New, needsPermit: true }";
+const remains = ["{}", "{ type: New }", "{ type: Adopt }", POD].flatMap((setting) =>
+  Object.entries(logs).flatMap(([has, kinds]) =>
+    (["none", "some", "unreadable"] as const).flatMap((stored) =>
+      (["a Lease", "a Lease that forbids it", "a permit without a source"] as const).map(
+        (state) => {
+          const lacksPermit = setting === POD && has === "no log" && !state.includes("permit");
+          const waits = setting !== "{}" && has !== "data" && (stored !== "none" || lacksPermit);
+          return { setting, has, kinds, stored, state, waits };
+        },
+      ),
+    ),
+  ),
+);
+
+test.each(remains)(
+  "cluster.json with $has is checked like an empty prefix: $setting, $state, backups: $stored",
+  async ({ setting, kinds, stored, state, waits }) => {
+    const file = { file: "f", assignments: [], environment: {} };
+    const { config } = parseConfig(`${BASE}bootstrap: ${setting}`, file);
+    const lease = { store: { read: leases[state] } } as unknown as Wiring["lease"];
+    const read = async (slot: number): Promise<unknown> =>
+      kinds[slot] && { header: { kind: kinds[slot] } };
+    const history = {
+      cluster: {},
+      reader: { read, findGap: async () => undefined },
+      snapshots: { list: async () => [] },
+    } as unknown as History;
+
+    const deps = {
+      config: layerConfigOf({ config }, "nonce"),
+      lease,
+      checkNoBackups: backups[stored],
+    };
+    const result = await checkNoEarlierData(
+      deps,
+      history,
+      "url",
+      new AbortController().signal,
+    ).then(
+      () => "joins",
+      (error: unknown) => (isKind(error, "transient") ? "waits" : "ends"),
+    );
+    expect(result).toBe(waits ? "waits" : "joins");
+  },
+);
 
 // The columns: `bootstrap.type` is New, Adopt or unset. E: it may be empty. A: it may adopt. P: its
 // data may predate the cluster.

@@ -15,6 +15,7 @@ import {
   type ClusterOrigin,
 } from "../../log/cluster-identity.ts";
 import { checkLocation } from "../../log/cluster-location.ts";
+import { hasEntries } from "../../log/log-positions.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
@@ -22,10 +23,10 @@ import type { Beginning } from "../../replica/reconcile/reconciled.ts";
 import { backupId, compareBackups, type BackupPosition } from "../../replica/restore/backup-id.ts";
 import { openBackups } from "../../replica/restore/backup-prefix.ts";
 import { BackupStore } from "../../replica/restore/backup-store.ts";
-import { usingSource, type CloneSource } from "../../replica/restore/clone.ts";
+import { hasContent, usingSource, type CloneSource } from "../../replica/restore/clone.ts";
 import { locationOf, type LayerConfig } from "./layer-config.ts";
 import { openBackupPrefix, type OpenDeps, type RestoreSource } from "./open-backups.ts";
-import { historyOf } from "./open-history.ts";
+import { historyOf, type History } from "./open-history.ts";
 import { openStore, type Store } from "./store.ts";
 import type { System } from "./system.ts";
 import type { BucketWiring, Wiring } from "./wiring.ts";
@@ -201,6 +202,50 @@ export async function checkMayFound(
 }
 
 /**
+ * Throws `HistoryLost` (transient) if this member could give the cluster its first data, although
+ * the cluster has had data before. Call it for a new disk, and a `cluster.json` that another
+ * process has stored. That object proves nothing: it may be the only one that is left of a lost
+ * cluster, or the first one that a person has restored. So a log without data gets the checks of an
+ * empty prefix.
+ */
+export async function checkNoEarlierData(
+  { config, lease, ...wiring }: Omit<FoundingDeps, "hasData">,
+  { cluster, reader, snapshots }: History,
+  url: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const mayBegin = config.bootstrapType !== undefined && cluster.hasFounder !== true;
+  if (!mayBegin && config.bootstrapFrom?.member !== config.member.member) return;
+  const needsPermit = mayBegin && config.needsPermit === true;
+  if (!needsPermit && wiring.checkNoBackups === undefined) return;
+  if (await hasContent(reader, snapshots, signal)) return;
+
+  const hint = `If you are restoring the bucket's objects, stop all members until that is complete. Otherwise remove cluster.json and any log entries from ${url}, and see docs/operations/recovery.md.`;
+  await wiring.checkNoBackups?.(signal).catch((error: unknown) => {
+    signal.throwIfAborted();
+    const isLost = hasCode(error, "HistoryLost");
+    const text = isLost
+      ? `but there are backups. The newest one is ${String(error.details["backup"])}.`
+      : `and this member can't check whether there are backups: ${messageWithHint(error)}`;
+    throw new MetaMasterError(
+      isLost ? "HistoryLost" : "ClusterNotFounded",
+      `${url} has cluster.json and no data, ${text}`,
+      isLost ? { hint, details: error.details } : { cause: error, hint: "Check `backup.bucket`." },
+    );
+  });
+
+  // On Kubernetes, the first primary uses up the permit just before it writes the first entry.
+  if (!needsPermit || (await hasEntries(reader, signal))) return;
+  const found = await lease?.store.read(signal);
+  if (found?.record.mayFound === foundingPermit(undefined)) return;
+  throw new MetaMasterError(
+    "HistoryLost",
+    `${url} has cluster.json and no log, and the Lease ${config.cluster} doesn't allow starting without data, because this resource has had a primary or may have backups.`,
+    { hint },
+  );
+}
+
+/**
  * Throws `HistoryLost` (transient) if `backup.bucket` has a backup. Call it when `bucket` holds no
  * cluster: a backup shows that there was one, which must be recovered and not replaced by a new
  * cluster. Does nothing without the setting `backup`. A failing request is retried for `retryMs`.
@@ -302,7 +347,7 @@ export async function readCloneSource(
       if (!isChosen && cluster.name === config.cluster) {
         await checkNewestTimeline(backups, backups.positionOf(snapshot), logger, signal);
       }
-      return { history, target: { kind: "backup", snapshot }, backups };
+      return { history, target: { kind: "backup", snapshot, backups }, backups };
     }
 
     if (backup !== undefined) {

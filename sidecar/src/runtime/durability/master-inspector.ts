@@ -6,11 +6,7 @@ import { runTask, type Task } from "../../base/concurrency/run-task.ts";
 import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import type { Problems } from "../../base/problems.ts";
 import { newestOptions, parseFileName } from "../../rocksdb/file-names.ts";
-import {
-  filteredMergeFamilies,
-  flushesWalManually,
-  OPTIONS_BYTES_MAX,
-} from "../../rocksdb/options-file.ts";
+import { flushesWalManually, OPTIONS_BYTES_MAX } from "../../rocksdb/options-file.ts";
 import { heldLocks, holdersOf, lockHolders } from "../proc/lock-holders.ts";
 import { isStillOpen, mappedFilesOf, openFilesOf, type OpenFile } from "../proc/open-files.ts";
 import { ownerOf } from "../proc/processes.ts";
@@ -38,8 +34,6 @@ export interface Inspection {
   readonly hasDatabase: boolean;
   /** Databases whose WAL reaches the disk only when the master flushes it. */
   readonly manualWalFlush: readonly string[];
-  /** Column families with a compaction filter and a merge operator, as `FAMILY in DATABASE`. */
-  readonly filteredMerges: readonly string[];
   /** Files outside the data directory that the master has open for writing. */
   readonly outside: readonly string[];
   /** The directories of the WALs and MANIFESTs among them. */
@@ -63,7 +57,7 @@ export interface HiddenProcess {
   readonly hasExtraFile: boolean;
 }
 
-type OptionFindings = Pick<Inspection, "hasDatabase" | "manualWalFlush" | "filteredMerges">;
+type OptionFindings = Pick<Inspection, "hasDatabase" | "manualWalFlush">;
 
 export interface MasterInspectorDeps extends SyncedFilesDeps {
   readonly fs: Pick<FileSystem, "list" | "stat" | "open" | "readFile">;
@@ -78,8 +72,11 @@ export interface MasterInspectorDeps extends SyncedFilesDeps {
 export class MasterInspector {
   readonly #deps: MasterInspectorDeps;
   readonly #files: SyncedFiles;
-  /** The parsed OPTIONS files by path. They can be cached because RocksDB never changes one. */
-  #options = new Map<string, { readonly isManual: boolean; readonly families: string[] }>();
+  /**
+   * Whether each OPTIONS file sets `manual_wal_flush`, by path. This can be cached because RocksDB
+   * never changes one.
+   */
+  #options = new Map<string, boolean>();
   /** Numbers the inspections in the order in which they begin. */
   #begun = 0;
   /**
@@ -228,7 +225,6 @@ export class MasterInspector {
     const known = this.#options;
     this.#options = new Map();
     const manualWalFlush: string[] = [];
-    const filteredMerges: string[] = [];
     let hasDatabase = false;
 
     for (const directory of directories) {
@@ -238,20 +234,16 @@ export class MasterInspector {
       if (name === undefined) continue;
 
       const path = `${directory}/${name}`;
-      let options = known.get(path);
-      if (options === undefined) {
-        const bytes = await fs.readFile(path, OPTIONS_BYTES_MAX);
-        options = { isManual: flushesWalManually(bytes), families: filteredMergeFamilies(bytes) };
-      }
-      this.#options.set(path, options);
+      const isManual =
+        known.get(path) ?? flushesWalManually(await fs.readFile(path, OPTIONS_BYTES_MAX));
+      this.#options.set(path, isManual);
 
       const database = posix.relative(dataDirectory, directory) || ".";
       // A database beside those that the master has open may be an old copy.
       const mayBeWritten = locked.size === 0 || locked.has(posix.join(directory, "LOCK"));
-      if (options.isManual && mayBeWritten) manualWalFlush.push(database);
-      filteredMerges.push(...options.families.map((family) => `${family} in ${database}`));
+      if (isManual && mayBeWritten) manualWalFlush.push(database);
     }
-    return { hasDatabase, manualWalFlush, filteredMerges };
+    return { hasDatabase, manualWalFlush };
   }
 }
 

@@ -157,23 +157,6 @@ test("a writable mapping ends the claim of OnReply, and not of OnSync", async ()
   }
 });
 
-test("only a column family with both a compaction filter and a merge operator is a caution", async () => {
-  const families = {
-    none: ["nullptr", "nullptr", "nullptr"],
-    filter: ["Expiry", "nullptr", "nullptr"],
-    merge: ["nullptr", "nullptr", "{id=StringAppendOperator;delimiter=,;}"],
-    both: ["Expiry", "nullptr", "UInt64AddOperator"],
-    factory: ["nullptr", "{id=TtlCompactionFilterFactory;ttl=5;}", "UInt64AddOperator"],
-  };
-  const sections = Object.entries(families).map(
-    ([name, [filter, factory, merge]]) =>
-      `[CFOptions "${name}"]\n  compaction_filter=${filter}\n  compaction_filter_factory=${factory}\n  merge_operator=${merge}\n`,
-  );
-  create("data/db/OPTIONS-000009", sections.join("\n"));
-  const { cautions } = protectionOf({ reason: "Async" }, await inspect());
-  expect(cautions).toEqual([expect.stringContaining("family both in db, factory in db.")]);
-});
-
 test("a name can't write to the terminal, and a long list is cut", () => {
   const files = ["\u001B[2J$&", "2", "3", "4", "5", "6", "7"];
   const { message } = protectionOf({ reason: "NeverSyncs", files }, undefined);

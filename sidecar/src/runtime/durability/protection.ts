@@ -328,20 +328,12 @@ function unheldSyncs({ syncEachWrite, hasIoUring }: Inspection): string[] {
   return causes;
 }
 
-/**
- * Returns the warnings about hidden processes, files outside the data directory, and column
- * families that have both a compaction filter and a merge operator.
- */
-function inspectionCautions({ outside, filteredMerges, hidden }: Inspection): string[] {
+/** Returns the warnings about hidden processes, and about files outside the data directory. */
+function inspectionCautions({ outside, hidden }: Inspection): string[] {
   const cautions = hiddenProcessWarnings(hidden);
   if (outside.length > 0) {
     cautions.push(
       `The master writes ${formatNames(outside)} outside the data directory. If a failover needs such a file, move it there.`,
-    );
-  }
-  if (filteredMerges.length > 0) {
-    cautions.push(
-      `A compaction filter and a merge operator share the column family ${formatNames(filteredMerges)}. After a failover, values that the filter has removed can come back and be merged with newer ones. Check that the master tolerates that.`,
     );
   }
   return cautions;

@@ -34,7 +34,6 @@ export const DAY_MS = 24 * HOUR_MS;
  */
 const RESTORE_BYTES_PER_MS = 20_000;
 const PARALLEL_DELETES = 8;
-const DELETES_PER_CHECK = 100;
 
 /**
  * For how many days, weeks and months the last backup of each is kept. A period without a backup
@@ -194,8 +193,9 @@ export async function sweep(
 }
 
 /**
- * Deletes the `unused` objects, and returns how many bytes it deleted. Stops early if a user
- * deletes the backup `newest`, because new runs then use the keys of earlier uploads again.
+ * Deletes the `unused` objects, and returns how many bytes it deleted. The expired backups must be
+ * deleted first. It deletes nothing if a user has deleted the backup `newest` by now, because a new
+ * run may then have built on an expired one.
  */
 async function deleteAll(
   store: BackupStore,
@@ -205,16 +205,13 @@ async function deleteAll(
 ): Promise<number> {
   const isNewest = ({ key, modifiedMs }: ListedObject): boolean =>
     key === newest?.key && Object.is(modifiedMs, newest.modifiedMs);
-  let bytes = 0;
-  for (let at = 0; at < unused.length; at += DELETES_PER_CHECK) {
-    if (newest !== undefined && !(await store.listSnapshots(signal)).some(isNewest)) break;
-    const some = unused.slice(at, at + DELETES_PER_CHECK);
-    await eachParallel(some, PARALLEL_DELETES, signal, async ({ key, size }, inner) => {
-      await store.bucket.delete(key, { signal: inner });
-      bytes += size;
-    });
-  }
-  return bytes;
+  if (unused.length === 0) return 0;
+  if (newest !== undefined && !(await store.listSnapshots(signal)).some(isNewest)) return 0;
+
+  await eachParallel(unused, PARALLEL_DELETES, signal, ({ key }, inner) =>
+    store.bucket.delete(key, { signal: inner }),
+  );
+  return unused.reduce((sum, { size }) => sum + size, 0);
 }
 
 /**

@@ -253,6 +253,27 @@ test("an expiry deletes no table that a run has resumed after the newest backup 
   await expectLatestIntact();
 });
 
+test.each([
+  ["is deleted", (id: string) => backups.delete(id)],
+  ["is lost", () => backups.target.delete(backups.keys("snapshots/").at(-1)!, {})],
+])(
+  "a late DELETE request of a cleanup harms no backup after the newest one %s",
+  async (_, remove) => {
+    backups = await BackupWorld.open();
+    await backups.create();
+    await backups.write({ replace: true });
+    const before = backups.keys("tables/");
+    const { id } = await backups.create();
+    // A cleanup may delete these objects as soon as a later backup doesn't need them.
+    const doomed = backups.keys("tables/").filter((key) => !before.includes(key));
+    await remove(id);
+
+    await backups.create();
+    for (const key of doomed) await backups.target.delete(key, {});
+    await expectLatestIntact();
+  },
+);
+
 test("a run reads no more objects because an earlier one had a clock that was ahead", async () => {
   backups = await BackupWorld.open();
   await backups.create({ clock: clockAhead(2 * HOUR_MS) });

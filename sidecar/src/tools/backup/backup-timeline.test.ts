@@ -2,6 +2,9 @@ import { randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { CLUSTER_KEY, MIB } from "../../log/format/entry.ts";
+import { encodeSnapshot } from "../../log/format/snapshot.ts";
+import { backupKey } from "../../replica/restore/backup-id.ts";
+import { rivalKey } from "../../replica/restore/backup-store.ts";
 import { FaultyBucket } from "../../log/testing/log-harness.ts";
 import { deadline } from "../../replica/testing/replica-world.ts";
 import { BackupWorld, DAY_MS } from "./testing/backup-world.ts";
@@ -150,4 +153,67 @@ test("a recovered cluster writes a lost cluster.json again, and has timeline 1 i
   await recovered.create();
   expect((await old.verify()).backups).toMatchObject([{ isIntact: true }, { isIntact: true }]);
   expect((await recovered.create({ target: old.newBucket() })).id).toMatch(/^1-/);
+});
+
+/** Each lets one cluster store a backup first, and returns the cluster that is then refused. */
+const conflicts: Readonly<Record<string, () => Promise<BackupWorld>>> = {
+  "the old cluster returns before the recovered one has a backup": async () => {
+    const recovered = await recover();
+    await old.write();
+    await old.create();
+    return recovered;
+  },
+  "a test cluster stores a backup before the original does": async () => {
+    await (await recover()).create();
+    return old;
+  },
+  "two clusters are recovered from the same backups": async () => {
+    const one = await recover();
+    const two = await recover();
+    await one.create();
+    return two;
+  },
+};
+
+test.each(Object.entries(conflicts))(
+  "`latest` and a time are refused with the candidates if %s",
+  async (_, conflict) => {
+    const first = await old.create();
+    await expect((await conflict()).create()).rejects.toMatchObject(REFUSED);
+
+    const backups = await old.store();
+    const newest = (await newestId())!;
+    const candidates = newest.startsWith("1-") ? newest : `${first.id} ${newest}`;
+    const ambiguous = { code: "TargetAmbiguous", details: { candidates } };
+    await expect(backups.load("latest", deadline())).rejects.toMatchObject(ambiguous);
+    await expect(backups.loadAt(Date.now(), deadline())).rejects.toMatchObject(ambiguous);
+    const chosen = await backups.load(newest, deadline());
+
+    // A later recovery is a decision, so the conflict no longer matters.
+    const { id } = await (await recover()).create();
+    expect(await backups.load("latest", deadline())).toEqual(await backups.load(id, deadline()));
+    await old.delete(id);
+    await old.target.delete(rivalKey(backups.positionOf(chosen).timeline), {});
+    expect(await backups.load("latest", deadline())).toEqual(chosen);
+  },
+);
+
+test("a time that the backups pass twice is refused with the candidates", async () => {
+  const ids: string[] = [];
+  for (const wallTimeMs of [1000, 3000, 1500, 4000]) {
+    await old.write();
+    const { id, slot } = await old.create();
+    ids.push(id);
+    const dated = { ...(await (await old.store()).load(id, deadline())), wallTimeMs };
+    const bytes = await encodeSnapshot(dated, old.world.compression);
+    old.target.poke(backupKey({ timeline: 1, slot }), bytes);
+  }
+
+  const backups = await old.store();
+  await expect(backups.loadAt(2000, deadline())).rejects.toMatchObject({
+    code: "TargetAmbiguous",
+    details: { candidates: `${ids[0]} ${ids[2]}` },
+  });
+  expect(await backups.loadAt(1200, deadline())).toMatchObject({ wallTimeMs: 1000 });
+  expect(await backups.loadAt(3500, deadline())).toMatchObject({ wallTimeMs: 1500 });
 });

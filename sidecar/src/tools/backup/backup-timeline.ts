@@ -1,8 +1,30 @@
-import { MetaMasterError } from "../../base/errors.ts";
+import { messageOf, MetaMasterError } from "../../base/errors.ts";
+import { bytesSource } from "../../bucket/byte-source.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
 import { backupId, compareBackups, parseBackupId } from "../../replica/restore/backup-id.ts";
 import { timelineIn, type BackupPosition } from "../../replica/restore/backup-id.ts";
-import { TIMELINE_PREFIX, type BackupStore } from "../../replica/restore/backup-store.ts";
+import { rivalKey, TIMELINE_PREFIX, type BackupStore } from "../../replica/restore/backup-store.ts";
+import type { RetentionDeps } from "./backup-retention.ts";
+
+/**
+ * Records in the backup store that a run was refused with this `BackupTimelineRefused` error. The
+ * store would otherwise show only the cluster that came first, and `latest` would select its data
+ * even if it is the wrong one. A failure is only logged, so that it doesn't hide the refusal.
+ */
+export async function recordRival(
+  { store: { bucket }, clock, logger }: RetentionDeps,
+  refusal: MetaMasterError,
+  signal: AbortSignal,
+): Promise<void> {
+  const key = rivalKey(Number(refusal.details["otherTimeline"]));
+  const line = `${new Date(clock.wallMs()).toISOString()}\n`;
+  try {
+    await bucket.put(key, bytesSource(Buffer.from(line)), { signal });
+  } catch (error) {
+    const effect = "so `latest` still selects the backups of the other cluster";
+    logger.warn({ err: error }, `Can't store ${key}, ${effect}: ${messageOf(error)}`);
+  }
+}
 
 /** Decides whether a cluster may add backups to a prefix (docs/decisions/0066). */
 export class BackupTimeline {
@@ -29,6 +51,7 @@ export class BackupTimeline {
     const id = backupId(newest);
     if (newest.timeline > this.number) {
       throw this.#refused(
+        newest.timeline,
         `belongs to a cluster that was recovered from these backups: it has stored the backup ${id}, and this cluster has timeline ${this.number}`,
         `If that cluster has replaced this one, stop this one. If it is only a copy, give it another \`backup.bucket.url\`, and delete the backups of timeline ${newest.timeline} with \`metamaster backup delete\`.`,
       );
@@ -39,6 +62,7 @@ export class BackupTimeline {
 
     const which = after === undefined ? "the backups" : `the backups after ${after}`;
     throw this.#refused(
+      newest.timeline,
       `received the backup ${id} after this cluster was recovered from it. The earlier cluster may still run, and has writes that this one lacks`,
       `To keep the backups of both, give this cluster a new prefix in \`backup.bucket.url\`. Or stop the earlier cluster and choose one: delete ${which} with \`metamaster backup delete\`, which gives up their writes, or recover again, which discards all writes of this cluster.`,
     );
@@ -75,17 +99,21 @@ export class BackupTimeline {
   /** Builds the error for a timeline that another recovered cluster owns. */
   #taken(): MetaMasterError {
     return this.#refused(
+      this.number,
       `is in use by another cluster that was recovered from it, and that cluster has already taken timeline ${this.number}`,
       "Give this cluster another `backup.bucket.url`, or stop it.",
     );
   }
 
-  /** Builds a `BackupTimelineRefused` error, whose message is the store's URL followed by `why`. */
-  #refused(why: string, hint: string): MetaMasterError {
+  /**
+   * Builds a `BackupTimelineRefused` error, whose message is the store's URL followed by `why`.
+   * `otherTimeline` is that of the cluster which came first.
+   */
+  #refused(otherTimeline: number, why: string, hint: string): MetaMasterError {
     const { url } = this.#store.bucket;
     return new MetaMasterError("BackupTimelineRefused", `${url} ${why}.`, {
-      hint,
-      details: { url, timeline: this.number },
+      hint: `${hint} A restore of \`latest\` is refused while timeline ${otherTimeline} is the newest one, until you remove the object ${rivalKey(otherTimeline)}.`,
+      details: { url, timeline: this.number, otherTimeline },
     });
   }
 }

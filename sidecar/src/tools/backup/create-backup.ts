@@ -9,7 +9,7 @@ import { DAY_MS, freeSpace, HOUR_MS, survey, sweep } from "./backup-retention.ts
 import type { FreedSpace, Keep, KeepConfig, Survey } from "./backup-retention.ts";
 import { watchedBucket, withRun, type Run } from "./backup-runs.ts";
 import { imageToCopy, type BackupSource } from "./backup-source.ts";
-import { BackupTimeline } from "./backup-timeline.ts";
+import { BackupTimeline, recordRival } from "./backup-timeline.ts";
 import { findStart, nameTaken, storeBackup } from "./store-backup.ts";
 import type { StoredBackup, StoreDeps, StoreRequest } from "./store-backup.ts";
 
@@ -71,6 +71,9 @@ export async function createBackup(
         return { stored, found };
       });
     } catch (error) {
+      if (hasCode(error, "BackupTimelineRefused")) {
+        await recordRival({ store, clock, logger }, error, signal);
+      }
       if (!hasCode(error, "BucketFull")) throw error;
       if (all.length > 0) throw stillFull(error);
       all.push(await freeSpaceInFullStore(deps, keep, error, signal));

@@ -51,7 +51,7 @@ export async function deleteBackup(
 
 /**
  * Deletes the snapshot of a backup under `key`, but none of its objects. Also deletes the record of
- * the last run if that lists `position` as the newest backup.
+ * the last run, unless that lists a newer backup than `position`.
  */
 export async function removeBackup(
   store: BackupStore,
@@ -61,9 +61,10 @@ export async function removeBackup(
 ): Promise<void> {
   const { bucket } = store;
   // With that record, the newest backup would seem lost. We delete the record instead of correcting
-  // it, because a full store accepts no write.
+  // it, because a full store accepts no write. Its absence also tells the next run that a cleanup
+  // may be deleting the keys which that run would normally use.
   const recorded = (await store.lastRun(signal))?.newest;
-  if (recorded !== undefined && compareBackups(recorded, position) === 0) {
+  if (recorded !== undefined && compareBackups(recorded, position) <= 0) {
     await bucket.delete(LAST_RUN_KEY, { signal });
   }
   await bucket.delete(key, { signal });

@@ -10,7 +10,7 @@ import type { BackupPosition } from "../../replica/restore/backup-id.ts";
 import { removeBackup } from "./delete-backup.ts";
 import { isReadable, LAST_RUN_KEY, NAME_PREFIX } from "../../replica/restore/backup-store.ts";
 import { bytesIn, partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
-import type { BackupSummary, ListedSnapshot } from "../../replica/restore/backup-store.ts";
+import type { BackupSummary, LastRun, ListedSnapshot } from "../../replica/restore/backup-store.ts";
 import { contentFault } from "../../replica/verify/object-fault.ts";
 import { BackupObjects, verificationSpan } from "./backup-objects.ts";
 import { isComplete } from "./backup-retention.ts";
@@ -121,7 +121,7 @@ export async function storeBackup(
 
   const baseBytes = base?.image === undefined ? 0 : bytesIn(base.image);
   const due = verificationSpan(lastRun?.checkedMs ?? base?.modifiedMs, clock.wallMs(), baseBytes);
-  const config = { base, due, verify, resumes: slot === undefined };
+  const config = { base, due, verify, resumes: slot === undefined && hasFreshKeys(base, lastRun) };
   const objects = await BackupObjects.open(config, { store, random, logger }, signal);
   const snapshot = await copy({ ...deps, objects }, request, start, signal);
   const position = store.positionOf(snapshot);
@@ -155,6 +155,16 @@ export async function storeBackup(
     reusedBytes: objects.reusedBytes(snapshot),
     repaired: objects.repaired,
   };
+}
+
+/**
+ * Returns whether no cleanup can be deleting the keys that a run derives from `base`, the newest
+ * backup. A cleanup deletes such keys only once there is a newer backup. If that one was deleted or
+ * lost since, `last-run` is missing or still lists it, and the run must choose random keys.
+ */
+function hasFreshKeys(base: Start["base"], lastRun: LastRun | undefined): boolean {
+  if (lastRun === undefined) return base === undefined;
+  return compareBackups(lastRun.newest, base?.position) <= 0;
 }
 
 /**

@@ -179,6 +179,7 @@ function formatTime(wallTimeMs: number): string {
 
 /** The wording of each gap's reason for people. */
 export const gapTexts: Readonly<Record<GapReason, string>> = {
+  compacted: "RocksDB may have removed or changed keys by itself",
   ingested: "tables were ingested",
   notInWal: "tables may have writes that are in no WAL",
   replaced: "the database was replaced",

@@ -48,7 +48,7 @@ interface DroppedColumnFamily extends InDatabase {
   readonly columnFamily: string;
 }
 
-export type GapReason = "ingested" | "notInWal" | "replaced" | "removed" | "trimmed";
+export type GapReason = "compacted" | "ingested" | "notInWal" | "replaced" | "removed" | "trimmed";
 
 /** The database may have changed in a way that no line shows. It follows the slot's other lines. */
 interface Gap extends InDatabase {

@@ -3,6 +3,7 @@ import type { ImagePath, Operation } from "../../log/format/entry.ts";
 import type { ImageFile } from "../../log/format/image-state.ts";
 import { parseCurrent } from "../../rocksdb/file-names.ts";
 import type { ColumnFamilyState } from "../../rocksdb/manifest-state.ts";
+import { filteredFamilies } from "../../rocksdb/options-file.ts";
 import { SlotOutput, type PreparedTransaction } from "./batch-decoder.ts";
 import type { Change, GapReason } from "./change.ts";
 import { isSelected, type ChangeFilter } from "./change-filter.ts";
@@ -31,6 +32,7 @@ export interface DatabaseGroup {
 interface OpenGroup {
   readonly origin: ChangeOrigin;
   readonly removed: readonly ImagePath[];
+  readonly files: DatabaseGroup["files"];
   readonly familiesBefore: readonly ColumnFamilyState[];
   readonly gap: GapReason | undefined;
   /**
@@ -108,15 +110,23 @@ export class DatabaseChanges {
     const reasonIfReplaced = current === undefined ? "removed" : "replaced";
     const gap = isReplaced ? reasonIfReplaced : undefined;
     const former = isNew ? (before ?? new ManifestChanges("")) : undefined;
+    const arrivals = {
+      gap: undefined,
+      sequences: [],
+      hasDroppedTables: false,
+      compacted: new Set<string>(),
+      former,
+    };
 
     if (isReplaced) this.#forget(removed);
     this.#current = current;
     this.#group = {
       origin: { slot, wallTimeMs, database: pathOfDatabase(this.#name) },
       removed: isReplaced ? [] : removed,
+      files,
       familiesBefore,
       gap: isShown ? gap : undefined,
-      arrivals: isShown && !isReplaced ? { gap: undefined, sequences: [], former } : undefined,
+      arrivals: isShown && !isReplaced ? arrivals : undefined,
     };
   }
 
@@ -164,7 +174,12 @@ export class DatabaseChanges {
   end(lastInLog: () => number): Change[] {
     const group = this.#group!;
     this.#group = undefined;
-    const reason = group.gap ?? group.arrivals?.gap ?? this.#findWalGap(group, lastInLog);
+    // `compacted` comes last, because a consumer that expires keys by itself may ignore that reason.
+    const reason =
+      group.gap ??
+      group.arrivals?.gap ??
+      this.#findWalGap(group, lastInLog) ??
+      this.#findCompactionGap(group);
     this.#forget(group.removed);
     return reason === undefined ? [] : [{ op: "gap", ...group.origin, reason }];
   }
@@ -185,6 +200,24 @@ export class DatabaseChanges {
       lastInLog: lastInLog(),
     };
     return arrivals.sequences.every((each) => isCovered(each, known)) ? undefined : "notInWal";
+  }
+
+  /**
+   * Returns `compacted` if the group drops tables, or compacts a column family that has a
+   * compaction filter according to one of the database's OPTIONS files.
+   */
+  #findCompactionGap({ arrivals, files }: OpenGroup): GapReason | undefined {
+    if (arrivals?.hasDroppedTables === true) return "compacted";
+    if (arrivals === undefined || arrivals.compacted.size === 0) return undefined;
+
+    for (const [path, file] of files) {
+      if (!path.startsWith(`${this.#name}/OPTIONS-`)) continue;
+      // An OPTIONS file above 4 MiB is not in the image, so it may set any filter.
+      if (file.kind !== "small") return "compacted";
+      const families = filteredFamilies(file.bytes);
+      if (families.some(({ name }) => arrivals.compacted.has(name))) return "compacted";
+    }
+    return undefined;
   }
 
   /**

@@ -1,13 +1,14 @@
 /**
  * Finds the tables that may bring rows into a database without a WAL, as an ingestion or a write
- * with `disableWAL` does. The change stream can't show such rows, so it must report a gap.
+ * with `disableWAL` does. The change stream can't show such rows, so it must report a gap. The same
+ * goes for rows that RocksDB removes by itself, with a compaction filter or with whole tables.
  *
  * Each MANIFEST begins with one edit per column family that lists all its existing tables. This
  * file calls that edit the "copy".
  */
-import { comesFrom, dependentFiles } from "../../rocksdb/classify-edit.ts";
+import { comesFrom, dependentFiles, removesTables } from "../../rocksdb/classify-edit.ts";
 import { ManifestCursor } from "../../rocksdb/manifest-cursor.ts";
-import { ManifestState } from "../../rocksdb/manifest-state.ts";
+import { ManifestState, type ColumnFamilyState } from "../../rocksdb/manifest-state.ts";
 import type { AddedTable, VersionEdit } from "../../rocksdb/version-edit.ts";
 import type { GapReason } from "./change.ts";
 import type { NewSequences, SequenceRange } from "./wal-coverage.ts";
@@ -21,6 +22,10 @@ export interface NewTableFindings {
    * end of the group.
    */
   readonly sequences: NewSequences[];
+  /** Whether tables were removed, and no others took their place. */
+  hasDroppedTables: boolean;
+  /** The names of the column families whose tables were rewritten by a compaction. */
+  readonly compacted: Set<string>;
   /** The previous MANIFEST, if the group begins a new one. */
   readonly former: ManifestChanges | undefined;
 }
@@ -58,6 +63,10 @@ export class ManifestChanges {
           recordManifestDifferences(edit, arrivals.former, arrivals);
         } else if (edit.addedTables.length > 0) {
           this.#recordAddedTables(edit, arrivals);
+        }
+        if (arrivals !== undefined && removesTables(edit)) {
+          const family = this.state.columnFamilies.get(edit.columnFamily);
+          recordRemovedTables(family, edit.addedTables, arrivals);
         }
         this.#noteFlushed(edit, isCopy);
         this.state.apply({ ...unit, edits: [edit] });
@@ -127,6 +136,7 @@ function recordManifestDifferences(
   const removed = known.filter(({ number }) => !numbers.has(number));
   const added = edit.addedTables.filter(({ number }) => family?.tables.has(number) !== true);
   if (removed.length === 0 && added.length === 0) return;
+  if (removed.length > 0) recordRemovedTables(family, added, arrivals);
 
   const oldestWal = family?.logNumber ?? 0;
   if ((edit.logNumber ?? 0) < oldestWal) arrivals.gap ??= "replaced";
@@ -157,6 +167,20 @@ function recordManifestDifferences(
       arrivals.sequences.push({ of: "compaction", oldestWal, first: last, last, flushed });
     }
   }
+}
+
+/**
+ * Records in `arrivals` that a column family has lost tables, and got `added` in their place. FIFO
+ * compaction and `DeleteFilesInRange` add none. Neither does an ordinary compaction that finds only
+ * deleted rows, and the MANIFEST doesn't tell these apart.
+ */
+function recordRemovedTables(
+  family: ColumnFamilyState | undefined,
+  added: readonly AddedTable[],
+  arrivals: NewTableFindings,
+): void {
+  if (added.length === 0) arrivals.hasDroppedTables = true;
+  else if (family !== undefined) arrivals.compacted.add(family.name);
 }
 
 /** Returns the largest sequence number in the tables, or 0 if there are none. */

@@ -2,6 +2,7 @@ import { hasCode } from "../../../base/errors.ts";
 import {
   OPTIONS_BYTES_MAX,
   allowsTwoPhaseCommit,
+  filteredFamilies,
   usesOnlyBlockBasedTables,
 } from "../../../rocksdb/options-file.ts";
 import { newestOptions } from "../../../rocksdb/file-names.ts";
@@ -43,4 +44,14 @@ export async function hasOnlyBlockBasedTables(fs: FileSystem, directory: string)
 export async function hasTwoPhaseCommit(fs: FileSystem, directory: string): Promise<boolean> {
   const options = await readNewestOptions(fs, directory);
   return options !== undefined && allowsTwoPhaseCommit(options);
+}
+
+/**
+ * Returns the names of the column families that have both a compaction filter and a merge operator,
+ * according to the database's newest OPTIONS file.
+ */
+export async function readFilteredMerges(fs: FileSystem, directory: string): Promise<string[]> {
+  const options = await readNewestOptions(fs, directory);
+  const families = options === undefined ? [] : filteredFamilies(options);
+  return families.filter((family) => family.hasMergeOperator).map(({ name }) => name);
 }

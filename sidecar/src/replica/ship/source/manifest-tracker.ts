@@ -3,11 +3,12 @@ import type { ManifestPosition } from "../../disk/database/covered-manifests.ts"
 import { unreadableEnd } from "../../../rocksdb/record-reader.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import type { FileHandle } from "../../../base/file-system.ts";
-import { classify } from "../../../rocksdb/classify-edit.ts";
+import { classify, removesTables } from "../../../rocksdb/classify-edit.ts";
 import { blobFileName, tableFileName } from "../../../rocksdb/file-names.ts";
 import { ManifestCursor, type ManifestUnit } from "../../../rocksdb/manifest-cursor.ts";
 import { ManifestState } from "../../../rocksdb/manifest-state.ts";
 import type { DatabaseDeps } from "../../disk/database/local-database.ts";
+import { readFilteredMerges } from "../../disk/database/newest-options.ts";
 import { MANIFEST_STEP_BYTES } from "../../disk/database/parsed-manifests.ts";
 import { CutOutdated, type ManifestStat } from "./cut.ts";
 
@@ -60,6 +61,8 @@ export class ManifestTracker {
   #droppedTables = new Set<number>();
   /** The MANIFEST's size when its database was first measured, or 0 if it was created later. */
   #foundBytes = 0;
+  /** The result of `readFilteredMerges`, once a compaction in this call of `follow` has needed it. */
+  #filteredMerges: readonly string[] | undefined;
   /** Counts how often the tracker has begun to read a MANIFEST. */
   generation = 0;
 
@@ -179,6 +182,7 @@ export class ManifestTracker {
   async follow(stat: ManifestStat, wal: CutWal | undefined, signal: AbortSignal): Promise<void> {
     const isNew = this.isNew(stat);
     if (isNew) await this.#begin(stat, signal);
+    this.#filteredMerges = undefined;
 
     const scratch = new Uint8Array(
       Math.min(MANIFEST_STEP_BYTES, Math.max(0, stat.size - this.#cursor.nextOffset)),
@@ -386,8 +390,12 @@ export class ManifestTracker {
    * reads the WALs up to the cut, and classifies them again.
    */
   async #checkDependent(unit: ManifestUnit, wal: CutWal): Promise<boolean> {
+    if (unit.edits.some(removesTables)) {
+      this.#filteredMerges ??= await readFilteredMerges(this.#deps.fs, this.#directory);
+    }
     const context = {
       state: this.#state,
+      filteredMerges: this.#filteredMerges ?? [],
       walCovers: (oldestWal: number, first: bigint, last: bigint) =>
         wal.covers(oldestWal, first, last),
     };

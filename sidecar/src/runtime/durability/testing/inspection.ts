@@ -5,7 +5,6 @@ export function inspection(findings: Partial<Inspection> = {}): Inspection {
   return {
     hasDatabase: true,
     manualWalFlush: [],
-    filteredMerges: [],
     outside: [],
     outsideDatabases: [],
     syncEachWrite: [],

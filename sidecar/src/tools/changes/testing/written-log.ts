@@ -49,6 +49,8 @@ export class WrittenLog {
   /** The image after each slot that is not inside a group. */
   readonly images = new Map<number, ImageState>();
   position: Position = EMPTY_IMAGE.position;
+  /** Is added to the time of new entries and snapshots. Without it, each slot takes a second. */
+  clockOffsetMs = 0;
   readonly #image = new Image(EMPTY_IMAGE);
   readonly #style: WalWriterOptions;
   readonly #wals = new Map<string, WalWriter>();
@@ -138,7 +140,7 @@ export class WrittenLog {
     const slot = this.position.slot + 1;
     if (kind === "claim") this.#epoch++;
     const links = { slot, epoch: this.#epoch, previous: this.position.chain };
-    const wallTimeMs = FIRST_MS + slot * 1000;
+    const wallTimeMs = FIRST_MS + slot * 1000 + this.clockOffsetMs;
     const entry = { header: header({ ...links, kind, more, wallTimeMs }), operations };
     this.position = await poke(this.store, entry);
     const effective = this.#image.push({ ...entry, position: this.position, size: 0 });
@@ -171,7 +173,8 @@ export class WrittenLog {
       this.store.poke(part.key, bytes);
       files.set(path, { ...file, base: { size, parts: [part] } });
     }
-    const snapshot = { ...image, files, cluster: CLUSTER, wallTimeMs: FIRST_MS + slot * 1000 + 1 };
+    const wallTimeMs = FIRST_MS + slot * 1000 + this.clockOffsetMs + 1;
+    const snapshot = { ...image, files, cluster: CLUSTER, wallTimeMs };
     this.store.poke(snapshotKey(slot), await encodeSnapshot(snapshot, compression));
   }
 

@@ -3,6 +3,7 @@ import { readFile } from "node:fs/promises";
 import { changesDeps } from "../../changes/changes-deps.ts";
 import { openHistory, type History } from "../../../runtime/app/open-history.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
+import { checkTimeIsUnique } from "../../../replica/restore/ambiguous-time.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { fileError } from "../../../base/system/node-file-errors.ts";
 import { makeToken } from "../../../runtime/http/request-guard.ts";
@@ -57,6 +58,12 @@ export async function changesCommand(
   const history = await openHistory(config, system, logger, signal);
   const progress = context.progress();
   try {
+    const deps = changesDeps(history, { system, logger, progress });
+    for (const point of [request.start, request.until]) {
+      if (point?.kind !== "time") continue;
+      await checkTimeIsUnique(deps.replica, deps.snapshots, point.wallMs, signal);
+    }
+
     if (options.listen !== undefined) {
       return await serveChanges(context, history, request, options.listen, userToken);
     }
@@ -64,7 +71,6 @@ export async function changesCommand(
     let last: Resolved | undefined;
     /** Yields the changes in batches, keeps the last cursor in `last`, and warns if none match. */
     async function* batches(): Batches {
-      const deps = changesDeps(history, { system, logger, progress });
       const matches = new MatchCheck(options, logger);
       const observer = { caughtUp: () => matches.warnIfNone() };
       for await (const batch of readChanges(deps, { ...request, observer }, signal)) {
