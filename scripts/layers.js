@@ -184,6 +184,7 @@ export const publicFiles = {
     "byte-source",
     "credentials/credentials-directory",
     "encryption/object-cipher",
+    "fence-check",
     "keys",
     "list-pages",
     "observed-bucket",

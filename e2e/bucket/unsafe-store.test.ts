@@ -1,121 +1,17 @@
-import { setTimeout as sleep } from "node:timers/promises";
-import { once } from "node:events";
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, jest, test } from "@jest/globals";
+import { FENCE_KEY } from "../../sidecar/src/bucket/fence-check.ts";
 import { BucketUnsafe, probeBucket } from "../../sidecar/src/bucket/probe.ts";
-import { put } from "../cli/key-value.ts";
-import type { MemberProcess } from "../cli/member-process.ts";
+import { listKeys, put, tryPut } from "../cli/key-value.ts";
+import { KV_MASTER, type MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { open, bucketDeps, useTestCredentials } from "../servers/stores.ts";
-import { listenLocally } from "../tools/local-server.ts";
+import { variants } from "../tools/all-tests.ts";
+import { freePort } from "../tools/free-port.ts";
+import { FlawedStore, type Flaw } from "./flawed-store.ts";
 
 // The members may be slow on a busy machine.
-jest.setTimeout(60_000);
-
-type Flaw = "none" | "ignores the condition" | "several winners under concurrency";
-
-/** The S3 requests of the conformance check, implemented correctly or with a flaw. */
-class FlawedStore {
-  readonly #objects = new Map<string, Buffer>();
-  flaw: Flaw;
-  readonly #server: Server;
-
-  constructor(flaw: Flaw) {
-    this.flaw = flaw;
-    this.#server = createServer((request, response) => {
-      this.#answer(request, response).catch((error: unknown) =>
-        response.destroy(error instanceof Error ? error : undefined),
-      );
-    });
-  }
-
-  async start(): Promise<string> {
-    return `http://${await listenLocally(this.#server)}`;
-  }
-
-  keys(prefix: string): readonly string[] {
-    return [...this.#objects.keys()].filter((key) => key.startsWith(prefix)).toSorted();
-  }
-
-  async stop(): Promise<void> {
-    this.#server.closeAllConnections();
-    this.#server.close();
-    await once(this.#server, "close");
-  }
-
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const url = new URL(request.url ?? "/", "http://x");
-    const chunks: Buffer[] = [];
-    for await (const chunk of request as AsyncIterable<Buffer>) chunks.push(chunk);
-    const key = url.pathname.slice("/bucket/".length);
-    if (request.method === "PUT") return this.#put(request, response, key, Buffer.concat(chunks));
-    if (request.method === "DELETE") {
-      this.#objects.delete(key);
-      response.writeHead(204).end();
-    } else if (url.searchParams.has("list-type")) {
-      this.#list(url.searchParams, response);
-    } else {
-      this.#get(request, response, key);
-    }
-  }
-
-  async #put(
-    request: IncomingMessage,
-    response: ServerResponse,
-    key: string,
-    body: Buffer,
-  ): Promise<void> {
-    const conditional =
-      request.headers["if-none-match"] === "*" && this.flaw !== "ignores the condition";
-    if (conditional && this.#objects.has(key)) {
-      response.writeHead(412, { "content-type": "application/xml" });
-      response.end("<Error><Code>PreconditionFailed</Code><Message>there</Message></Error>");
-      return;
-    }
-    // A pause between the check and the write lets several creates win.
-    if (this.flaw === "several winners under concurrency") await sleep(2);
-    this.#objects.set(key, body);
-    response.writeHead(200, { etag: '"x"' }).end();
-  }
-
-  #get(request: IncomingMessage, response: ServerResponse, key: string): void {
-    const bytes = this.#objects.get(key);
-    if (bytes === undefined) {
-      response.writeHead(404, { "content-type": "application/xml" });
-      response.end(
-        request.method === "HEAD"
-          ? undefined
-          : "<Error><Code>NoSuchKey</Code><Message>none</Message></Error>",
-      );
-      return;
-    }
-    const range = /^bytes=(\d+)-(\d+)$/.exec(request.headers.range ?? "");
-    const part = range === null ? bytes : bytes.subarray(Number(range[1]), Number(range[2]) + 1);
-    const ranged =
-      range === null ? {} : { "content-range": `bytes ${range[1]}-${range[2]}/${bytes.length}` };
-    response.writeHead(range === null ? 200 : 206, { "content-length": part.length, ...ranged });
-    response.end(request.method === "HEAD" ? undefined : part);
-  }
-
-  #list(query: URLSearchParams, response: ServerResponse): void {
-    const after = query.get("start-after") ?? "";
-    const prefix = query.get("prefix") ?? "";
-    const limit = Number(query.get("max-keys") ?? 1000);
-    const keys = [...this.#objects.keys()]
-      .filter((key) => key.startsWith(prefix) && key > after)
-      .toSorted();
-    const items = keys
-      .slice(0, limit)
-      .map(
-        (key) =>
-          `<Contents><Key>${key}</Key><Size>${this.#objects.get(key)?.length}</Size></Contents>`,
-      );
-    response.writeHead(200, { "content-type": "application/xml" });
-    response.end(
-      `<ListBucketResult><IsTruncated>${keys.length > limit}</IsTruncated>${items.join("")}</ListBucketResult>`,
-    );
-  }
-}
+jest.setTimeout(120_000);
 
 describe("the conformance check", () => {
   let store: FlawedStore | undefined;
@@ -156,6 +52,12 @@ describe("the conformance check", () => {
   });
 });
 
+/** Waits until barriers wait only for the tails, which they do after the first piece. */
+async function untilTailsCount(primary: MemberProcess, url: string): Promise<void> {
+  await primary.untilLogs("The successor is");
+  await put(url, "first piece", "1");
+}
+
 describe("a store that becomes unsafe", () => {
   const cluster = new TestCluster();
   let store: FlawedStore;
@@ -191,4 +93,142 @@ describe("a store that becomes unsafe", () => {
       expect(store.keys("p/log/")).toEqual(before);
     },
   );
+
+  /** Starts a member, and returns it with the URL at which clients reach its master. */
+  async function start(
+    name: string,
+    role: string,
+    { endpoint, durability, waitFor }: Record<"endpoint" | "durability" | "waitFor", string>,
+  ): Promise<[MemberProcess, string]> {
+    useTestCredentials();
+    const port = await freePort();
+    const listen = durability === "OnReply" ? await freePort() : port;
+    const more = [
+      `durability: ${durability}`,
+      `barrier: { waitFor: ${waitFor} }`,
+      waitFor === "Standby" ? `peer: { address: "127.0.0.1:0", node: ${name} }` : "",
+      listen === port
+        ? ""
+        : `proxy: [{ listen: "127.0.0.1:${listen}", master: "127.0.0.1:${port}" }]`,
+    ].join("\n");
+    const started = cluster.member(name, {
+      lease: "4s",
+      store: { url: "s3://bucket/p", endpoint },
+      more,
+    });
+    // Without the sidecar's URL, the master doesn't call the barrier itself.
+    const wrapper = listen === port ? [] : ["env", "METAMASTER_URL="];
+    started.start(
+      ...wrapper,
+      process.execPath,
+      KV_MASTER,
+      "--db",
+      started.database,
+      "--port",
+      `${port}`,
+    );
+    await started.untilRole(role);
+    await started.untilLogs("passed its conformance check");
+    return [started, `http://127.0.0.1:${listen}`];
+  }
+
+  test.each(
+    variants(
+      [["OnReply", "Standby"]],
+      [
+        ["OnReply", "Bucket"],
+        ["Async", "Standby"],
+        ["Async", "Bucket"],
+      ],
+    ),
+  )(
+    "under a primary with %s and waitFor %s stops all writes, until it is repaired",
+    async (durability = "", waitFor = "") => {
+      const settings = { endpoint: await store.start(), durability, waitFor };
+      const [alpha, url] = await start("alpha", "Primary", settings);
+      const [beta] = await start("beta", "Standby", settings);
+      await alpha.masterUrl();
+      if (waitFor === "Standby") await untilTailsCount(alpha, url);
+      await put(url, "before", "1");
+
+      store.flaw = "ignores the condition";
+      await alpha.untilProblem("Shipping", "BucketUnsafe", /versioning/);
+      expect(await tryPut(url, "during", "1")).not.toBe(200);
+      const entries = store.keys("p/log/");
+      await alpha.untilLogs("Lost leadership");
+      await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
+      expect(store.keys("p/log/")).toEqual(entries);
+
+      store.flaw = "none";
+      // As after an outage, the old primary goes first, because the log may lack its writes.
+      const primary = await cluster.laterPrimary();
+      expect(primary.name).toBe("alpha");
+      expect(await listKeys(await primary.masterUrl())).toContain("before");
+      await put(await primary.masterUrl(), "after", "1");
+      await alpha.untilNoError();
+      await beta.untilNoError();
+      expect([...store.overwritten]).toEqual([`p/${FENCE_KEY}`]);
+    },
+  );
+
+  test.each(variants(["Bucket"], ["Standby"]))(
+    "gets no entry from a standby with waitFor %s, because the frozen primary would overwrite it",
+    async (waitFor) => {
+      const settings = { endpoint: await store.start(), durability: "Async", waitFor };
+      const [alpha, url] = await start("alpha", "Primary", settings);
+      const [beta] = await start("beta", "Standby", settings);
+      await alpha.masterUrl();
+      if (waitFor === "Standby") await untilTailsCount(alpha, url);
+      await put(url, "before", "1");
+
+      alpha.signal("SIGSTOP");
+      store.flaw = "ignores the condition";
+      await beta.untilProblem("Follow", "BucketUnsafe", /versioning/);
+      expect(beta.output).not.toMatch(/Claimed epoch|Released epoch/);
+      alpha.signal("SIGCONT");
+      await alpha.untilLogs("Lost leadership");
+      await alpha.untilStatusShows(/no longer safe to use/);
+
+      store.flaw = "none";
+      expect(await listKeys(await (await cluster.laterPrimary()).masterUrl())).toContain("before");
+      expect([...store.overwritten]).toEqual([`p/${FENCE_KEY}`]);
+      expect(await beta.cli("verify")).toMatchObject({
+        code: 0,
+        err: expect.not.stringContaining(FENCE_KEY),
+      });
+    },
+  );
+
+  test("behind a proxy's limit of 1 MB fails the probe, which explains the limit", async () => {
+    store.bodyBytesMax = 1 << 20;
+    const { code, err } = await member("alpha", await store.start()).cli("probe");
+    expect(code).toBe(4);
+    expect(err).toMatch(/413 Request Entity Too Large[^]*client_max_body_size/);
+    expect(err).not.toMatch(/XML|credentials/);
+    expect(store.keys("")).toEqual([]);
+  });
+});
+
+describe("an imitation of Alibaba OSS", () => {
+  const cluster = new TestCluster();
+  const store = new FlawedStore("none", "Alibaba");
+  afterEach(() => store.stop());
+
+  test("carries a cluster through a failover, and fails the probe once it has versioning", async () => {
+    useTestCredentials();
+    const { port } = new URL(await store.start());
+    const options = {
+      store: { url: "s3://bucket/p", endpoint: `http://oss.aliyuncs.localhost:${port}` },
+      environment: { NODE_OPTIONS: `--import=${join(import.meta.dirname, "loopback-names.js")}` },
+    };
+    const alpha = await cluster.start("alpha", "Primary", options);
+    const beta = await cluster.start("beta", "Standby", options);
+    await put(await alpha.masterUrl(), "before", "1");
+    await alpha.end();
+    expect(await listKeys(await beta.masterUrl())).toEqual(["before"]);
+
+    store.flaw = "ignores the condition";
+    const { code, err } = await beta.cli("probe");
+    expect([code, err]).toEqual([4, expect.stringMatching(/not safe to use[^]*versioning/)]);
+  });
 });

@@ -166,8 +166,7 @@ const launches: Readonly<
 
 export function azuriteLaunch(host: string, port: string, folder: string): Awaited<Arguments> {
   const where = ["--blobHost", host, "--blobPort", port, "--location", folder];
-  // The SDK is usually one version of the API ahead.
-  const options = ["--silent", "--disableTelemetry", "--skipApiVersionCheck"];
+  const options = ["--silent", "--disableTelemetry"];
   return { args: [...where, ...options], env: { AZURITE_ACCOUNTS: `${accessKey}:${accountKey}` } };
 }
 

@@ -3,6 +3,7 @@ import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
 import { ContainerClient, StorageSharedKeyCredential } from "@azure/storage-blob";
 import { SystemClock } from "../../sidecar/src/base/system/system-clock.ts";
 import { SystemRandom } from "../../sidecar/src/base/system/system-random.ts";
+import { azurePipeline } from "../../sidecar/src/bucket/azure/azure-pipeline.ts";
 import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import { openBucket, type BucketConfig, type OpenDeps } from "../../sidecar/src/bucket/open.ts";
 import { accessKey, accountKey, secretKey, type StoreServer } from "./server.ts";
@@ -57,7 +58,7 @@ export async function newBucket(server: StoreServer): Promise<BucketConfig> {
 
 export function azureContainer(endpoint: string, name: string): ContainerClient {
   const key = new StorageSharedKeyCredential(accessKey, accountKey);
-  return new ContainerClient(`${endpoint}/${accessKey}/${name}`, key);
+  return new ContainerClient(`${endpoint}/${accessKey}/${name}`, azurePipeline(key));
 }
 
 export async function open(config: BucketConfig): Promise<Bucket> {

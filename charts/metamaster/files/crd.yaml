@@ -133,7 +133,7 @@ spec:
                       maxLength: 512
                       pattern: ^https?:\/\/[!-.0-?A-~]+$
                     forcePathStyle:
-                      description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
+                      description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set, except for Alibaba OSS.
                       type: boolean
                     credentials:
                       description: credentials refers to a Secret with the store's credentials. For S3 it has the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. For Google Cloud Storage it has `credentials.json`. For Azure it has `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. If unset, the pods use workload identity; see serviceAccount.annotations.
@@ -957,7 +957,7 @@ spec:
                           maxLength: 512
                           pattern: ^https?:\/\/[!-.0-?A-~]+$
                         forcePathStyle:
-                          description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
+                          description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set, except for Alibaba OSS.
                           type: boolean
                         credentials:
                           description: credentials refers to a Secret with the store's credentials. For S3 it has the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. For Google Cloud Storage it has `credentials.json`. For Azure it has `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. If unset, the pods use workload identity; see serviceAccount.annotations.
@@ -1049,7 +1049,7 @@ spec:
                           maxLength: 512
                           pattern: ^https?:\/\/[!-.0-?A-~]+$
                         forcePathStyle:
-                          description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.
+                          description: forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set, except for Alibaba OSS.
                           type: boolean
                         credentials:
                           description: credentials refers to a Secret with the store's credentials. For S3 it has the keys `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and optionally `AWS_SESSION_TOKEN`. For Google Cloud Storage it has `credentials.json`. For Azure it has `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`. If unset, the pods use workload identity; see serviceAccount.annotations.

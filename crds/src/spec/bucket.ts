@@ -32,7 +32,7 @@ export const storeFields = {
     }),
   forcePathStyle: z.boolean().optional().meta({
     description:
-      "forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set.",
+      "forcePathStyle puts the name of the S3 bucket or Azure account into the path of requests instead of the host name. Defaults to true if endpoint is set, except for Alibaba OSS.",
   }),
   credentials: z.object({ secretRef }).optional().meta({
     description:

@@ -44,8 +44,8 @@ export interface BucketConfig {
   readonly endpoint?: string | undefined;
   /**
    * S3: use `endpoint/bucket/key`, not `bucket.endpoint/key`. Azure: use
-   * `endpoint/account/container/key`, not `endpoint/container/key`. Default: true with an
-   * endpoint.
+   * `endpoint/account/container/key`, not `endpoint/container/key`. Default: true with an endpoint,
+   * except for Alibaba OSS.
    */
   readonly forcePathStyle?: boolean | undefined;
   /** Files with the credentials, which replace the SDK's chain. See credential-files.ts. */
@@ -125,7 +125,7 @@ async function openS3(config: BucketConfig, url: URL, deps: OpenDeps): Promise<B
       config.region ??
       (endpoint === undefined ? undefined : (process.env["AWS_REGION"] ?? "us-east-1")),
     endpoint,
-    forcePathStyle: config.forcePathStyle ?? endpoint !== undefined,
+    forcePathStyle: config.forcePathStyle,
     ca,
     maxSockets: config.maxSockets ?? MAX_SOCKETS,
     connectMs: 10_000,

@@ -57,7 +57,7 @@ describe("the bucket probe", () => {
     const bucket = new MemoryBucket();
     const report = await probeBucket(bucket, components(), never);
     expect([report.safe, report.url, report.leftovers]).toEqual([true, "memory://test", []]);
-    expect(report.steps.map(({ ok }) => ok)).toEqual([true, true, true, true, true, true, true]);
+    expect(report.steps.map(({ ok }) => ok)).toEqual(Array(8).fill(true));
     expect(report.steps.find(({ name }) => name === raceStep)?.saw).toBe("8 races of 12");
     expect(bucket.entries()).toEqual([]);
   });

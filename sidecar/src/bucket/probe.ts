@@ -5,6 +5,7 @@ import type { Bucket } from "./bucket.ts";
 import { bytesSource } from "./byte-source.ts";
 import { runRaces, type RaceConfig } from "./probe-race.ts";
 import { retrying, type RetryDeps } from "./retrying-bucket.ts";
+import { REQUEST_BYTES_MAX } from "./transfer.ts";
 
 /** How thoroughly and how patiently `probeBucket` tests a store. */
 export interface ProbeConfig extends RaceConfig {
@@ -169,6 +170,7 @@ class Probe {
       ["a create of an existing key is rejected", () => this.#testCreateTwice()],
       ["a read returns the latest write", () => this.#testReadAfterWrite()],
       ["a range request returns the range", () => this.#testRangeRead()],
+      ["the largest upload is accepted", () => this.#testLargestUpload()],
       ["a listing is complete and sorted", () => this.#testListAfterWrite()],
       ["a deleted object is gone", () => this.#testDelete()],
     ];
@@ -241,8 +243,8 @@ class Probe {
 
     const again = await this.#retrying.putIfAbsent(key, second, this.#callOptions);
     const kept = (await this.#read(key))?.equals(first) === true;
-    expectThat(kept, "a second create replaced the object: the store ignores If-None-Match");
-    expectThat(again === "exists", "a second create succeeded: the store ignores If-None-Match");
+    expectThat(kept, "a second create replaced the object");
+    expectThat(again === "exists", "a second create succeeded");
     return "the second create was rejected, and the object did not change";
   }
 
@@ -279,6 +281,23 @@ class Probe {
       "a range request returned other bytes",
     );
     return "2000 bytes from the middle of 5000";
+  }
+
+  /**
+   * Creates an object of the largest size that is sent in one request, because a proxy may limit
+   * that size. Returns a text for the report. Throws `BucketRequestTooLarge` if it is refused.
+   */
+  async #testLargestUpload(): Promise<string> {
+    const key = this.#registerKey("large");
+    // Without the step's deadline, the call gets the time that its size needs on a slow link.
+    const call = { signal: this.#signal };
+    await this.#retrying.putIfAbsent(key, new Uint8Array(REQUEST_BYTES_MAX), call);
+    const size = await this.#retrying.head(key, this.#callOptions);
+    expectThat(
+      size === REQUEST_BYTES_MAX,
+      `the size was ${size} after a write of ${REQUEST_BYTES_MAX} bytes`,
+    );
+    return `${REQUEST_BYTES_MAX} bytes in one request`;
   }
 
   /**

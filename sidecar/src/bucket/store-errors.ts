@@ -45,9 +45,13 @@ const textMax = 500;
  */
 const errorCodePattern = /^[A-Z]+_[A-Z_]+: $/;
 
-/** Collapses all whitespace to single spaces, because some clients quote whole responses. */
+/**
+ * Collapses all whitespace to single spaces, because some clients quote whole responses. Of an HTML
+ * page, such as a proxy's error page, only the title stays.
+ */
 function oneLine(text: string): string {
-  return text.trim().replaceAll(/\s+/g, " ");
+  const title = /<title>([^<]+)<\/title>/i.exec(text)?.[1];
+  return (title ?? text).trim().replaceAll(/\s+/g, " ");
 }
 
 /**
@@ -136,8 +140,17 @@ const transientCodes = new Set([
   "InvalidBlockList",
 ]);
 
-/** The Azure codes that are classified by name, because their status suggests the wrong remedy. */
-const azureCodes = new Map<string, Classification>([
+/** The codes that are classified by name, because their status suggests the wrong remedy. */
+const namedCodes = new Map<string, Classification>([
+  [
+    "orgPolicyConstraintFailed",
+    [
+      "BucketAccessDenied",
+      "A policy of your Google Cloud organization forbids the request. Make the bucket meet the constraint in the message, or exempt its project.",
+    ],
+  ],
+  ["EntityTooLarge", ["BucketRequestTooLarge"]],
+  ["InvalidObjectState", ["ObjectArchived"]],
   ["BlobArchived", ["ObjectArchived"]],
   ["BlobBeingRehydrated", ["ObjectArchived"]],
   [
@@ -200,7 +213,7 @@ export function storeError(failure: StoreFailure, context: ErrorContext): MetaMa
   const [ourCode, hint] =
     status === undefined
       ? classifyWithoutResponse(code, message)
-      : (azureCodes.get(code) ?? classifyResponse(status, code, message, context));
+      : (namedCodes.get(code) ?? classifyResponse(status, code, message, context));
   return bucketError(ourCode, context, why, {
     cause: redactedCause(failure),
     hint,
@@ -269,6 +282,7 @@ function classifyResponse(
   if (isStoreFull(status, code)) {
     return ["BucketFull"];
   }
+  if (status === 413) return ["BucketRequestTooLarge"];
   if (expiredCodes.has(code)) {
     return ["BucketCredentialsExpired"];
   }
@@ -291,7 +305,6 @@ function classifyResponse(
   if (isTransient(status, code)) {
     return ["BucketUnavailable"];
   }
-  if (code === "InvalidObjectState") return ["ObjectArchived"];
   if (status === 401 || status === 403 || isUserUnknown || code === "InvalidToken") {
     return classifyDenial(code, context);
   }
@@ -353,7 +366,9 @@ export function failureOf(error: unknown): StoreFailure {
   // The AWS SDK has the store's code in `Code` or `name`, Node has it in `code`.
   const code =
     status === undefined ? (nodeCode ?? name) : (textAt(error, "Code") ?? name ?? nodeCode);
-  const message = textAt(error, "message") ?? messageOf(error);
+  // If a response is not XML, the AWS SDK's message only says why it can't be parsed.
+  const message =
+    textAt(error, "$responseBodyText") ?? textAt(error, "message") ?? messageOf(error);
   const requestId = textAt(Reflect.get(error, "$metadata"), "requestId");
   if (code !== undefined && code !== "" && code !== "Error") {
     return { status, code, message, requestId };

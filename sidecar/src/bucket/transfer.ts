@@ -18,6 +18,12 @@ export const transferDefaults: TransferConfig = { callMs: 10_000, minBytesPerSec
  */
 export const PART_BYTES = 8 << 20;
 
+/**
+ * The largest body of a request: a part, or a log entry of 8 MiB that doesn't compress, with its
+ * header. Only the snapshot of hundreds of thousands of files is larger.
+ */
+export const REQUEST_BYTES_MAX = PART_BYTES + (256 << 10);
+
 const dayMs = 86_400_000;
 
 /**

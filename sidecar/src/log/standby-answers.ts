@@ -1,5 +1,6 @@
 import type { Bucket } from "../bucket/bucket.ts";
-import { STANDBY_PREFIX, standbyFolder } from "./format/entry.ts";
+import type { FenceCheck } from "../bucket/fence-check.ts";
+import { CLUSTER_KEY, STANDBY_PREFIX, standbyFolder } from "./format/entry.ts";
 
 /** A standby's answer that it can't take over. */
 export interface Refusal {
@@ -60,9 +61,12 @@ const ANSWER_KEY = /^\d{20}\/[^/]+$/;
  */
 export class BucketStandbyAnswers implements StandbyAnswers {
   readonly #bucket: Bucket;
+  readonly #fence: FenceCheck | undefined;
 
-  constructor(bucket: Bucket) {
+  /** With `fence`, `tryPut` also rejects on an unsafe store, which would get no claim. */
+  constructor(bucket: Bucket, fence?: FenceCheck) {
     this.#bucket = bucket;
+    this.#fence = fence;
   }
 
   /**
@@ -131,6 +135,13 @@ export class BucketStandbyAnswers implements StandbyAnswers {
   /** Writes and deletes a test object, and so rejects if the bucket would not accept a claim. */
   async tryPut(slot: number, nonce: string, signal: AbortSignal): Promise<void> {
     const key = `${standbyFolder(slot)}${PROOF}${nonce}`;
+    // The fence's test creates an object that stays, which an emptied prefix must not get.
+    if (
+      this.#fence !== undefined &&
+      (await this.#bucket.head(CLUSTER_KEY, { signal })) !== undefined
+    ) {
+      await this.#fence.check(signal);
+    }
     await this.#bucket.putIfAbsent(key, new Uint8Array(TRIAL_BYTES), { signal });
     await this.#bucket.delete(key, { signal });
   }

@@ -60,6 +60,12 @@ export const bucketErrorCodes = {
     remedy:
       "Check `bucket.region`, `bucket.endpoint` and `bucket.forcePathStyle`. If they are right, the store lacks a feature that MetaMaster needs.",
   },
+  BucketRequestTooLarge: {
+    kind: "invalid",
+    meaning: "The object store, or a proxy in front of it, refused an upload because of its size.",
+    remedy:
+      "The store or a proxy in front of it limits the size of requests, and MetaMaster sends more than 8 MiB in one. Remove the limit, which is 1 MB by default in nginx: set `client_max_body_size 0`.",
+  },
   BucketSlowBody: {
     kind: "transient",
     meaning: "The download of an object was too slow.",
@@ -87,9 +93,9 @@ export const bucketErrorCodes = {
   BucketUnsafe: {
     kind: "invalid",
     meaning:
-      "The conformance check at startup found that the object store breaks a guarantee that MetaMaster needs.",
+      "The object store breaks a guarantee that MetaMaster needs. Members test all guarantees when they start, and create-if-absent also while they run.",
     remedy:
-      "Use a store, or a version of it, with atomic create-if-absent and strongly consistent reads.",
+      "If the bucket has versioning, suspect that first: it makes Ceph RGW 16 and Alibaba OSS overwrite objects. On Ceph, suspend versioning. On OSS, move to a bucket that never had it. Otherwise use a store, or a version of it, with atomic create-if-absent and strongly consistent reads.",
   },
   BucketUrlInvalid: {
     kind: "invalid",

@@ -9,6 +9,7 @@ import type { MultipartApi, MultipartUpload } from "../cloud/multipart-store.ts"
 import { StoreRejection, UnexpectedResponse } from "../store-errors.ts";
 import type { AzureCredentials } from "./azure-auth.ts";
 import { azureHttpClient } from "./azure-http.ts";
+import { azurePipeline } from "./azure-pipeline.ts";
 
 /** The storage account and the container that hold the bucket. */
 export interface AzureApiConfig {
@@ -38,25 +39,17 @@ export class AzureApi implements MultipartApi {
     this.#deps = deps;
   }
 
-  /** Uploads a blob in one request. With `ifAbsent`, rejects with status 412 if the blob exists. */
+  /** Uploads a blob in one request. With `ifAbsent`, rejects if the blob exists. */
   async putObject(request: Request<"putObject">): Promise<void> {
     const { key, body, ifAbsent, signal, onProgress } = request;
     const options = {
       ...uploadOptions(body, signal, onProgress),
       conditions: ifAbsent ? { ifNoneMatch: "*" } : {},
     };
-    try {
-      const { etag } = await this.#call(signal, (container) =>
-        container.getBlockBlobClient(key).upload(bufferOf(body), body.length, options),
-      );
-      if (etag === undefined) throw new UnexpectedResponse("has no ETag");
-    } catch (error) {
-      // Azure reports this with status 409, like conflicts that say nothing about the object.
-      if (error instanceof StoreRejection && error.failure.code === "BlobAlreadyExists") {
-        throw new StoreRejection({ ...error.failure, status: 412 });
-      }
-      throw error;
-    }
+    const { etag } = await this.#call(signal, (container) =>
+      container.getBlockBlobClient(key).upload(bufferOf(body), body.length, options),
+    );
+    if (etag === undefined) throw new UnexpectedResponse("has no ETag");
   }
 
   /** Starts to download a blob or a range of it, and returns the unread body with its size. */
@@ -195,14 +188,15 @@ export class AzureApi implements MultipartApi {
     if (this.#client?.secret === value) return this.#client.container;
     const { account, containerUrl } = this.#config;
 
-    const container = new ContainerClient(
-      type === "sas" ? `${containerUrl}?${value}` : containerUrl,
+    const pipeline = azurePipeline(
       type === "key" ? new StorageSharedKeyCredential(account, value) : undefined,
       {
         httpClient: azureHttpClient(this.#deps.transport, type === "token" ? value : undefined),
         retryOptions: { maxTries: 1 },
       },
     );
+    const url = type === "sas" ? `${containerUrl}?${value}` : containerUrl;
+    const container = new ContainerClient(url, pipeline);
     this.#client = { secret: value, container };
     return container;
   }

@@ -108,9 +108,10 @@ export class CloudBucket implements Bucket {
         else await this.#request(context, () => put(signal));
         return "created";
       } catch (error) {
-        if (statusOf(error) === 412) return "exists";
+        const code = error instanceof MetaMasterError ? error.details["storeCode"] : undefined;
+        if (this.#store.meansKeyExists(statusOf(error), code)) return "exists";
 
-        // The store may have refused the create, and closed the connection before we got its 412.
+        // The store may have refused the create, and closed the connection before we got its answer.
         const isBroken = hasCode(error, "BucketUnavailable") && statusOf(error) === undefined;
         const mayExist = isBroken && this.#store.mayLoseRefusal && body.length > SLICE_BYTES;
         if (mayExist && (await this.head(key, { signal })) !== undefined) return "exists";

@@ -7,9 +7,11 @@ export interface CloudStore {
   readonly api: ObjectApi;
   /** Uploads an object that is larger than one part. */
   readonly putLarge: (put: LargePut) => Promise<void>;
+  /** Returns whether the store's refusal of a conditional create says that the key exists. */
+  readonly meansKeyExists: (status: number | undefined, code: unknown) => boolean;
   /**
    * Whether the store may close the connection while it receives a large body, so that we never get
-   * its status 412 for an existing key.
+   * its refusal for an existing key.
    */
   readonly mayLoseRefusal: boolean;
   /**
@@ -27,9 +29,7 @@ export interface CloudStore {
  * prefix. A call rejects with the error of the client, which `CloudBucket` converts.
  */
 export interface ObjectApi {
-  /**
-   * Uploads an object in one request. With `ifAbsent`, rejects with status 412 if the key exists.
-   */
+  /** Uploads an object in one request. With `ifAbsent`, rejects if the key exists. */
   putObject(request: {
     readonly key: string;
     readonly body: Uint8Array;

@@ -36,6 +36,9 @@ export function multipartStore(api: MultipartApi): CloudStore {
   return {
     api,
     putLarge: (put) => putInParts(api, put),
+    // Azure and Alibaba OSS use status 409, which they also send for other conflicts.
+    meansKeyExists: (status, code) =>
+      status === 412 || code === "BlobAlreadyExists" || code === "FileAlreadyExists",
     mayLoseRefusal: true,
     hasBareHeadErrors: true,
     mayLoseCredentials: true,

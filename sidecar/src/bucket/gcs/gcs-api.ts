@@ -28,8 +28,8 @@ export class GcsApi implements ObjectApi {
   }
 
   /**
-   * Uploads an object in one request. With `ifAbsent`, rejects with status 412 if the key exists.
-   * The store checks the MD5 before the object appears.
+   * Uploads an object in one request. With `ifAbsent`, rejects if the key exists. The store checks
+   * the MD5 before the object appears.
    */
   async putObject({
     key,

@@ -10,6 +10,9 @@ export function gcsStore(api: GcsApi): CloudStore {
   return {
     api,
     putLarge: (put) => putResumable(api, put),
+    // Status 412 has other reasons too, such as an organization's policy
+    // (cloud.google.com/storage/docs/json_api/v1/status-codes).
+    meansKeyExists: (_status, code) => code === "conditionNotMet",
     mayLoseRefusal: false,
     hasBareHeadErrors: false,
     mayLoseCredentials: false,

@@ -10,6 +10,7 @@ import type { CaFile } from "../credentials/ca-file.ts";
 import type { S3Credentials } from "../credentials/credential-files.ts";
 import { RenewingCredentials } from "../credentials/renewing-credentials.ts";
 import { useProxy } from "../http-proxy.ts";
+import { isAlibabaEndpoint, useAlibabaCondition } from "./alibaba-oss.ts";
 import { isHttpRequest, setPayloadHash } from "./s3-request.ts";
 import { confirmPut, isHttpResponse } from "./s3-response.ts";
 import { UnexpectedResponse } from "../store-errors.ts";
@@ -20,7 +21,8 @@ export interface S3SdkOptions {
   /** The bucket's region, or undefined to let the SDK use AWS_REGION or the profile. */
   readonly region: string | undefined;
   readonly endpoint: string | undefined;
-  readonly forcePathStyle: boolean;
+  /** By default true with an endpoint, unless that is one of Alibaba OSS. */
+  readonly forcePathStyle: boolean | undefined;
   /** The CA to trust instead of the system's CAs. */
   readonly ca: CaFile | undefined;
   readonly maxSockets: number;
@@ -50,6 +52,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
   const sdk = await import("@aws-sdk/client-s3");
   const { defaultProvider } = await import("@aws-sdk/credential-provider-node");
   const { region, endpoint, ca, maxSockets, credentials } = settings;
+  const isAlibaba = endpoint !== undefined && isAlibabaEndpoint(endpoint);
 
   const agent = { ...connectionOptions(maxSockets), ...useProxy(process.env) };
   const httpsAgent = new SecureAgent(agent);
@@ -81,7 +84,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
         }
       : // The SDK asks for expired credentials before every request, and ours are cached.
         { credentials: async () => ({ ...(await credentials()), expiration: new Date(0) }) }),
-    forcePathStyle: settings.forcePathStyle,
+    forcePathStyle: settings.forcePathStyle ?? (endpoint !== undefined && !isAlibaba),
     // We have digests of our own. Puts keep the SDK's CRC32, which Object Lock requires.
     responseChecksumValidation: "WHEN_REQUIRED",
     // `retrying` and, for log entries, `putIntoSlot` make the retries.
@@ -99,6 +102,7 @@ export async function openS3Sdk(settings: S3SdkOptions): Promise<MultipartApi> {
   });
 
   client.middlewareStack.add(hashPayload(undefined), { step: "build" });
+  if (isAlibaba) useAlibabaCondition(client);
   limitDocuments(client);
   closeRefusedConnections(client);
   confirmPuts(client);
@@ -233,9 +237,7 @@ class S3SdkApi implements MultipartApi {
     this.#bucket = bucket;
   }
 
-  /**
-   * Uploads an object in one request. With `ifAbsent`, rejects with status 412 if the key exists.
-   */
+  /** Uploads an object in one request. With `ifAbsent`, rejects if the key exists. */
   async putObject({
     key,
     body,

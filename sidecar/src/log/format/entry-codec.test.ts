@@ -2,6 +2,7 @@ import { sha256Hex } from "../../base/sha256.ts";
 import { createHash } from "node:crypto";
 import { describe, expect, test } from "@jest/globals";
 import { ZstdCompression } from "../../base/system/zstd-compression.ts";
+import { REQUEST_BYTES_MAX } from "../../bucket/transfer.ts";
 import {
   ENTRY_OBJECT_BYTES_MAX,
   decodeEntry,
@@ -415,4 +416,8 @@ describe("encodeEntry rejects what no reader would accept", () => {
       code: "EntryTooLarge",
     });
   });
+});
+
+test("the probe of a store sends at least as many bytes as the largest entry has", () => {
+  expect(ENTRY_OBJECT_BYTES_MAX).toBeLessThanOrEqual(REQUEST_BYTES_MAX);
 });

@@ -41,7 +41,7 @@ export interface PrimaryFacts {
   readonly leadershipMs: number;
   /**
    * Set if the bucket lacks objects that a restore needs (`BucketRepair`), so that a new entry
-   * would be useless.
+   * would be useless, or if it no longer fences an old primary (`FenceCheck`).
    */
   readonly bucketProblem: Error | undefined;
   readonly placement?: Placement | undefined;

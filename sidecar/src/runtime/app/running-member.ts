@@ -253,12 +253,11 @@ export class RunningMember implements ServedMember {
    * again. Rejects if that fails or times out, without a retry.
    */
   async tryPut(signal: AbortSignal): Promise<void> {
-    const bucket = this.#replica()?.bucket.history.store.hedged;
-    if (bucket === undefined) throw new Error("this member has not reached the bucket yet");
+    const replica = this.#replica();
+    if (replica === undefined) throw new Error("this member has not reached the bucket yet");
+    const answers = new BucketStandbyAnswers(replica.bucket.history.store.hedged, replica.fence);
     const limit = { clock: this.#clock, ms: putDefaults.tryMs, signal, what: "a trial put" };
-    await withDeadline(limit, (inner) =>
-      new BucketStandbyAnswers(bucket).tryPut(0, this.member.status.member, inner),
-    );
+    await withDeadline(limit, (inner) => answers.tryPut(0, this.member.status.member, inner));
   }
 
   /**

@@ -1,6 +1,7 @@
 import type { Logger } from "../../base/logger.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
+import { FenceCheck } from "../../bucket/fence-check.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
 import { makeClaim, makeRecoveryWriter } from "../../log/claim.ts";
 import { Collector } from "../../log/collector.ts";
@@ -33,6 +34,9 @@ import { primaryDisk } from "../../replica/verify/primary-disk.ts";
 import { replicaDeps } from "./open-history.ts";
 import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
 
+/** A primary tests the store's fence once in four leases, and at least once per minute. */
+const FENCE_TEST = { leases: 4, intervalMsMax: 60_000 };
+
 /**
  * Builds and connects the parts that replicate between this member's disk and its cluster in the
  * bucket. `Member` uses them through `replication`, and the getters supply the status and the
@@ -42,6 +46,7 @@ export class WiredReplica {
   readonly bucket: ConnectedBucket;
   readonly replication: Replication;
   readonly verifier: DiskVerifier;
+  readonly fence: FenceCheck;
   readonly #wiring: Wiring;
   readonly #replica: ReplicaDeps;
   readonly #bucketRepair: BucketRepair;
@@ -70,6 +75,13 @@ export class WiredReplica {
     this.#replica = replica;
     this.#segments = new SegmentWriter(config.segmentSlots);
     this.#sizer = new EntrySizer(config.member.leaseMs);
+    this.fence = new FenceCheck({
+      bucket: wrapped(wiring, "fenceBucket", history.store.hedged),
+      clock: system.clock,
+      logger: wiring.logger,
+      deadlineMs: config.put.tryMs,
+      intervalMs: Math.min(FENCE_TEST.leases * config.member.leaseMs, FENCE_TEST.intervalMsMax),
+    });
     this.verifier = new DiskVerifier(config.verifier, replica);
     this.#bucketRepair = new BucketRepair(config.ship.checkpoint, {
       replica,
@@ -172,7 +184,7 @@ export class WiredReplica {
       conformance,
       hasRebooted: (this.bucket.lastBootId ?? bootId) !== bootId,
       onAnswer: history.store.onAnswer,
-      standbyAnswers: new BucketStandbyAnswers(history.store.retrying),
+      standbyAnswers: new BucketStandbyAnswers(history.store.retrying, this.fence),
       reconcile: async (signal) => {
         this.#setFollower(undefined);
         // A primary that has slept may be several epochs behind. It would then rewind its disk
@@ -241,7 +253,7 @@ export class WiredReplica {
     const { cluster, store } = this.bucket.history;
     const deps = wrapped(this.#wiring, "writerDeps", {
       ...system,
-      bucket: store.hedged,
+      bucket: this.fence.guard(store.hedged),
       sizer: this.#sizer,
       onError: (failure) => logPutFailure(logger, failure),
       onDurable: (appended, bytes) => this.#segments.add(appended, bytes),
@@ -254,9 +266,17 @@ export class WiredReplica {
       writer: { member, nonce },
       settings: { ...settings, ...(peer && { peer }) },
     };
+    const claim = makeClaim(self, deps, config.put);
+    const recoveryWriter = makeRecoveryWriter(self, deps, config.put);
     return {
-      claim: makeClaim(self, deps, config.put),
-      recoveryWriter: makeRecoveryWriter(self, deps, config.put),
+      claim: (...given) => {
+        this.fence.forgetPass();
+        return claim(...given);
+      },
+      recoveryWriter: (...given) => {
+        this.fence.forgetPass();
+        return recoveryWriter(...given);
+      },
     };
   }
 
@@ -324,6 +344,7 @@ export class WiredReplica {
     const tasks = [
       this.#collector,
       this.#bucketRepair.of(shipper, problems),
+      this.fence,
       endHint,
       downloads,
       segments,

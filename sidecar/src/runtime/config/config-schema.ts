@@ -71,7 +71,7 @@ const bucket = z.strictObject({
   ).optional(),
   forcePathStyle: advanced(
     boolean(
-      "Puts the name of the S3 bucket or Azure account into the URL's path instead of its host name. Defaults to true if `endpoint` is set.",
+      "Puts the name of the S3 bucket or Azure account into the URL's path instead of its host name. Defaults to true if `endpoint` is set, except for Alibaba OSS.",
     ).optional(),
   ),
   credentialsDirectory: advanced(
