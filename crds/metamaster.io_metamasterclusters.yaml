@@ -413,7 +413,7 @@ spec:
                         message: "must be a path below dataDirectory: relative, without '..' and without a leading '/'"
                 databases:
                   default: []
-                  description: databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed, because the sidecar finds all databases by their files.
+                  description: databases declares the master's databases. A glob, such as `shards/*`, lets the master create and delete databases that match it at any time. A master needs that if it opens databases on demand, or rebuilds one into another path. Plain paths name databases that must exist, in the order in which the master writes to them.
                   x-kubernetes-list-type: atomic
                   maxItems: 16
                   type: array
@@ -421,7 +421,7 @@ spec:
                     type: string
                     minLength: 1
                     maxLength: 512
-                    description: A RocksDB directory, relative to dataDirectory.
+                    description: A RocksDB directory or a glob, relative to dataDirectory.
                     x-kubernetes-validations:
                       - rule: "!self.startsWith('/') && !self.split('/').exists(p, p == '..')"
                         message: "must be a path below dataDirectory: relative, without '..' and without a leading '/'"

@@ -4,7 +4,7 @@ import { canarySettingsIn } from "./canary-settings.ts";
 const KEY = "metamaster.io/canary";
 
 test("the settings are read from the pod's annotation", () => {
-  const settings = { fallback: "m-0", timeoutSeconds: 5, ports: [9500], databases: ["db"] };
+  const settings = { fallback: "m-0", timeoutSeconds: 5, ports: [9500] };
   expect(canarySettingsIn({ [KEY]: JSON.stringify(settings) })).toEqual(settings);
 });
 

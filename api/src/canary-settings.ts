@@ -10,8 +10,6 @@ const canarySettings = z.object({
   isFixed: z.boolean().optional(),
   /** The ports on which the master must listen. */
   ports: z.array(z.number()),
-  /** The databases that the previous master had open. */
-  databases: z.array(z.string()).readonly().optional(),
 });
 
 /**

@@ -112,10 +112,6 @@ const serving = z.object({
    * while other connections wait.
    */
   usedPorts: z.array(z.number()).readonly().optional(),
-  /**
-   * The open databases, relative to the data directory. Missing if there are too many to report.
-   */
-  databases: names.optional(),
   /** The time from the master's start until it served. Missing if it has not served yet. */
   startMs: z.number().optional(),
   /** Why the master doesn't serve. After the start, this is checked only on a canary. */

@@ -31,7 +31,7 @@ test(`with ${SHARDS} databases that come and go, a lost machine loses no acknowl
   const pythonPath = await installedOrSkipped("Python", installBinding(rocksdict));
   if (pythonPath === undefined) return;
   const master = new URL("shards_master.py", import.meta.url).pathname;
-  const more = "durability: OnSync";
+  const more = 'durability: OnSync\ndatabases: ["shards/*"]';
   const members = ["alpha", "beta"].map((name) => cluster.member(name, { more, lease: "4s" }));
   for (const member of members) {
     const options = [join(member.data, "shards"), String(SHARDS)];

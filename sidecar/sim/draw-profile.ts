@@ -58,6 +58,7 @@ export function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("outage family").chance(0.04)) return "Outage";
   if (random.stream("compaction family").chance(0.01)) return "Compaction";
   if (random.stream("shared outage family").chance(0.03)) return "SharedOutage";
+  if (random.stream("databases family").chance(0.02)) return "Databases";
   return random.stream("clone family").chance(0.02) ? "Clone" : "Cluster";
 }
 

@@ -142,6 +142,19 @@ export interface SuccessorPlan {
   readonly checkedShare: number;
 }
 
+/** One case of the rule for new and deleted databases. */
+export interface DatabasesCell {
+  /** What the master does, such as `open new` or `remove old`. */
+  readonly steps: readonly string[];
+  /** The rule allows these steps without a pattern. */
+  readonly isAllowed: boolean;
+  /** A pattern in `databases` matches both databases. */
+  readonly hasPattern: boolean;
+  /** As with `durability: OnReply`. */
+  readonly onlyClientsWait: boolean;
+  readonly fault: "None" | "SidecarCrash" | "MasterKill" | "Stop";
+}
+
 /** What a run tests. Each scenario but the first has a file of its own. */
 export const scenarios = [
   "Cluster",
@@ -162,6 +175,7 @@ export const scenarios = [
   "Outage",
   "SharedOutage",
   "Compaction",
+  "Databases",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -180,6 +194,8 @@ export interface Profile {
   readonly sharedOutage?: SharedOutageCell;
   /** Only in scenario `Compaction`. */
   readonly compaction?: CompactionCell;
+  /** Only in scenario `Databases`. */
+  readonly databases?: DatabasesCell;
   /** Only in scenario `ApiOutage`. */
   readonly apiFault?: ApiFault;
   /** Undefined: members don't connect to each other. */

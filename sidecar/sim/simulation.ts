@@ -13,6 +13,7 @@ import { compactionCellOf } from "./compaction/compaction-table.ts";
 import { mayHaveLargeCompactions, withLargeCompactions } from "./compaction/large-compactions.ts";
 import { runControlPlanesScenario } from "./control-planes-scenario.ts";
 import { runLossScenario } from "./loss-scenario.ts";
+import { runDatabasesScenario, withDatabasesCell } from "./databases-scenario.ts";
 import { runHangingScenario } from "./hanging-scenario.ts";
 import { runDeletionScenario } from "./deletion-scenario.ts";
 import { runRetentionScenario } from "./retention-scenario.ts";
@@ -147,6 +148,8 @@ class SimulationRun implements ScenarioContext {
         compactionCellOf(seed, options.cell ?? bug.compaction),
         choice,
       );
+    } else if (chosen === "Databases") {
+      paired = withDatabasesCell(plain, seed);
     } else if (successor ?? isDrawn) {
       paired = withSuccessor(plain, choice);
     }
@@ -193,6 +196,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "Undo") return await runUndoScenario(this);
     if (scenario === "ApiOutage") return await runApiOutageScenario(this);
     if (scenario === "SlowClaim") return await runSlowClaimScenario(this);
+    if (scenario === "Databases") return await runDatabasesScenario(this);
     if (scenario === "Hanging") return await runHangingScenario(this);
     if (scenario === "Successor") return await runSuccessorScenario(this);
     if (scenario === "Outage") return await runOutageScenario(this);

@@ -15,12 +15,12 @@ export const exclude = z
 
 /** The schema of `spec.databases`. */
 export const databases = z
-  .array(relativePath("A RocksDB directory, relative to dataDirectory."))
+  .array(relativePath("A RocksDB directory or a glob, relative to dataDirectory."))
   .max(16)
   .default([])
   .meta({
     description:
-      "databases lists databases that must exist, in the order in which the master writes to them. It is rarely needed, because the sidecar finds all databases by their files.",
+      "databases declares the master's databases. A glob, such as `shards/*`, lets the master create and delete databases that match it at any time. A master needs that if it opens databases on demand, or rebuilds one into another path. Plain paths name databases that must exist, in the order in which the master writes to them.",
     "x-kubernetes-list-type": "atomic",
   });
 

@@ -1,15 +1,16 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, jest, test } from "@jest/globals";
-import { put } from "../../cli/key-value.ts";
+import { listKeys, put } from "../../cli/key-value.ts";
 import { TestCluster } from "../../cli/test-cluster.ts";
+import { variants } from "../../tools/all-tests.ts";
 import { slowTest } from "../../tools/slow-test.ts";
 import { until } from "../../tools/wait.ts";
 import { DURABILITIES } from "./scripted-member.ts";
 import { expectRefusal, expectRowsOn, namesIn, startIn, startPair } from "./takeover.ts";
 
-// The rule: a database that the master deletes at its start stays in the log until it is clear that
-// the master doesn't start over. If that never becomes clear, the status warns.
+// The rule: the removal of a database that the master never opened is shipped only if a pattern in
+// `databases` matches it, or its path is filled again.
 
 jest.setTimeout(180_000);
 
@@ -22,6 +23,7 @@ const deletions = [
   },
   { when: "between two writes", steps: "open:mta/db write remove:meta sleep:2 write" },
   { when: "just before it serves", steps: "open:mta/db sleep:1 remove:meta" },
+  { when: "after it has opened its port", steps: "listen sleep:1 remove:meta sleep:3 open:mta/db" },
 ].flatMap((deletion) => DURABILITIES.map((durability) => ({ ...deletion, durability })));
 
 for (const { when, steps, durability } of deletions) {
@@ -32,7 +34,6 @@ for (const { when, steps, durability } of deletions) {
       `file:id ${startIn("meta")}`,
       steps,
     );
-    await put(first.clientUrl, "row", "x".repeat(5000));
     await expectRefusal(next, /mta\/db, but not/, () => first.cli("switchover"));
     await expectRowsOn(first);
     expect(existsSync(join(first.data, "meta/marker"))).toBe(true);
@@ -58,48 +59,73 @@ slowTest(
   },
 );
 
-slowTest(
-  "a probe that connects to a starting master doesn't get its deletion shipped",
-  async () => {
-    const steps = [startIn("meta"), "probed remove:meta sleep:4 open:mta/db write"] as const;
-    const { first, next } = await startPair(cluster, { durability: "OnSync" }, ...steps);
-    await put(first.clientUrl, "row", "x".repeat(5000));
-    await expectRefusal(next, /mta\/db, but not/, () => first.cli("switchover"));
-    await expectRowsOn(first);
-  },
-);
-
-slowTest("files that the master has deleted with its database are no journal", async () => {
-  const steps = ["file:id file:old/blob open:old/db", "remove:old sleep:3 open:new/db"] as const;
-  const { first, next } = await startPair(cluster, { durability: "OnReply" }, ...steps);
-  // More than twice the size of one file, and less than twice that of both.
-  await put(first.clientUrl, "row", "x".repeat(500));
-  await expectRefusal(next, /new\/db, but not/, () => first.cli("switchover"));
-  await expectRowsOn(first);
-});
-
-const unclearDeletions = [
-  {
-    what: "has written as much as that had",
-    steps: ["open:meta", "open:mta write write remove:meta"],
-  },
-  { what: "may have a journal", steps: ["file:journal open:meta", "remove:meta sleep:3 open:mta"] },
+const wrongRebuilds = [
+  ["has written as much as that had", "open:meta", "open:mta copy:meta remove:meta"],
+  ["may have a journal", "file:journal open:meta", "remove:meta sleep:3 open:mta"],
+  ["has no other file", "open:meta", "remove:meta sleep:3 open:mta"],
 ] as const;
 
-for (const { what, steps } of unclearDeletions) {
-  slowTest(`a master that deletes a tiny database and ${what} serves with a warning`, async () => {
-    const { first, next } = await startPair(cluster, { durability: "OnSync" }, steps[0], steps[1]);
-    expect(await first.cli("switchover")).toMatchObject({ code: 0 });
-    await put(next.clientUrl, "later", "1");
-    await until("the standby has the deletion", () => !existsSync(join(first.data, "meta")));
-    await next.untilProblem("Verification", "DatabaseIgnored", /has deleted \S*meta, which had/);
-    expect(await next.cli("status")).toMatchObject({ code: 11 });
+for (const [what, firstSteps, steps] of wrongRebuilds) {
+  slowTest(`a master that deletes its database and ${what} doesn't serve`, async () => {
+    const { first, next } = await startPair(cluster, { durability: "OnReply" }, firstSteps, steps);
+    await expectRefusal(next, /mta, but not/, () => first.cli("switchover"));
+    await expectRowsOn(first);
   });
 }
 
-test("a deletion at the start is durable with the first write of a client", async () => {
+for (const durability of DURABILITIES) {
+  slowTest(`a master that only deletes a database is stopped (${durability})`, async () => {
+    const steps = ["open:old write open:meta", "remove:old open:meta"] as const;
+    const { first, next } = await startPair(cluster, { durability }, ...steps);
+    await first.cli("switchover");
+    await next.untilProblem("Takeover", "DatabaseIgnored", /old, which has .* was deleted/);
+    await expectRowsOn(first);
+    await until("both members have the database", () =>
+      [first, next].every(({ data }) => existsSync(join(data, "old/CURRENT"))),
+    );
+  });
+}
+
+slowTest("no reply confirms a deletion that is not shipped", async () => {
+  const steps = ["open:old write open:meta", "open:meta"] as const;
+  const { first, next } = await startPair(cluster, { durability: "OnReply" }, ...steps);
+  expect(await first.cli("switchover")).toMatchObject({ code: 0 });
+  await next.untilServing();
+  await expect(fetch(`${next.clientUrl}/run/remove:old`)).rejects.toThrow();
+  await expectRowsOn(first);
+  expect(namesIn(first.data)).toEqual(["meta", "old"]);
+});
+
+const refills = DURABILITIES.flatMap((durability) =>
+  [
+    "remove:meta duplicate:saved:meta open:meta",
+    "listen remove:meta sleep:7 duplicate:saved:meta open:meta",
+    "open:journal remove:meta write open:meta",
+  ].map((steps) => ({ durability, steps })),
+);
+
+test.each(variants(refills.slice(3, 4), refills.toSpliced(3, 1)))(
+  "a master that runs $steps needs no pattern ($durability)",
+  async ({ durability, steps }) => {
+    const firstSteps = "open:journal open:meta write close duplicate:meta:saved open:meta";
+    const { first, next } = await startPair(cluster, { durability }, firstSteps, steps);
+    expect(await first.cli("switchover")).toMatchObject({ code: 0 });
+    await until("the master has started", () => existsSync(join(next.data, "meta/LOG")));
+    await put(`${next.clientUrl}/meta`, "later", "1");
+    expect(await next.status()).toMatchObject({ epoch: 2, masterRestarts: 0, problems: [] });
+
+    await first.stop();
+    await next.end();
+    first.start(...first.command("open:meta"));
+    await first.untilServing();
+    expect(await listKeys(first.clientUrl)).toEqual(["later"]);
+  },
+);
+
+slowTest("a deletion that a pattern matches is durable with the next write", async () => {
   const steps = ["open:old write open:meta", "remove:old sleep:3 open:meta write"] as const;
-  const { first, next } = await startPair(cluster, { durability: "OnSync" }, ...steps);
+  const options = { durability: "OnSync", more: 'databases: ["old*"]' } as const;
+  const { first, next } = await startPair(cluster, options, ...steps);
   expect(await first.cli("switchover")).toMatchObject({ code: 0 });
   await first.stop();
   await put(next.clientUrl, "later", "1");
@@ -110,3 +136,13 @@ test("a deletion at the start is durable with the first write of a client", asyn
   await first.untilServing();
   expect(namesIn(first.data)).toEqual(["meta"]);
 });
+
+slowTest(
+  "a master that deletes the only copy of its rows and starts empty is stopped",
+  async () => {
+    const steps = ["open:meta", "remove:meta sleep:3 open:meta"] as const;
+    const { first, next } = await startPair(cluster, { durability: "OnReply" }, ...steps);
+    expect(await next.writeDuring(() => first.cli("switchover"))).toEqual([]);
+    await expectRowsOn(first);
+  },
+);

@@ -6,6 +6,7 @@ One thread answers all requests, so a request that waits for a barrier also hold
 PUT /kv/KEY     writes to the database that the steps have opened last
 PUT /DB/kv/KEY  writes to the database DB, and opens it if necessary
 GET /list       lists the rows; also /DB/list
+GET /run/STEPS  runs more steps, which are separated by commas
 GET /hang       stops the thread forever
 """
 
@@ -15,7 +16,6 @@ import mmap
 import os
 import re
 import shutil
-import socket
 import sys
 import threading
 import time
@@ -29,16 +29,17 @@ options = WriteOptions()
 options.sync = durability == "OnSync"
 without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 databases = {}
-open_sockets = []
+opening = threading.Lock()
 mappings = []
 default_path = None
 
 
 def database(path):
-    if path not in databases:
-        os.makedirs(f"{data}/{path}", exist_ok=True)
-        databases[path] = Rdict(f"{data}/{path}")
-    return databases[path]
+    with opening:
+        if path not in databases:
+            os.makedirs(f"{data}/{path}", exist_ok=True)
+            databases[path] = Rdict(f"{data}/{path}")
+        return databases[path]
 
 
 def put(path, key, value):
@@ -51,12 +52,16 @@ class Handler(BaseHTTPRequestHandler):
     def do_PUT(self):
         path, key = self.path.split("/kv/")
         value = self.rfile.read(int(self.headers["content-length"])).decode()
+        if not path and default_path is None:
+            return self.send_error(503)
         put(path[1:] or default_path, key, value)
         self.answer({})
 
     def do_GET(self):
         if self.path == "/hang":
             threading.Event().wait()
+        if self.path.startswith("/run/"):
+            run(self.path[5:].split(","))
         if not self.path.endswith("/list"):
             return self.answer({})
         rows = database(self.path[1:-5] or default_path).items()
@@ -118,6 +123,12 @@ class Steps:
     def remove(path):
         shutil.rmtree(f"{data}/{path}")
 
+    def close():
+        databases.pop(default_path).close()
+
+    def duplicate(path, new_path):
+        shutil.copytree(f"{data}/{path}", f"{data}/{new_path}")
+
     def move(path, new_path):
         os.rename(f"{data}/{path}", f"{data}/{new_path}")
 
@@ -138,15 +149,14 @@ class Steps:
 
         threading.Thread(target=beat).start()
 
-    def probed():
-        """Opens a second port with one connection, like that of a probe or of Prometheus."""
-        server = socket.create_server(("127.0.0.1", 0))
-        open_sockets.extend([server, socket.create_connection(server.getsockname()), server.accept()])
-
     def listen():
         threading.Thread(target=HTTPServer(("127.0.0.1", int(port)), Handler).serve_forever).start()
 
 
-for step in steps if "listen" in steps else [*steps, "listen"]:
-    name, *arguments = step.split(":")
-    getattr(Steps, name)(*arguments)
+def run(steps):
+    for step in steps:
+        name, *arguments = step.split(":")
+        getattr(Steps, name)(*arguments)
+
+
+run(steps if "listen" in steps else [*steps, "listen"])

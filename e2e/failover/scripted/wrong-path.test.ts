@@ -1,12 +1,14 @@
 import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import { join } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 import { expect, jest, test } from "@jest/globals";
 import { hostNames } from "../../../sidecar/src/base/system/host-names.ts";
 import { listKeys, tryPut } from "../../cli/key-value.ts";
 import { TestCluster } from "../../cli/test-cluster.ts";
 import { variants } from "../../tools/all-tests.ts";
 import { slowTest } from "../../tools/slow-test.ts";
+import { until } from "../../tools/wait.ts";
 import { DURABILITIES, ScriptedMember } from "./scripted-member.ts";
 import { expectRefusal, expectRowsOn, namesIn, startIn, startPair } from "./takeover.ts";
 
@@ -89,6 +91,30 @@ test.each(
 );
 
 const shapes = [
+  ...DURABILITIES.toReversed().map((durability) => ({
+    what: `opens its port first (${durability})`,
+    options: { durability },
+    firstSteps: "open:meta",
+    nextSteps: "listen sleep:3 open:mta",
+  })),
+  {
+    what: "writes as much as the replicated database has",
+    options: { durability: "OnReply" },
+    firstSteps: "open:meta",
+    nextSteps: "open:mta copy:meta",
+  },
+  {
+    what: "uses a copy of the replicated database",
+    options: { durability: "OnReply" },
+    firstSteps: "open:meta",
+    nextSteps: "duplicate:meta:mta open:mta",
+  },
+  {
+    what: "has a pattern for other databases",
+    options: { durability: "OnReply", more: 'databases: [meta, "shards/*"]' },
+    firstSteps: "open:shards/a open:meta",
+    nextSteps: "open:shards/b open:mta",
+  },
   {
     what: "has no health check",
     options: { durability: "OnReply", hasHealthCheck: false },
@@ -133,23 +159,23 @@ test.each(variants(shapes.slice(0, 1), shapes.slice(1)))(
     const { first, next } = await startPair(cluster, options, firstSteps, nextSteps);
     const before = namesIn(first.data);
     await expectRefusal(next, /but not/, () => first.cli("switchover"));
+    // A master that opens its port first has completed the switchover, so this is a failover.
     await expectRowsOn(first);
-    expect([namesIn(first.data), namesIn(next.data)]).toEqual([before, before]);
+    await until("the standby has the primary's folders", () =>
+      isDeepStrictEqual([namesIn(first.data), namesIn(next.data)], [before, before]),
+    );
   },
 );
 
-slowTest("a database with the member's name is refused even if a client asks for it", async () => {
-  const { first, next } = await startPair(
-    cluster,
-    { durability: "OnReply" },
-    "open:meta-0",
-    "listen",
-  );
-  await first.stop();
-  await next.untilServing();
-  expect(await tryPut(`${next.clientUrl}/meta-1`, "lost", "1")).not.toBe(200);
-  await next.untilProblem("Takeover", "DatabaseIgnored", /meta-1, but not/);
-});
+for (const durability of DURABILITIES) {
+  slowTest(`a wrong path is refused if the master opens it on demand (${durability})`, async () => {
+    const { first, next } = await startPair(cluster, { durability }, "open:meta", "listen");
+    await first.stop();
+    await next.untilServing();
+    expect(await tryPut(`${next.clientUrl}/mta`, "lost", "1")).not.toBe(200);
+    await next.untilProblem("Takeover", "DatabaseIgnored", /mta, but not.*`databases: \["\*"\]`/);
+  });
+}
 
 slowTest("a master that renames the folder of the last primary serves", async () => {
   const steps = ["open:meta-0", "move:meta-0:meta-1 open:meta-1"] as const;

@@ -89,7 +89,7 @@ scenario(
     // Two checks find this mistake, and either may be first: the one for a canary, and the one for
     // every master. The second reports whole paths.
     expect(await fail("wrong path", 3, { master })).toMatch(
-      /opened the database (mta, but not meta|\/data\/mta, but not \/data\/meta),/,
+      /opened the database \/data\/mta, but not \/data\/meta,/,
     );
   },
 );

@@ -1,4 +1,3 @@
-import { DatabaseSet } from "../../src/replica/ship/source/database-set.ts";
 import { DiskCheck } from "../../src/member/failures/disk-check.ts";
 import { StartLimit } from "../../src/member/rules/start-limit.ts";
 import { HeadStart } from "../../src/member/standby/head-start.ts";
@@ -77,14 +76,5 @@ export function overlookRefusedPuts(): PlantedBug {
     scenario: "SharedOutage",
     shared: ["PutsDenied", "Log", "Survives"],
     install: () => patched(SharedOutage.prototype, "checkPuts", () => async () => undefined),
-  };
-}
-
-/** A primary that waits for the bucket doesn't notice that its master removes a database. */
-export function overlookRemovedDatabase(): PlantedBug {
-  return {
-    scenario: "SharedOutage",
-    shared: ["BucketSilent", "Log", "Survives"],
-    install: () => patched(DatabaseSet.prototype, "findRemovals", () => async () => undefined),
   };
 }

@@ -27,7 +27,6 @@ const startOf: Readonly<Record<string, number>> = {
   adoptDespiteHistory: 3,
   completeGroupAcrossClaim: 8,
   compareOnlyWals: 75,
-  overlookRemovedDatabase: 18,
   leaseByWallClock: 21,
   ignoreSuspensions: 4,
   skipFsync: 11,

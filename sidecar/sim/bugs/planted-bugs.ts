@@ -72,11 +72,11 @@ import {
 import {
   ignoreProgress,
   overlookRefusedPuts,
-  overlookRemovedDatabase,
   raceOldPrimary,
   restartHeldMaster,
   stayOnFailingDisk,
 } from "./outage-bugs.ts";
+import { acceptAnyDatabase, shipAnyRemoval } from "./database-bugs.ts";
 import { waitForHungRequests, waitForHungUploads } from "./hanging-bugs.ts";
 import { claimInEmptyLog, restoreDeletedIdentity } from "./deletion-bugs.ts";
 import {
@@ -176,6 +176,8 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustListings,
   waitForHungRequests,
   waitForHungUploads,
+  acceptAnyDatabase,
+  shipAnyRemoval,
   ignoreProgress,
   restartHeldMaster,
   stayOnFailingDisk,
@@ -198,7 +200,6 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   trustSegments,
   raceOldPrimary,
   overlookRefusedPuts,
-  overlookRemovedDatabase,
   ...successorBugs,
   ...tailBugs,
   ...streamingBugs,

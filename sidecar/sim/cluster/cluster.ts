@@ -314,10 +314,11 @@ export class Cluster {
     for (const machine of this.machines) {
       const { disk, layout, name, foreign } = machine;
       if (foreign) continue;
-      // No scenario puts a person's file on a member, so each one is a false alarm.
+      // No scenario puts a person's file on a member, so each one is a false alarm. The exception
+      // is a database that the member has refused.
       const folder = `${dataDirectory}/.metamaster/quarantine`;
       for (const kept of disk.exists(folder) ? disk.list(folder) : []) {
-        if (kept.name.endsWith("-found")) {
+        if (kept.name.endsWith("-found") && !machine.hadRefusedDatabase) {
           throw new Violation("OwnFilesAreKnown", `${name} has ${folder}/${kept.name}`);
         }
       }

@@ -77,6 +77,8 @@ export class Machine {
   existingData: ExistingData | undefined;
   /** Its disk may differ from the log. Otherwise a report of damage is a false alarm. */
   wasDamaged = false;
+  /** Its master has created a database that the member may have moved to quarantine. */
+  hadRefusedDatabase = false;
   /** Damages the disk when a master is about to open it. True if it did. */
   beforeOpen: (() => boolean) | undefined;
   /** Time until the next SIGKILL to a master takes effect. */
@@ -367,7 +369,7 @@ export class Machine {
       bootId: `boot-${this.#boots}`,
       isLocked: (path) =>
         this.#master !== undefined &&
-        (!path.includes("shards") || this.disk.stat(path)?.inode === this.#master.run.shardLock),
+        (!path.includes("shards") || this.#master.run.holdsLock(this.disk.stat(path)?.inode)),
       profile,
       layout: this.layout,
       clock: processClock(this.clock, process, hasSuspensions(profile), bug.uptimeMs),

@@ -129,7 +129,6 @@ export class SimulatedMember {
       openStore: (url) => storeOf(storeConfig, { system, logger, problems }, () => open(url)),
       isRetryable: (error) => isRetryable(error, {}),
       isLocked: deps.isLocked,
-      hostNames: () => [],
       lease: profile.election === "Log" ? undefined : { store, holderCheck, podUid: deps.uid },
       wrap: this.#wrap(),
     });

@@ -43,6 +43,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
       chunkBytes: ship.chunkBytes,
       writeListDirectory:
         profile.master.workload.ringBytes > 0 ? writeListsIn(layout.dataDirectory) : undefined,
+      onlyClientsWait: profile.databases?.onlyClientsWait === true,
       baseAfterSlots: ship.baseAfterSlots,
       baseAfterBytes: ship.baseAfterBytes,
     },

@@ -56,6 +56,8 @@ export class MasterProcess {
   hung: "no" | "silent" | "writes" | "deaf" = "no";
   /** It answers, but writes nothing. */
   isStalled = false;
+  /** The inodes of the LOCK files that the job of a scenario has taken. */
+  readonly locks = new Set<bigint>();
   /** Calls that have not returned. */
   barriers = 0;
   /**
@@ -97,9 +99,10 @@ export class MasterProcess {
     return this.#deps.workload.written;
   }
 
-  /** The inode of the one LOCK that is not held for the whole run. */
-  get shardLock(): bigint | undefined {
-    return this.#deps.workload.shards?.lock;
+  /** Whether it holds the LOCK of a database that is not open for the whole run. */
+  holdsLock(inode: bigint | undefined): boolean {
+    if (inode === undefined) return false;
+    return inode === this.#deps.workload.shards?.lock || this.locks.has(inode);
   }
 
   /** Nothing is being written, and no write will start. */

@@ -35,6 +35,8 @@ export interface WorkloadConfig {
   readonly ringBytes: number;
   /** Creates and removes further databases. */
   readonly shards: boolean;
+  /** The patterns that its user has put into the setting `databases`, apart from the shards. */
+  readonly databasePatterns?: readonly string[];
   /** Removes one only if a scenario asks for it. */
   readonly keepsShards?: boolean;
   /** Refuses to open a WAL with a torn tail that another process left, like MyRocks. */

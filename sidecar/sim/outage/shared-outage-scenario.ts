@@ -41,8 +41,7 @@ export function withSharedOutage(
     network: { ...profile.network, deadlineMs: transferDefaults.callMs },
     master: {
       ...master,
-      // A database that is removed in the moment of a kill can't be told from a lost one.
-      workload: { ...master.workload, shards: random.chance(0.5), keepsShards: true },
+      workload: { ...master.workload, shards: random.chance(0.25), keepsShards: true },
       process: { ...master.process, writeEveryMs: random.pick([400, 400, 6000]) },
     },
   };
@@ -127,8 +126,10 @@ class SharedOutage {
       if (cause === "Power") await this.#wait(BOOT_SKEW_MS * this.#random.float());
       step(this.#primary);
     }
-    await this.#writesReturn(this.#context.profile.leaseMs + (isLost ? TAKEOVER_MS : RETURN_MS));
-    if (!isLost && this.#cluster.primaries[0] !== this.#primary) {
+    const mayStayAway = isLost || this.#replacesDatabase;
+    const { leaseMs } = this.#context.profile;
+    await this.#writesReturn(leaseMs + (mayStayAway ? TAKEOVER_MS : RETURN_MS));
+    if (!mayStayAway && this.#cluster.primaries[0] !== this.#primary) {
       throw new Violation("TheOldPrimaryGoesFirst", this.#cluster.describe());
     }
   }
@@ -163,9 +164,17 @@ class SharedOutage {
     await this.#context.until("a standby joins", this.#context.recoveryMs, hasJoined);
   }
 
+  /**
+   * Whether the master replaces a database during the outage. If the term ends before the bucket
+   * has that change, the primary repairs its disk, and keeps only the rows that had a barrier.
+   */
+  get #replacesDatabase(): boolean {
+    return this.#context.profile.master.workload.shards;
+  }
+
   /** Before or after the shipper has begun to wait for the bucket. */
   async #replaceDatabase(): Promise<void> {
-    if (!this.#context.profile.master.workload.shards) return;
+    if (!this.#replacesDatabase) return;
     await this.#wait(1500 * this.#random.float());
     this.#primary.master?.runJob(function* ({ shards }) {
       if (shards !== undefined) yield* shards.replace(true);
@@ -187,7 +196,8 @@ class SharedOutage {
       await this.#context.until("the next tick", Math.min(leftMs, TICK_MS), () => false, true);
       const { master, member } = this.#primary;
       const { epoch, role } = member?.roles.state ?? {};
-      if (this.#cell.primary === "Survives" && role === "Primary" && master?.healthy === true) {
+      const keepsAllRows = this.#cell.primary === "Survives" && !this.#replacesDatabase;
+      if (keepsAllRows && role === "Primary" && master?.healthy === true) {
         rowChecker.acknowledges(name, epoch ?? 0, master.written);
       }
     }

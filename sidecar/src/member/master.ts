@@ -41,8 +41,6 @@ export interface Master {
   rocksDbThreads?(): RocksDbThreads;
   /** Returns whether the master listens on a port or a Unix socket, or undefined if unknown. */
   isListening?(): boolean | undefined;
-  /** Returns whether the master has an open incoming connection, or undefined if unknown. */
-  hasClient?(): boolean | undefined;
   /**
    * Finds out whether the master keeps its databases in the data directory. Never throws. It is not
    * implemented in a pod, where a master is not healthy before it is `Inside`.

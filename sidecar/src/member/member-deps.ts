@@ -131,12 +131,6 @@ export interface ShipperInput {
   /** A registry whose problems are cleared when the term ends. */
   readonly problems: Problems;
   readonly untilDownloaded: UntilDownloaded;
-  /**
-   * Waits while the master may be using a wrong database. See `SubstituteCheck.untilWritesCount`.
-   */
-  readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
-  /** Returns whether a client may be waiting for a barrier. See `SubstituteCheck.mayHaveClient`. */
-  readonly mayHaveClient: (signal: AbortSignal) => Promise<boolean>;
 }
 
 /** The shipper of a term, and the background tasks that run for as long as it does. */

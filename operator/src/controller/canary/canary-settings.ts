@@ -31,15 +31,14 @@ export function canarySettings(
   // Once the old primary has stepped down, the canary keeps what was learned from it.
   const keptPorts = primary === undefined ? present?.ports : undefined;
   const ports = keptPorts ?? requiredPorts(spec, canary, primary);
-  const databases = servedDatabases(primary) ?? present?.databases;
 
   const { startTimeout } = spec.update;
   if (startTimeout !== undefined) {
-    return { fallback, timeoutSeconds: secondsOf(startTimeout), isFixed: true, ports, databases };
+    return { fallback, timeoutSeconds: secondsOf(startTimeout), isFixed: true, ports };
   }
   // The last start shows how long a master may be idle, for example until its first probe.
   const timeoutSeconds = secondsOf(spec.health?.startupTimeout ?? STARTUP_TIMEOUT) + lastSeconds;
-  return { fallback, timeoutSeconds, ports, databases };
+  return { fallback, timeoutSeconds, ports };
 }
 
 /**
@@ -57,16 +56,6 @@ function chooseFallback(
   const ready = good.filter((each) => canTakeOver(each) && isOnGoodNode(each) && !each.hasError);
   const best = ready.find(({ name }) => name === current) ?? ready[0] ?? primary;
   return best?.name ?? current ?? good[0]?.name;
-}
-
-/**
- * Returns the databases that the primary's master has open. Returns undefined if the list may be
- * incomplete, because a master that starts or stops has only some of them open.
- */
-function servedDatabases(primary: Member | undefined): CanarySettings["databases"] {
-  const { databases, startMs } = primary?.report?.serving ?? {};
-  const isComplete = startMs !== undefined && databases?.length !== 0;
-  return isComplete ? databases : undefined;
 }
 
 /** Returns the TCP ports that the master's container declares in the member's pod. */

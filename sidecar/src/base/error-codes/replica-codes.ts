@@ -64,9 +64,10 @@ export const replicaErrorCodes = {
   },
   DatabaseIgnored: {
     kind: "invalid",
-    meaning: "The master has opened a new database, but not the one with the replicated data.",
+    meaning:
+      "The master has not opened a replicated database, and has deleted it or has opened one at a new path.",
     remedy:
-      "Configure the master to open the existing database on every member, even if the path of that database contains another member's name. Then restart the member.",
+      "Configure the master to open the existing database on every member, even if the path of that database contains another member's name. If the master creates or deletes databases on purpose, add a pattern to `databases` instead. Then restart the member.",
   },
   DatabaseMissing: {
     kind: "invalid",

@@ -188,7 +188,7 @@ async function stepDown(context: MemberContext, term: Term, failure: Failure): P
     `Stepping down, another member may take over: ${reason}`,
   );
   memory.steppedDown = true;
-  memory.wrongDatabase = term.substitutes.rejection;
+  memory.wrongDatabase = term.databaseCheck.rejection;
 
   const handover: Handover = {
     to: term.probation?.fallback ?? "",
@@ -218,13 +218,13 @@ async function stepDown(context: MemberContext, term: Term, failure: Failure): P
 }
 
 /**
- * Checks the replicated files if the master has used a new, empty database that is now discarded.
- * Such a master may have deleted files that its empty database didn't know. Any change is reported
+ * Checks the replicated files if the master has broken the rule for new and deleted databases. Such
+ * a master may also have deleted files that an empty database didn't know. Any change is reported
  * as damage, so that the disk is repaired.
  */
 async function reportChangesOfWrongMaster(context: MemberContext, term: Term): Promise<void> {
-  const { databaseUse, image } = term.shipper;
-  if (!databaseUse.mustDiscard) return;
+  const { inherited, image } = term.shipper;
+  if (inherited.violation === undefined) return;
   try {
     await context.replication.checkBeforeRestart(image, term.isShipped, context.forceStop);
   } catch (error) {

@@ -30,7 +30,7 @@ import { PROGRESS_WINDOW_MS, StartLimit } from "../rules/start-limit.ts";
 import { Stopwatch } from "../rules/stopwatch.ts";
 import type { StatusRecord } from "../status/status-record.ts";
 import { SilenceAfterFault } from "./silence-after-fault.ts";
-import { wrongDatabase } from "./substitute-check.ts";
+import { wrongDatabase } from "./database-check.ts";
 import type { Term } from "./term.ts";
 import { watchWriteStall } from "./write-stall.ts";
 
@@ -273,10 +273,10 @@ export class MasterSupervisor {
     const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere });
     if (next === "StepDown") return { ...failure, isRollout };
 
-    const { substitute, mustDiscard } = term.shipper.databaseUse;
-    if (substitute !== undefined && mustDiscard) {
-      // The master has used a wrong database, which only the end of the term discards.
-      const { cause, reason } = wrongDatabase(substitute.error);
+    const { violation } = term.shipper.inherited;
+    if (violation !== undefined) {
+      // Only the end of the term discards a refused database, or brings back a deleted one.
+      const { cause, reason } = wrongDatabase(violation.error);
       return { cause, reason: `${reason}. Then ${failure.reason}`, isRollout };
     }
     return undefined;
@@ -301,7 +301,7 @@ export class MasterSupervisor {
     term.enter("Starting");
     let isHot: boolean;
     try {
-      await untilAborted(term.shipper.databaseUse.recordInherited(), signal);
+      await untilAborted(term.shipper.inherited.record(), signal);
       isHot = isRoleAware && master.running;
       if (isHot) term.notifyMasterStarting();
       else await term.startMaster();
@@ -327,7 +327,7 @@ export class MasterSupervisor {
       life.abort(new Error("the master has ended"));
     };
     void endOfLife();
-    void term.substitutes.run(life.signal);
+    void term.databaseCheck.run(life.signal);
 
     try {
       const startMs = clock.monotonicMs();
@@ -541,9 +541,9 @@ export class MasterSupervisor {
 
   /**
    * Runs one health check, and returns the failure, or undefined if the master is healthy. A master
-   * on probation must also pass the probation's `check`. With `patience`, the time limit counts
-   * only `ownMs`, which leaves out waits for barriers. Each extension of the limit enters `phase`
-   * again, so that leadership stays renewed.
+   * on probation must also be reachable for clients. With `patience`, the time limit counts only
+   * `ownMs`, which leaves out waits for barriers. Each extension of the limit enters `phase` again,
+   * so that leadership stays renewed.
    */
   async #check(
     term: Term,
@@ -582,18 +582,16 @@ export class MasterSupervisor {
   async #checkProbation({ probation }: Term): Promise<CheckFailure | undefined> {
     if (probation === undefined) return undefined;
     const reason = await this.#deps.deps.hooks?.findUnreachable?.();
-    return reason === undefined
-      ? probation.check?.()
-      : { cause: "Unhealthy", reason, isFinal: true };
+    return reason === undefined ? undefined : { cause: "Unhealthy", reason, isFinal: true };
   }
 
   /**
-   * Records the master's first passed health check, and checks that it doesn't use a new database
-   * instead of the replicated one. Returns why it must not serve, or undefined if it may.
+   * Checks that a master that has passed its first health check keeps the rule for new and deleted
+   * databases. Returns why it must not serve, or undefined if it may.
    */
   async #checkDatabases(term: Term, life: AbortSignal): Promise<Failure | undefined> {
     try {
-      return await untilAborted(term.substitutes.recordHealthy(), life);
+      return await untilAborted(term.databaseCheck.findFailure(), life);
     } catch (error) {
       const { master } = this.#deps.deps;
       if (!master.running) return this.#failureOfExit(await master.exited());

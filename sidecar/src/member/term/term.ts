@@ -31,7 +31,7 @@ import { PieceQueue } from "../successor/piece-queue.ts";
 import type { Succession } from "../successor/succession.ts";
 import { makeSuccession } from "./make-succession.ts";
 import { StandbyDownloads } from "./standby-downloads.ts";
-import { SubstituteCheck } from "./substitute-check.ts";
+import { DatabaseCheck } from "./database-check.ts";
 
 /**
  * Opening an epoch fails, even without an error, after this many times `openTimeoutMs` in which no
@@ -60,8 +60,6 @@ const lossReasons: Readonly<Record<Exclude<LeadershipEnd["reason"], "Stopped">, 
 export interface Probation {
   /** The member to hand back to. If undefined, any member takes over after the usual restarts. */
   readonly fallback: string | undefined;
-  /** Returns why clients can't reach the master although it passes its health check, if so. */
-  readonly check?: () => Failure | undefined;
   readonly isRollout?: boolean;
 }
 
@@ -102,7 +100,7 @@ export class Term implements Primary, Holds {
   readonly traffic: DiskTraffic;
   readonly succession: Succession | undefined;
   readonly downloads: StandbyDownloads;
-  readonly substitutes: SubstituteCheck;
+  readonly databaseCheck: DatabaseCheck;
   readonly #context: TermDeps;
   readonly #origin: TermOrigin;
   readonly #scope = new Scope();
@@ -164,10 +162,10 @@ export class Term implements Primary, Holds {
     const standbys = succession && ((): Succession["standbys"] => succession.standbys);
     this.downloads = new StandbyDownloads(config.stop.shipTimeoutMs / 2, { ...deps, standbys });
 
-    this.substitutes = new SubstituteCheck({
+    this.databaseCheck = new DatabaseCheck({
       config,
       deps,
-      use: () => this.shipper.databaseUse,
+      inherited: () => this.shipper.inherited,
       isBarrierWaiting: () => this.#waits.isAnyWaiting,
       fail: (failure) => this.fail({ ...failure, isRollout: this.probation?.isRollout }),
     });
@@ -175,7 +173,7 @@ export class Term implements Primary, Holds {
 
     this.#problems = deps.problems.childUntil(this.signal);
     watchWriter(this.#problems, this.writer);
-    this.#problems.watch("Master", () => this.substitutes.problem);
+    this.#problems.watch("Master", () => this.databaseCheck.problem);
     this.#problems.watch("Successor", () => this.succession?.duplicateError);
     this.#problems.childUntil().watch("Shipping", () => this.#problem);
 
@@ -297,8 +295,6 @@ export class Term implements Primary, Holds {
     const { shipper, tasks } = await this.#context.replication.makeShipper({
       ...input,
       untilDownloaded: this.downloads.until,
-      untilWritesCount: (inner) => this.substitutes.untilWritesCount(inner),
-      mayHaveClient: (inner) => this.substitutes.mayHaveClient(inner),
     });
     this.#shipper = shipper;
     this.#checkShipping();
@@ -567,7 +563,7 @@ export class Term implements Primary, Holds {
    */
   reportServing(kind: "healthy" | "running"): void {
     if (this.switchedOverBy === undefined) return;
-    if (this.shipper.databaseUse.substitute !== undefined) return;
+    if (this.shipper.inherited.violation !== undefined) return;
 
     const report = async (): Promise<void> => {
       await this.#catchUp(this.signal);

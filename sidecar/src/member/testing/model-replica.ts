@@ -226,19 +226,11 @@ export class ModelShipper implements Shipper {
   }
 
   /** The model has one database, which its master always opens. */
-  readonly databaseUse: Shipper["databaseUse"] = {
-    substitute: undefined,
-    doubt: undefined,
-    hasServed: true,
-    hasDurableWrites: false,
-    usesAll: true,
-    servesOlderData: true,
-    mustDiscard: false,
-    recordInherited: async () => {},
+  readonly inherited: Shipper["inherited"] = {
+    areAllOpened: true,
+    violation: undefined,
+    record: async () => {},
     search: async () => {},
-    review: async () => {},
-    acceptIfRebuilt: async () => false,
-    accept: () => {},
     reject: () => {},
   };
 

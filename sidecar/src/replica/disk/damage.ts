@@ -27,7 +27,6 @@ import type { ReplicaDeps } from "./replica-deps.ts";
 import { hasIdentity, type FileIdentity } from "./local-state.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
 import type { ImagePath } from "../../log/format/entry.ts";
-import { databaseInstanceId, type RemovedDatabases } from "./database/removed-databases.ts";
 
 /** How a disk may differ from an image. */
 export interface Expectation {
@@ -53,8 +52,6 @@ export interface Expectation {
    * `tablesMs` applies as for a table.
    */
   readonly identities?: ReadonlyMap<ImagePath, FileIdentity>;
-  /** The databases that the master has removed or replaced. Their old files may be missing. */
-  readonly removed?: RemovedDatabases | undefined;
 }
 
 /** The disk must hold the image and nothing newer. Reads no tables. */
@@ -69,21 +66,20 @@ export const TABLES_BEFORE_OPEN_MS = 250;
 type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests" | "folders">;
 
 /**
- * Compares the files on the disk with the image `whole`, and returns those that are missing or
- * differ more than `expectation` allows. If the disk is ahead, it also checks each database for
- * lost writes and damaged new tables. Changes no file, and reads nothing from the bucket.
+ * Compares the files on the disk with the image, and returns those that are missing or differ more
+ * than `expectation` allows. If the disk is ahead, it also checks each database for lost writes and
+ * damaged new tables. Changes no file, and reads nothing from the bucket.
  */
 export async function findDamage(
   replica: Deps,
-  whole: ImageState,
+  image: ImageState,
   expectation: Expectation,
   signal: AbortSignal,
 ): Promise<Damage[]> {
   const { clock, layout } = replica;
   const untilMs = clock.monotonicMs() + expectation.tablesMs;
   const found: Damage[] = [];
-  const databases = expectation.isAhead ? await readDatabases(replica, whole, found) : undefined;
-  const image = await withoutRemovedDatabases(replica, whole, expectation, signal);
+  const databases = expectation.isAhead ? await readDatabases(replica, image, found) : undefined;
 
   for (const each of withTablesLast(image)) {
     const [path] = each;
@@ -125,35 +121,6 @@ function withTablesLast({ files }: ImageState): (readonly [ImagePath, ImageFile]
   const tables = all.filter(([, { kind }]) => kind === "table");
   const others = all.filter(([, { kind }]) => kind !== "table");
   return [...others, ...tables];
-}
-
-/**
- * Returns the image without the files of the databases that the master has removed or replaced. A
- * database in `removed` is left out only if its directory still has the recorded ID, and the image
- * has an IDENTITY file that the disk doesn't match.
- */
-async function withoutRemovedDatabases(
-  replica: Deps,
-  image: ImageState,
-  { removed }: Expectation,
-  signal: AbortSignal,
-): Promise<ImageState> {
-  if (!removed?.size) return image;
-
-  const names = new Set<string>();
-  for (const location of replica.layout.databasesOf(image.files)) {
-    if (removed.get(location.name) !== (await databaseInstanceId(replica.fs, location))) continue;
-    // If the replacement was shipped and only the bucket's response was lost, the image already has
-    // the new database. Its IDENTITY then matches the disk.
-    const path = `${location.name}/IDENTITY`;
-    const identity = image.files.get(path);
-    if (identity && (await findFileFault(replica, [path, identity], signal))) {
-      names.add(location.name);
-    }
-  }
-
-  const files = [...image.files].filter(([path]) => !names.has(databaseOf(path)));
-  return { ...image, files: new Map(files) };
 }
 
 /**

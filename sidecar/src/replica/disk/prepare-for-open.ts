@@ -23,7 +23,6 @@ import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
 import { addRequiredWals } from "./required-wal.ts";
 import { findTornWals, truncateTornWals } from "./torn-wals.ts";
 import { removeLinks } from "./files/own-folders.ts";
-import type { RemovedDatabases } from "./database/removed-databases.ts";
 import { settledAtMs } from "./files/listing.ts";
 import { isUnreadableDirectory } from "./files/unreadable-files.ts";
 
@@ -43,7 +42,6 @@ export interface PrepareForOpenInput {
   readonly before:
     | Pick<LocalState, "image" | "identities" | "runs" | "shippedThroughMs">
     | undefined;
-  readonly removed?: RemovedDatabases;
   readonly signal: AbortSignal;
 }
 
@@ -112,7 +110,6 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
   const expectation = {
     ...(matchesImage ? EXACT : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
     tablesMs: TABLES_BEFORE_OPEN_MS,
-    removed: input.removed,
     identities,
   };
   replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));

@@ -30,7 +30,6 @@ import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";
 import { listDataDirectory } from "../disk/local-files.ts";
 import { findTornWals, truncateTornWals } from "../disk/torn-wals.ts";
 import { walTorn } from "./reconcile-errors.ts";
-import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 
 /**
  * One member's disk: compares it with the log, follows the log, or prepares the disk for the
@@ -54,11 +53,6 @@ export class LocalReplica {
    * If the new epoch fails to open, the one after it gets no such positions.
    */
   #coveredManifests: ManifestPositions = new Map();
-  /**
-   * The primary's shipper, which the caller sets each time this member becomes primary. The next
-   * reconciliation reads from it which databases the master removed, and clears this field.
-   */
-  shipper: { readonly removedDatabases: RemovedDatabases } | undefined;
 
   constructor(deps: ReconcileDeps, config: ReconcileConfig) {
     this.#deps = deps;
@@ -66,12 +60,9 @@ export class LocalReplica {
     this.#fullDisk = new FullDisk(deps);
   }
 
-  /**
-   * Returns what a new shipper must know about the previous epoch after `prepareAhead`: how far the
-   * log has the rows of each MANIFEST, and which databases the master removed.
-   */
-  get lastEpoch(): { manifests: ManifestPositions; removed: RemovedDatabases } {
-    return { manifests: this.#coveredManifests, removed: this.#reconciler.removed };
+  /** Returns, after `prepareAhead`, how far the log has the rows of each MANIFEST. */
+  get coveredManifests(): ManifestPositions {
+    return this.#coveredManifests;
   }
 
   /**
@@ -92,8 +83,6 @@ export class LocalReplica {
   async reconcile(signal: AbortSignal): Promise<Reconciled> {
     this.#last = undefined;
     await this.closeFollower();
-    if (this.shipper !== undefined) this.#reconciler.removed = this.shipper.removedDatabases;
-    this.shipper = undefined;
 
     if (this.#diskFullError !== undefined) {
       const room = await this.#fullDisk.removeLinksAndMeasure(signal);
@@ -112,7 +101,6 @@ export class LocalReplica {
 
     // Free the memory of the cached image.
     this.#fullDisk = new FullDisk(this.#deps);
-    if (this.#last.reconciled.state !== "Ahead") this.#reconciler.removed = new Map();
     this.#snapshotRequired = false;
     return this.#last.reconciled;
   }
@@ -221,7 +209,6 @@ export class LocalReplica {
       epoch,
       disk,
       matchesImage: false,
-      removed: this.#reconciler.removed,
       before: found.found === "state" ? found.state : undefined,
       signal,
     });
@@ -248,7 +235,6 @@ export class LocalReplica {
       shippedThroughMs: isShipped ? Infinity : (state?.shippedThroughMs ?? 0),
       tablesMs: TABLES_BEFORE_OPEN_MS,
       identities: identitiesIn(image, state),
-      removed: this.shipper?.removedDatabases,
     };
     replica.damage.throwIfAny(await findDamage(replica, image, expectation, signal));
 

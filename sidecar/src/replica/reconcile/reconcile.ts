@@ -32,7 +32,6 @@ import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts"
 import { findSequenceGap } from "./sequence-gap.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
 import { identitiesIn, RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
-import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
 
 export interface ReconcileConfig {
   readonly beginning: Beginning;
@@ -77,8 +76,6 @@ const END = { kind: "end" } as const;
  * docs/reference/data-directory.md lists all cases.
  */
 export class Reconciler {
-  /** The databases that the master removed when this process was last primary. */
-  removed: RemovedDatabases = new Map();
   readonly #deps: ReconcileDeps;
   readonly #config: ReconcileConfig;
   readonly #quarantine: Quarantine;
@@ -429,7 +426,6 @@ export class Reconciler {
       shippedThroughMs: hasRebooted ? Infinity : (state.shippedThroughMs ?? 0),
       tablesMs: 0,
       identities: identitiesIn(image, hasRebooted ? undefined : state),
-      removed: this.removed,
     };
     const found = await findDamage(replica, image, expectation, signal);
     if (found.length > 0 || !hasRebooted) return found;

@@ -1,4 +1,4 @@
-import { readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { appendFile, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { BEGINNINGS } from "../testing/beginnings.ts";
 import { untilAborted } from "../../base/concurrency/scope.ts";
@@ -192,6 +192,17 @@ test("the lag has the tables that are not uploaded", async () => {
   expect(primary.shipper?.status).toMatchObject({ durableLagBytes: length, durableLagSeconds: 0 });
 });
 
+test("zeros after a compaction that the last epoch has not seen are no damage", async () => {
+  const { primary, database } = await checkpointed();
+  await untilSaved(primary, database);
+  await primary.restart();
+  await database.compact();
+  await appendFile(database.manifestFile, Buffer.alloc(300));
+  await primary.lead();
+  await primary.barrier();
+  expect(primary.damage.error).toBeUndefined();
+});
+
 test("a stop waits for no compacted table, and the old primary keeps no quarantine", async () => {
   const { primary, database } = await checkpointed();
   allowedPuts = 0;
@@ -217,7 +228,7 @@ test("what version 0.1.0 has recorded as covered still counts", async () => {
   const text = JSON.stringify({ ...JSON.parse(line), chain: undefined });
   await writeFile(covered, `${text}\n${sha256Hex(Buffer.from(text))}\n`);
   await primary.lead();
-  expect(primary.localReplica.lastEpoch.manifests.size).toBe(1);
+  expect(primary.localReplica.coveredManifests.size).toBe(1);
 });
 
 /** The bucket loses the entry of five rows that are flushed since. `last` is the one before it. */

@@ -43,6 +43,8 @@ export interface ShipConfig {
   readonly chunkBytes: number;
   /** With `durability: OnSync`: where the library in the master lists its writes. */
   readonly writeListDirectory?: string | undefined;
+  /** With `durability: OnReply`: the master itself keeps running while a barrier waits. */
+  readonly onlyClientsWait?: boolean;
   /**
    * If a WAL or MANIFEST began more than this many slots ago, the next snapshot stores its content
    * in objects of its own, a base. Then the log can be trimmed.
@@ -96,15 +98,6 @@ export interface ShipDeps extends TransferDeps {
   readonly untilDownloaded?: UntilDownloaded | undefined;
   /** Returns whether a process holds RocksDB's lock on this file. */
   readonly isLocked: (path: string) => boolean;
-  /** Returns the name of this member, and the names and addresses of its host. */
-  readonly ownNames: () => readonly string[];
-  /**
-   * Waits for permission to ship a cut with a substitute, and rejects to forbid it. A substitute is
-   * an empty database that the master uses instead of the replicated one (database-use.ts).
-   */
-  readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
-  /** Whether a client may be waiting for the barrier of the current cut. */
-  readonly mayHaveClient: (signal: AbortSignal) => Promise<boolean>;
   /** Moves files and directories to quarantine. `why` ends the sentence that is logged. */
   readonly quarantine: (paths: readonly string[], why: string) => Promise<void>;
 }

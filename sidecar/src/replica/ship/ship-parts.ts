@@ -106,7 +106,6 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     links,
     problems: deps.problems,
     isGroupOpen: () => appendQueue.isGroupOpen,
-    findRemovals: () => files.findRemovals(),
     restartCheckpoint: () => checkpoints.restartBackground(),
   });
 

@@ -12,7 +12,7 @@ import type {
 } from "./checkpoint/checkpoint-types.ts";
 import type { DatabaseActivity, NewestFiles } from "./source/database-activity.ts";
 import type { LocalFailure } from "./failed-rounds.ts";
-import type { DatabaseUse } from "./source/database-use.ts";
+import type { InheritedDatabases } from "./source/inherited-databases.ts";
 
 export type { BackgroundError, InfoLogResult } from "../../rocksdb/info-log.ts";
 
@@ -91,13 +91,10 @@ export interface Shipper {
   changingFiles(): readonly ChangingFile[];
   /** What the databases' files show of the master's writes and of RocksDB's background errors. */
   readonly activity: Pick<DatabaseActivity, "writes" | "backgroundErrors">;
-  /**
-   * Which of its databases the master has opened, and whether it uses a substitute: an empty
-   * database in place of a replicated one.
-   */
-  readonly databaseUse: Omit<
-    DatabaseUse,
-    "admit" | "filesToDiscard" | "mayHaveCopied" | "keepsInLog" | "decideKeepInLog"
+  /** The databases that the master has found at its start, and what it has done with them. */
+  readonly inherited: Pick<
+    InheritedDatabases,
+    "areAllOpened" | "violation" | "record" | "search" | "reject"
   >;
   /**
    * Requests a checkpoint, and resolves with the log's position once the checkpoint is in the
@@ -125,8 +122,8 @@ export interface Shipper {
    * that has many new tables. Resolves with the last durable position.
    *
    * `wasStopped` says that the master did not crash, so it may have removed a database on its way
-   * out. If `databaseUse.mustDiscard` is set, it ships nothing more, and removes the substitute
-   * database from the disk and the log.
+   * out. If `inherited.violation` holds up shipping, it ships nothing more, and removes the
+   * databases that were not accepted from the disk and the log.
    */
   finish(signal: AbortSignal, wasStopped?: boolean): Promise<Position>;
   /**

@@ -24,7 +24,6 @@ import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { Position, ImagePath } from "../../log/format/entry.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
-import type { LastEpoch } from "./source/master-files.ts";
 import { isWithin } from "../../base/glob.ts";
 import { appendGroup } from "./append/entry-batcher.ts";
 import { CoveredSaver } from "./covered-saver.ts";
@@ -39,7 +38,7 @@ import { makeShipParts, type ShipParts } from "./ship-parts.ts";
 import { barrierFailed } from "./ship-errors.ts";
 import type { CheckpointReason, ShippedCut, Shipper, ShipStatus } from "./ship-types.ts";
 import { type ChangingFile, type Cut } from "./source/cut.ts";
-import type { RemovedDatabases } from "../disk/database/removed-databases.ts";
+import type { ManifestPositions } from "../disk/database/covered-manifests.ts";
 import type { IsShipped } from "../disk/primary-state.ts";
 
 /**
@@ -120,7 +119,6 @@ export class PrimaryShipper implements Shipper {
 
     const problems = deps.problems.childUntil(signal);
     problems.watch("Shipping", () => this.#absentError);
-    problems.watch("Verification", () => this.#files.use.doubt?.error);
     problems.watch("Upload", () => this.#delayError);
     problems.watch("Disk", () => this.#files.linkError);
 
@@ -189,11 +187,11 @@ export class PrimaryShipper implements Shipper {
    * by WAL and compactions, it waives the epoch's first required checkpoint, so writes wait for no
    * table. Call it before the master starts.
    */
-  async startAheadOfImage(last: LastEpoch): Promise<void> {
+  async startAheadOfImage(covered: ManifestPositions): Promise<void> {
     const { version } = this.#required;
     // An error can be ignored here, because the first round meets it again and reports it.
     this.#isResumed = await this.#files
-      .resume(this.#deps.image, last, this.#life.signal)
+      .resume(this.#deps.image, covered, this.#life.signal)
       .catch(() => false);
     if (this.#isResumed) this.#required.satisfy(version);
   }
@@ -281,12 +279,9 @@ export class PrimaryShipper implements Shipper {
     return this.#files.activity;
   }
 
-  /**
-   * Which databases the master has opened, and whether it uses an empty one in place of a
-   * replicated one.
-   */
-  get databaseUse(): Shipper["databaseUse"] {
-    return this.#files.use;
+  /** The databases that the master has found at its start, and what it has done with them. */
+  get inherited(): Shipper["inherited"] {
+    return this.#files.inherited;
   }
 
   /**
@@ -349,8 +344,8 @@ export class PrimaryShipper implements Shipper {
 
   /**
    * Ships the last writes after the master has exited, shuts the shipper down, and saves the state
-   * of the disk. Resolves with the last durable position. If the master has used a substitute
-   * database that must be discarded, it removes that instead (see `Shipper.finish`).
+   * of the disk. Resolves with the last durable position. If a new or deleted database holds up
+   * shipping, it discards the master's changes instead (see `Shipper.finish`).
    */
   async finish(signal: AbortSignal, wasStopped = false): Promise<Position> {
     this.#refuseIfOver();
@@ -364,11 +359,11 @@ export class PrimaryShipper implements Shipper {
       this.#pacer.wake();
 
       // The master may have opened its older databases at the last moment.
-      if (this.#files.use.mustDiscard) await this.#files.use.review();
-      const { substitute, mustDiscard } = this.#files.use;
-      if (substitute !== undefined && mustDiscard) {
-        await this.#discardSubstitute();
-        await this.#shutDown(substitute.error);
+      await this.#files.inherited.review();
+      const { violation } = this.#files.inherited;
+      if (violation?.holdsShipping === true) {
+        await this.#discardRefused();
+        await this.#shutDown(violation.error);
         return this.writer.position;
       }
 
@@ -467,14 +462,6 @@ export class PrimaryShipper implements Shipper {
   recordOtherEntry(draft: Draft, appended: Appended): void {
     if (draft.kind !== "wal" && draft.kind !== "checkpoint") this.#apply(draft, appended);
     this.#uploader.forgetTrimmed(draft.operations);
-  }
-
-  /**
-   * The databases that the master has removed and that the log may still have. The value stays
-   * valid after the epoch has ended.
-   */
-  get removedDatabases(): RemovedDatabases {
-    return this.#files.removedDatabases;
   }
 
   /**
@@ -714,13 +701,13 @@ export class PrimaryShipper implements Shipper {
   }
 
   /**
-   * Moves the database to quarantine that the master has used instead of the replicated one. Then
-   * it removes from the log what was shipped of that database as extra files.
+   * Moves the databases that were not accepted to quarantine. Then it removes their first files
+   * from the log, which were shipped as extra files while RocksDB was still creating them.
    */
-  async #discardSubstitute(): Promise<void> {
-    const { use, extraFiles } = this.#files;
-    use.reject();
-    const discarded = await use.filesToDiscard();
+  async #discardRefused(): Promise<void> {
+    const { inherited, extraFiles } = this.#files;
+    inherited.reject();
+    const discarded = await inherited.filesToDiscard();
     await this.#deps.quarantine(discarded, "the master has used it instead of the replicated data");
 
     await this.#running;

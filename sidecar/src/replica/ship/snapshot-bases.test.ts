@@ -183,23 +183,15 @@ test("no snapshot needs trimmed slots of a database whose deletion is held back"
   const trimmedThrough = bench.image().position.slot;
   bench.restart({ ...bench.image(), trimmedThrough });
   bench.snapshots.length = 0;
-  bench.mayHaveClient = false;
   await bench.shipper.startFromImage();
-  await bench.shipper.databaseUse.recordInherited();
+  await bench.shipper.inherited.record();
   bench.shipper.recordMasterStart();
   await rm(`${bench.directory}/db`, { recursive: true });
   await writeFile(`${bench.directory}/marker`, "gives the checkpoint something to append");
   bench.start();
-  // Barriers fail until the master has outlived the deletion.
-  await bench.until(() =>
-    bench.shipper.barrier(AbortSignal.timeout(20_000)).then(
-      () => true,
-      () => false,
-    ),
-  );
+  await bench.shipper.barrier(AbortSignal.timeout(20_000));
   expect((await bench.rows()).size).toBe(20);
 
-  bench.mayHaveClient = true;
   await bench.create();
   await bench.checkpoint();
   expect(bench.snapshots.length).toBeGreaterThan(0);

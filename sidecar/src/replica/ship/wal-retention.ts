@@ -22,7 +22,6 @@ export interface WalRetentionDeps {
    */
   readonly isGroupOpen: () => boolean;
   readonly restartCheckpoint: () => Promise<void>;
-  readonly findRemovals: () => Promise<void>;
   readonly problems: Problems;
 }
 
@@ -83,14 +82,16 @@ export class WalRetention {
   }
 
   /**
-   * Does those of the periodic steps that are due: looks for removed databases, links or copies new
+   * Does those of the periodic steps that are due: looks at the LOCK files, links or copies new
    * WALs (once in `everyMs`), and enforces the limit on retained files.
    */
   async #retain(everyMs: number): Promise<void> {
     const nowMs = this.#clock.monotonicMs();
     // This doesn't wait for `maxDelay`, because nothing else shows that a database was still open
     // after its removal.
-    if (nowMs - this.#lastRoundMs >= PEEK_MS_MIN) await this.#deps.findRemovals();
+    if (nowMs - this.#lastRoundMs >= PEEK_MS_MIN) {
+      for (const { guard } of this.#deps.databases()) await guard.watchLock();
+    }
 
     if (nowMs - this.#lastPeekMs >= everyMs) {
       this.#lastPeekMs = nowMs;

@@ -353,8 +353,7 @@ export class Member {
         : await this.follower.prepareForOpen(position, epoch + 1, deadline());
     const shipper = this.#makeShipper(image);
     const isAhead = this.follower === undefined;
-    this.localReplica.shipper = shipper;
-    if (isAhead) await shipper.startAheadOfImage(this.localReplica.lastEpoch);
+    if (isAhead) await shipper.startAheadOfImage(this.localReplica.coveredManifests);
     else if (this.#options.continuesImage === true) await shipper.startFromImage();
     this.#running = shipper.run(this.#abort.signal).catch((error: unknown) => error);
     if (isAhead) await shipper.catchUp(deadline());

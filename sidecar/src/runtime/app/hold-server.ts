@@ -46,7 +46,7 @@ export function makeProbes(
 
 interface ServingDeps extends Pick<
   ServingCheckDeps,
-  "master" | "pod" | "watch" | "gate" | "openDatabases" | "clock" | "logger" | "problems"
+  "master" | "pod" | "watch" | "gate" | "clock" | "logger" | "problems"
 > {
   readonly served: Pick<RunningMember, "member" | "probes">;
 }

@@ -1,4 +1,5 @@
 import { hostname } from "node:os";
+import { isGlob } from "../../base/glob.ts";
 import type { PodPlacement } from "../pod/pod-topology.ts";
 import type { BucketConfig } from "../../bucket/open.ts";
 import { formatAddress, type Address } from "../config/address.ts";
@@ -128,7 +129,8 @@ export function lockDirectoriesOf({ dataDirectory, exclude }: Layout): () => str
 
 /** Picks the settings that say where the data is, and which files are replicated. */
 export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout {
-  return { dataDirectory, databases, exclude };
+  const paths = databases.filter((entry) => !isGlob(entry));
+  return { dataDirectory, exclude, databases: paths, databasePatterns: databases.filter(isGlob) };
 }
 
 /**
@@ -204,6 +206,7 @@ function shipConfigOf(live: Live): ShipConfig {
       live.config.durability === "OnSync"
         ? writeListDirectoryOf(syncSocketOf(live.config))
         : undefined,
+    onlyClientsWait: live.config.durability === "OnReply",
     wal: {
       get maxDelayMs() {
         return live.config.wal.maxDelay;

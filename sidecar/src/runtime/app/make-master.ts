@@ -59,11 +59,6 @@ export interface MasterMaker {
     /** Whether a process has one of the databases open. */
     readonly isDatabaseOpen: () => boolean;
     /**
-     * Returns the databases that a process has open, relative to the data directory. Throws if the
-     * disk fails.
-     */
-    readonly openDatabases: () => readonly string[];
-    /**
      * Keeps processes out of the databases that reach a standby later. See `ContainerMaster.guard`.
      */
     readonly guard: ContainerMaster["guard"];
@@ -193,7 +188,6 @@ export function containerMaster({ config, system, logger }: MakeMasterDeps): Mas
       hold,
       watchdogReady: () => watchdog.handshake(),
       isDatabaseOpen: () => isAnyOpen(lockout),
-      openDatabases: () => lockout.listOpenDatabases(),
       guard: (problems, signal) => master.guard(problems, signal),
     },
   };

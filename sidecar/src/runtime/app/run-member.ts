@@ -7,7 +7,6 @@
 import { Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
-import { hostNames } from "../../base/system/host-names.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
 import { runTask } from "../../base/concurrency/run-task.ts";
 import { Problems } from "../../base/problems.ts";
@@ -251,7 +250,6 @@ function environmentOf(
     bootId: readProcFile("/proc/sys/kernel/random/boot_id").trim(),
     ...storesOf(config, { system, logger, problems }, metrics),
     isLocked: (path) => holdersOf([path]).length > 0,
-    hostNames,
     lease: kubernetes && { ...kubernetes, store: kubernetes.leases },
   };
 }
@@ -451,8 +449,8 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
 
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
-    const { gate, isDatabaseOpen, openDatabases } = container;
-    const checked = { served, master, gate, openDatabases, ...pod };
+    const { gate, isDatabaseOpen } = container;
+    const checked = { served, master, gate, ...pod };
     const servingCheck = makeServingCheck(run.config, { ...tasks, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));

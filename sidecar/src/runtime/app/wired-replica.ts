@@ -54,6 +54,8 @@ export class WiredReplica {
   readonly #sizer: EntrySizer;
   /** Has the verifier check a file next, because the file seems to differ from the log. */
   readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
+  /** This member has been primary since it last compared its disk with the log. */
+  #wasPrimary = false;
   #follower: Follower | undefined;
   #collector: Collector | undefined;
 
@@ -189,8 +191,9 @@ export class WiredReplica {
         this.#setFollower(undefined);
         // A primary that has slept may be several epochs behind. It would then rewind its disk
         // before it reads the closing claim of an ended cluster.
-        if (local.shipper !== undefined) await this.#checkNotEnded(signal);
+        if (this.#wasPrimary) await this.#checkNotEnded(signal);
         await checkDirectories(replica.fs, config.ship.layout);
+        this.#wasPrimary = false;
         return await local.reconcile(signal);
       },
       makeFollower: (image) => this.#setFollower(local.makeFollower(image)),
@@ -286,8 +289,8 @@ export class WiredReplica {
    * as garbage collection, for the caller to run.
    */
   async #makeShipper(input: ShipperInput, local: LocalReplica): Promise<Shipping> {
-    const { writer, image, ahead, signal, problems, untilDownloaded, untilWritesCount } = input;
-    const { config, system, metrics, isLocked, hostNames } = this.#wiring;
+    const { writer, image, ahead, signal, problems, untilDownloaded } = input;
+    const { config, system, metrics, isLocked } = this.#wiring;
     const replica = this.#replica;
     const { fs, bucket, clock, logger, progress, damage, manifests } = replica;
     const shared = {
@@ -311,10 +314,7 @@ export class WiredReplica {
       manifests,
       onDiffers: this.#onDiffers,
       untilDownloaded,
-      untilWritesCount,
-      mayHaveClient: input.mayHaveClient,
       isLocked,
-      ownNames: () => [config.member.member, ...hostNames()],
       quarantine: (paths, why) => new OwnFiles(replica).quarantine(paths, why),
     });
 
@@ -331,8 +331,8 @@ export class WiredReplica {
       abandonedKeys: () => shipper.abandonedKeys(),
     });
 
-    await (ahead ? shipper.startAheadOfImage(local.lastEpoch) : shipper.startFromImage());
-    local.shipper = shipper;
+    await (ahead ? shipper.startAheadOfImage(local.coveredManifests) : shipper.startFromImage());
+    this.#wasPrimary = true;
 
     const { collector, segmentSlots } = config;
     this.#collector = new Collector({ ...collector, segmentSlots }, collectorDeps);

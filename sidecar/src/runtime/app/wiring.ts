@@ -51,8 +51,6 @@ export interface Wiring {
   readonly isRetryable: (error: unknown) => boolean;
   /** Returns whether a process holds RocksDB's lock on this file. */
   readonly isLocked: (path: string) => boolean;
-  /** Returns the names and addresses of this machine. */
-  readonly hostNames: () => readonly string[];
   /** The access to the Kubernetes Lease. Only with `election.type: Lease`. */
   readonly lease:
     | (Pick<LeaseElectionDeps, "store" | "holderCheck"> & { readonly podUid: string })
@@ -62,10 +60,7 @@ export interface Wiring {
 }
 
 /** The part of `Wiring` that is needed to initialize or join a cluster. */
-export type BucketWiring = Omit<
-  Wiring,
-  "metrics" | "hooks" | "master" | "bootId" | "isLocked" | "hostNames"
->;
+export type BucketWiring = Omit<Wiring, "metrics" | "hooks" | "master" | "bootId" | "isLocked">;
 
 /** The result of `connectBucket`: the open cluster, and what this disk's past means for it. */
 export interface ConnectedBucket {

@@ -1,7 +1,7 @@
 import { isIP } from "node:net";
 import { dirname, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { isWithin, excludedBy, globFault } from "../../base/glob.ts";
+import { isWithin, excludedBy, excludeFault, globFault, isGlob } from "../../base/glob.ts";
 import { bucketUrlFault, redactedUrl } from "../../bucket/bucket-url.ts";
 import { EVERYWHERE, isLoopback, type Address } from "./address.ts";
 import type { Config } from "./config-schema.ts";
@@ -144,7 +144,7 @@ function peerIssues({
 function fileIssues(config: Config, file: string, real: typeof realPath): PlainIssue[] {
   const { exclude, databases, bucket, bootstrap, backup, http } = config;
   const invalid = exclude.flatMap((pattern, index) => {
-    const fault = globFault(pattern);
+    const fault = excludeFault(pattern);
     return fault === undefined
       ? []
       : [{ path: ["exclude", index], message: `"${pattern}": ${fault}` }];
@@ -174,13 +174,15 @@ function fileIssues(config: Config, file: string, real: typeof realPath): PlainI
   return issues;
 }
 
-/** Returns a mistake for each item of `databases` that is no plain path, excluded or repeated. */
+/** Returns a mistake for each item of `databases` that is invalid, excluded or repeated. */
 function databaseIssues(
   databases: readonly string[],
   isExcluded: (path: string) => boolean,
 ): PlainIssue[] {
   return databases.flatMap((path, index) => {
     const issue = (message: string): PlainIssue[] => [{ path: ["databases", index], message }];
+    const fault = isGlob(path) ? globFault(path) : undefined;
+    if (fault !== undefined) return issue(`"${path}": ${fault}`);
     if (path.split("/").some((name) => ["", ".", ".."].includes(name))) {
       return issue(`expected a plain path below dataDirectory, like "store/db", found "${path}"`);
     }

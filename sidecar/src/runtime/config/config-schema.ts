@@ -282,8 +282,9 @@ export const configSchema = z.strictObject({
   databases: advanced(
     z.array(z.string().min(1).max(200)).max(64).prefault([]).meta({
       description:
-        "Databases that must exist. List them in the order in which the master writes to them, so that a failover doesn't keep a later write in one database and lose an earlier write in another. Other databases are [found automatically](data-directory.md#what-is-replicated).",
-      expected: 'a list of paths relative to `dataDirectory`, like ["journal", "state"]',
+        "A pattern, such as `shards/*`, lets the master [create and delete databases](data-directory.md#new-and-deleted-databases) that match it at any time. A plain path names a database that must exist. List such paths in the order in which the master writes to them, so that a failover doesn't keep a later write in one database and lose an earlier write in another.",
+      expected:
+        'a list of paths or globs relative to `dataDirectory`, like ["journal", "shards/*"]',
     }),
   ),
   bootstrap: z

@@ -9,7 +9,7 @@ import type { Output } from "../../base/output.ts";
 import { launchScript } from "./child-watchdog-script.ts";
 import { ChildWatchdog } from "./child-watchdog.ts";
 import type { Health, HealthProbe } from "../../member/health.ts";
-import { anyHasClient, anyListens } from "../proc/server-state.ts";
+import { anyListens } from "../proc/server-state.ts";
 import { lockHolders, type LockHolder } from "../proc/lock-holders.ts";
 import { heldElsewhere, lockedByAnyProcess } from "./lock-probe.ts";
 import { MasterOutput } from "./master-output.ts";
@@ -267,11 +267,6 @@ export class ChildMaster implements Master {
   /** Returns the activity of RocksDB's background threads in the master's processes. */
   rocksDbThreads(): RocksDbThreads {
     return rocksDbThreadsOf(() => (this.#run === undefined ? [] : this.#pollGroup(this.#run)));
-  }
-
-  /** Returns whether the master has an open incoming connection, or undefined if unknown. */
-  hasClient(): boolean | undefined {
-    return anyHasClient(this.#run === undefined ? [] : this.#pollGroup(this.#run));
   }
 
   /** Returns whether the master listens on a port or a Unix socket, or undefined if unknown. */

@@ -9,7 +9,7 @@ import {
   rootProcesses,
   stillRunning,
 } from "./container-processes.ts";
-import { anyHasClient, anyListens } from "../proc/server-state.ts";
+import { anyListens } from "../proc/server-state.ts";
 import { rocksDbThreadsOf, usageOf } from "../proc/processes.ts";
 import type { ProcessInfo, ProcessTable } from "./process-table.ts";
 import type { Gate } from "./gate.ts";
@@ -196,11 +196,6 @@ export class ContainerMaster implements Master {
   /** Returns the activity of RocksDB's background threads in the master's processes. */
   rocksDbThreads(): RocksDbThreads {
     return rocksDbThreadsOf(() => this.#pids());
-  }
-
-  /** Returns whether the master has an open incoming connection, or undefined if unknown. */
-  hasClient(): boolean | undefined {
-    return anyHasClient(this.#pids());
   }
 
   /** Returns whether the master listens on a port or a Unix socket, or undefined if unknown. */

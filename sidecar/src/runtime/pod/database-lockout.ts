@@ -11,7 +11,7 @@ import {
   type BigIntStats,
 } from "node:fs";
 import { createHash } from "node:crypto";
-import { basename, dirname, join, relative } from "node:path";
+import { basename, join } from "node:path";
 import { MetaMasterError } from "../../base/errors.ts";
 import { lockDirectories } from "../master/lock-directories.ts";
 import { holdersOf, type LockHolder } from "../proc/lock-holders.ts";
@@ -124,16 +124,6 @@ export class DatabaseLockout {
    */
   holders(): LockHolder[] {
     return holdersOf(this.#lockFiles());
-  }
-
-  /**
-   * Lists the databases that a process has open, as sorted paths relative to the data directory.
-   * Finds none while the lockout is engaged.
-   */
-  listOpenDatabases(): string[] {
-    const locks = this.#databases().map(({ path }) => join(path, "LOCK"));
-    const open = holdersOf(locks).map(({ path }) => relative(this.#dataDirectory, dirname(path)));
-    return [...new Set(open)].map((path) => path || ".").toSorted();
   }
 
   /**

@@ -15,7 +15,6 @@ const canary = JSON.stringify({
   fallback: "spare",
   timeoutSeconds: 5,
   ports: [8080],
-  databases: ["meta", "index"],
 });
 let world: World;
 let over: AbortController;
@@ -29,7 +28,6 @@ afterEach(() => {
 interface Pod {
   annotation: string | undefined;
   ports: number[];
-  databases: string[];
   unaccepted?: () => [string, number][];
   probeFailure: string | undefined;
   ready: boolean;
@@ -66,7 +64,6 @@ async function start(): Promise<
   const pod: Pod = {
     annotation: canary,
     ports: [8080],
-    databases: ["index", "meta"],
     probeFailure: undefined,
     ready: true,
     terminated: undefined,
@@ -92,7 +89,6 @@ async function start(): Promise<
         return next.master.running;
       },
     },
-    openDatabases: () => pod.databases,
     sockets: async () => ({
       ports: pod.ports,
       unaccepted: new Map(pod.unaccepted?.()),
@@ -117,7 +113,6 @@ const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
     };
   },
   "nothing listens on port 8080": (pod) => void (pod.ports = [8081]),
-  "opened the database mta, but not meta": (pod) => void (pod.databases = ["index", "mta"]),
   "its readiness probe fails": (pod) => void (pod.probeFailure = "its readiness probe fails: 404"),
   "its container is not ready": (pod) => void (pod.ready = false),
   "its files can't be shipped": (_pod, { shipper }) => {
@@ -132,7 +127,6 @@ const faults: Readonly<Record<string, (pod: Pod, machine: Machine) => void>> = {
 const causes: Readonly<Record<string, FailureCause>> = {
   "it exited with code 1": "Exited",
   'it exited with code 2. Its last lines: "a mistake"': "Exited",
-  "opened the database mta, but not meta": "WrongDatabase",
 };
 
 test.each(
@@ -284,20 +278,6 @@ test("a port hangs while the same connection waits, and not while the master is 
   expect(check.serving?.usedPorts).toBeUndefined();
   await world.pass(35_000);
   expect(check.serving?.usedPorts).toEqual([8080]);
-});
-
-test.each([
-  [["index", "meta", "new"], true],
-  [["meta"], true],
-  [["mta"], false],
-  [["indx", "meta"], false],
-])("a canary that opens %j gets clients: %s", async (databases, isPrimary) => {
-  const { old, next, pod } = await start();
-  pod.databases = databases;
-  old.member.switchover({ to: "next" }, never).catch(() => undefined);
-  await world.pass(30_000);
-  expect(next.member.roles.history.some(({ role }) => role === "Primary")).toBe(isPrimary);
-  expect(next.role === "Primary").toBe(isPrimary);
 });
 
 test.each(["serves", "stops working"])(

@@ -31,8 +31,6 @@ const PROBE_MS_MAX = 2000;
 const SAMPLE_MS = 3000;
 /** The kernel lists the closed connections of an earlier run for this long. */
 const TIME_WAIT_MS = 60_000;
-/** The limit for the paths of the open databases, which the operator copies to an annotation. */
-const DATABASE_CHARS_MAX = 4000;
 
 const NOT_READY = "the kubelet reports that its container is not ready";
 
@@ -47,7 +45,6 @@ export interface ServingCheckDeps extends TaskDeps {
   readonly pod: Pick<OwnPod, "get">;
   readonly watch: Pick<PodWatch, "view">;
   readonly gate: Pick<Gate, "isOpen">;
-  readonly openDatabases: () => readonly string[];
   readonly sockets: () => Promise<Sockets | undefined>;
   /** See `MasterProbes.findFailure`. */
   readonly probeFailure: (host: string, signal: AbortSignal) => Promise<string | undefined>;
@@ -71,7 +68,6 @@ interface Run {
   problem: string | undefined;
   /** The last sample of the accept queues. Each connection is timed from when it was first seen. */
   sample: { readonly waiting: ReadonlyMap<string, Stopwatch>; readonly atMs: number } | undefined;
-  databases: Serving["databases"];
   ports: Serving["ports"];
   hungPorts: readonly number[];
   usedPorts?: readonly number[];
@@ -80,9 +76,9 @@ interface Run {
 /**
  * Measures how long the primary's master takes until it serves clients, and watches its ports.
  *
- * While the pod is a canary, this class also makes the member step down if the master exits, opens
- * the wrong database, or neither serves nor makes progress. So a failed canary hands over even
- * without the operator (docs/decisions/0035).
+ * While the pod is a canary, this class also makes the member step down if the master exits, or
+ * neither serves nor makes progress. So a failed canary hands over even without the operator
+ * (docs/decisions/0035).
  */
 export class ServingCheck {
   readonly #deps: ServingCheckDeps;
@@ -97,18 +93,18 @@ export class ServingCheck {
     deps.member.setProbation(() => {
       const { fallback } = this.#canary ?? {};
       if (fallback === undefined) return undefined;
-      return { fallback, check: () => this.#wrongDatabase(), isRollout: true };
+      return { fallback, isRollout: true };
     });
   }
 
   /**
-   * Returns the latest findings for the status: the master's ports, its open databases, its startup
-   * time, and why it doesn't serve. Undefined unless the master runs as primary.
+   * Returns the latest findings for the status: the master's ports, its startup time, and why it
+   * doesn't serve. Undefined unless the master runs as primary.
    */
   get serving(): Serving | undefined {
     if (this.#run === undefined) return undefined;
-    const { ports, hungPorts, usedPorts, databases, startMs, problem } = this.#run;
-    return { ports, hungPorts, usedPorts, databases, startMs, problem };
+    const { ports, hungPorts, usedPorts, startMs, problem } = this.#run;
+    return { ports, hungPorts, usedPorts, startMs, problem };
   }
 
   /**
@@ -156,7 +152,7 @@ export class ServingCheck {
 
   /**
    * Checks once whether the master serves, and records the result. Makes a canary step down if its
-   * master has exited, listens with the wrong database, or has not served within its timeout.
+   * master has exited, or has not served within its timeout.
    */
   async #check(signal: AbortSignal): Promise<void> {
     const { watch, clock } = this.#deps;
@@ -183,15 +179,8 @@ export class ServingCheck {
       return;
     }
 
-    const wrong = this.#wrongDatabase();
-    // Fail at once, because clients that know the pod's address could write to the wrong database.
-    if (wrong !== undefined && listensOnCanaryPort(run, canary)) {
-      this.#fail(wrong);
-      return;
-    }
-
     const beforeMs = clock.monotonicMs();
-    run.problem = wrong?.reason ?? (await this.#whyNotServing(master, run, canary, signal));
+    run.problem = await this.#whyNotServing(master, run, canary, signal);
     const nowMs = clock.monotonicMs();
     const failingMs = this.#recordResult(run, canary, beforeMs, nowMs);
     if (failingMs === undefined || canary === undefined) return;
@@ -209,8 +198,8 @@ export class ServingCheck {
   }
 
   /**
-   * Returns whether only the master's ports and databases still need watching: the pod is not a
-   * canary, and its master has served once or has run for an hour.
+   * Returns whether only the master's ports still need watching: the pod is not a canary, and its
+   * master has served once or has run for an hour.
    */
   #isSettled(run: Run, canary: CanarySettings | undefined): boolean {
     const isMeasured =
@@ -267,22 +256,6 @@ export class ServingCheck {
   }
 
   /**
-   * Returns a failure if a canary's master has opened a new database, and has not opened one that
-   * the previous master had open. With a mistyped path, a master creates an empty database next to
-   * the right one, and serves from it.
-   */
-  #wrongDatabase(): Failure | undefined {
-    const before = this.#canary?.databases;
-    if (before === undefined) return undefined;
-    const open = this.#deps.openDatabases();
-    const added = open.find((path) => !before.includes(path));
-    const missing = before.find((path) => !open.includes(path));
-    if (added === undefined || missing === undefined) return undefined;
-    const reason = `it has opened the database ${added}, but not ${missing}, which the previous master had open. Check its paths. If that is intended, use update.policy OnDelete`;
-    return { cause: "WrongDatabase", reason };
-  }
-
-  /**
    * Updates and returns the record of the master's current run. Starts a new record when the gate
    * has opened or the epoch has changed. Drops it and returns undefined while the gate is closed.
    */
@@ -303,7 +276,6 @@ export class ServingCheck {
         limit: new StartLimit(() => master.usage(), sinceMs, member.stopwatch()),
         problem: "it is starting",
         sample: undefined,
-        databases: undefined,
         ports: undefined,
         hungPorts: [],
       };
@@ -354,9 +326,9 @@ export class ServingCheck {
   }
 
   /**
-   * Records the open databases and the listening ports in `run`. Every three seconds, also records
-   * the ports that hang, which means that a connection is not being accepted. With `isSettled`,
-   * does all of this only every three seconds.
+   * Records the listening ports in `run`. Every three seconds, also records the ports that hang,
+   * which means that a connection is not being accepted. With `isSettled`, does all of this only
+   * every three seconds.
    */
   async #sample(run: Run, isSettled: boolean): Promise<void> {
     const stopwatch = this.#deps.member.stopwatch();
@@ -364,8 +336,6 @@ export class ServingCheck {
     const isDue = atMs - (run.sample?.atMs ?? -Infinity) >= SAMPLE_MS;
     if (isSettled && !isDue) return;
 
-    const open = this.#deps.openDatabases();
-    run.databases = open.join("").length <= DATABASE_CHARS_MAX ? open : undefined;
     const sockets = await this.#deps.sockets();
     const { ports, unaccepted = new Map<string, number>(), used = [] } = sockets ?? {};
     run.ports = ports;
@@ -384,11 +354,6 @@ export class ServingCheck {
     );
     run.sample = { waiting, atMs };
   }
-}
-
-/** Returns whether the pod is a canary and listens on one of the ports that it must serve. */
-function listensOnCanaryPort(run: Run, canary: CanarySettings | undefined): boolean {
-  return canary?.ports.some((port) => run.ports?.includes(port)) === true;
 }
 
 /**

@@ -6,7 +6,7 @@ import { NOT_IN_POD_HINT, notInPodReason } from "./pod-check.ts";
 import { LinuxProcessTable } from "./process-table.ts";
 import { Watchdog } from "./watchdog.ts";
 import { ConnectionLimit } from "../../base/serving/connection-limit.ts";
-import { globFault } from "../../base/glob.ts";
+import { excludeFault } from "../../base/glob.ts";
 import { standardError } from "../../base/output.ts";
 import { uptimeHundredths } from "../../base/system/uptime.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
@@ -90,7 +90,7 @@ const notInPod = notInPodReason(process.env);
 if (notInPod !== undefined) fail(`the watchdog runs only in a pod: ${notInPod}.`, NOT_IN_POD_HINT);
 await removeStaleSocket(socket);
 // The sidecar reports an invalid pattern.
-const patterns = exclude.filter((pattern) => globFault(pattern) === undefined);
+const patterns = exclude.filter((pattern) => excludeFault(pattern) === undefined);
 
 // Use the sidecar's umask, because the master must be able to remove the lockout's directories.
 if (process.getuid?.() === 0) process.umask(0o002);

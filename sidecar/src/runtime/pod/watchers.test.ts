@@ -104,7 +104,6 @@ const watchers: Readonly<Record<string, Watcher>> = {
       pod: { get: async () => undefined },
       watch: { view: undefined },
       gate: { isOpen: true },
-      openDatabases: () => [],
       sockets: async () => ({ ports: [80], unaccepted: new Map([[connection(), 80]]) }),
       probeFailure: async () => undefined,
     });

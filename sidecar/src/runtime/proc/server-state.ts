@@ -17,21 +17,6 @@ export function anyListens(pids: readonly number[]): boolean | undefined {
   return pids.some(isHidden) ? undefined : false;
 }
 
-/**
- * Returns whether one of these processes has accepted a connection that is still open. Returns
- * undefined if no connection was found, but a process can't be inspected.
- */
-export function anyHasClient(pids: readonly number[]): boolean | undefined {
-  const inodes = new Set(pids.flatMap((pid) => socketsOf(pid)));
-  const tcp = tcpSockets().filter(({ inode }) => inodes.has(inode));
-  const ports = new Set(tcp.filter(({ state }) => state === "Listen").map(({ port }) => port));
-  const hasClient =
-    tcp.some(({ state, port }) => state !== "Listen" && ports.has(port)) ||
-    unixSockets().some(({ inode, isListening }) => !isListening && inodes.has(inode));
-  if (hasClient) return true;
-  return pids.some(isHidden) ? undefined : false;
-}
-
 /** Returns whether a process exists, but we lack the permission to see its open files. */
 function isHidden(pid: number): boolean {
   try {

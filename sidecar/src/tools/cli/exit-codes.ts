@@ -35,7 +35,7 @@ export const exitCodes = {
   unprotected: {
     code: 11,
     meaning:
-      "`status`: writes are not protected or their protection is unconfirmed, the first upload is still running, the master has opened no database yet, or the master may have opened a new database instead of a replicated one (`DatabaseIgnored`). `init`: the command finished, but printed `NOT PROTECTED` or `UNPROVEN`.",
+      "`status`: writes are not protected or their protection is unconfirmed, the first upload is still running, or the master has opened no database yet. `init`: the command finished, but printed `NOT PROTECTED` or `UNPROVEN`.",
   },
   notWorking: {
     code: 12,

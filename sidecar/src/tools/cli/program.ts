@@ -494,7 +494,7 @@ function addDrill(program: Command, invoke: Invoke): void {
     .command("drill-databases", { hidden: true })
     .summary("check that the master of a drill has opened the restored databases")
     .description(
-      "The operator runs this in the pod of a drill, after the master has started. It fails if the master has created a new database instead of opening the restored one.",
+      "The operator runs this in the pod of a drill, after the master has started. It fails if the master has created an undeclared database and ignores a restored one.",
     )
     .action((options: CommonOptions) =>
       invoke(options, async (context) =>

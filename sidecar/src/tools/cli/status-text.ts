@@ -131,10 +131,6 @@ export function statusExitCode(status: Fields): number {
     successorError(status) !== undefined;
   if (hasError || !isWorking(status)) return exitCodes.notWorking.code;
   // Other warnings leave the exit code at 0, but this master may be serving without its data.
-  if (problemsOf(status).some(({ code }) => code === "DatabaseIgnored")) {
-    return exitCodes.unprotected.code;
-  }
-
   const isLacking =
     clusterProblemRow(status) !== undefined || backupRows(status)[0]?.[0] === "BACKUP";
   return isLacking ? exitCodes.noStandby.code : exitCodes.ok.code;

@@ -1,6 +1,6 @@
 /** The output of `metamaster init` and `metamaster drill`, which both run the master as a trial. */
 import { MetaMasterError } from "../../base/errors.ts";
-import { ownNameIn } from "../../replica/disk/database/substitute-rule.ts";
+import { ownNameIn } from "../trial/own-names.ts";
 import { formatAddress, isLoopback, parseListenAddress } from "../../runtime/config/address.ts";
 import type { Config } from "../../runtime/config/config-schema.ts";
 import { DEFAULT_CONFIG_FILE } from "../../runtime/config/load-config.ts";

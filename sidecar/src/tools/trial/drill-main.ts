@@ -11,14 +11,13 @@ import { messageOf, messageWithHint } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { standardError } from "../../base/output.ts";
 import type { Health } from "../../member/health.ts";
-import { databaseIgnored } from "../../replica/disk/database/substitute-rule.ts";
 import { openSystem } from "../../runtime/app/system.ts";
 import { lockHolders } from "../../runtime/proc/lock-holders.ts";
 import type { Master } from "../../member/master.ts";
 import { StartLimit } from "../../member/rules/start-limit.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
 import type { DrillAnswer, DrillRequest, DrillResult } from "./drill.ts";
-import { findLastingSubstitute } from "./lasting-substitute.ts";
+import { findLastingError } from "./copy-databases.ts";
 import { exitText, TrialMaster } from "./trial-master.ts";
 
 const CHECK_MS_MAX = 1000;
@@ -32,10 +31,7 @@ const { clock } = system;
 const report = (_fields: object, message: string): void => standardError.write(`${message}\n`);
 const logger: Logger = { debug: () => undefined, info: report, warn: report, error: report };
 
-type Outcome = Pick<
-  DrillResult,
-  "failure" | "checkFailure" | "doubt" | "opened" | "health" | "seconds"
->;
+type Outcome = Pick<DrillResult, "failure" | "checkFailure" | "opened" | "health" | "seconds">;
 
 /**
  * Polls until the master has been healthy with a restored database open for two seconds, and logs
@@ -67,9 +63,9 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
     if (!master.running) return { ...seen, failure: `it ${exitText(await master.exited())}` };
     if (isFinal === true) return { ...seen, failure: reason };
     const isSteady = servingMs !== undefined && nowMs - servingMs >= STEADY_MS;
-    if (isSteady) return { ...seen, ...(await checkDatabases(request)) };
+    if (isSteady) return { ...seen, failure: await checkDatabases(request) };
     if (ok && opened.length === 0 && (request.health.type !== "None" || master.isListening?.())) {
-      const { failure } = await checkDatabases(request);
+      const failure = await checkDatabases(request);
       if (failure !== undefined) return { ...seen, failure };
     }
 
@@ -90,16 +86,13 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
   }
 }
 
-/**
- * Checks whether the master uses a new database instead of a restored one. Returns a `failure` if
- * so, a `doubt` if the evidence is unclear, and otherwise an empty object.
- */
-async function checkDatabases(request: DrillRequest): Promise<Pick<Outcome, "failure" | "doubt">> {
-  const { dataDirectory, layout, ownNames } = request;
-  const substitute = await findLastingSubstitute(system, { ...layout, dataDirectory }, ownNames);
-  if (substitute === undefined) return {};
-  const text = messageWithHint(databaseIgnored(dataDirectory, substitute));
-  return substitute.evidence === "Unclear" ? { doubt: text } : { failure: text };
+/** Returns the failure if the master uses a new database and ignores a restored one. */
+async function checkDatabases({
+  dataDirectory,
+  layout,
+}: DrillRequest): Promise<string | undefined> {
+  const error = await findLastingError(system, { ...layout, dataDirectory });
+  return error && messageWithHint(error);
 }
 
 /**

@@ -2,6 +2,7 @@ import { spawn } from "node:child_process";
 import { extname, join } from "node:path";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { HealthCheck } from "../../member/health.ts";
+import type { Layout } from "../../replica/disk/files/layout.ts";
 import { machineAddresses } from "./private-root.ts";
 
 const PROGRAM = join(import.meta.dirname, `drill-main${extname(import.meta.filename)}`);
@@ -18,10 +19,7 @@ export interface DrillConfig {
   readonly stage: string;
   /** The directories of the copy's databases, relative to the data directory. */
   readonly databases: readonly string[];
-  /** The settings of the same names. */
-  readonly layout: { readonly exclude: readonly string[]; readonly databases: readonly string[] };
-  /** The name of this member, and the names and addresses of its host. */
-  readonly ownNames: readonly string[];
+  readonly layout: Omit<Layout, "dataDirectory">;
   readonly health: HealthCheck;
   /** A shell command that runs once the master is healthy. */
   readonly check?: string | undefined;
@@ -39,8 +37,6 @@ export interface DrillResult {
   readonly failure?: string | undefined;
   /** How the user's check has failed while the master was serving. */
   readonly checkFailure?: string | undefined;
-  /** A warning that the master may be ignoring a database, where the evidence is unclear. */
-  readonly doubt?: string | undefined;
   /** The databases whose `LOCK` the master held. */
   readonly opened: readonly string[];
   /** The last answer of the health check. */

@@ -2,6 +2,7 @@
 import { Document, isMap, isScalar, isSeq } from "yaml";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
 import { itemsOf, fieldsOf, isObject } from "../../base/text/json.ts";
+import { suggestPattern } from "../../replica/disk/database/declared-databases.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
 import { configSchema } from "../../runtime/config/config-schema.ts";
 import { formatDuration } from "../../runtime/config/units.ts";
@@ -12,7 +13,7 @@ type Settings = Readonly<Record<string, unknown>>;
 
 const COMMENT_COLUMNS = 94;
 /** Settings that have the same name and form in a resource. */
-const IN_SPEC = ["durability", "barrier", "restoreInPlace", "exclude", "health"];
+const IN_SPEC = ["durability", "barrier", "restoreInPlace", "exclude", "databases", "health"];
 const PEER_EXAMPLE = " peer:\n   address: 10.0.0.5:8399";
 
 /** Everything from which `metamaster init` builds its output. */
@@ -25,8 +26,9 @@ export interface Proposal {
 }
 
 /**
- * Returns the user's settings, completed with proxies, exclusions and a health check. The defaults
- * that protect the data are spelled out, so that the reader knows of them.
+ * Returns the user's settings, completed with proxies, exclusions, patterns for databases and a
+ * health check. The defaults that protect the data are spelled out, so that the reader knows of
+ * them.
  */
 function settingsOf({ given, observation, recommendation, proxies }: Proposal): Settings {
   const { health, exclude } = given;
@@ -35,6 +37,8 @@ function settingsOf({ given, observation, recommendation, proxies }: Proposal): 
     ...itemsOf(exclude),
     ...observation.exclusions.map(({ glob }) => glob),
   ];
+  const patterns = observation.lateDatabases.map(suggestPattern);
+  const databases = [...new Set([...itemsOf(given["databases"]), ...patterns])];
   const checks = { ...(!hasCheck && observation.health), ...(isObject(health) && health) };
   return {
     ...given,
@@ -43,6 +47,7 @@ function settingsOf({ given, observation, recommendation, proxies }: Proposal): 
     barrier: configSchema.shape.barrier.parse(given["barrier"]),
     restoreInPlace: configSchema.shape.restoreInPlace.parse(given["restoreInPlace"]),
     ...(excluded.length > 0 && { exclude: excluded }),
+    ...(databases.length > 0 && { databases }),
     ...(Object.keys(checks).length > 0 && { health: checks }),
   };
 }
@@ -61,6 +66,9 @@ function commentsOf({ recommendation: { reason, risks } }: Proposal): Record<str
     barrier: ["With `Standby`, a write is durable on two members' disks, or else in the bucket."],
     restoreInPlace: ["`Allow` permits an undo, which is safe unless the master has data nodes."],
     exclude: ["Not replicated. Remove a line if the master needs that file after a failover."],
+    databases: [
+      "The master may create and delete databases that match a pattern at any time. Remove a pattern if the master's paths are fixed, so that a wrong path is noticed.",
+    ],
     health: ["If this check fails, the master is restarted, or another member takes over."],
   };
 }

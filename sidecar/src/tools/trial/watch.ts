@@ -1,6 +1,6 @@
 import { chmodSync, existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, relative } from "node:path";
+import { basename, dirname, join, relative } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
@@ -25,6 +25,8 @@ import { writeListDirectoryOf } from "../../replica/ship/source/write-list.ts";
 import { DiagnosticFiles, type Exclusion } from "./diagnostic-files.ts";
 import { FileActivity, SAMPLE_MS } from "./file-activity.ts";
 import { LargeFiles } from "./large-files.ts";
+import { LateDatabases } from "./late-databases.ts";
+import { databasesIn, survey } from "./survey.ts";
 import { Listeners, type Port } from "./listeners.ts";
 import { hasTraffic, isMachineSpecific, localAddress } from "./recommendation.ts";
 import type { Behavior, Clients } from "./recommendation.ts";
@@ -59,8 +61,10 @@ export interface WatchDeps extends TrialDeps {
 
 /** Everything that `metamaster init` has learned about the master. */
 export interface Observation extends Behavior {
-  /** The databases' directories. Like the next two lists, relative to the data directory. */
+  /** The databases' directories. Like the next three lists, relative to the data directory. */
   readonly databases: readonly string[];
+  /** The databases for which the setting `databases` needs a pattern. See `LateDatabases`. */
+  readonly lateDatabases: readonly string[];
   readonly otherFiles: readonly string[];
   /** Files that are not replicated, such as symbolic links and files with unsupported names. */
   readonly skipped: readonly string[];
@@ -141,6 +145,7 @@ class Watch {
   readonly #activity: FileActivity;
   readonly #diagnostics: DiagnosticFiles;
   readonly #largeFiles: LargeFiles;
+  readonly #late: LateDatabases;
   readonly #listeners = new Listeners();
   readonly #outside = new Set<string>();
   /** The files that the master has synced. Of these, only pid files are suggested for `exclude`. */
@@ -154,6 +159,10 @@ class Watch {
     this.#config = config;
     this.#deps = deps;
     this.#trial = trial;
+    const files = survey(config.dataDirectory);
+    // A checkpoint has no IDENTITY, and the master is not expected to open it.
+    const existing = databasesIn(files).filter((path) => files.has(join(path, "IDENTITY")));
+    this.#late = new LateDatabases(existing);
     this.#diagnostics = new DiagnosticFiles(config.dataDirectory, config.exclude);
     this.#isReplicated = replicatedPaths(config.exclude);
     this.#activity = new FileActivity({
@@ -213,7 +222,8 @@ class Watch {
   async #sample(): Promise<void> {
     const pids = livingMembers(this.#trial.master.pid ?? -1);
     this.#listeners.sample(new Set(pids.flatMap(socketsOf)));
-    for (const pid of pids) await this.#sampleOpenFiles(pid);
+    const open: string[] = [];
+    for (const pid of pids) open.push(...(await this.#sampleOpenFiles(pid)));
 
     const exclusions = this.#diagnostics.find(this.#synced);
     if (!isDeepStrictEqual(exclusions, this.#exclusions)) {
@@ -223,6 +233,7 @@ class Watch {
 
     const { ports, hasClients } = this.#listeners;
     const traffic = { isListening: ports.length > 0, hasClients };
+    this.#late.sample(open, traffic);
     await this.#activity.sample(traffic, this.#deps.clock.monotonicMs());
     await this.#largeFiles.checkWriteLists(this.#activity.writes.files.map(({ path }) => path));
 
@@ -254,6 +265,7 @@ class Watch {
       port >= min && port <= max && !words.has(`${port}`);
 
     const directories = listing.found.map(({ path }) => path);
+    const databases = directories.map((path) => relative(dataDirectory, path) || ".");
     const inspection = await new MasterInspector({
       ...this.#deps,
       dataDirectory,
@@ -276,7 +288,8 @@ class Watch {
         ...tooLarge.map((path) => ({ path, reason: "TooLarge" }) as const),
       ],
       barriers: this.#trial.barriers,
-      databases: directories.map((path) => relative(dataDirectory, path) || "."),
+      databases,
+      lateDatabases: this.#late.paths(databases).filter((path) => this.#isReplicated(path, true)),
       otherFiles: listing.extraFiles.flatMap(({ path, stat }) =>
         stat.kind === "file" ? [path] : [],
       ),
@@ -294,11 +307,21 @@ class Watch {
     this.#notes.add(text);
   }
 
-  /** Records the files outside the data directory that the process has open for writing. */
-  async #sampleOpenFiles(pid: number): Promise<void> {
+  /**
+   * Records the files outside the data directory that the process has open for writing. Returns the
+   * databases inside it whose LOCK the process has open.
+   */
+  async #sampleOpenFiles(pid: number): Promise<string[]> {
+    const { dataDirectory } = this.#config;
+    const databases: string[] = [];
     for (const { path } of (await openFilesOf(pid))?.written ?? []) {
-      if (!isWithin(this.#config.dataDirectory, path)) this.#outside.add(path);
+      if (!isWithin(dataDirectory, path)) {
+        this.#outside.add(path);
+      } else if (basename(path) === "LOCK") {
+        databases.push(relative(dataDirectory, dirname(path)) || ".");
+      }
     }
+    return databases;
   }
 
   /**

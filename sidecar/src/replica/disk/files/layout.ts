@@ -21,6 +21,8 @@ export interface Layout {
   readonly exclude: readonly string[];
   /** Databases that must exist, in the order in which the master writes to them. Relative paths. */
   readonly databases: readonly string[];
+  /** Globs for the paths at which the master may create and delete databases at any time. */
+  readonly databasePatterns?: readonly string[];
 }
 
 /** Joins `directory` and a relative path. For "", it returns `directory` itself. */

@@ -27,16 +27,13 @@ const CLOSE_MS = 300;
 export class DatabaseInstance {
   readonly #location: DatabaseLocation;
   readonly #deps: DatabaseInstanceDeps;
-  readonly #linkPrefix: string;
   readonly #inodes = new Map<Name, bigint>();
   /** When a process was first and last seen to hold the LOCK although it was removed. */
   #held: { readonly firstMs: number; lastMs: number } | undefined;
 
-  /** The names of the hard links begin with `linkPrefix`, which no other instance may use. */
-  constructor(location: DatabaseLocation, deps: DatabaseInstanceDeps, linkPrefix = location.name) {
+  constructor(location: DatabaseLocation, deps: DatabaseInstanceDeps) {
     this.#location = location;
     this.#deps = deps;
-    this.#linkPrefix = linkPrefix;
   }
 
   /**
@@ -114,25 +111,6 @@ export class DatabaseInstance {
     return !wasLeftOpen && (await fs.stat(this.#linkOf("LOCK"))) !== undefined;
   }
 
-  /**
-   * Returns true if the recorded LOCK is no longer in the database's directory, and `detectRemoval`
-   * has never seen a process hold it after its removal. Also returns true if no LOCK was recorded.
-   */
-  async isLockGone(): Promise<boolean> {
-    return (
-      this.#held === undefined && !(this.#inodes.has("LOCK") && (await this.#isInPlace("LOCK")))
-    );
-  }
-
-  /**
-   * Returns true if the database was taken from its directory while a process had it open, and the
-   * process has not closed it right afterward. Records the time like `detectRemoval`.
-   */
-  async detectRemovalWhileOpen(): Promise<boolean> {
-    if ((await this.detectRemoval()) !== false || this.#held === undefined) return false;
-    return !(await this.#isInPlace("LOCK"));
-  }
-
   /** Returns true if this database's recorded LOCK file (the same inode) is now in `directory`. */
   async hasMovedTo(directory: string): Promise<boolean> {
     const stat = await this.#deps.fs.stat(`${directory}/LOCK`);
@@ -152,6 +130,6 @@ export class DatabaseInstance {
 
   /** Returns the file name of the sidecar's hard link to one of the database's files. */
   #linkName(name: Name, inode = 0n): string {
-    return `${this.#linkPrefix}.${name}.${inode}`;
+    return `${this.#location.name}.${name}.${inode}`;
   }
 }

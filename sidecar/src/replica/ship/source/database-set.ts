@@ -1,15 +1,10 @@
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName } from "../../../log/format/database-name.ts";
-import type { Draft } from "../../../log/log-types.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { ImageLayout } from "../../disk/files/image-layout.ts";
 import { below, type DatabaseLocation, type Layout } from "../../disk/files/layout.ts";
 import type { Cut } from "./cut.ts";
 import { ShippedDatabase, type ShippedDatabaseDeps } from "./shipped-database.ts";
-import {
-  databaseInstanceId,
-  type RemovedDatabases,
-} from "../../disk/database/removed-databases.ts";
 
 /**
  * How long the master must keep running after a removal to have survived it. An exit is noticed
@@ -21,13 +16,13 @@ export interface DatabaseSetDeps extends Omit<
   ShippedDatabaseDeps,
   "others" | "checkMasterSurvived" | "dataDirectory"
 > {
-  /** Decides whether the log keeps a deleted database for now. See `DatabaseUse.decideKeepInLog`. */
-  readonly decideKeepInLog: (database: ShippedDatabase, signal: AbortSignal) => Promise<boolean>;
+  /** Whether the log must keep this database even if it is gone from the disk. */
+  readonly keepsDatabase: (location: DatabaseLocation) => boolean;
 }
 
 /**
  * The databases that the primary ships: those that the log already has, and those that the master
- * creates. It also records which of them the master has removed.
+ * creates.
  */
 export class DatabaseSet {
   /** All databases. Each change creates a new array, so callers can compare it by identity. */
@@ -37,15 +32,6 @@ export class DatabaseSet {
   readonly #deps: DatabaseSetDeps;
   /** The monotonic time at which each database's removal was first seen, by name. */
   readonly #removedMs = new Map<string, number>();
-  /** The databases that the master has removed or replaced, until the bucket has that change. */
-  readonly removed = new Map<string, string>();
-  /** The names of the databases whose removal a cut has confirmed, and not only `findRemovals`. */
-  readonly #removedInCut = new Set<string>();
-  /**
-   * The databases that have left `all` while their removal is still in flight, by name. The master
-   * may create another database in the same directory, which `findRemovals` must record.
-   */
-  readonly #forgotten = new Map<string, ShippedDatabase>();
   #cut: Cut | undefined;
   #hasSeenAny = false;
 
@@ -83,7 +69,6 @@ export class DatabaseSet {
    * Starts tracking a database, creates the folder for its hard links, and returns the database.
    */
   async add(location: DatabaseLocation): Promise<ShippedDatabase> {
-    await this.#stopWatching(location.name);
     await this.#deps.links.addFolder(location.name);
     const database: ShippedDatabase = new ShippedDatabase(location, {
       ...this.#deps,
@@ -98,115 +83,20 @@ export class DatabaseSet {
   }
 
   /**
-   * Reads each database's MANIFEST up to the cut, and records which databases the master has
-   * removed or replaced. For a deleted database, it also decides whether the log keeps it for now.
-   * Throws the errors of `ShippedDatabase.follow` and `HistoryGuard.checkReplacement`.
+   * Reads each database's MANIFEST up to the cut, and finds out which databases the master has
+   * removed or replaced. Throws the errors of `ShippedDatabase.follow`.
    */
   async follow(cut: Cut, signal: AbortSignal): Promise<void> {
     this.#cut = cut;
     for (const database of this.all) {
       const part = cut.databases.get(database.name);
-      if (part?.manifest !== undefined) this.#removedMs.delete(database.name);
-      if (part !== undefined) await database.follow(part, signal);
-      if (this.removed.get(database.name)) await database.guard.checkReplacement();
-      if (database.isGone || database.isKeptInLog) {
-        database.keepInLog(await this.#deps.decideKeepInLog(database, signal));
-      }
+      if (part === undefined) continue;
+      if (part.manifest !== undefined) this.#removedMs.delete(database.name);
 
-      if (database.replaced && !database.isKeptInLog) {
-        await this.#noteRemoval(database);
-        this.#removedInCut.add(database.name);
-      } else if (!this.#removedInCut.has(database.name)) {
-        this.removed.delete(database.name);
-      }
+      const isKept = part.manifest === undefined && this.#deps.keepsDatabase(database.location);
+      if (isKept) database.keepInLog();
+      else await database.follow(part, signal);
     }
-  }
-
-  /**
-   * Takes over the removals that the last epoch has recorded but not shipped, and marks those
-   * databases as replaced. Skips a database whose directory holds a different instance by now. Call
-   * it after `prepare`.
-   */
-  async resumeRemovals(removed: RemovedDatabases): Promise<void> {
-    for (const database of this.all) {
-      const { name, location } = database;
-      const instance = removed.get(name);
-      if (
-        instance === undefined ||
-        instance !== (await databaseInstanceId(this.#deps.fs, location))
-      ) {
-        continue;
-      }
-
-      this.removed.set(name, instance);
-      this.#removedInCut.add(name);
-      await database.guard.rememberReplacement(instance, true);
-      await database.replace("was removed in the last epoch");
-    }
-  }
-
-  /**
-   * Updates `removed` from the disk, without taking a cut. Call it while shipping waits for the
-   * bucket, and so takes no cuts. Does nothing unless the master is running.
-   */
-  async findRemovals(): Promise<void> {
-    const forgotten = [...this.#forgotten.values()].filter(({ name }) => this.removed.has(name));
-    for (const database of [...this.all, ...forgotten]) {
-      const { name, guard, location } = database;
-      if (this.#deps.master() !== "Running") return;
-      if (this.#removedInCut.has(name) || (await guard.detectRemoval(this.removed.has(name)))) {
-        await this.#noteRemoval(database);
-      } else if (!database.replaced) {
-        // `detectRemoval` is also false once a cut has accepted the replacement and reset the guard.
-        // The record must stay in that case.
-        this.removed.delete(name);
-      }
-      if (this.#removedMs.has(name) && (await databaseInstanceId(this.#deps.fs, location)) !== "") {
-        this.#removedMs.delete(name);
-      }
-    }
-  }
-
-  /**
-   * Records the database in `removed`, together with the instance that its directory holds now.
-   * Does nothing if the master isn't running. A recorded replacement stays recorded until the
-   * master is known to have removed it too, because a replacement can be lost like any other
-   * database.
-   */
-  async #noteRemoval({ name, location, guard }: ShippedDatabase): Promise<void> {
-    const recorded = this.removed.get(name) ?? "";
-    const instance = await databaseInstanceId(this.#deps.fs, location);
-    const isNew = instance !== recorded;
-    if (isNew && recorded !== "" && !(await guard.detectRemovalOfReplacement())) return;
-    if (this.#deps.master() !== "Running") return;
-
-    this.removed.set(name, instance);
-    await guard.rememberReplacement(instance, isNew);
-  }
-
-  /**
-   * Records that the bucket has this entry. A database leaves `removed` once the bucket has the
-   * whole group of entries for its last removal or replacement.
-   */
-  recordStored({ operations, more }: Draft): void {
-    for (const operation of operations) this.#deps.shipped.recordStored(operation);
-    if (more) return;
-
-    for (const name of this.#removedInCut) {
-      if (this.#isRemovalUnstored(name)) continue;
-      this.#removedInCut.delete(name);
-      this.removed.delete(name);
-    }
-  }
-
-  /** Returns true if a removal or replacement of the database is in flight, or in no entry yet. */
-  #isRemovalUnstored(name: string): boolean {
-    const { shipped } = this.#deps;
-    if (shipped.isCurrentInFlight(name)) return true;
-
-    const database = this.get(name);
-    if (database === undefined || !database.replaced) return false;
-    return !database.isGone || shipped.filesOf(name).length > 0;
   }
 
   /**
@@ -215,10 +105,6 @@ export class DatabaseSet {
    */
   async forgetRemoved(): Promise<void> {
     const { links, shipped } = this.#deps;
-    for (const name of this.#forgotten.keys()) {
-      if (!this.removed.has(name)) await this.#stopWatching(name);
-    }
-
     for (const database of this.all) {
       const { name } = database;
       if (!database.isGone || shipped.filesOf(name).length > 0) continue;
@@ -231,15 +117,7 @@ export class DatabaseSet {
       this.#byName.delete(name);
       this.#removedMs.delete(name);
       this.all = this.all.filter((each) => each !== database);
-      this.#forgotten.set(name, database);
     }
-  }
-
-  /** Makes `findRemovals` ignore a forgotten database, and deletes the links that it has made. */
-  async #stopWatching(name: string): Promise<void> {
-    const database = this.#forgotten.get(name);
-    this.#forgotten.delete(name);
-    await database?.guard.close();
   }
 
   /**

@@ -1,7 +1,6 @@
 import { fileNameOf } from "../../../log/format/database-name.ts";
 import { updatesInPlace } from "../../../rocksdb/options-file.ts";
 import { readNewestOptions } from "../../disk/database/newest-options.ts";
-import { databaseInstanceId } from "../../disk/database/removed-databases.ts";
 import type { Damage } from "../../disk/known-damage.ts";
 import type { ManifestStat } from "./cut.ts";
 import { MISSING } from "../../disk/file-fault.ts";
@@ -39,8 +38,6 @@ export interface HistoryGuardDeps extends DatabaseInstanceDeps {
   readonly others: () => readonly { readonly path: string; readonly manifest: string }[];
   /** Checks whether the master is known to have survived the removal of this database. */
   readonly checkMasterSurvived: (database: string) => boolean;
-  /** Returns true if the other databases are large enough to hold the rows of this one. */
-  readonly mayHaveCopied: (database: string) => Promise<boolean>;
 }
 
 /**
@@ -57,11 +54,6 @@ export class HistoryGuard {
   readonly #deps: HistoryGuardDeps;
   readonly #floor = new SequenceFloor();
   readonly #instance: DatabaseInstance;
-  /**
-   * The database with which the master has replaced the one in the log. `#instance` moves on to a
-   * new database only in a cut, and no cuts are taken while shipping waits for the bucket.
-   */
-  readonly #replacement: DatabaseInstance;
   /** The `ManifestTracker.generation` of the last MANIFEST that has passed the checks. */
   #generation = 0;
   #manifestName = "";
@@ -76,8 +68,6 @@ export class HistoryGuard {
     this.#database = database;
     this.#deps = deps;
     this.#instance = new DatabaseInstance(database.location, deps);
-    const linkPrefix = `${database.location.name}@replacement`;
-    this.#replacement = new DatabaseInstance(database.location, deps, linkPrefix);
   }
 
   /**
@@ -149,7 +139,7 @@ export class HistoryGuard {
     const { logger } = this.#deps;
     const wasRemoved = (await this.#instance.detectRemoval()) === true || (await this.#wasMoved());
     if (!wasRemoved) throw this.noManifestError(MISSING);
-    if (!(await this.#checkRemovalIntended())) throw databaseGone(location);
+    if (!this.#deps.checkMasterSurvived(location.name)) throw databaseGone(location);
 
     logger.info(
       { database: location.name },
@@ -160,77 +150,12 @@ export class HistoryGuard {
   }
 
   /**
-   * Checks whether the master has removed the database on purpose, and may start the timers that
-   * this decision needs. It works without a cut, so it demands more evidence than `checkRemoved`:
-   * the old LOCK and MANIFEST must be gone too.
-   *
-   * Set `wasIntended` if an earlier call has returned true. It then only checks that the database
-   * has not come back.
+   * Records if a process still holds the database's LOCK although that was removed. Call it while
+   * no cuts are taken. A master that closes the database later would otherwise seem to have removed
+   * it on purpose.
    */
-  async detectRemoval(wasIntended: boolean): Promise<boolean> {
-    if (!(await this.#instance.detectRemoval()) || !(await this.#instance.isLockGone())) {
-      return false;
-    }
-
-    const { name, inode } = this.#database.manifest.position;
-    const stat = await this.#deps.fs.stat(`${this.#database.location.path}/${name}`);
-    return String(stat?.inode) !== inode && (wasIntended || (await this.#checkRemovalIntended()));
-  }
-
-  /**
-   * Records the IDENTITY and LOCK of the replacement that `instanceId` names, for
-   * `detectRemovalOfReplacement`. Records nothing until the replacement has an IDENTITY: a copy
-   * gets one only when the master opens it. Set `isNew` to forget an earlier replacement.
-   */
-  async rememberReplacement(instanceId: string, isNew: boolean): Promise<void> {
-    const { fs } = this.#deps;
-    const { location } = this.#database;
-    if (isNew) await this.#replacement.forget();
-    await this.#replacement.remember(
-      async () =>
-        (await fs.stat(`${location.path}/IDENTITY`)) !== undefined &&
-        (await databaseInstanceId(fs, location)) === instanceId,
-    );
-  }
-
-  /**
-   * Like `detectRemoval`, but for the replacement that `rememberReplacement` was last called for.
-   * If that replacement had no IDENTITY yet, it was never open, so its removal needs no evidence
-   * from its LOCK.
-   */
-  async detectRemovalOfReplacement(): Promise<boolean> {
-    const wasRemoved = (await this.#replacement.detectRemoval()) ?? true;
-    if (!wasRemoved || !(await this.#replacement.isLockGone())) return false;
-
-    // A master that has the next database open has survived, even if no cut has seen that database.
-    const isOpenAgain = this.#deps.isLocked(`${this.#database.location.path}/LOCK`);
-    return await this.#checkRemovalIntended(isOpenAgain);
-  }
-
-  /**
-   * Throws `DamageFound` if another program has taken the replacement away while the master had it
-   * open. The other checks can miss that, because they are about the database that the log has.
-   */
-  async checkReplacement(): Promise<void> {
-    if (!(await this.#replacement.detectRemovalWhileOpen())) return;
-    for (const { path } of this.#deps.others()) {
-      if (await this.#replacement.hasMovedTo(path)) return;
-    }
-    throw databaseGone(this.#database.location);
-  }
-
-  /**
-   * Returns whether the master is known to have removed its database on purpose. That requires
-   * `checkMasterSurvived`, which is false if the master has died, and while a timer that it may
-   * start is still running. A caller with other evidence sets `hasSurvived` to skip that check.
-   * Also false if a starting master has removed the only copy of the rows.
-   */
-  async #checkRemovalIntended(hasSurvived = false): Promise<boolean> {
-    const { name } = this.#database.location;
-    if (this.#isStarting && this.#isOnlyCopyOfRows() && !(await this.#deps.mayHaveCopied(name))) {
-      return false;
-    }
-    return hasSurvived || this.#deps.checkMasterSurvived(name);
+  async watchLock(): Promise<void> {
+    await this.#instance.detectRemoval();
   }
 
   /**
@@ -321,7 +246,6 @@ export class HistoryGuard {
   /** Deletes the guard's hard links to the database's IDENTITY and LOCK. */
   async close(): Promise<void> {
     await this.#instance.forget();
-    await this.#replacement.forget();
   }
 
   /**

@@ -295,6 +295,7 @@ export class ManifestTracker {
     if (this.wholeEnd !== known.end) {
       this.restart();
       await this.follow({ ...stat, size: known.end }, undefined, signal);
+      this.#foundBytes = stat.size;
     }
     if (!isDeepStrictEqual(this.position, known)) return false;
 

@@ -13,11 +13,10 @@ import type { ManifestPositions } from "../../disk/database/covered-manifests.ts
 import type { ChangingFile, Cut, DatabaseCut } from "./cut.ts";
 import { DatabaseActivity } from "./database-activity.ts";
 import { DatabaseSet, type DatabaseSetDeps } from "./database-set.ts";
-import { DatabaseUse, type DatabaseUseDeps } from "./database-use.ts";
+import { InheritedDatabases } from "./inherited-databases.ts";
 import type { ShippedDatabase } from "./shipped-database.ts";
 import { ShippedExtraFiles, type UnprotectedFile } from "./shipped-extra-files.ts";
 import { CutTaker } from "./take-cut.ts";
-import type { RemovedDatabases } from "../../disk/database/removed-databases.ts";
 import type { Identities } from "../../disk/local-state.ts";
 
 /**
@@ -36,27 +35,16 @@ export interface DependentChanges {
   readonly extraFiles: boolean;
 }
 
-/** What this member's last epoch has recorded about a disk that is ahead of the log. */
-export interface LastEpoch {
-  /** How much of each MANIFEST the log covers. */
-  readonly manifests: ManifestPositions;
-  readonly removed: RemovedDatabases;
-}
-
 /** The settings that `MasterFiles` needs. `ShipConfig` describes them. */
 export interface MasterFilesConfig {
   readonly layout: Layout;
   readonly chunkBytes: number;
   readonly writeListDirectory?: string | undefined;
+  readonly onlyClientsWait?: boolean;
 }
 
-export interface MasterFilesDeps
-  extends
-    Omit<DatabaseSetDeps, "mayHaveCopied" | "decideKeepInLog">,
-    Pick<DatabaseUseDeps, "ownNames" | "mayHaveClient"> {
+export interface MasterFilesDeps extends Omit<DatabaseSetDeps, "keepsDatabase"> {
   readonly identities: Identities;
-  /** Waits until a cut with a substitute database may be shipped, and rejects if it must not be. */
-  readonly untilWritesCount: (signal: AbortSignal) => Promise<void>;
 }
 
 /**
@@ -67,7 +55,7 @@ export interface MasterFilesDeps
 export class MasterFiles {
   readonly extraFiles: ShippedExtraFiles;
   readonly activity: DatabaseActivity;
-  readonly use: DatabaseUse;
+  readonly inherited: InheritedDatabases;
   readonly #layout: Layout;
   readonly #deps: MasterFilesDeps;
   readonly #databases: DatabaseSet;
@@ -78,24 +66,24 @@ export class MasterFiles {
   #isPrepared = false;
 
   constructor(config: MasterFilesConfig, deps: MasterFilesDeps) {
-    const { layout, chunkBytes, writeListDirectory } = config;
+    const { layout, chunkBytes, writeListDirectory, onlyClientsWait = false } = config;
     this.#layout = layout;
     this.#deps = deps;
     this.#databases = new DatabaseSet(layout, {
       ...deps,
-      mayHaveCopied: (name) => this.use.mayHaveCopied(name),
-      decideKeepInLog: (database, signal) => this.use.decideKeepInLog(database, signal),
+      keepsDatabase: (location) => this.inherited.keepsDatabase(location),
     });
     this.extraFiles = new ShippedExtraFiles({
       ...deps,
       chunkBytes,
       writeListDirectory,
       dataDirectory: layout.dataDirectory,
-      keepsInLog: (path) => this.use.keepsInLog(path),
+      keepsInLog: (path) => this.inherited.keepsExtraFile(path),
     });
     this.activity = new DatabaseActivity({ ...deps, databases: () => this.databases });
-    this.use = new DatabaseUse(layout, {
+    this.inherited = new InheritedDatabases(layout, {
       ...deps,
+      onlyClientsWait,
       databases: () =>
         this.databases.filter(({ isGone }) => !isGone).map(({ location }) => location),
       list: () => this.#list(),
@@ -113,18 +101,6 @@ export class MasterFiles {
   /** Returns all tracked databases, including those whose removal is still being shipped. */
   get databases(): readonly ShippedDatabase[] {
     return this.#databases.all;
-  }
-
-  /**
-   * Returns the databases that the master has removed or replaced, but the bucket may still have.
-   */
-  get removedDatabases(): RemovedDatabases {
-    return this.#databases.removed;
-  }
-
-  /** Updates `removedDatabases` from the disk, for times when shipping waits for the bucket. */
-  findRemovals(): Promise<void> {
-    return this.#databases.findRemovals();
   }
 
   /**
@@ -178,17 +154,16 @@ export class MasterFiles {
   /**
    * Initializes the tracking of all files from a disk that is ahead of the log, before the master
    * starts. Returns true if there are databases and the log lacks only WAL of them, so that no
-   * checkpoint must come first. Throws the errors of `takeCut`.
+   * checkpoint must come first. `manifests` is how much of each MANIFEST the log covered in the
+   * last epoch. Throws the errors of `takeCut`.
    */
   async resume(
     { sequences }: ImageState,
-    { manifests, removed }: LastEpoch,
+    manifests: ManifestPositions,
     signal: AbortSignal,
   ): Promise<boolean> {
     await this.prepare();
     await this.extraFiles.begin(false);
-    await this.#databases.resumeRemovals(removed);
-    if (this.removedDatabases.size > 0) return false;
 
     for (const database of this.databases) {
       const last = sequences.get(database.name);
@@ -247,16 +222,13 @@ export class MasterFiles {
   }
 
   /**
-   * Measures all files at one instant. If the master seems to use a new database instead of the
-   * replicated one, waits until the member allows shipping, and rejects if the member forbids it.
+   * Measures all files at one instant. Waits while the master breaks the rule for new and deleted
+   * databases, and throws `DatabaseIgnored` if it is stopped for that.
    */
   async #takeShippableCut(signal: AbortSignal): Promise<Cut> {
     for (;;) {
       const cut = await this.#cuts.take(signal);
-      if (this.use.substitute === undefined) return cut;
-      await this.#deps.untilWritesCount(signal);
-      // Otherwise the new database was admitted, and the next cut has it as a database.
-      if (this.use.substitute !== undefined) return cut;
+      if (!(await this.inherited.waitWhileHeld(signal))) return cut;
     }
   }
 
@@ -264,7 +236,7 @@ export class MasterFiles {
    * Returns true if the disk holds exactly what this cut has measured. It compares only file
    * metadata, which takes microseconds, and returns false if it can't be certain or if there are
    * too many files. Databases only grow, but extra files may have changed and changed back. If it
-   * lists the data directory, it passes any new database to `DatabaseUse.admit`.
+   * lists the data directory, it passes any new database to `InheritedDatabases.admit`.
    */
   async isUnchanged(cut: Cut): Promise<boolean> {
     // Besides its WALs, each database has three things to check: directory, CURRENT and MANIFEST.
@@ -278,7 +250,7 @@ export class MasterFiles {
 
     const { extraFiles, crashDumps, found, problem } = await this.#list();
     if (found.length > 0 || problem !== undefined) return false;
-    if (this.use.substitute !== undefined) return false;
+    if (this.inherited.violation !== undefined) return false;
     if (!isDeepStrictEqual(crashDumps, this.#crashDumps)) return false;
     return sameListing(cut.extraFiles, extraFiles) && this.extraFiles.isCurrent(extraFiles);
   }
@@ -384,11 +356,10 @@ export class MasterFiles {
   }
 
   /**
-   * Records that the bucket has this entry: advances the durable size of its WALs, and forgets the
-   * database removals that it completes. Returns the number of WAL bytes that became durable.
+   * Records that the bucket has this entry: advances the durable size of its WALs. Returns the
+   * number of WAL bytes that became durable.
    */
   recordStored(draft: Draft): number {
-    this.#databases.recordStored(draft);
     let bytes = 0;
     for (const operation of draft.operations) {
       if (operation.type !== "append") continue;
@@ -426,12 +397,12 @@ export class MasterFiles {
     });
   }
 
-  /** Lists the data directory, and passes each new database to `DatabaseUse.admit`. */
+  /** Lists the data directory, and passes each new database to `InheritedDatabases.admit`. */
   #list(): Promise<DataListing> {
     const known = this.databases.map(({ location }) => location);
     return this.#directory.list(known, {
       isLocked: this.#deps.isLocked,
-      admit: (database) => this.use.admit(database),
+      admit: (database) => this.inherited.admit(database),
     });
   }
 

@@ -409,11 +409,13 @@ export class ShippedDatabase implements CutDatabase {
     const shipped = this.replaced ? undefined : this.shippedManifest();
     if (manifest === undefined) {
       if (shipped !== undefined) await this.guard.checkRemoved();
-      if (!this.isGone) await this.replace("was removed");
+      if (!this.isGone || this.isKeptInLog) await this.replace("was removed");
       this.isGone = true;
+      this.isKeptInLog = false;
       return;
     }
     this.isGone = false;
+    this.isKeptInLog = false;
 
     if (await this.guard.detectReplacedFile(manifest)) return await this.replace();
     if (shipped === undefined && this.#mayHaveWalOfEarlierDatabase()) {
@@ -612,7 +614,7 @@ export class ShippedDatabase implements CutDatabase {
     const name = file.slice(file.indexOf("/") + 1);
     const parsed = parseFileName(name);
     const { minLogNumberToKeep } = this.manifest.state;
-    if (this.replaced) return false;
+    if (this.replaced || this.isGone) return false;
     if (parsed?.type === "options") return !this.hasNewOptions;
     // Before RocksDB 7.1, the MANIFEST records `minLogNumberToKeep` only with two-phase commit.
     if (parsed?.type === "wal") {
@@ -679,14 +681,12 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /**
-   * Sets whether the log keeps this deleted database for now. A change to false requires a
-   * checkpoint, so that the removal is shipped before any more WAL.
+   * Records that a cut has found no database here, but that the log keeps it. Call it in place of
+   * `follow`. A later `follow` judges whatever the directory holds by then.
    */
-  keepInLog(isKept: boolean): void {
-    if (this.isKeptInLog && !isKept) {
-      this.#deps.requireCheckpoint({ reason: "Reopen", message: `${this.name} was removed` });
-    }
-    this.isKeptInLog = isKept;
+  keepInLog(): void {
+    this.isGone = true;
+    this.isKeptInLog = true;
   }
 
   /**

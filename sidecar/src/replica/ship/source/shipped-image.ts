@@ -44,8 +44,6 @@ export class ShippedImage {
   readonly #byDatabase = new Map<string, Set<ImagePath>>();
   /** Keys of the objects that the image refers to, by digest, with the number of files. */
   readonly #keys = new Map<Digest, { readonly key: string; users: number }>();
-  /** The CURRENT files that the operations in flight write or remove, oldest first. */
-  readonly #currentsInFlight: ImagePath[] = [];
 
   constructor(image: ImageState) {
     for (const [path, file] of image.files) {
@@ -104,27 +102,8 @@ export class ShippedImage {
     return this.#keys.get(sha256)?.key;
   }
 
-  /**
-   * Returns true if an entry in flight writes or removes this database's CURRENT. Each group of
-   * entries that removes or replaces a database does that.
-   */
-  isCurrentInFlight(database: string): boolean {
-    return this.#currentsInFlight.includes(`${database}/CURRENT`);
-  }
-
-  /** Records that the bucket has this operation. Call it in the same order as `apply`. */
-  recordStored(operation: Operation): void {
-    if ("file" in operation && operation.file === this.#currentsInFlight[0]) {
-      this.#currentsInFlight.shift();
-    }
-  }
-
   /** Applies an operation to this in-memory list of files. Ignores those that change no file. */
   apply(operation: Operation): void {
-    if ("file" in operation && operation.file === `${databaseOf(operation.file)}/CURRENT`) {
-      this.#currentsInFlight.push(operation.file);
-    }
-
     switch (operation.type) {
       case "append":
         this.#set(operation.file, {

@@ -18,9 +18,6 @@ export function diskDeps(
   | "onDiffers"
   | "isLocked"
   | "problems"
-  | "ownNames"
-  | "mayHaveClient"
-  | "untilWritesCount"
   | "quarantine"
 > {
   return {
@@ -29,9 +26,6 @@ export function diskDeps(
     damage: new KnownDamage(logger),
     manifests: new ParsedManifests(fs),
     problems: testProblems(logger),
-    ownNames: () => [],
-    mayHaveClient: async () => true,
-    untilWritesCount: async () => undefined,
     quarantine: async () => undefined,
     onDiffers: () => undefined,
     isLocked: (path) => !path.includes("/.metamaster/"),

@@ -48,8 +48,6 @@ export class Bench {
   readonly differing: string[] = [];
   /** The master has a database open whose directory was removed. */
   isLocked = false;
-  /** False: the master is still starting, so none of its writes can come from a client. */
-  mayHaveClient = true;
   /** LOCK files in the data directory that the master doesn't hold. */
   readonly closed = new Set<string>();
   readonly directory: string;
@@ -224,7 +222,6 @@ export class Bench {
       ...(state && { state }),
       problems: this.problems,
       damage: this.damage,
-      mayHaveClient: async () => this.mayHaveClient,
       onDiffers: (file) => void this.differing.push(file),
       isLocked: (path) => (path.includes("/.metamaster/") ? this.isLocked : !this.closed.has(path)),
       fs: this.fs,

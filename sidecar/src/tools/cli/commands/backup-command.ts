@@ -1,5 +1,6 @@
 import { checkNoBackups } from "../../../runtime/app/founding.ts";
 import { backupSettings, openBackupPrefix } from "../../../runtime/app/open-backups.ts";
+import { layoutOf } from "../../../runtime/app/layer-config.ts";
 import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import { isBackupName } from "../../../bucket/backup-name.ts";
@@ -37,7 +38,7 @@ export async function backupCreateCommand(
 
   const { config } = await context.config();
   const { system, logger, signal } = context;
-  const { dataDirectory, databases } = config;
+  const { dataDirectory, databases } = layoutOf(config);
   const startMs = system.clock.monotonicMs();
   return await withPrefix(context, async (prefix) => {
     const history = await openHistory(config, system, logger, signal).catch(

@@ -43,6 +43,8 @@ interface Report extends DrillResult {
    * on this machine.
    */
   readonly missing: readonly MissingFile[] | undefined;
+  /** A warning that the path of a database seems to depend on the machine. */
+  readonly doubt: string | undefined;
 }
 
 /**
@@ -62,7 +64,6 @@ export async function drillCommand(
 
   const { config } = await context.config();
   const { dataDirectory, member, cluster, exclude, health } = config;
-  const ownNames = [member, ...hostNames()];
   const before = survey(dataDirectory);
   const scratch = makeScratch(realPath(options.scratch), dataDirectory, before);
   try {
@@ -94,7 +95,6 @@ export async function drillCommand(
         stage,
         databases,
         layout: layoutOf(config),
-        ownNames,
         health: healthCheckOf(config),
         check: options.check,
         healthTimeoutMs: health.timeout,
@@ -105,7 +105,7 @@ export async function drillCommand(
 
     // Only a drill on another machine would show whether a database's path depends on the machine's
     // name, so warn if the path contains it.
-    const doubt = result.doubt ?? ownNameWarning(result.opened, ownNames);
+    const doubt = ownNameWarning(result.opened, [member, ...hostNames()]);
     const report: Report = { slot, databases, missing, ...result, doubt };
     context.console.result(report, () =>
       reportText(report, options, healthCheckOf(config).type !== "None"),

@@ -1,15 +1,12 @@
 import { withDeadline } from "../../../base/concurrency/deadline.ts";
-import { messageOf, messageWithHint } from "../../../base/errors.ts";
-import { hostNames } from "../../../base/system/host-names.ts";
-import { inspectCopy } from "../../../replica/disk/database/substitute-in-copy.ts";
-import { databaseIgnored } from "../../../replica/disk/database/substitute-rule.ts";
+import { messageOf } from "../../../base/errors.ts";
 import { layoutOf } from "../../../runtime/app/layer-config.ts";
 import {
   checkOfProbe,
   healthProbe,
   type NetworkProbe,
 } from "../../../runtime/master/health-probes.ts";
-import { findLastingSubstitute } from "../../trial/lasting-substitute.ts";
+import { findLastingError, inspectCopy } from "../../trial/copy-databases.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 
@@ -24,7 +21,7 @@ const PROBE_MS_MAX = 10_000;
 /**
  * Checks in the pod of a drill that the running master uses the restored databases, and returns the
  * exit code. Throws `DatabaseIgnored` if the master serves a new database instead. It only prints a
- * note if that is unclear, or if the master opens no database within 30 s.
+ * note if the master opens no database within 30 s.
  *
  * It first waits for the probes in the setting `probes`, which the kubelet can't send to an
  * isolated pod. The Job's deadline limits that wait.
@@ -33,12 +30,11 @@ export async function drillDatabasesCommand(context: CommandContext): Promise<nu
   const { system, signal, console } = context;
   const { config } = await context.config();
   const layout = layoutOf(config);
-  const ownNames = hostNames();
   for (const { port, ...probe } of config.probes) {
     if (port !== undefined) await untilProbePasses(context, { ...probe, port });
   }
 
-  for (let seconds = 0; !(await inspectCopy(system, layout, ownNames)).hasOpenedAny; seconds++) {
+  for (let seconds = 0; !(await inspectCopy(system, layout)).hasOpenedAny; seconds++) {
     if (seconds >= OPEN_SECONDS) {
       console.note(
         "The master has opened no database yet. Let the drill's check read a known row.",
@@ -48,11 +44,8 @@ export async function drillDatabasesCommand(context: CommandContext): Promise<nu
     await system.clock.sleep(1000, signal);
   }
 
-  const substitute = await findLastingSubstitute(system, layout, ownNames);
-  if (substitute === undefined) return exitCodes.ok.code;
-  const error = databaseIgnored(layout.dataDirectory, substitute);
-  if (substitute.evidence !== "Unclear") throw error;
-  console.note(messageWithHint(error));
+  const error = await findLastingError(system, layout);
+  if (error !== undefined) throw error;
   return exitCodes.ok.code;
 }
 

@@ -7,6 +7,7 @@ import { LocalFolders } from "../../../replica/disk/files/local-folders.ts";
 import { restoreForMaster } from "../../../replica/restore/restore.ts";
 import type { RestoreTarget } from "../../../replica/restore/restore-target.ts";
 import { StateStore } from "../../../replica/disk/local-state.ts";
+import { layoutOf } from "../../../runtime/app/layer-config.ts";
 import { openRestoreSource } from "../../../runtime/app/open-backups.ts";
 import { replicaDeps } from "../../../runtime/app/open-history.ts";
 import type { ReplicaDeps } from "../../../replica/disk/replica-deps.ts";
@@ -108,7 +109,7 @@ export async function restoreCommand(
       const newer = await newerWritesText(replica.reader, image.position.slot, signal);
       if (newer !== undefined) logger.warn({}, newer);
     }
-    const missing = config.databases.filter(
+    const missing = layoutOf(config).databases.filter(
       (path) => !databases.some(({ name }) => name === databaseName(path)),
     );
     // Only the newest state must have all databases. An earlier one may predate their creation.

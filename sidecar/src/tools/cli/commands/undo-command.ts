@@ -9,6 +9,7 @@
 import { GOING_BACK_WARNING, withWarning } from "../../../../../api/src/going-back.ts";
 import { hasCode, isKind, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import { openBackupPrefix } from "../../../runtime/app/open-backups.ts";
+import { layoutOf } from "../../../runtime/app/layer-config.ts";
 import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
 import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
 import { MemberClient, memberEndpoint } from "../../../runtime/http/member-client.ts";
@@ -99,9 +100,7 @@ export async function undoCommand(context: CommandContext, options: UndoOptions)
   const progress = context.progress();
   const history = await openHistory(config, system, logger, signal);
   try {
-    const { dataDirectory, exclude, databases } = config;
-    const layout = { dataDirectory, exclude, databases };
-    const replica = replicaDeps(history, layout, { system, logger, progress });
+    const replica = replicaDeps(history, layoutOf(config), { system, logger, progress });
     const timeoutMs = options.timeout * 1000;
     const { snapshots } = history;
     const undoing = {
