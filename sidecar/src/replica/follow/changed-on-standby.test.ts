@@ -25,6 +25,7 @@ beforeEach(async () => {
   ({ member: primary } = await world.primary());
   writeFileSync(`${primary.directory}/small`, "content");
   writeFileSync(`${primary.directory}/large`, randomBytes(6 * MIB));
+  writeFileSync(`${primary.directory}/000099.sst`, randomBytes(6 * MIB));
   await primary.checkpoint();
   standby = world.member("b", { exclude: ["own"] });
   await standby.follow();
@@ -54,6 +55,12 @@ function change(name: string): void {
   utimesSync(`${standby.directory}/${name}`, 1000, 1000);
 }
 
+/** Puts another file of the same size in the place of a large file on the standby. */
+function replace(name: string): void {
+  writeFileSync(`${world.root}/next`, randomBytes(6 * MIB));
+  renameSync(`${world.root}/next`, `${standby.directory}/${name}`);
+}
+
 /** Lets the standby apply a change of the primary to another part of the large file. */
 async function patch(): Promise<void> {
   flip(`${primary.directory}/large`, 5 * MIB);
@@ -80,10 +87,8 @@ test.each(["notes.txt", "notes/deep/rows.txt", "db/notes.txt", "other/CURRENT"])
 const changes: Readonly<Record<string, readonly (() => unknown)[]>> = {
   "a small file is changed": [() => change("small")],
   "a large file is changed": [() => change("large")],
-  "a large file is replaced": [
-    () => writeFileSync(`${world.root}/next`, randomBytes(6 * MIB)),
-    () => renameSync(`${world.root}/next`, `${standby.directory}/large`),
-  ],
+  "a large file is replaced": [() => replace("large")],
+  "a table outside the databases is replaced": [() => replace("000099.sst")],
   "a large file is changed before a patch": [() => change("large"), patch],
   "a large file is changed after a patch": [patch, () => change("large")],
   "a large file is changed between two patches": [patch, () => change("large"), patch],
