@@ -168,8 +168,6 @@ export class SimulatedMember {
       election: (election) => bug.election?.(election, this.#bugDeps) ?? election,
       tail: (tail) => tailChecker.watched(name, bug.tail?.(tail, this.#bugDeps) ?? tail),
       probe: () => this.#probe(),
-      // The simulated store never loses its fence, and `FenceCheck` has its own tests.
-      fenceBucket: ({ url }) => ({ url, putIfAbsent: async () => "exists" }),
       clone: (real) => async (deps, signal) => {
         await (bug.copyState?.(real) ?? real)(deps, signal);
         const { fs, folders } = deps.replica;

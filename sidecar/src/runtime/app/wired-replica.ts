@@ -78,7 +78,7 @@ export class WiredReplica {
     this.#segments = new SegmentWriter(config.segmentSlots);
     this.#sizer = new EntrySizer(config.member.leaseMs);
     this.fence = new FenceCheck({
-      bucket: wrapped(wiring, "fenceBucket", history.store.hedged),
+      bucket: history.store.hedged,
       clock: system.clock,
       logger: wiring.logger,
       deadlineMs: config.put.tryMs,

@@ -1,7 +1,6 @@
 import type { Logger } from "../../base/logger.ts";
 import type { PeerNetwork } from "../../base/peer-network.ts";
 import type { Problems } from "../../base/problems.ts";
-import type { FenceCheckDeps } from "../../bucket/fence-check.ts";
 import type { Tail } from "../../member/successor/tail.ts";
 import type { Election } from "../../member/election/election.ts";
 import type { LeaseElectionDeps } from "../../member/election/lease-election.ts";
@@ -77,7 +76,6 @@ interface Parts {
   readonly election: Election;
   readonly tail: Tail;
   readonly probe: ConformanceCheckDeps["probe"];
-  readonly fenceBucket: FenceCheckDeps["bucket"];
   readonly clone: typeof clone;
   readonly connect: (signal: AbortSignal) => Promise<ConnectedBucket>;
   readonly writerDeps: LogWriterDeps;
