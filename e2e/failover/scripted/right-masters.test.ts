@@ -1,7 +1,6 @@
 import { execFile } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { expect, jest, test } from "@jest/globals";
 import { parse } from "yaml";
@@ -84,15 +83,20 @@ test("`init` writes the pattern with which a master opens its shards on demand",
   const member = await ScriptedMember.create(cluster, "alpha", { durability: "OnSync" });
   const file = join(cluster.root, "proposed.yaml");
   const places = ["--data", member.data, "--bucket", `file://${cluster.root}/bucket`];
-  const flags = ["--config", file, ...places, "--duration", "6s", "--set", "durability=OnSync"];
+  const flags = ["--config", file, ...places, "--duration", "2m"];
   const init = promisify(execFile)(
     process.execPath,
     [METAMASTER, "init", ...flags, "--", ...member.command("open:meta")],
     { env: { ...process.env, ...member.environment } },
   );
-  await until("the master serves", async () => (await tryPut(member.clientUrl, "a", "1")) === 200);
-  await sleep(1000);
+  let output = "";
+  init.child.stderr?.on("data", (text) => (output += text));
+  await until("init has seen writes", async () => {
+    await tryPut(member.clientUrl, "row", "1");
+    return output.includes("Writes are arriving");
+  });
   for (const shard of [1, 2]) await put(`${member.clientUrl}/shards/${shard}`, "row", "1");
+  init.child.kill("SIGINT");
   await init;
   expect(parse(readFileSync(file, "utf8")).databases).toEqual(["shards/*"]);
 });
