@@ -28,6 +28,8 @@ export interface ScriptedOptions extends Partial<MemberOptions> {
 export class ScriptedMember extends MemberProcess {
   /** Where clients reach the master. With `OnReply`, that is the proxy. */
   clientUrl = "";
+  /** The master's own URL, which leads around the proxy. */
+  directUrl = "";
   #master: readonly string[] = [];
 
   /** Adds a member to the cluster. The test starts it. */
@@ -56,6 +58,7 @@ export class ScriptedMember extends MemberProcess {
     const script = join(import.meta.dirname, "scripted_master.py");
     member.#master = ["python3", script, member.data, `${port}`, durability];
     member.clientUrl = `http://127.0.0.1:${clientPort}`;
+    member.directUrl = `http://127.0.0.1:${port}`;
     cluster.add(member);
     return member;
   }

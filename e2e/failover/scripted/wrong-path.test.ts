@@ -1,10 +1,11 @@
+import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { expect, jest, test } from "@jest/globals";
 import { hostNames } from "../../../sidecar/src/base/system/host-names.ts";
-import { listKeys, tryPut } from "../../cli/key-value.ts";
+import { listKeys, put, tryPut } from "../../cli/key-value.ts";
 import { TestCluster } from "../../cli/test-cluster.ts";
 import { variants } from "../../tools/all-tests.ts";
 import { slowTest } from "../../tools/slow-test.ts";
@@ -176,6 +177,32 @@ for (const durability of DURABILITIES) {
     await next.untilProblem("Takeover", "DatabaseIgnored", /mta, but not.*`databases: \["\*"\]`/);
   });
 }
+
+test("a wrong path is refused if the master opens it only for a moment", async () => {
+  const options = { durability: "OnReply" } as const;
+  const { first, next } = await startPair(cluster, options, "open:meta", "listen");
+  await first.stop();
+  await next.untilServing();
+  // The sidecar sees the database only after the master has closed it.
+  next.signal("SIGSTOP");
+  try {
+    await fetch(`${next.directUrl}/run/open:mta,write,close`);
+  } finally {
+    next.signal("SIGCONT");
+  }
+  await expect(fetch(next.clientUrl)).rejects.toThrow();
+  await next.untilProblem("Takeover", "DatabaseIgnored", /mta, but not/);
+});
+
+slowTest("a person's copy of a database doesn't stop a master with an unopened one", async () => {
+  const steps = ["open:spare open:meta", "open:meta"] as const;
+  const { first, next } = await startPair(cluster, { durability: "OnReply" }, ...steps);
+  await first.stop();
+  await next.untilServing();
+  execFileSync("cp", ["-r", "meta", "meta.bak"], { cwd: next.data });
+  await put(next.clientUrl, "later", "1");
+  expect(await next.problems()).toEqual([]);
+});
 
 slowTest("a master that renames the folder of the last primary serves", async () => {
   const steps = ["open:meta-0", "move:meta-0:meta-1 open:meta-1"] as const;

@@ -3,7 +3,9 @@
  *
  * A correct master may break the rule for a moment: it may create a database first and open its
  * older ones next, or delete a database to restore it from a snapshot. So it gets a grace period.
- * That begins only once somebody is kept waiting, because a start may take many minutes.
+ * That begins only once somebody is kept waiting, because a start may take many minutes. With
+ * `OnSync`, a master can't use it to open older databases, because creating one waits for a
+ * barrier.
  */
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import { withDeadline } from "../../base/concurrency/deadline.ts";

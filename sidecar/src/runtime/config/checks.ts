@@ -183,7 +183,7 @@ function databaseIssues(
     const issue = (message: string): PlainIssue[] => [{ path: ["databases", index], message }];
     const fault = isGlob(path) ? globFault(path) : undefined;
     if (fault !== undefined) return issue(`"${path}": ${fault}`);
-    if (path.split("/").some((name) => ["", ".", ".."].includes(name))) {
+    if (!isGlob(path) && path.split("/").some((name) => ["", ".", ".."].includes(name))) {
       return issue(`expected a plain path below dataDirectory, like "store/db", found "${path}"`);
     }
     if (isExcluded(path)) return issue(`"${path}" is excluded`);

@@ -130,7 +130,7 @@ export function statusExitCode(status: Fields): number {
     firstError(problemsOf(status)) !== undefined ||
     successorError(status) !== undefined;
   if (hasError || !isWorking(status)) return exitCodes.notWorking.code;
-  // Other warnings leave the exit code at 0, but this master may be serving without its data.
+
   const isLacking =
     clusterProblemRow(status) !== undefined || backupRows(status)[0]?.[0] === "BACKUP";
   return isLacking ? exitCodes.noStandby.code : exitCodes.ok.code;

@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { LateDatabases } from "./late-databases.ts";
+import { LateDatabases, patternsFor } from "./late-databases.ts";
 
 const list = (text: string): string[] => text.split(" ").filter(Boolean);
 
@@ -18,4 +18,10 @@ test.each([
   databases.sample(list(`${atStart} ${later}`), { isListening: true, hasClients: true });
   const found = [...new Set(list(`${existing} ${atStart} ${later}`))];
   expect(databases.paths(found)).toEqual(list(wanted));
+});
+
+test("many tenants with numbered shards get one pattern", () => {
+  const paths = list("al am bo cy di").map((name) => `tenants/${name}/shard-1`);
+  expect(patternsFor(paths)).toEqual(["tenants/*"]);
+  expect(patternsFor(["logs/1", "logs/2", "shard-1"])).toEqual(["logs/*", "shard-*"]);
 });

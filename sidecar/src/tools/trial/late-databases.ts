@@ -1,6 +1,19 @@
 import { suggestPattern } from "../../replica/disk/database/declared-databases.ts";
 import type { Traffic } from "./file-activity.ts";
 
+/** With more patterns than this, the next database would probably need yet another. */
+const PATTERNS_MAX = 4;
+
+/** Returns a few patterns that match these databases, and others that are named like them. */
+export function patternsFor(paths: readonly string[]): string[] {
+  const patterns = [...new Set(paths.map(suggestPattern))];
+  if (patterns.length <= PATTERNS_MAX) return patterns;
+
+  let start = patterns[0] ?? "";
+  while (!patterns.every((each) => each.startsWith(start))) start = start.slice(0, -1);
+  return [`${start.slice(0, start.lastIndexOf("/") + 1)}*`];
+}
+
 /**
  * Finds out for `metamaster init` whether the master needs a pattern in `databases`. Paths are
  * relative to the data directory.

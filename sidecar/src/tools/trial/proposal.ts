@@ -2,10 +2,10 @@
 import { Document, isMap, isScalar, isSeq } from "yaml";
 import { GROUP, VERSION } from "../../../../api/src/group.ts";
 import { itemsOf, fieldsOf, isObject } from "../../base/text/json.ts";
-import { suggestPattern } from "../../replica/disk/database/declared-databases.ts";
 import { isLoopback } from "../../runtime/config/address.ts";
 import { configSchema } from "../../runtime/config/config-schema.ts";
 import { formatDuration } from "../../runtime/config/units.ts";
+import { patternsFor } from "./late-databases.ts";
 import { isMachineSpecific, type ProxiedPort, type Recommendation } from "./recommendation.ts";
 import type { Observation } from "./watch.ts";
 
@@ -37,7 +37,7 @@ function settingsOf({ given, observation, recommendation, proxies }: Proposal): 
     ...itemsOf(exclude),
     ...observation.exclusions.map(({ glob }) => glob),
   ];
-  const patterns = observation.lateDatabases.map(suggestPattern);
+  const patterns = patternsFor(observation.lateDatabases);
   const databases = [...new Set([...itemsOf(given["databases"]), ...patterns])];
   const checks = { ...(!hasCheck && observation.health), ...(isObject(health) && health) };
   return {

@@ -10,6 +10,8 @@ test.each([
   ["data/shard-7", "data/shard-*"],
   ["v2/tenants/3", "v2/tenants/*"],
   ["tenants/4f9a0c1e7", "tenants/*"],
+  ["tenants/alice/db", "tenants/*"],
+  ["data/tenants/alice/db", "data/tenants/*"],
   ["[a]/db", "[a]/*"],
   ["a{b/db", "a*"],
   ["new", "*"],
@@ -38,4 +40,13 @@ test("the error prints a line that keeps the earlier entries, and covers both da
     { unopened: "a/db", isRemoved: true, created: "b/db" },
   );
   expect(error.hint).toContain('`databases: ["journal", "tmp/*", "b/*", "a/*"]`');
+});
+
+test("the line for a deleted database covers little else", () => {
+  const error = databaseIgnored(layout, {
+    unopened: "db.bak",
+    isRemoved: true,
+    created: undefined,
+  });
+  expect(error.hint).toContain('`databases: ["journal", "db.bak*"]`');
 });

@@ -33,11 +33,18 @@ export function declaredIn({
 
 /**
  * Returns a pattern that matches this database and the ones that the master is likely to put beside
- * it: `shard-*` for `shard-7/db`, and `tenants/*` for `tenants/alice`. It is only advice.
+ * it: `shard-*` for `shard-7/db`, and `tenants/*` for `tenants/alice` or `tenants/alice/db`. It is
+ * only advice.
  */
 export function suggestPattern(path: string): string {
   const beforeNumber = /^((?:.*\/)?[^\d/]*)\d+(?:\/|$)/.exec(path)?.[1];
-  const start = beforeNumber ?? path.slice(0, path.lastIndexOf("/") + 1);
+  const names = path.split("/");
+  const parents = names.slice(0, names.length > 2 ? -2 : -1).map((name) => `${name}/`);
+  return patternFrom(beforeNumber ?? parents.join(""));
+}
+
+/** Returns a pattern for all paths that begin with `start`. */
+function patternFrom(start: string): string {
   return `${start.replace(/[*?{}].*/s, "")}*`;
 }
 
@@ -46,18 +53,25 @@ export function databaseIgnored(layout: Layout, change: UndeclaredChange): MetaM
   const { dataDirectory, databases, databasePatterns = [] } = layout;
   const { unopened, isRemoved, created } = change;
   const changed = [created, isRemoved ? unopened : undefined].filter((path) => path !== undefined);
-  const entries = new Set([...databases, ...databasePatterns, ...changed.map(suggestPattern)]);
+  // A database that is only deleted needs no pattern for others beside it.
+  const patterns = created === undefined ? [patternFrom(unopened)] : changed.map(suggestPattern);
+  const entries = new Set([...databases, ...databasePatterns, ...patterns]);
   const quoted = [...entries].map((entry) => JSON.stringify(entry));
   const line = `databases: [${quoted.join(", ")}]`;
 
   const ignoredPath = below(dataDirectory, unopened);
-  const path = created === undefined ? ignoredPath : below(dataDirectory, created);
-  const message =
-    created === undefined
-      ? `The master has not opened the database ${ignoredPath}, which has replicated data, and that database was deleted.`
-      : `The master has opened the database ${path}, but not ${ignoredPath}, which has the replicated data.`;
+  if (created === undefined) {
+    const message = `The database ${ignoredPath}, which has replicated data, was deleted although the master has not opened it.`;
+    return new MetaMasterError("DatabaseIgnored", message, {
+      hint: `The bucket still has it. If it is meant to go, set \`${line}\`, and restart the members. Otherwise make sure that nothing deletes it, and restart this member.`,
+      details: { path: ignoredPath, ignoredPath },
+    });
+  }
+
+  const path = below(dataDirectory, created);
+  const message = `The master has opened the database ${path}, but not ${ignoredPath}, which has the replicated data.`;
   return new MetaMasterError("DatabaseIgnored", message, {
-    hint: `Configure the master so that it opens ${ignoredPath} on every member, and restart the members. Only if the master creates or deletes databases on purpose, such as shards, set \`${line}\` instead.`,
+    hint: `Configure the master so that it opens ${ignoredPath} on every member, and restart the members. Only if the master creates databases on purpose, such as shards, set \`${line}\` instead. Narrow that pattern if you can, because a wrong path that matches it goes unnoticed.`,
     details: { path, ignoredPath },
   });
 }

@@ -58,6 +58,8 @@ export interface ListOptions {
   readonly isLocked?: (path: string) => boolean;
   /** Decides whether a new database counts as one. Otherwise its files are listed as extra files. */
   readonly admit?: (database: DatabaseLocation) => Promise<boolean>;
+  /** Called for a new database that no process has open, whenever its directory has changed. */
+  readonly onClosed?: (database: DatabaseLocation) => Promise<void>;
   /** Accepts other file systems below the directory, for data that will be copied to one volume. */
   readonly mayCrossDevices?: boolean;
   /** Called for each file or directory that may be an extra file. It may throw to stop the scan. */
@@ -122,6 +124,7 @@ export class DataDirectory {
     {
       isLocked = () => false,
       admit = async () => true,
+      onClosed = async () => undefined,
       mayCrossDevices = false,
       onFile = () => undefined,
     }: ListOptions = {},
@@ -135,6 +138,7 @@ export class DataDirectory {
         hasKnown: known.length > 0,
         isLocked,
         admit,
+        onClosed,
         mayCrossDevices,
         onFile,
         unreadable: [],
@@ -183,7 +187,10 @@ export class DataDirectory {
 
     // A negative result can stay cached, because RocksDB changes the directory whenever it opens a
     // database.
-    sorted.isCandidate &&= !walk.hasKnown || (await this.#isOpen(directory.local, walk));
+    if (sorted.isCandidate && walk.hasKnown && !(await this.#isOpen(directory.local, walk))) {
+      await walk.onClosed(locationOf(dataDirectory, directory.path));
+      sorted.isCandidate = false;
+    }
     if (sorted.isCandidate) await this.#findDatabase(directory.path, entries, walk);
 
     walk.skipped.push(...sorted.skipped);

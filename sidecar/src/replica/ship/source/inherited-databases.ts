@@ -14,6 +14,7 @@ import type { Clock } from "../../../base/clock.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
 import { isWithin, matchedBy } from "../../../base/glob.ts";
+import { sha256Hex } from "../../../base/sha256.ts";
 import { EXTRA_FILES } from "../../../log/format/database-name.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { databaseIgnored, declaredIn } from "../../disk/database/declared-databases.ts";
@@ -28,6 +29,7 @@ import type { Listings } from "../../disk/files/listing.ts";
 import type { ShippedImage } from "./shipped-image.ts";
 
 const HOLD_POLL_MS = 100;
+const IDENTITY_BYTES_MAX = 4096;
 
 export interface InheritedDatabasesDeps {
   readonly fs: FileSystem;
@@ -79,6 +81,8 @@ export class InheritedDatabases {
   readonly #refused = new Map<string, DatabaseLocation>();
   /** The extra files and directories from before this run. */
   #olderFiles: ReadonlySet<string> = new Set();
+  /** When this run began, in nanoseconds since 1970. */
+  #startNs = 0n;
   #isRejected = false;
 
   constructor(layout: Layout, deps: InheritedDatabasesDeps) {
@@ -125,6 +129,7 @@ export class InheritedDatabases {
       unopened.set(this.#relative(location.path), database);
     }
 
+    this.#startNs = BigInt(Math.floor(this.#deps.clock.wallMs())) * 1_000_000n;
     this.#unopened = unopened;
     this.#paths = new Set(unopened.keys());
     this.#olderFiles = new Set([
@@ -146,6 +151,19 @@ export class InheritedDatabases {
     this.#refused.set(path, location);
     if (isFirst) await this.review();
     return this.areAllOpened;
+  }
+
+  /**
+   * Applies the rule to a new database that no process has open, if the master has opened it in
+   * this run. Some masters open a database for each request, so that no listing sees it open.
+   */
+  async checkClosed(location: DatabaseLocation): Promise<void> {
+    if (this.areAllOpened) return;
+    const { fs } = this.#deps;
+    const current = await fs.stat(`${location.path}/CURRENT`);
+    const hasLock = (await fs.stat(`${location.path}/LOCK`))?.kind === "file";
+    if (!hasLock || (current?.modifiedNs ?? 0n) < this.#startNs) return;
+    if (await this.#hasOwnIdentity(location)) await this.admit(location);
   }
 
   /**
@@ -224,9 +242,7 @@ export class InheritedDatabases {
    * where possible, because masters keep other files next to a database.
    */
   async filesToDiscard(): Promise<string[]> {
-    // Files that the log had before this run may hold acknowledged writes.
-    const refused = [...this.#refused.values()];
-    const created = refused.filter(({ path }) => !this.#isOlder(`${path}/CURRENT`));
+    const created = [...this.#refused.values()].filter((each) => !this.#mayHaveShippedRows(each));
 
     const paths = new Set<string>();
     for (const directory of directoriesOf(created)) {
@@ -241,6 +257,38 @@ export class InheritedDatabases {
       }
     }
     return [...paths];
+  }
+
+  /**
+   * Whether the log has extra files of this refused database that may hold acknowledged rows. The
+   * files that RocksDB writes while it creates a database have none.
+   */
+  #mayHaveShippedRows({ path }: DatabaseLocation): boolean {
+    if (this.#isOlder(`${path}/CURRENT`)) return true;
+    const { shipped } = this.#deps;
+    const directory = posix.join(EXTRA_FILES, this.#relative(path));
+    const own = shipped.filesOf("").filter((file) => posix.dirname(file) === directory);
+    return own.some((file) => {
+      const type = parseFileName(posix.basename(file))?.type;
+      const known = shipped.files.get(file);
+      const isEmpty = known === undefined || known.kind === "directory" || known.size === 0;
+      return (type === "wal" || type === "table") && !isEmpty;
+    });
+  }
+
+  /**
+   * Whether this database has an IDENTITY that no database of the log has. A person's `cp -r` of a
+   * database has the original's, or none yet.
+   */
+  async #hasOwnIdentity({ path }: DatabaseLocation): Promise<boolean> {
+    const { fs, shipped } = this.#deps;
+    const size = (await fs.stat(`${path}/IDENTITY`))?.size ?? 0;
+    if (size === 0 || size > IDENTITY_BYTES_MAX) return false;
+    const sha256 = sha256Hex(await fs.readFile(`${path}/IDENTITY`, IDENTITY_BYTES_MAX));
+    return !shipped.databases.some((name) => {
+      const known = shipped.files.get(`${name}/IDENTITY`);
+      return known?.kind === "small" && known.sha256 === sha256;
+    });
   }
 
   /** Returns the paths of the databases that were removed without being opened. */

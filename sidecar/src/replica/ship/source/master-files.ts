@@ -403,6 +403,7 @@ export class MasterFiles {
     return this.#directory.list(known, {
       isLocked: this.#deps.isLocked,
       admit: (database) => this.inherited.admit(database),
+      onClosed: (database) => this.inherited.checkClosed(database),
     });
   }
 
