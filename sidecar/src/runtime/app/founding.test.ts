@@ -91,8 +91,8 @@ const remains = ["{}", "{ type: New }", "{ type: Adopt }", POD].flatMap((setting
     (["none", "some", "unreadable"] as const).flatMap((stored) =>
       (["a Lease", "a Lease that forbids it", "a permit without a source"] as const).map(
         (state) => {
-          const lacksPermit = setting === POD && has === "no log" && !state.includes("permit");
-          const waits = setting !== "{}" && has !== "data" && (stored !== "none" || lacksPermit);
+          // The Lease doesn't matter: an interrupted first start leaves one without a permit.
+          const waits = setting !== "{}" && has !== "data" && stored !== "none";
           return { setting, has, kinds, stored, state, waits };
         },
       ),
@@ -101,7 +101,7 @@ const remains = ["{}", "{ type: New }", "{ type: Adopt }", POD].flatMap((setting
 );
 
 test.each(remains)(
-  "cluster.json with $has is checked like an empty prefix: $setting, $state, backups: $stored",
+  "cluster.json with $has is refused only because of backups: $setting, $state, backups: $stored",
   async ({ setting, kinds, stored, state, waits }) => {
     const file = { file: "f", assignments: [], environment: {} };
     const { config } = parseConfig(`${BASE}bootstrap: ${setting}`, file);

@@ -15,7 +15,6 @@ import {
   type ClusterOrigin,
 } from "../../log/cluster-identity.ts";
 import { checkLocation } from "../../log/cluster-location.ts";
-import { hasEntries } from "../../log/log-positions.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
@@ -203,25 +202,26 @@ export async function checkMayFound(
 
 /**
  * Throws `HistoryLost` (transient) if this member could give the cluster its first data, although
- * the cluster has had data before. Call it for a new disk, and a `cluster.json` that another
- * process has stored. That object proves nothing: it may be the only one that is left of a lost
- * cluster, or the first one that a person has restored. So a log without data gets the checks of an
- * empty prefix.
+ * there are backups. Call it for a new disk, and a `cluster.json` that another process has stored.
+ * That object proves nothing: it may be the only one that is left of a lost cluster, or the first
+ * one that a person has restored.
+ *
+ * The Lease's permit is not required here, because a first start that was interrupted has used it
+ * up without writing to the log.
  */
 export async function checkNoEarlierData(
-  { config, lease, ...wiring }: Omit<FoundingDeps, "hasData">,
+  { config, ...wiring }: Pick<FoundingDeps, "config" | "checkNoBackups">,
   { cluster, reader, snapshots }: History,
   url: string,
   signal: AbortSignal,
 ): Promise<void> {
   const mayBegin = config.bootstrapType !== undefined && cluster.hasFounder !== true;
   if (!mayBegin && config.bootstrapFrom?.member !== config.member.member) return;
-  const needsPermit = mayBegin && config.needsPermit === true;
-  if (!needsPermit && wiring.checkNoBackups === undefined) return;
+  if (wiring.checkNoBackups === undefined) return;
   if (await hasContent(reader, snapshots, signal)) return;
 
   const hint = `If you are restoring the bucket's objects, stop all members until that is complete. Otherwise remove cluster.json and any log entries from ${url}, and see docs/operations/recovery.md.`;
-  await wiring.checkNoBackups?.(signal).catch((error: unknown) => {
+  await wiring.checkNoBackups(signal).catch((error: unknown) => {
     signal.throwIfAborted();
     const isLost = hasCode(error, "HistoryLost");
     const text = isLost
@@ -233,16 +233,6 @@ export async function checkNoEarlierData(
       isLost ? { hint, details: error.details } : { cause: error, hint: "Check `backup.bucket`." },
     );
   });
-
-  // On Kubernetes, the first primary uses up the permit just before it writes the first entry.
-  if (!needsPermit || (await hasEntries(reader, signal))) return;
-  const found = await lease?.store.read(signal);
-  if (found?.record.mayFound === foundingPermit(undefined)) return;
-  throw new MetaMasterError(
-    "HistoryLost",
-    `${url} has cluster.json and no log, and the Lease ${config.cluster} doesn't allow starting without data, because this resource has had a primary or may have backups.`,
-    { hint },
-  );
 }
 
 /**
