@@ -164,12 +164,14 @@ test("a member doesn't start empty while the bucket's objects are being restored
   expect(await listKeys(await beta.masterUrl())).toEqual(["row"]);
 });
 
-test("a busy primary halts when its prefix is emptied, and doesn't upload its data again", async () => {
-  const more = "checkpoint: { interval: 2s }";
-  const alpha = await cluster.start("alpha", "Primary", { more, lease });
+test("all members halt when the prefix is emptied under a busy primary", async () => {
+  const options = { more: "checkpoint: { interval: 2s }", lease: "4s" };
+  const alpha = await cluster.start("alpha", "Primary", options);
+  const beta = await cluster.start("beta", "Standby", options);
   const master = await alpha.masterUrl();
   await put(master, "row", "1");
   await outputOf(alpha, "checkpoint");
+  await untilSameFiles(beta, alpha);
   alpha.signal("SIGSTOP");
   // The primary may store cluster.json again while a slow deletion is under way.
   for (const name of readdirSync(inRoot("bucket"))) {
@@ -177,13 +179,33 @@ test("a busy primary halts when its prefix is emptied, and doesn't upload its da
   }
   alpha.signal("SIGCONT");
 
-  const hasHalted = async (): Promise<boolean> => {
-    await tryPut(master, "later", "1", 1000);
-    return (await alpha.status())?.["role"] === "Halted";
-  };
-  await until("alpha halts", hasHalted, { details: () => alpha.output });
+  for (const member of [alpha, beta]) {
+    const hasHalted = async (): Promise<boolean> => {
+      await tryPut(master, "later", "1", 1000);
+      return (await member.status())?.["role"] === "Halted";
+    };
+    await until("the member halts", hasHalted, { details: () => member.output });
+  }
   expect(alpha.output).toContain("This primary doesn't upload its data again");
-  expect(await restore(alpha)).toMatchObject(refusal(/LogGap/));
+  expect(alpha.output).toContain("Halted because of ClusterDeleted");
+  expect(existsSync(inRoot("bucket/cluster.json"))).toBe(false);
+});
+
+test("a primary repairs the bucket after a lifecycle rule has deleted the oldest entries", async () => {
+  const alpha = await cluster.start("alpha", "Primary", { lease });
+  const master = await alpha.masterUrl();
+  const bucket = new BucketFolder(inRoot("bucket"));
+  await put(master, "row", "1");
+  await outputOf(alpha, "checkpoint");
+  const oldest = bucket.keys("log");
+  await put(master, "later", "1");
+  for (const key of oldest) rmSync(bucket.file(key));
+  await outputOf(alpha, "checkpoint");
+
+  const isRepaired = (): boolean => alpha.output.includes("Restores from the bucket work again");
+  await until("alpha repairs the bucket", isRepaired, { details: () => alpha.output });
+  await outputOf(alpha, "restore", "--to", inRoot("restored"));
+  expect(alpha.output).not.toContain("Lost leadership");
 });
 
 test("backups survive a late cleanup after `backup delete`, and a damaged one names another", async () => {

@@ -70,7 +70,13 @@ async function expectRestorable(rows: bigint): Promise<void> {
 }
 
 test.each([
-  ["the newest log entries", () => keys(LOG_PREFIX).slice(1).slice(-4)],
+  ["the newest log entries", () => keys(LOG_PREFIX).slice(-4)],
+  ["the oldest log entries", () => keys(LOG_PREFIX).slice(0, -1)],
+  ["all log entries", () => keys(LOG_PREFIX)],
+  [
+    "all snapshots and the oldest log entries",
+    () => [...keys(SNAPSHOT_PREFIX), ...keys(LOG_PREFIX).slice(0, -1)],
+  ],
   ["a log entry that the newest snapshot needs", () => keys(LOG_PREFIX).slice(-2, -1)],
   ["a table", () => keys(TABLE_PREFIX)],
   ["the newest snapshot", () => keys(SNAPSHOT_PREFIX).slice(-1)],
@@ -206,17 +212,22 @@ test("cluster.json is not stored again if the claim is missing too, as after a d
   await eventually(() => task.problem === undefined);
 });
 
-test.each([
-  ["everything", () => keys("")],
-  ["all but cluster.json", () => keys("").filter((key) => key !== CLUSTER_KEY)],
-  ["cluster.json and the log so far", () => [CLUSTER_KEY, ...keys(LOG_PREFIX)]],
-])("the primary gives up, and stores nothing, if someone has deleted %s", async (_, chosen) => {
-  await lose(chosen());
-  const left = keys("");
-  const task = new BucketRepair({ intervalMs: 20 }, depsOf(primary)).of(primary.shipper!, listed);
-  await expect(task.run(stop.signal)).rejects.toMatchObject({ code: "ClusterDeleted" });
-  expect(keys("")).toEqual(left);
-});
+const deletions = {
+  everything: () => keys(""),
+  "all but cluster.json": () => keys("").filter((key) => key !== CLUSTER_KEY),
+  "all but the tables so far": () => keys("").filter((key) => !key.startsWith(TABLE_PREFIX)),
+};
+
+test.each(Object.entries(deletions))(
+  "the primary gives up, and leaves no cluster.json, if someone has deleted %s",
+  async (_, chosen) => {
+    await lose(chosen());
+    const left = keys("").filter((key) => key !== CLUSTER_KEY);
+    const task = new BucketRepair({ intervalMs: 20 }, depsOf(primary)).of(primary.shipper!, listed);
+    await expect(task.run(stop.signal)).rejects.toMatchObject({ code: "ClusterDeleted" });
+    expect(keys("")).toEqual(left);
+  },
+);
 
 test("a table is stored again after a lifecycle rule has deleted it with the claims", async () => {
   await database.flush();

@@ -10,21 +10,24 @@ import { hasCode, isKind, messageOf, MetaMasterError, messageWithHint } from "..
 import { KEEP_DISK } from "../../base/only-copy.ts";
 import { runTask, type Task } from "../../base/concurrency/run-task.ts";
 import type { Problems } from "../../base/problems.ts";
+import type { ListedObject } from "../../bucket/bucket.ts";
 import { putFile } from "../../bucket/put-file.ts";
 import {
   CLUSTER_KEY,
   LOG_PREFIX,
+  SNAPSHOT_PREFIX,
   logKey,
   snapshotKey,
   type ImagePath,
 } from "../../log/format/entry.ts";
 import { oldestSlotNeeded, trackedObjectsOf } from "../../log/format/image.ts";
 import type { ImageState } from "../../log/format/image-state.ts";
-import { restoreIdentity } from "../../log/cluster-identity.ts";
+import { readCluster, restoreIdentity } from "../../log/cluster-identity.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
 import { findObjectsAhead, listObjects } from "../../log/list-objects.ts";
 import { slotOfLogKey } from "../../log/log-reader.ts";
 import type { LogWriter, SnapshotReader, NewestSnapshot } from "../../log/log-types.ts";
+import { isOurs } from "../../log/own-objects.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
@@ -102,6 +105,8 @@ export class BucketRepair {
   #problem: MetaMasterError | undefined;
   /** Set while the bucket doesn't hold this cluster and this primary can't repair that. */
   #identityProblem: MetaMasterError | undefined;
+  /** The end of the log before the last check that found nothing missing, or when the task began. */
+  #checkedSlot = 0;
   #lastLoss: BucketLoss | undefined;
   #lostObjects = 0;
 
@@ -177,7 +182,7 @@ export class BucketRepair {
         // Keep reporting the error until the next check, because listings cost too much to repeat
         // sooner. A repair that had to wait for `cluster.json` continues as soon as that is back.
         listingError = error;
-        if (this.#identityProblem !== undefined) checkedMs = -Infinity;
+        if ((this.#identityProblem ?? this.#problem) !== undefined) checkedMs = -Infinity;
       }
     };
 
@@ -188,7 +193,7 @@ export class BucketRepair {
         const [identity] = await Promise.allSettled([this.#checkIdentity(shipper, signal)]);
         if (isClusterGone(this.#identityProblem)) throw this.#identityProblem;
         if (this.#identityProblem !== undefined) {
-          await this.#checkNotEmptied(await this.#findLost(shipper, signal), shipper, signal);
+          await this.#listUnlessEmptied(shipper, firstSlotNeeded(shipper), signal);
         }
         if (!signal.aborted && this.#identityProblem === undefined) await checkObjects();
         if (identity.status === "rejected") throw identity.reason;
@@ -203,6 +208,7 @@ export class BucketRepair {
     };
 
     this.#isRunning = true;
+    this.#checkedSlot = shipper.writer.position.slot;
     try {
       await runTask(task, { ...this.#replica, problems }, signal);
     } finally {
@@ -247,7 +253,7 @@ export class BucketRepair {
   /**
    * Returns the sorted keys of the objects that a restore needs, but that are missing or
    * unreadable. Lists the bucket, has the verifier read some objects, and warns about objects
-   * beyond the end of the log.
+   * beyond the end of the log. Throws `ClusterDeleted` if the prefix was emptied.
    *
    * An object of the wrong size counts as missing, because a standby that did not know of a lost
    * entry may have claimed its slot.
@@ -256,7 +262,8 @@ export class BucketRepair {
     const { bucket } = this.#replica;
     const fromSlot = firstSlotNeeded(shipper);
     const needed = neededObjects(shipper, fromSlot);
-    const found = await listObjects(bucket, fromSlot, signal);
+    const endSlot = shipper.writer.position.slot;
+    const found = await this.#listUnlessEmptied(shipper, fromSlot, signal);
     for (const ahead of findObjectsAhead([...found.keys()], shipper.writer.position.slot)) {
       const reason = isLogKey(ahead)
         ? "the log can't continue past it"
@@ -278,7 +285,10 @@ export class BucketRepair {
       signal,
     );
     const unreadable = [...this.#verifier.problems.keys()];
-    if (missing.length + unreadable.length === 0) return [];
+    if (missing.length + unreadable.length === 0) {
+      this.#checkedSlot = endSlot;
+      return [];
+    }
 
     // Where one object is bad there are usually more.
     this.#verifier.forgetDebt();
@@ -349,26 +359,38 @@ export class BucketRepair {
   }
 
   /**
-   * Throws `ClusterDeleted`, which ends this task and the term, if the loss of these objects looks
-   * like a deletion of the cluster: they include log entries, and the first and the last claim are
-   * gone too. A store that loses its newest objects keeps the first claim, and a lifecycle rule
-   * spares the newest entries. `cluster.json` proves nothing here, because this primary may have
-   * stored it again while the prefix was being emptied.
+   * Lists the bucket like `listObjects`. Throws `ClusterDeleted`, which ends this task and the
+   * term, if the prefix was emptied: no log entry and no snapshot up to `#checkedSlot` is left.
+   * Later ones prove nothing, because this primary may have stored them after the deletion. A
+   * lifecycle rule deletes only old objects, so it spares the newest of them.
    */
-  async #checkNotEmptied(
-    lost: readonly string[],
+  async #listUnlessEmptied(
     { image }: RepairingShipper,
+    fromSlot: number,
     signal: AbortSignal,
-  ): Promise<void> {
-    const { bucket } = this.#replica;
-    const claims = new Set([0, image.claims.at(-1) ?? 0]);
-    const claimKeys = [...claims].map((slot) => logKey(slot));
-    if (!lost.some((key) => isLogKey(key) && !claimKeys.includes(key))) return;
-    for (const key of claimKeys) {
-      if ((await bucket.head(key, { signal })) !== undefined) return;
+  ): Promise<ReadonlyMap<string, ListedObject>> {
+    const { bucket, reader } = this.#replica;
+    const slot = this.#checkedSlot;
+    const isEarlier = (key: string): boolean =>
+      isOurs(key) &&
+      (isLogKey(key)
+        ? key <= logKey(slot)
+        : key.startsWith(SNAPSHOT_PREFIX) && key <= snapshotKey(slot));
+    const found = await listObjects(bucket, fromSlot, signal);
+    if (image.trimmedThrough >= slot || [...found.keys()].some(isEarlier)) return found;
+    // That listing lacks the entries that no restore needs, such as the first claim.
+    const { objects } = await bucket.list(LOG_PREFIX, { signal });
+    if (objects.some(({ key }) => isEarlier(key))) return found;
+
+    // The other members can't see that the log is gone. With `cluster.json`, one of them would take
+    // over and upload its own copy of the data. Without it, every member halts before it claims.
+    const error = prefixEmptied(bucket.url);
+    this.#problem = error;
+    if ((await readCluster(bucket, signal, reader.cluster.uid)) !== undefined) {
+      await bucket.delete(CLUSTER_KEY, { signal });
     }
-    this.#identityProblem = prefixEmptied(bucket.url);
-    throw this.#identityProblem;
+    this.#identityProblem = error;
+    throw error;
   }
 
   /**
@@ -426,7 +448,7 @@ export class BucketRepair {
     await retry({ clock, signal, pauseMs: exponentialBackoff(RETRY), onError }, async () => {
       // The prefix may have been emptied, or given to a new cluster, since the loss was noticed.
       await this.#checkIdentity(shipper, signal);
-      await this.#checkNotEmptied(missing, shipper, signal);
+      await this.#listUnlessEmptied(shipper, firstSlotNeeded(shipper), signal);
 
       // Append a heartbeat first. The append fails if the cluster was deleted, shows the gap to
       // standbys that are waiting for a lost entry, and gives the new snapshot another key than the
@@ -528,7 +550,7 @@ function objectsLost(lost: readonly string[]): MetaMasterError {
 function prefixEmptied(url: string): MetaMasterError {
   return new MetaMasterError(
     "ClusterDeleted",
-    `The log in ${url} is gone: someone has emptied the prefix, or the bucket has lost its objects. This primary doesn't upload its data again.`,
+    `The log in ${url} is gone: someone has emptied the prefix, or the bucket has lost its objects. This primary doesn't upload its data again. It removes ${CLUSTER_KEY} too, so that all members halt.`,
     {
       hint: `If you meant to delete the cluster, stop all members and empty the prefix again. Otherwise restore the objects from their versions. ${KEEP_DISK}`,
     },
