@@ -143,6 +143,10 @@ function lose(
         ? log.slice(-random.between(1, 6))
         : Array.from({ length: random.between(1, 6) }, () => random.pick(keys)),
   );
+  // Without the first claim and the oldest snapshot, a short history may look like a deleted one.
+  if (lost.has(logKey(0)) || !keys.includes(logKey(0))) {
+    lost.delete(keys.find((key) => key.startsWith(SNAPSHOT_PREFIX)) ?? "");
+  }
   environment.trace.line("world", `the store loses ${kind} objects: ${[...lost].join(", ")}`);
   store.revertTo(kind === "earlier" ? earlier : now.filter(([key]) => !lost.has(key)));
 }

@@ -105,8 +105,11 @@ export class BucketRepair {
   #problem: MetaMasterError | undefined;
   /** Set while the bucket doesn't hold this cluster and this primary can't repair that. */
   #identityProblem: MetaMasterError | undefined;
-  /** The end of the log before the last check that found nothing missing, or when the task began. */
-  #checkedSlot = 0;
+  /**
+   * The end of the log before the last check that found nothing missing, or when the task began. It
+   * is -1 while a new cluster has stored too little for a deletion to differ from a small loss.
+   */
+  #checkedSlot = -1;
   #lastLoss: BucketLoss | undefined;
   #lostObjects = 0;
 
@@ -208,7 +211,7 @@ export class BucketRepair {
     };
 
     this.#isRunning = true;
-    this.#checkedSlot = shipper.writer.position.slot;
+    this.#checkedSlot = shipper.image.files.size === 0 ? -1 : shipper.writer.position.slot;
     try {
       await runTask(task, { ...this.#replica, problems }, signal);
     } finally {
@@ -262,7 +265,7 @@ export class BucketRepair {
     const { bucket } = this.#replica;
     const fromSlot = firstSlotNeeded(shipper);
     const needed = neededObjects(shipper, fromSlot);
-    const endSlot = shipper.writer.position.slot;
+    const endSlot = shipper.newestSnapshot && shipper.writer.position.slot;
     const found = await this.#listUnlessEmptied(shipper, fromSlot, signal);
     for (const ahead of findObjectsAhead([...found.keys()], shipper.writer.position.slot)) {
       const reason = isLogKey(ahead)
@@ -286,7 +289,7 @@ export class BucketRepair {
     );
     const unreadable = [...this.#verifier.problems.keys()];
     if (missing.length + unreadable.length === 0) {
-      this.#checkedSlot = endSlot;
+      this.#checkedSlot = endSlot ?? this.#checkedSlot;
       return [];
     }
 
@@ -377,7 +380,7 @@ export class BucketRepair {
         ? key <= logKey(slot)
         : key.startsWith(SNAPSHOT_PREFIX) && key <= snapshotKey(slot));
     const found = await listObjects(bucket, fromSlot, signal);
-    if (image.trimmedThrough >= slot || [...found.keys()].some(isEarlier)) return found;
+    if (slot <= image.trimmedThrough || [...found.keys()].some(isEarlier)) return found;
     // That listing lacks the entries that no restore needs, such as the first claim.
     const { objects } = await bucket.list(LOG_PREFIX, { signal });
     if (objects.some(({ key }) => isEarlier(key))) return found;
