@@ -102,8 +102,16 @@ test("`latest` is refused after a test cluster has taken the backups' prefix", a
     refusal(new RegExp(`two clusters write there.*: ${real} \\(.*\\), ${other} \\(`)),
   );
   expect(await restore(alpha, "--backup", real)).toMatchObject({ code: 0 });
+  for (const command of ["create", "list", "verify"]) {
+    const { code, err } = await trial.cli("backup", command);
+    expect(err).toContain("remove the object timelines/2.refused");
+    expect(code === 0).toBe(command !== "verify");
+  }
 
-  await outputOf(alpha, "backup", "delete", other);
+  const listed = await outputOf(alpha, "backup", "list", "-o", "json");
+  for (const { id } of (JSON.parse(listed) as { backups: { id: string }[] }).backups) {
+    if (id !== real) await outputOf(alpha, "backup", "delete", id);
+  }
   await backUp(alpha);
   expect(await restore(alpha, "--backup", "latest")).toMatchObject({ code: 0 });
 });
@@ -208,11 +216,11 @@ test("a primary repairs the bucket after a lifecycle rule has deleted the oldest
   expect(alpha.output).not.toContain("Lost leadership");
 });
 
-test("backups survive a late cleanup after `backup delete`, and a damaged one names another", async () => {
+test("backups survive a late cleanup after `backup delete`, and reuse no object that was found damaged", async () => {
   const alpha = await cluster.start("alpha", "Primary", { more: withBackups(), lease });
   const backups = new BucketFolder(inRoot("backups"));
   await put(await alpha.masterUrl(), "row", "1");
-  const first = await backUp(alpha);
+  await backUp(alpha);
   const before = backups.keys("tables");
   writeFileSync(join(alpha.data, "large"), randomBytes(1 << 20));
   await outputOf(alpha, "checkpoint");
@@ -228,11 +236,14 @@ test("backups survive a late cleanup after `backup delete`, and a damaged one na
 
   // The store damages an object, but keeps its size and time.
   const [key] = added().filter((each) => statSync(backups.file(each)).size > 100_000);
-  backups.damage(key!, "flipped");
-  utimesSync(backups.file(key!), 1000, 1000);
-  expect(await restore(alpha, "--backup", "latest")).toMatchObject(
-    refusal(new RegExp(`The newest backup that doesn't need this object is ${first} `)),
-  );
+  const readers = [() => alpha.cli("backup", "verify"), () => restore(alpha, "--backup", "latest")];
+  for (const read of readers) {
+    backups.damage(key!, "flipped");
+    utimesSync(backups.file(key!), 1000, 1000);
+    expect((await read()).err).toContain("The next backup won't reuse");
+    expect(await outputOf(alpha, "backup", "create")).toContain(`repaired ${key}`);
+  }
+  await outputOf(alpha, "backup", "verify");
 });
 
 test("a standby that takes over moves a stray file to quarantine, and doesn't replicate it", async () => {

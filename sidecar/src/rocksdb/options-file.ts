@@ -117,14 +117,30 @@ export interface FilteredFamily {
 
 /** Returns the column families in an OPTIONS file that have a compaction filter. */
 export function filteredFamilies(bytes: Uint8Array): FilteredFamily[] {
+  return familySections(bytes).flatMap(({ name, section }) => {
+    const isSet = (option: string): boolean =>
+      new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*(?!nullptr\\s*$)\\S`, "m").test(section);
+    if (!isSet("compaction_filter(_factory)?")) return [];
+    return [{ name, hasMergeOperator: isSet("merge_operator") }];
+  });
+}
+
+/** Returns the names of the column families in an OPTIONS file that use FIFO compaction. */
+export function fifoFamilies(bytes: Uint8Array): string[] {
+  return familySections(bytes)
+    .filter(({ section }) =>
+      /^[ \t]*compaction_style[ \t]*=[ \t]*kCompactionStyleFIFO/m.test(section),
+    )
+    .map(({ name }) => name);
+}
+
+/** Returns the name and the text of each column family's section in an OPTIONS file. */
+function familySections(bytes: Uint8Array): { name: string; section: string }[] {
   return textOf(bytes)
     .split(/^[ \t]*\[/m)
     .flatMap((section) => {
       const [, name] = /^CFOptions "([^\n]*)"\]/.exec(section) ?? [];
-      const isSet = (option: string): boolean =>
-        new RegExp(`^[ \\t]*${option}[ \\t]*=[ \\t]*(?!nullptr\\s*$)\\S`, "m").test(section);
-      if (name === undefined || !isSet("compaction_filter(_factory)?")) return [];
-      return [{ name: unescapeValue(name), hasMergeOperator: isSet("merge_operator") }];
+      return name === undefined ? [] : [{ name: unescapeValue(name), section }];
     });
 }
 

@@ -21,9 +21,9 @@ const CANDIDATES_MAX = 5;
 type TimeOf = (slot: number) => Promise<number | "unreadable" | undefined>;
 
 /**
- * Throws `TargetAmbiguous`, with the slots that come into question, if the log passes `wallMs` more
- * than once. It reads the newest snapshot, the entries after it, and a few entries for each epoch.
- * Unreadable entries are skipped, because they may be the reason for a restore.
+ * Throws `TargetAmbiguous`, with the candidate slots, if the log passes `wallMs` more than once. It
+ * reads the newest snapshot, the entries after it, and a few entries for each epoch. Unreadable
+ * entries are skipped, because they may be the reason for a restore.
  */
 export async function checkTimeIsUnique(
   replica: Pick<ReplicaDeps, "reader" | "layout" | "logger">,

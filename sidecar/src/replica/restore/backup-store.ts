@@ -1,5 +1,5 @@
 import type { Compression } from "../../base/compression.ts";
-import { hasCode, MetaMasterError } from "../../base/errors.ts";
+import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { isBackupName } from "../../bucket/backup-name.ts";
 import { listPages } from "../../bucket/list-pages.ts";
@@ -23,8 +23,8 @@ const PARALLEL_READS = 4;
  * Returns the key of the object which records that another cluster was refused because of the
  * backups in this timeline.
  */
-export function rivalKey(timeline: number): string {
-  return `${TIMELINE_PREFIX}${timeline}.rival`;
+export function refusalKey(timeline: number): string {
+  return `${TIMELINE_PREFIX}${timeline}.refused`;
 }
 
 /**
@@ -258,8 +258,8 @@ export class BackupStore {
   async select(selector: string, signal: AbortSignal): Promise<ListedBackup> {
     const all = await this.listExpected(signal);
     if (selector === "latest") {
-      const newest = all.findLast((each) => !isNamed(each))?.position;
-      await this.#checkNoRival(newest, "the latest", signal);
+      const conflict = await this.#findConflictOfLatest(all, signal);
+      if (conflict !== undefined) throw conflict;
     }
 
     const wanted = parseBackupId(selector);
@@ -278,20 +278,36 @@ export class BackupStore {
     throw backupMissing(this.bucket, selector === "latest" ? "" : ` ${selector}`);
   }
 
+  /** Returns the error with which `latest` is refused if two clusters compete for the prefix. */
+  async findConflict(signal: AbortSignal): Promise<MetaMasterError | undefined> {
+    return await this.#findConflictOfLatest(await this.listSnapshots(signal), signal);
+  }
+
+  #findConflictOfLatest(
+    all: readonly ListedBackup[],
+    signal: AbortSignal,
+  ): Promise<MetaMasterError | undefined> {
+    return this.#findConflict(
+      all.findLast((each) => !isNamed(each))?.position,
+      "the latest",
+      signal,
+    );
+  }
+
   /**
-   * Throws `TargetAmbiguous` if another cluster was refused because of the timeline of `backup`.
+   * Returns `TargetAmbiguous` if another cluster was refused because of the timeline of `backup`.
    * Nothing in the store shows which of the two clusters is the real one: the old cluster that
    * returns after a recovery looks just like the original of a test cluster. `wanted` completes
    * "which backup is ...".
    */
-  async #checkNoRival(
+  async #findConflict(
     backup: BackupPosition | undefined,
     wanted: string,
     signal: AbortSignal,
-  ): Promise<void> {
-    if (backup === undefined) return;
-    const key = rivalKey(backup.timeline);
-    if ((await this.bucket.head(key, { signal })) === undefined) return;
+  ): Promise<MetaMasterError | undefined> {
+    if (backup === undefined) return undefined;
+    const key = refusalKey(backup.timeline);
+    if ((await this.bucket.head(key, { signal })) === undefined) return undefined;
 
     const newestByTimeline = new Map<number, ListedSnapshot>();
     for (const each of await this.listSnapshots(signal)) {
@@ -303,7 +319,7 @@ export class BackupStore {
     }
 
     const refusedAt = (await this.readLine(key, signal)) ?? "an unknown time";
-    throw ambiguousBackup(
+    return ambiguousBackup(
       `It is unclear which backup in ${this.bucket.url} is ${wanted}, because two clusters write there. One has timeline ${backup.timeline}, and the other was last refused at ${refusedAt}. The newest backup of each timeline is`,
       candidates,
       `Choose a backup by its ID, from \`metamaster backup list\`. To end the conflict, stop the wrong cluster, or give it another \`backup.bucket.url\`. If it has timeline ${backup.timeline}, delete its backups with \`metamaster backup delete\`. Then remove the object ${key}.`,
@@ -367,36 +383,14 @@ export class BackupStore {
     }
 
     if (last?.id === undefined) throw backupMissing(this.bucket, ` from ${time} or earlier`);
-    await this.#checkNoRival(parseBackupId(last.id), `the last one before ${time}`, signal);
+    const conflict = await this.#findConflict(
+      parseBackupId(last.id),
+      `the last one before ${time}`,
+      signal,
+    );
+    if (conflict !== undefined) throw conflict;
     checkTimePassedOnce(this.bucket, all, time);
     return await this.load(last.id, signal);
-  }
-
-  /**
-   * Adds to the error about a damaged object which backup is the newest one without that object.
-   * Backups share objects, so the one just before the damaged backup is usually damaged too.
-   * Returns other errors as they are.
-   */
-  async withCandidate(error: unknown, signal: AbortSignal): Promise<unknown> {
-    if (!hasCode(error, "BackupDamaged") || typeof error.details["key"] !== "string") return error;
-
-    let newest: Snapshot | undefined;
-    for await (const [, snapshot] of this.readEach(await this.list(signal), signal)) {
-      if (!isReadable(snapshot)) continue;
-      if (partsIn(snapshot).some(({ key }) => key === error.details["key"])) continue;
-      const position = this.positionOf(snapshot);
-      if (compareBackups(position, newest && this.positionOf(newest)) > 0) newest = snapshot;
-    }
-
-    const { id, time } = newest === undefined ? {} : this.summaryOf({}, newest);
-    const text =
-      id === undefined
-        ? "Every readable backup needs this object."
-        : `The newest backup that doesn't need this object is ${id} (${time}).`;
-    return new MetaMasterError(error.code, `${error.message} ${text}`, {
-      cause: error.cause,
-      details: { ...error.details, ...(id !== undefined && { candidates: id }) },
-    });
   }
 
   /**

@@ -7,7 +7,6 @@ import type { Snapshot } from "../../log/format/snapshot.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
-import type { BackupStore } from "./backup-store.ts";
 import { findForeignEpoch } from "./foreign-snapshot.ts";
 
 /** A point in the log. Entries and groups are restored completely or not at all. */
@@ -19,12 +18,7 @@ export type RestoreTarget =
   /** Before the first entry with a later time, by its writer's clock. */
   | { readonly kind: "time"; readonly wallMs: number }
   /** A snapshot that needs no log. No other one is used instead. */
-  | {
-      readonly kind: "backup";
-      readonly snapshot: Snapshot;
-      /** Lets the error about a damaged object suggest another backup. */
-      readonly backups?: Pick<BackupStore, "withCandidate">;
-    }
+  | { readonly kind: "backup"; readonly snapshot: Snapshot }
   /**
    * Up to and including the first claim after `slot` by a process whose nonce is not in `runs`.
    * Without such a claim, the end of the log.

@@ -128,9 +128,7 @@ export async function restore(
       logBytes: sink.writtenBytes + chunkBytes,
     };
   } catch (error) {
-    if (target.kind !== "backup") throw error;
-    const damage = asBackupError(replica.bucket, error);
-    throw (await target.backups?.withCandidate(damage, signal)) ?? damage;
+    throw target.kind === "backup" ? asBackupError(replica.bucket, error) : error;
   } finally {
     await disk.close();
   }

@@ -337,7 +337,7 @@ export async function readCloneSource(
       if (!isChosen && cluster.name === config.cluster) {
         await checkNewestTimeline(backups, backups.positionOf(snapshot), logger, signal);
       }
-      return { history, target: { kind: "backup", snapshot, backups }, backups };
+      return { history, target: { kind: "backup", snapshot }, backups };
     }
 
     if (backup !== undefined) {

@@ -78,7 +78,7 @@ export async function openRestoreSource(
     if (backups === undefined) throw backupMissing(prefix.bucket, "");
     const snapshot = await backups.load(selector, signal);
     const history = historyOf(store, backups.cluster, system, logger);
-    return { history, target: { kind: "backup", snapshot, backups } };
+    return { history, target: { kind: "backup", snapshot } };
   } catch (error) {
     await store.once.close();
     throw error;

@@ -15,6 +15,7 @@ import { fetchDefaults } from "../../replica/disk/table-fetch.ts";
 import type { BackupPosition } from "../../replica/restore/backup-id.ts";
 import { partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
 import { contentFault, listedFault } from "../../replica/verify/object-fault.ts";
+import { damageRecordKey } from "./damage-records.ts";
 
 /** Each reused object is read once in this time. */
 const CHECK_PERIOD_MS = 7 * 86_400_000;
@@ -46,6 +47,8 @@ export interface BackupObjectsConfig {
   readonly due: { readonly afterMs: number; readonly untilMs: number };
   /** Whether to read and verify every reused object, not only those that are due. */
   readonly verify: boolean;
+  /** The keys of the records about objects that other commands have found damaged. */
+  readonly damageRecords: ReadonlySet<string>;
   /** Whether to reuse the tables that unfinished runs have uploaded since `base`. */
   readonly resumes: boolean;
 }
@@ -251,13 +254,14 @@ export class BackupObjects {
 
   /**
    * Returns whether this run must still read a reused object to verify it. That is so with
-   * `verify`, if the object was written after the newest backup, or if its moment in the weekly
-   * verification falls into this run's span. The first backup reads none without `verify`.
+   * `verify`, if the object was found damaged or written after the newest backup, or if its moment
+   * in the weekly verification falls into this run's span. The first backup reads none without
+   * `verify`.
    */
   #isDue({ key, sha256 }: StoredPart, { modifiedMs }: ListedObject): boolean {
-    const { base, due, verify } = this.#config;
+    const { base, due, verify, damageRecords } = this.#config;
     if (this.#uploaded.has(key) || this.#read.has(key)) return false;
-    if (verify) return true;
+    if (verify || damageRecords.has(damageRecordKey(key))) return true;
     // The first backup skips the check, so that it makes progress even if it is killed often.
     if (base === undefined) return false;
     if (modifiedMs > base.modifiedMs) return true;

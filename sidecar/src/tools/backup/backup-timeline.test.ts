@@ -4,7 +4,7 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { CLUSTER_KEY, MIB } from "../../log/format/entry.ts";
 import { encodeSnapshot } from "../../log/format/snapshot.ts";
 import { backupKey } from "../../replica/restore/backup-id.ts";
-import { rivalKey } from "../../replica/restore/backup-store.ts";
+import { refusalKey } from "../../replica/restore/backup-store.ts";
 import { FaultyBucket } from "../../log/testing/log-harness.ts";
 import { deadline } from "../../replica/testing/replica-world.ts";
 import { BackupWorld, DAY_MS } from "./testing/backup-world.ts";
@@ -193,7 +193,7 @@ test.each(Object.entries(conflicts))(
     const { id } = await (await recover()).create();
     expect(await backups.load("latest", deadline())).toEqual(await backups.load(id, deadline()));
     await old.delete(id);
-    await old.target.delete(rivalKey(backups.positionOf(chosen).timeline), {});
+    await old.target.delete(refusalKey(backups.positionOf(chosen).timeline), {});
     expect(await backups.load("latest", deadline())).toEqual(chosen);
   },
 );

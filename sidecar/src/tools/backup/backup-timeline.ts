@@ -3,7 +3,11 @@ import { bytesSource } from "../../bucket/byte-source.ts";
 import type { ClusterIdentity } from "../../log/log-types.ts";
 import { backupId, compareBackups, parseBackupId } from "../../replica/restore/backup-id.ts";
 import { timelineIn, type BackupPosition } from "../../replica/restore/backup-id.ts";
-import { rivalKey, TIMELINE_PREFIX, type BackupStore } from "../../replica/restore/backup-store.ts";
+import {
+  refusalKey,
+  TIMELINE_PREFIX,
+  type BackupStore,
+} from "../../replica/restore/backup-store.ts";
 import type { RetentionDeps } from "./backup-retention.ts";
 
 /**
@@ -11,12 +15,12 @@ import type { RetentionDeps } from "./backup-retention.ts";
  * store would otherwise show only the cluster that came first, and `latest` would select its data
  * even if it is the wrong one. A failure is only logged, so that it doesn't hide the refusal.
  */
-export async function recordRival(
+export async function recordRefusal(
   { store: { bucket }, clock, logger }: RetentionDeps,
   refusal: MetaMasterError,
   signal: AbortSignal,
 ): Promise<void> {
-  const key = rivalKey(Number(refusal.details["otherTimeline"]));
+  const key = refusalKey(Number(refusal.details["otherTimeline"]));
   const line = `${new Date(clock.wallMs()).toISOString()}\n`;
   try {
     await bucket.put(key, bytesSource(Buffer.from(line)), { signal });
@@ -112,7 +116,7 @@ export class BackupTimeline {
   #refused(otherTimeline: number, why: string, hint: string): MetaMasterError {
     const { url } = this.#store.bucket;
     return new MetaMasterError("BackupTimelineRefused", `${url} ${why}.`, {
-      hint: `${hint} A restore of \`latest\` is refused while timeline ${otherTimeline} is the newest one, until you remove the object ${rivalKey(otherTimeline)}.`,
+      hint: `${hint} A restore of \`latest\` is refused while timeline ${otherTimeline} is the newest one, until you remove the object ${refusalKey(otherTimeline)}.`,
       details: { url, timeline: this.number, otherTimeline },
     });
   }

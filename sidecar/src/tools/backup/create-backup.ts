@@ -9,7 +9,7 @@ import { DAY_MS, freeSpace, HOUR_MS, survey, sweep } from "./backup-retention.ts
 import type { FreedSpace, Keep, KeepConfig, Survey } from "./backup-retention.ts";
 import { watchedBucket, withRun, type Run } from "./backup-runs.ts";
 import { imageToCopy, type BackupSource } from "./backup-source.ts";
-import { BackupTimeline, recordRival } from "./backup-timeline.ts";
+import { BackupTimeline, recordRefusal } from "./backup-timeline.ts";
 import { findStart, nameTaken, storeBackup } from "./store-backup.ts";
 import type { StoredBackup, StoreDeps, StoreRequest } from "./store-backup.ts";
 
@@ -72,7 +72,7 @@ export async function createBackup(
       });
     } catch (error) {
       if (hasCode(error, "BackupTimelineRefused")) {
-        await recordRival({ store, clock, logger }, error, signal);
+        await recordRefusal({ store, clock, logger }, error, signal);
       }
       if (!hasCode(error, "BucketFull")) throw error;
       if (all.length > 0) throw stillFull(error);

@@ -24,6 +24,7 @@ import {
 } from "./backup-source.ts";
 import { BackupTimeline } from "./backup-timeline.ts";
 import { copyImage } from "./copy-image.ts";
+import { listDamageRecords } from "./damage-records.ts";
 
 /**
  * How often a run tries to copy the data, because the cluster's garbage collection may delete what
@@ -121,7 +122,9 @@ export async function storeBackup(
 
   const baseBytes = base?.image === undefined ? 0 : bytesIn(base.image);
   const due = verificationSpan(lastRun?.checkedMs ?? base?.modifiedMs, clock.wallMs(), baseBytes);
-  const config = { base, due, verify, resumes: slot === undefined && hasFreshKeys(base, lastRun) };
+  const damageRecords = await listDamageRecords(store.bucket, signal);
+  const resumes = slot === undefined && areKeysSafeFromCleanup(base, lastRun);
+  const config = { base, due, verify, damageRecords, resumes };
   const objects = await BackupObjects.open(config, { store, random, logger }, signal);
   const snapshot = await copy({ ...deps, objects }, request, start, signal);
   const position = store.positionOf(snapshot);
@@ -139,6 +142,8 @@ export async function storeBackup(
   if (slot === undefined && compareBackups(position, newest) >= 0) {
     const line = `${backupId(position)} ${new Date(due.untilMs).toISOString()}\n`;
     await store.bucket.put(LAST_RUN_KEY, bytesSource(Buffer.from(line)), { signal });
+    // Later runs reuse only the objects of this backup, and those with a record were checked.
+    for (const key of damageRecords) await store.bucket.delete(key, { signal });
   }
   if (name !== undefined) await putName(store, snapshot, name, signal);
 
@@ -162,7 +167,7 @@ export async function storeBackup(
  * backup. A cleanup deletes such keys only once there is a newer backup. If that one was deleted or
  * lost since, `last-run` is missing or still lists it, and the run must choose random keys.
  */
-function hasFreshKeys(base: Start["base"], lastRun: LastRun | undefined): boolean {
+function areKeysSafeFromCleanup(base: Start["base"], lastRun: LastRun | undefined): boolean {
   if (lastRun === undefined) return base === undefined;
   return compareBackups(lastRun.newest, base?.position) <= 0;
 }

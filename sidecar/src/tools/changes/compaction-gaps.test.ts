@@ -1,7 +1,9 @@
 import { expect, test } from "@jest/globals";
+import { SystemClock } from "../../base/system/system-clock.ts";
 import type { Operation } from "../../log/format/entry.ts";
 import type { EditSpec, TableSpec } from "../../rocksdb/testing/manifest-writer.ts";
 import { brief, put, WrittenLog } from "./testing/written-log.ts";
+import { countLaterWrites } from "./write-counts.ts";
 
 const table = (number: number): TableSpec => ({
   number,
@@ -58,5 +60,40 @@ test.each(cells)(
     const gaps = reason === undefined ? [] : [`4 gap ${reason}`];
     expect(brief(await log.read())).toEqual(["2 default put #1 key v", ...gaps]);
     expect(brief(await log.read({ start: { kind: "slot", slot: 3 } }))).toEqual(gaps);
+  },
+);
+
+test.each([
+  { option: "compaction_style=kCompactionStyleLevel", level: 0, gaps: [] },
+  { option: "compaction_style=kCompactionStyleLevel", level: 1, gaps: ["4 gap compacted"] },
+  { option: "compaction_style=kCompactionStyleFIFO", level: 0, gaps: ["4 gap compacted"] },
+  { option: "compaction_filter=Expiry", level: 0, gaps: ["4 gap compacted"] },
+])(
+  "with $option, the removal of two tables from level $level gives $gaps, and no count",
+  async ({ option, level, gaps }) => {
+    const log = await WrittenLog.create();
+    const bytes = Buffer.from(`[CFOptions "default"]\n  ${option}\n`);
+    const file = "db/OPTIONS-000004";
+    await log.write(
+      [{ type: "write", file, permissions: 0o644, bytes }],
+      log.batch(2, 1, [put("key")]),
+    );
+    await log.write(log.manifest(1, [copyWith({ ...table(5), level }, { ...table(6), level })]));
+    await log.write(
+      log.manifest(1, [{ deletedTables: [5, 6].map((number) => ({ level, number })) }]),
+    );
+    expect(brief(await log.read())).toEqual(["2 default put #1 key v", ...gaps]);
+
+    const deps = { clock: new SystemClock(), open: () => log.deps };
+    const range = { after: log.images.get(3)!.position, throughSlot: 4, msMax: 60_000 };
+    const counts = await countLaterWrites(deps, range, new AbortController().signal);
+    expect(counts).toEqual({
+      puts: 0,
+      deletes: 0,
+      ranges: 0,
+      gaps: 0,
+      isLate: false,
+      hasUndo: false,
+    });
   },
 );

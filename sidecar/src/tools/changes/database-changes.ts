@@ -3,7 +3,7 @@ import type { ImagePath, Operation } from "../../log/format/entry.ts";
 import type { ImageFile } from "../../log/format/image-state.ts";
 import { parseCurrent } from "../../rocksdb/file-names.ts";
 import type { ColumnFamilyState } from "../../rocksdb/manifest-state.ts";
-import { filteredFamilies } from "../../rocksdb/options-file.ts";
+import { fifoFamilies, filteredFamilies } from "../../rocksdb/options-file.ts";
 import { SlotOutput, type PreparedTransaction } from "./batch-decoder.ts";
 import type { Change, GapReason } from "./change.ts";
 import { isSelected, type ChangeFilter } from "./change-filter.ts";
@@ -115,6 +115,7 @@ export class DatabaseChanges {
       sequences: [],
       hasDroppedTables: false,
       compacted: new Set<string>(),
+      compactedToNothing: new Set<string>(),
       former,
     };
 
@@ -204,18 +205,23 @@ export class DatabaseChanges {
 
   /**
    * Returns `compacted` if the group drops tables, or compacts a column family that has a
-   * compaction filter according to one of the database's OPTIONS files.
+   * compaction filter according to one of the database's OPTIONS files. A compaction without output
+   * also counts if the column family uses FIFO compaction.
    */
   #findCompactionGap({ arrivals, files }: OpenGroup): GapReason | undefined {
-    if (arrivals?.hasDroppedTables === true) return "compacted";
-    if (arrivals === undefined || arrivals.compacted.size === 0) return undefined;
+    if (arrivals === undefined) return undefined;
+    if (arrivals.hasDroppedTables) return "compacted";
+    const compacted = new Set([...arrivals.compacted, ...arrivals.compactedToNothing]);
+    if (compacted.size === 0) return undefined;
 
     for (const [path, file] of files) {
       if (!path.startsWith(`${this.#name}/OPTIONS-`)) continue;
       // An OPTIONS file above 4 MiB is not in the image, so it may set any filter.
       if (file.kind !== "small") return "compacted";
       const families = filteredFamilies(file.bytes);
-      if (families.some(({ name }) => arrivals.compacted.has(name))) return "compacted";
+      if (families.some(({ name }) => compacted.has(name))) return "compacted";
+      const fifo = fifoFamilies(file.bytes);
+      if (fifo.some((name) => arrivals.compactedToNothing.has(name))) return "compacted";
     }
     return undefined;
   }

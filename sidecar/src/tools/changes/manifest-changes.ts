@@ -22,10 +22,12 @@ export interface NewTableFindings {
    * end of the group.
    */
   readonly sequences: NewSequences[];
-  /** Whether tables were removed, and no others took their place. */
+  /** Whether tables were removed in a way that may be `DeleteFilesInRange` or `DeleteFile`. */
   hasDroppedTables: boolean;
   /** The names of the column families whose tables were rewritten by a compaction. */
   readonly compacted: Set<string>;
+  /** The names of the column families in which a compaction removed tables and wrote none. */
+  readonly compactedToNothing: Set<string>;
   /** The previous MANIFEST, if the group begins a new one. */
   readonly former: ManifestChanges | undefined;
 }
@@ -66,7 +68,11 @@ export class ManifestChanges {
         }
         if (arrivals !== undefined && removesTables(edit)) {
           const family = this.state.columnFamilies.get(edit.columnFamily);
-          recordRemovedTables(family, edit.addedTables, arrivals);
+          if (family !== undefined && isCompactionWithoutOutput(edit)) {
+            arrivals.compactedToNothing.add(family.name);
+          } else {
+            recordRemovedTables(family, edit.addedTables, arrivals);
+          }
         }
         this.#noteFlushed(edit, isCopy);
         this.state.apply({ ...unit, edits: [edit] });
@@ -170,9 +176,19 @@ function recordManifestDifferences(
 }
 
 /**
+ * Returns whether the edit only removes tables, and only a compaction can have made it.
+ * `DeleteFilesInRange` leaves level 0 alone, and `DeleteFile` removes a single table
+ * (db/db_impl/db_impl.cc).
+ */
+function isCompactionWithoutOutput({ addedTables, deletedTables }: VersionEdit): boolean {
+  const hasLevelZero = deletedTables.some(({ level }) => level === 0);
+  return addedTables.length === 0 && deletedTables.length > 1 && hasLevelZero;
+}
+
+/**
  * Records in `arrivals` that a column family has lost tables, and got `added` in their place. FIFO
  * compaction and `DeleteFilesInRange` add none. Neither does an ordinary compaction that finds only
- * deleted rows, and the MANIFEST doesn't tell these apart.
+ * deleted rows, and the MANIFEST doesn't always tell these apart.
  */
 function recordRemovedTables(
   family: ColumnFamilyState | undefined,

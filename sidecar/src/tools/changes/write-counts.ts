@@ -24,15 +24,15 @@ export function noWrites(): WriteCounts {
 
 /**
  * Increments the counter in `counts` for a write or a gap, and returns true. Returns false for log
- * data, a `resolved` and a `trimmed` gap. Both the web page and the plan of an undo count with this
- * function.
+ * data, a `resolved`, and a `trimmed` or `compacted` gap. Both the web page and the plan of an undo
+ * count with this function.
  */
 export function countChange(counts: WriteCounts, change: Change): boolean {
   const { op } = change;
-  // A `trimmed` gap only marks where the count begins.
-  if (op === "logData" || op === "resolved" || (op === "gap" && change.reason === "trimmed")) {
-    return false;
-  }
+  if (op === "logData" || op === "resolved") return false;
+  // A `trimmed` gap only marks where the count begins. A `compacted` gap is no write of the master,
+  // and some masters cause one with every compaction.
+  if (op === "gap" && (change.reason === "trimmed" || change.reason === "compacted")) return false;
   counts[COUNTERS[op]]++;
   return true;
 }

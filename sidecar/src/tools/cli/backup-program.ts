@@ -59,7 +59,7 @@ export function addBackup(program: Command, invoke: Invoke): void {
     .command("verify")
     .summary("check the backups for damage")
     .description(
-      "Reads every object of all backups, or of the given backup, and checks its digest. The command changes nothing, and fails if a backup can't be restored.",
+      "Reads every object of all backups, or of the given backup, and checks its digest. The command fails if a backup can't be restored, or if two clusters use the prefix. It changes no backup, but records damaged objects, so that the next backup doesn't reuse them.",
     )
     .argument(
       "[backup]",

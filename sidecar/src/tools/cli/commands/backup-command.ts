@@ -2,7 +2,7 @@ import { checkNoBackups } from "../../../runtime/app/founding.ts";
 import { backupSettings, openBackupPrefix } from "../../../runtime/app/open-backups.ts";
 import { layoutOf } from "../../../runtime/app/layer-config.ts";
 import { openHistory, replicaDeps } from "../../../runtime/app/open-history.ts";
-import { hasCode, MetaMasterError } from "../../../base/errors.ts";
+import { hasCode, messageWithHint, MetaMasterError } from "../../../base/errors.ts";
 import { isBackupName } from "../../../bucket/backup-name.ts";
 import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
 import { openBackups, type BackupPrefix } from "../../../replica/restore/backup-prefix.ts";
@@ -10,6 +10,7 @@ import { deleteBackup } from "../../backup/delete-backup.ts";
 import { backupMissing, type BackupStore } from "../../../replica/restore/backup-store.ts";
 import { createBackup, type CreatedBackup } from "../../backup/create-backup.ts";
 import { verifyBackups, type BackupsReport } from "../../backup/verify-backups.ts";
+import { recordDamage } from "../../backup/damage-records.ts";
 import type { CommandContext } from "../command-context.ts";
 import { table } from "../text-table.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -78,6 +79,7 @@ export async function backupCreateCommand(
           ? await newerWritesText(replica.reader, created.slot, signal)
           : undefined;
       if (newer !== undefined) logger.warn({}, newer);
+      await warnOfConflict(context, await openBackups(prefix, signal));
       return exitCodes.ok.code;
     } finally {
       progress.end();
@@ -115,6 +117,7 @@ export function backupListCommand(context: CommandContext): Promise<number> {
         : table([["ID", "TIME", "SIZE", "NAMES"], ...rows]),
     );
     for (const { error } of backups) if (error !== undefined) context.logger.warn({}, error);
+    await warnOfConflict(context, store);
     return exitCodes.ok.code;
   });
 }
@@ -154,7 +157,8 @@ export async function backupDeleteCommand(
 
 /**
  * Runs `metamaster backup verify`: reads every object of the selected backup, or of all backups,
- * and prints a report. Throws `BackupDamaged` if any of them can't be restored.
+ * and prints a report. Throws `BackupDamaged` if any of them can't be restored. Without a selector,
+ * throws `TargetAmbiguous` if a restore of `latest` would.
  */
 export function backupVerifyCommand(
   context: CommandContext,
@@ -169,11 +173,19 @@ export function backupVerifyCommand(
     context.console.result({ url, ...report }, () => reportText(url, report));
 
     const damaged = report.backups.filter(({ isIntact }) => !isIntact).length;
-    if (damaged === 0) return exitCodes.ok.code;
-    throw new MetaMasterError(
-      "BackupDamaged",
-      `${damaged} of ${report.backups.length} backups can't be restored.`,
-    );
+    if (damaged > 0) {
+      await warnOfConflict(context, store);
+      const keys = report.problems.map(({ key }) => key);
+      throw new MetaMasterError(
+        "BackupDamaged",
+        `${damaged} of ${report.backups.length} backups can't be restored.`,
+        { hint: await recordDamage(store.bucket, keys, context.signal) },
+      );
+    }
+
+    const conflict = selector === undefined ? await store.findConflict(context.signal) : undefined;
+    if (conflict !== undefined) throw conflict;
+    return exitCodes.ok.code;
   });
 }
 
@@ -189,6 +201,16 @@ function reportText(url: string, { backups, problems, bytes }: BackupsReport): s
     table([["ID", "STATE", "NAMES"], ...rows]),
     ...problems.map(({ message }) => `PROBLEM ${message}`),
   ].join("\n");
+}
+
+/** Logs a warning with the remedy if `latest` is refused because two clusters use the prefix. */
+async function warnOfConflict(
+  { logger, signal }: CommandContext,
+  store: BackupStore | undefined,
+): Promise<void> {
+  const conflict = await store?.findConflict(signal);
+  if (conflict === undefined) return;
+  logger.warn({}, `A restore of \`latest\` is refused. ${messageWithHint(conflict)}`);
 }
 
 /** Connects to `backup.bucket`, runs `work` on its prefix, and closes the connection. */

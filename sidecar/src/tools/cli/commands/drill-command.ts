@@ -15,6 +15,7 @@ import { restoreForMaster } from "../../../replica/restore/restore.ts";
 import { missingFiles, type MissingFile } from "../../trial/missing-files.ts";
 import { runDrill, type DrillResult } from "../../trial/drill.ts";
 import { survey, type Survey } from "../../trial/survey.ts";
+import { recordDamageAndRethrow } from "../../backup/damage-records.ts";
 import type { CommandContext } from "../command-context.ts";
 import { labelled, masterCommand, ownNameWarning } from "../trial-text.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -155,7 +156,9 @@ async function restoreCopy(
     const store = new StateStore(system.fs, replica.folders);
     const run = { member: config.member, nonce: "restore", bootId: "restore" };
     const deps = { replica, snapshots: history.snapshots, store, run };
-    const { image } = await restoreForMaster(deps, target, signal);
+    const { image } = await restoreForMaster(deps, target, signal).catch(
+      recordDamageAndRethrow(history.store.retrying, signal),
+    );
     const found = replica.layout.databasesOf(image.files);
     const databases = found.map(({ path }) => relative(directory, path) || ".");
     return { slot: image.position.slot, databases };

@@ -16,6 +16,7 @@ import type { SnapshotReader } from "../../../log/log-types.ts";
 import type { System } from "../../../runtime/app/system.ts";
 import { realPath } from "../../../runtime/config/real-path.ts";
 import { approximateDuration, approximateSize } from "../../../runtime/config/units.ts";
+import { recordDamageAndRethrow } from "../../backup/damage-records.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { newerWritesText } from "../newer-writes.ts";
@@ -70,7 +71,7 @@ export async function restoreCommand(
       { replica, snapshots: history.snapshots, store, run },
       target,
       signal,
-    );
+    ).catch(recordDamageAndRethrow(history.store.retrying, signal));
     const time =
       target.kind === "backup"
         ? new Date(target.snapshot.wallTimeMs).toISOString()

@@ -25,6 +25,7 @@ import type { UndoTarget } from "../../../replica/undo/undo-plan.ts";
 import { undoRefusal } from "../../../replica/undo/undo-refusal.ts";
 import { UndoWatch, type NextMaster, type UndoRequest } from "../../../replica/undo/undo-watch.ts";
 import { stageBackup } from "../../backup/stage-backup.ts";
+import { recordDamageAndRethrow } from "../../backup/damage-records.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { confirmText, masterText, planText, takeBackText, type UndoPlan } from "../undo-text.ts";
@@ -157,7 +158,9 @@ async function planOrUndoToBackup(undoing: UndoRun, selector: string): Promise<n
         }
         const progress = context.progress();
         const deps = { ...system, replica: { ...replica, progress }, backups: prefix.bucket };
-        return await stageBackup(deps, { backup, current }, signal).finally(() => progress.end());
+        return await stageBackup(deps, { backup, current }, signal)
+          .catch(recordDamageAndRethrow(prefix.bucket, signal))
+          .finally(() => progress.end());
       },
     );
   } finally {
