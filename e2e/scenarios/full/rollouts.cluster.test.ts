@@ -86,8 +86,6 @@ scenario(
   "three members go back from a wrong path, and no row goes to the new database",
   async () => {
     const master = { args: ["--db", "/data/mta", ...args.slice(2)] };
-    // Two checks find this mistake, and either may be first: the one for a canary, and the one for
-    // every master. The second reports whole paths.
     expect(await fail("wrong path", 3, { master })).toMatch(
       /opened the database \/data\/mta, but not \/data\/meta,/,
     );
