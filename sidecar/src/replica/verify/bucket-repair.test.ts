@@ -229,6 +229,18 @@ test.each(Object.entries(deletions))(
   },
 );
 
+test("empty listings alone don't make the primary remove cluster.json", async () => {
+  const list = world.bucket.list.bind(world.bucket);
+  let listings = 0;
+  world.bucket.list = async (...given) => {
+    listings++;
+    return { ...(await list(...given)), objects: [] };
+  };
+  watch();
+  await eventually(() => listings > 20);
+  expect(keys(CLUSTER_KEY)).toEqual([CLUSTER_KEY]);
+});
+
 test("a table is stored again after a lifecycle rule has deleted it with the claims", async () => {
   await database.flush();
   await database.put(1);

@@ -384,6 +384,8 @@ export class BucketRepair {
     // That listing lacks the entries that no restore needs, such as the first claim.
     const { objects } = await bucket.list(LOG_PREFIX, { signal });
     if (objects.some(({ key }) => isEarlier(key))) return found;
+    // A listing can be wrong, and what follows can't be taken back.
+    if ((await bucket.head(logKey(slot), { signal })) !== undefined) return found;
 
     // The other members can't see that the log is gone. With `cluster.json`, one of them would take
     // over and upload its own copy of the data. Without it, every member halts before it claims.
