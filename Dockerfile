@@ -1,7 +1,8 @@
-# Builds two images, for amd64 or arm64. Neither has a shell or runs as root.
+# Builds two images, for amd64 or arm64: one with the operator and the sidecar, and one with the
+# example master. Neither has a shell or runs as root.
 #
-#   docker build -t metamaster .                               # the operator and the sidecar
-#   docker build -t metamaster-kv-master --target kv-master .  # the example master
+#   docker build -t metamaster .
+#   docker build -t metamaster-kv-master --target kv-master .
 #
 # The tests lay out the same files without Docker (e2e/scenarios/images.ts).
 FROM node:24.21.0-trixie-slim@sha256:173f125896c3b47ddf056734c7ea789d04595a6a08769a8f78e0df642781fb66 AS build

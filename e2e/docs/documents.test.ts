@@ -51,7 +51,7 @@ const plugin = buildPlugin(() => Promise.resolve(), "0");
 
 /** Returns what is wrong with a command line of either program, undefined if it is valid. */
 function problemOf(line: string): string | undefined {
-  const ours = line.split(/ -- | \||; |&& | #|>/)[0] ?? "";
+  const ours = line.split(/ -- | \||; |&& |>/)[0] ?? "";
   const isPlugin = line.startsWith("kubectl");
   const words = ours
     .trim()
@@ -71,12 +71,23 @@ function problemOf(line: string): string | undefined {
   return flag === undefined ? undefined : `no ${flag} in: ${line}`;
 }
 
+/** Returns the lines of a page's code blocks that a reader may paste into a shell. */
+function shellLinesOf(path: string): readonly string[] {
+  return fencesOf(path)
+    .filter(({ language }) => ["", "sh", "bash", "console"].includes(language))
+    .flatMap(({ text }) => text.replaceAll("\\\n", " ").split("\n"));
+}
+
+// An interactive zsh, the shell of macOS, passes such a comment to the command as arguments.
+test.each(pages)("%s has no comment after a command", (path) =>
+  expect(shellLinesOf(path).filter((line) => /\S\s+#(\s|$)/.test(line))).toEqual([]),
+);
+
 /** The `metamaster` commands in code blocks and in backquotes. */
 function commandsOf(path: string): readonly string[] {
-  const fenced = fencesOf(path)
-    .filter(({ language }) => ["", "sh", "bash", "console"].includes(language))
-    .flatMap(({ text }) => text.replaceAll("\\\n", " ").split("\n"))
-    .flatMap((line) => /(?:^\s*|-- |\$ )((?:kubectl )?metamaster [a-z].*)$/.exec(line)?.[1] ?? []);
+  const fenced = shellLinesOf(path).flatMap(
+    (line) => /(?:^\s*|-- |\$ )((?:kubectl )?metamaster [a-z].*)$/.exec(line)?.[1] ?? [],
+  );
   const quoted = [...textOf(path).matchAll(/`((?:kubectl )?metamaster [a-z][^`\n]*)`/g)].map(
     ([, line = ""]) => line,
   );
@@ -113,7 +124,7 @@ test("the README shows how to run a cluster, the demo and the tests", () => {
   const [commands, _picture, cluster, kubernetes] = fencesOf("README.md");
   expect(cluster?.text).toContain("kind: MetaMasterCluster");
   expect(kubernetes?.text).toMatch(/^helm install .*\nkubectl apply .*\nkubectl scale .*$/);
-  expect(commands?.text).toMatch(/^make demo .*\nmake test /);
+  expect(commands?.text).toMatch(/^make demo\nmake test$/);
 });
 
 test("the barrier guide shows the tested example programs", () => {

@@ -37,22 +37,15 @@ function replaceAll(text: string, changes: readonly (readonly [string, string])[
   }, text);
 }
 
-interface CommandLine {
-  readonly words: readonly string[];
-  readonly comment: string;
-}
-
-function readCommands(): readonly CommandLine[] {
+/** Returns the lines of the guide's code block that begins with `start`, split into words. */
+function readBlock(start: string): readonly (readonly string[])[] {
   const guide = "docs/guides/quick-start.md";
-  const fence = fencesOf(guide).find(({ text }) => text.startsWith("helm install metamaster"));
-  if (fence === undefined) throw new Error(`${guide} has no code block with helm install`);
-  return fence.text.split("\n").map((line) => {
-    const [command = "", comment = ""] = line.split("#");
-    return { words: command.trim().split(/\s+/), comment: comment.trim() };
-  });
+  const fence = fencesOf(guide).find(({ text }) => text.startsWith(start));
+  if (fence === undefined) throw new Error(`${guide} has no code block that begins with ${start}`);
+  return fence.text.split("\n").map((line) => line.split(/\s+/));
 }
 
-async function run({ words: [program, ...args], comment }: CommandLine): Promise<void> {
+async function run([program, ...args]: readonly string[]): Promise<void> {
   const line = args.join(" ");
   if (program === "helm") {
     const [repository = "", tag = ""] = IMAGE.split(/:(?=[^:]+$)/);
@@ -62,7 +55,7 @@ async function run({ words: [program, ...args], comment }: CommandLine): Promise
     await cluster.kubectl(["apply", "-f", "-"], manifest);
   } else if (line === "get mmc -w") {
     const shown = await untilReady(3);
-    expect(shown.split("\n")[0]?.trim().split(/\s+/)).toEqual(comment.split(/\s+/));
+    expect(shown.split("\n")[0]?.trim().split(/\s+/)).toEqual(readBlock("NAME ")[0]);
   } else {
     await cluster.kubectl(args);
   }
@@ -83,8 +76,8 @@ async function untilReady(count: number): Promise<string> {
 }
 
 scenario("the commands of the quick start create three members, then five", async () => {
-  const lines = readCommands();
-  expect(lines.map(({ words }) => words[0])).toEqual(["helm", "kubectl", "kubectl", "kubectl"]);
+  const lines = readBlock("helm install metamaster");
+  expect(lines.map(([program]) => program)).toEqual(["helm", "kubectl", "kubectl", "kubectl"]);
   for (const line of lines) await run(line);
   const primary = /meta-\d/.exec(await untilReady(5))?.[0] ?? "";
   await cluster.kubectl(["wait", "mmc/meta", "--for=condition=SuccessorReady", "--timeout=90s"]);
