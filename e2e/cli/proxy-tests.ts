@@ -157,6 +157,8 @@ export function proxyTests(program: () => string): void {
     async (...row) => {
       const [role, writable] = row;
       servesStandby = true;
+      // A program that has not begun to listen looks like one that has ended.
+      await until(() => proxy.isListening);
       roles.enter("Standby", "following");
       await untilProgramEnded();
       const reader = await client();
