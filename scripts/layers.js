@@ -290,6 +290,7 @@ export const publicFiles = {
   "sidecar/src/runtime": [
     "app/connect-bucket",
     "app/founding",
+    "app/kubernetes",
     "app/layer-config",
     "app/leave/leave",
     "app/lock-directory",
@@ -347,7 +348,6 @@ export const publicFiles = {
     "cli/requests-text",
     "cli/status-text",
     "cli/successor-text",
-    "cli/takeover-text",
     "cli/text-table",
     "cli/ui-options",
     "cli/undo-text",

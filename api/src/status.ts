@@ -17,11 +17,13 @@ const failover = z.object({
   epoch: z.number(),
   slot: z.number().optional(),
   atWallMs: z.number(),
+  stopMs: z.number().optional(),
   detectMs: z.number().optional(),
   leaseMs: z.number().optional(),
   drainMs: z.number().optional(),
   claimMs: z.number().optional(),
   openMs: z.number().optional(),
+  serviceMs: z.number().optional(),
   firstWriteMs: z.number().optional(),
 });
 

@@ -84,10 +84,10 @@ const lastFailover = z
       description: "epoch is the new primary's epoch.",
       format: "int64",
     }),
-    time: time("time is when the new primary was ready."),
+    time: time("time is when the new primary's master was healthy."),
     milliseconds: z.record(z.string(), z.number()).meta({
       description:
-        "milliseconds is the duration of each phase: detect, lease, drain, claim, open, firstWrite.",
+        "milliseconds is the duration of each phase: stop, detect, lease, drain, claim, open, service, firstWrite.",
       maxProperties: 16,
     }),
   })

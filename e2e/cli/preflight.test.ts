@@ -37,7 +37,6 @@ function job({ url, endpoint, secret }: Setup): MemberProcess {
     dataDirectory: member.data,
     bucket: { url, endpoint, credentialsDirectory },
     bootstrap: { type: "Adopt", needsPermit: true },
-    election: { type: "Lease" },
     settingsFile: "settings.json",
     watchdogSocket: "/run/metamaster/watchdog.sock",
     http: { remoteAddress: "*:8400", tlsDirectory: "/missing" },

@@ -271,6 +271,19 @@ export function proxyTests(program: () => string): void {
     await until(() => sent === 7);
   });
 
+  test("a planned stop disconnects all clients, however long the master takes to end", async () => {
+    const [idle, waiting] = [await client(), await client()];
+    waiting.socket.write("one");
+    await until(() => barriers.length === 1);
+    await proxy.quiesce();
+    await until(() => idle.closed() && waiting.closed());
+    expect(waiting.received()).toBe("");
+    await untilProgramEnded();
+    const refused = connect({ port, host: "127.0.0.1" });
+    await expect(once(refused, "connect")).rejects.toMatchObject({ code: "ECONNREFUSED" });
+    expect(problems.list()).toEqual([]);
+  });
+
   test("a request during a planned stop gets a reset instead of an empty reply", async () => {
     const { socket } = await client();
     const end = once(socket, "end").then(

@@ -2,10 +2,10 @@ import { basename } from "node:path";
 import { expect, test } from "@jest/globals";
 import { statusSchema } from "../../api/src/status.ts";
 import { STATUS_WORDS } from "../../kubectl/src/status-text.ts";
+import { TAKEOVER_PHASES } from "../../api/src/takeover.ts";
 import { SUCCESSOR_PROBLEMS } from "../../sidecar/src/member/successor/successor-status.ts";
 import { DURABILITY_REASONS } from "../../sidecar/src/runtime/durability/protection.ts";
 import { STATUS_LABELS } from "../../sidecar/src/tools/cli/status-text.ts";
-import { TAKEOVER_PHASES } from "../../sidecar/src/tools/cli/takeover-text.ts";
 import { PLAIN_ALERTS } from "../chart/plain-alerts.ts";
 import { filesOf, textOf } from "./documents.ts";
 

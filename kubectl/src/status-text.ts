@@ -4,7 +4,7 @@ import { approximateDuration } from "../../sidecar/src/runtime/config/units.ts";
 import { table } from "../../sidecar/src/tools/cli/text-table.ts";
 import { requestsRows } from "../../sidecar/src/tools/cli/requests-text.ts";
 import { successorLagText } from "../../sidecar/src/tools/cli/successor-text.ts";
-import { TAKEOVER_PHASES } from "../../sidecar/src/tools/cli/takeover-text.ts";
+import { downtimeMs, TAKEOVER_PHASES } from "../../api/src/takeover.ts";
 import { wrap, wrapMessage, type Colour, type Paint } from "./paint.ts";
 import type { RunView } from "./run-view.ts";
 import type { Health, StatusView } from "./status-view.ts";
@@ -232,21 +232,18 @@ function failoverRows(failover: StatusView["lastFailover"], nowMs: number): Row[
   const { from, to, because, cause, time, milliseconds } = failover;
   if (cause === "EmptyHistory") return [["Last failover", `none yet; ${to} is the first primary`]];
 
-  // The time until the first write is spent waiting for a client, so it is not downtime.
   const phases = TAKEOVER_PHASES.filter(([name]) => name !== "firstWrite");
   const known = phases.flatMap(([name, text]) => {
     const ms = milliseconds[name];
     return ms === undefined ? [] : [{ text, ms }];
   });
-  const totalMs = known.reduce((sum, { ms }) => sum + ms, 0);
+  const isOver = milliseconds["service"] !== undefined;
+  const total = `${isOver ? "" : "at least "}${durationText(downtimeMs(milliseconds))}`;
 
   const who = from === undefined || from === to ? to : `${from} to ${to}`;
   const split = known.map(({ text, ms }) => `${text} ${durationText(ms)}`).join(", ");
   return [
-    [
-      "Last failover",
-      `${age(time, nowMs)} ago, ${who} in ${durationText(totalMs)}, because ${because}`,
-    ],
+    ["Last failover", `${age(time, nowMs)} ago, ${who} in ${total}, because ${because}`],
     ["", split],
   ];
 }

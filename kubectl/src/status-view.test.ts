@@ -142,6 +142,7 @@ test("the screen has members, lag, the last failover and the restorable window",
     drainMs: 20,
     claimMs: 80,
     openMs: 900,
+    serviceMs: 30_000,
   };
   const text = textOf(observe([primary({ lastFailover }), standby(1), standby(2)]));
   const lines = text.split("\n").map((line) => line.trimEnd());
@@ -156,7 +157,7 @@ test("the screen has members, lag, the last failover and the restorable window",
     "",
   ]);
   expect(text).toMatch(/any time since 2026-05-0[345] \d\d:00; last snapshot 1 min 0 s ago/);
-  expect(text).toContain("1 h 0 min ago, m-1 to m-0 in 16 s, because the lease");
+  expect(text).toContain("1 h 0 min ago, m-1 to m-0 in 46 s, because the lease");
   expect(text).toContain("detect 2.0 s, wait for the lease 13 s, read the log 20 ms, claim 80 ms,");
 });
 

@@ -84,11 +84,6 @@ enum {
   GATHER_BYTES = 1 << 18,
   /* After a pause this long the next piece begins a new reply, as when a master sends events. */
   SILENCE_MS = 100,
-  /*
-   * How long running requests may take before a planned stop. Then the proxy shuts down its
-   * connections to the master, because some masters wait for their clients until they are killed.
-   */
-  FINISH_MS = 500,
   /* While descriptors or memory are lacking, the proxy tries this often to accept a client. */
   ACCEPT_PAUSE_MS = 100,
   /* How long `bind_to_substitute` reuses an address. The machine may lose it at any time. */
@@ -224,13 +219,10 @@ static struct marks durable_marks;
 /* When those marks expire, because this member may no longer be primary. */
 static int64_t durable_until_ms;
 
-/* When to shut down the connections to the master, and when to accept clients again. */
-static int64_t finish_ms = NEVER, accept_ms = NEVER;
-/*
- * The two phases of a planned stop. First no more requests are read. After FINISH_MS, they are read
- * and discarded.
- */
-static int is_finishing, is_finished;
+/* When to accept clients again. */
+static int64_t accept_ms = NEVER;
+/* A planned stop has begun, so no more requests are read. The sidecar soon ends this program. */
+static int is_finishing;
 static int is_trimmed = 1;
 
 /* Returns monotonic milliseconds. Like the sidecar's clock, it also counts a suspend. */
@@ -325,7 +317,7 @@ static void update_watches(struct connection *c) {
 
   uint32_t client = is_deliverable(c) ? EPOLLOUT : 0, master = 0;
   const int has_request = c->request_sent < c->request_size;
-  if (c->master.file < 0 || is_finished) {
+  if (c->master.file < 0) {
     /* Read and discard the client's bytes, because unread ones would hide a disconnect. */
     if (!c->client_ended) client |= EPOLLIN;
   } else if (c->is_connected && !has_request && !c->client_ended && !is_finishing) {
@@ -510,7 +502,7 @@ static void send_request(struct connection *c, const char *bytes, size_t size) {
 
 /*
  * Reads once from the client, and forwards the bytes or the end of the stream to the master.
- * Discards them if requests are no longer forwarded.
+ * Discards them if there is no connection to the master.
  */
 static void receive_request(struct connection *c) {
   const ssize_t size = recv(c->client.file, buffer, sizeof buffer, 0);
@@ -519,7 +511,7 @@ static void receive_request(struct connection *c) {
     return;
   }
 
-  const int is_passed_on = c->master.file >= 0 && !is_finished;
+  const int is_passed_on = c->master.file >= 0;
   if (size == 0) {
     c->client_ended = 1;
     if (is_passed_on) shutdown(c->master.file, SHUT_WR);
@@ -687,7 +679,6 @@ static void finish_connecting(struct connection *c) {
   getsockopt(c->master.file, SOL_SOCKET, SO_ERROR, &error, &size);
   if (error == 0) {
     c->is_connected = 1;
-    if (is_finished) shutdown(c->master.file, SHUT_WR);
     return;
   }
 
@@ -835,28 +826,11 @@ static void hold_replies(void) {
   fresh = 0;
 }
 
-/* Begins a planned stop: stops reading requests, tells the sidecar, and starts FINISH_MS. */
+/* Begins a planned stop: stops reading requests, and tells the sidecar. */
 static void begin_planned_stop(void) {
   is_finishing = 1;
   tell_sidecar("finishing\n");
-  finish_ms = now_ms() + FINISH_MS;
   for (struct connection *c = connections.next; c != &connections; c = c->next) update_watches(c);
-}
-
-/* Completes a planned stop: ends the stream of requests on every connection to the master. */
-static void end_requests(void) {
-  is_finished = 1;
-  finish_ms = NEVER;
-  for (struct connection *c = connections.next; c != &connections; c = c->next) {
-    char next;
-    /* Reset if bytes remain, so that the master doesn't take a partial request for a whole one. */
-    if (c->request || recv(c->client.file, &next, 1, MSG_PEEK) > 0) {
-      close_master(c);
-    } else if (c->is_connected) {
-      shutdown(c->master.file, SHUT_WR);
-    }
-    update_watches(c);
-  }
 }
 
 /*
@@ -947,7 +921,7 @@ static void handle_events(struct side *side, uint32_t events) {
 
 /* Returns the milliseconds until the next timer is due, or -1 if no timer is set. */
 static int next_timeout_ms(void) {
-  int64_t next = finish_ms < accept_ms ? finish_ms : accept_ms;
+  int64_t next = accept_ms;
   if (asked - answered < QUESTIONS_MAX && ask_ms < next) next = ask_ms;
   if (next == NEVER) return -1;
   const int64_t ms = next - now_ms();
@@ -955,9 +929,8 @@ static int next_timeout_ms(void) {
 }
 
 static void run_timers(void) {
-  if (finish_ms == NEVER && accept_ms == NEVER && ask_ms == NEVER) return;
+  if (accept_ms == NEVER && ask_ms == NEVER) return;
   const int64_t now = now_ms();
-  if (finish_ms <= now) end_requests();
   if (accept_ms <= now) {
     accept_ms = NEVER;
     watch_socket(&listener, EPOLLIN);

@@ -43,6 +43,11 @@ const mistakes: Record<string, readonly [make: string, message: RegExp, correct:
     /Container kvrocks can't start: (ErrImagePull|ImagePullBackOff)/,
     REAPPLY,
   ],
+  "an API server that the pods can't reach": [
+    `kubectl patch mmc/kvrocks --type=merge -p '{"spec":{"sidecar":{"env":[{"name":"KUBERNETES_SERVICE_PORT","value":"1"}]}}}'`,
+    /could not elect a primary through the API server.*NetworkPolicies/,
+    `kubectl patch mmc/kvrocks --type=merge -p '{"spec":{"sidecar":{"env":null}}}'`,
+  ],
   "a Secret that the master lacks": [
     "kubectl delete secret kvrocks-settings",
     /secret "kvrocks-settings" not found/,

@@ -120,7 +120,9 @@ test("beside the old StatefulSet, the operator only checks, and reports a name t
   );
   await fixture.expectNoWrites(3000);
   expect((await fixture.statefulSet()).metadata?.ownerReferences).toBeUndefined();
-  expect((await fixture.get("role"))["rules"]).toBeNull();
+  expect((await fixture.get("role"))["rules"]).toMatchObject([
+    { resources: ["leases"], verbs: ["get"] },
+  ]);
 
   // An accident, such as `helm uninstall`, doesn't start the members. The label of a cutover does.
   await server.kubectl(["delete", `sts/${name}`, `pod/${name}-0`]);

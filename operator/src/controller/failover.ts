@@ -1,3 +1,4 @@
+import { phasesOf } from "../../../api/src/takeover.ts";
 import type { Status } from "../../../crds/src/index.ts";
 import type { Member } from "../members/member.ts";
 
@@ -45,27 +46,12 @@ export function latestFailover(
   const known = before?.lastFailover;
   if (last === undefined || (known !== undefined && known.epoch > last.epoch)) return known;
 
-  const { detectMs, leaseMs, drainMs, claimMs, openMs, firstWriteMs } = last;
-  const phases = {
-    detect: detectMs,
-    lease: leaseMs,
-    drain: drainMs,
-    claim: claimMs,
-    open: openMs,
-    firstWrite: firstWriteMs,
-  };
-  const milliseconds: Record<string, number> = Object.fromEntries(
-    Object.entries(phases).flatMap(([phase, ms]) =>
-      ms === undefined ? [] : [[phase, Math.round(ms)]],
-    ),
-  );
-
   return {
     ...(last.from === undefined ? {} : { from: last.from }),
     to: last.to,
     cause: last.cause,
     epoch: last.epoch,
     time: new Date(last.atWallMs).toISOString(),
-    milliseconds,
+    milliseconds: phasesOf(last),
   };
 }

@@ -122,6 +122,17 @@ test.each<[string, Status | undefined, Status, string[]]>([
   );
 });
 
+test("one event gives the downtime, when the Service leads to the new primary", () => {
+  const healthy = { stop: 400, open: 2000 };
+  const served = { ...healthy, service: 30_000 };
+  const [first, ...rest] = [healthy, healthy, served, { ...served, firstWrite: 9000 }].map(
+    (milliseconds): Status => ({ lastFailover: { ...failover, milliseconds } }),
+  );
+  const events = rest.map((after, index) => eventsOf(rest[index - 1] ?? first, after));
+  const message = "The Service leads to meta-1. The change of the primary took 32.4 s.";
+  expect(events).toEqual([[], [{ type: "Normal", reason: "PrimaryServing", message }], []]);
+});
+
 test("each undo causes one event, whichever members report it", () => {
   const first = { time: "2026-05-04T02:00:00.000Z", fromSlot: 1301, to: "slot 717" };
   // After a recovery from a backup, the slots begin again.

@@ -1,3 +1,4 @@
+import { downtimeMs } from "../../../api/src/takeover.ts";
 import {
   findCondition,
   type Condition,
@@ -66,6 +67,7 @@ export function eventsOf(before: Status | undefined, after: Status): readonly Re
     ...bucketEvents(before, after),
     ...undoEvents(before, after),
     ...newPrimaryEvents(before, after),
+    ...servingEvents(before, after),
     ...missingDataEvents(before, after),
     ...successorEvents(before, after),
     ...runEvents(before, after),
@@ -141,4 +143,16 @@ function newPrimaryEvents(before: Status | undefined, after: Status): readonly R
       message: `${primary} ${change} in epoch ${epoch}, because ${causeText(lastFailover)}.`,
     },
   ];
+}
+
+/** Returns an event with the downtime, once the Service has a new primary as its endpoint. */
+function servingEvents(before: Status | undefined, after: Status): readonly RecordedEvent[] {
+  const [was, is] = [before, after].map((each) => {
+    const { lastFailover: failover } = each ?? {};
+    return failover?.milliseconds["service"] === undefined ? undefined : failover;
+  });
+  if (is === undefined || is.epoch === was?.epoch || is.cause === "EmptyHistory") return [];
+  const seconds = (downtimeMs(is.milliseconds) / 1000).toFixed(1);
+  const message = `The Service leads to ${is.to}. The change of the primary took ${seconds} s.`;
+  return [{ type: "Normal", reason: "PrimaryServing", message }];
 }

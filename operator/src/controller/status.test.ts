@@ -468,3 +468,12 @@ test("a cluster whose primary is being deleted is not healthy", () => {
     /^False StandbyMissing .* meta-0 is being deleted/,
   );
 });
+
+test("a switchover has succeeded only when the Service has the target as a ready endpoint", () => {
+  const spec = { switchover: { target: "meta-1" } };
+  const results = [false, true].map((serving) => {
+    const members = [member(0, "Standby"), member(1, "Primary", {}, { serving })];
+    return status(members, { spec }).switchover?.target;
+  });
+  expect(results).toEqual([undefined, "meta-1"]);
+});

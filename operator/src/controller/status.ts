@@ -143,13 +143,12 @@ function withoutLostHistory(state: ClusterState): ClusterState {
 }
 
 /**
- * Returns the name of the primary, unless it is still completing a switchover. A primary that
- * doesn't answer counts only if it is a ready endpoint of the Service.
+ * Returns the name of the primary if it is a ready endpoint of the Service, and is not still
+ * completing a switchover.
  */
 function servingPrimary(members: readonly Member[]): string | undefined {
   const { name, report, serving } = presumedPrimary(members) ?? {};
-  const isServing = report === undefined ? serving : report.isCompletingSwitchover !== true;
-  return isServing ? name : undefined;
+  return serving === true && report?.isCompletingSwitchover !== true ? name : undefined;
 }
 
 /** Returns the previous `status.replacement`, until the cluster has been Ready for ten minutes. */

@@ -1,4 +1,4 @@
-import type { V1Container, V1PodSpec } from "@kubernetes/client-node";
+import type { V1Container, V1PodSpec, V1Probe } from "@kubernetes/client-node";
 import { expect, test } from "@jest/globals";
 import { parse } from "yaml";
 import { testCluster } from "../testing/test-cluster.ts";
@@ -41,7 +41,7 @@ test("the sidecar answers the kubelet's probes, and knows what to ask the master
     livenessProbe: { tcpSocket: { port: 81 }, initialDelaySeconds: 300, failureThreshold: 30 },
   });
   const { readinessProbe, livenessProbe, startupProbe } = master;
-  expect(readinessProbe).toEqual({ ...rhythm, ...through("readiness") });
+  expect(readinessProbe).toMatchObject({ timeoutSeconds: 2, ...through("readiness") });
   expect(livenessProbe).toMatchObject(through("liveness"));
   expect(startupProbe).toBeUndefined();
   expect(probes).toEqual([
@@ -63,11 +63,12 @@ test.each([
   [{ periodSeconds: 1, timeoutSeconds: 5 }, 5],
   [{}, undefined],
 ])("a probe with %j can't kill the master while the sidecar is busy", (timing, seconds) => {
-  const probe = { tcpSocket: { port: 81 }, ...timing };
+  const probe: V1Probe = { tcpSocket: { port: 81 }, ...timing };
   const { master } = rendered({ startupProbe: probe, livenessProbe: probe, readinessProbe: probe });
-  expect(master.startupProbe?.timeoutSeconds).toBe(seconds);
+  const { failureThreshold = 0, timeoutSeconds = 1 } = master.startupProbe ?? {};
+  expect(failureThreshold * timeoutSeconds).toBeGreaterThanOrEqual(8);
   expect(master.livenessProbe?.timeoutSeconds).toBe(seconds);
-  expect(master.readinessProbe).toEqual({ ...timing, ...through("readiness") });
+  expect(master.readinessProbe?.timeoutSeconds).toBe(probe.timeoutSeconds);
 });
 
 test("the kubelet asks a sidecar with TLS over HTTPS", () => {

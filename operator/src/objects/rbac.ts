@@ -65,6 +65,16 @@ export function role(cluster: MetaMasterCluster): Manifest<V1Role> {
 }
 
 /**
+ * Builds the Role for the preflight checks, which only read the Lease. It grants nothing else,
+ * because the pods with the members' names are still those of the old StatefulSet.
+ */
+export function preflightRole(cluster: MetaMasterCluster): Manifest<V1Role> {
+  const resourceNames = [cluster.metadata.name];
+  const rule = { apiGroups: ["coordination.k8s.io"], resources: ["leases"], resourceNames };
+  return { ...role(cluster), rules: [{ ...rule, verbs: ["get"] }] };
+}
+
+/**
  * Returns how many pod names the Role must list to cover all desired and existing members. It is
  * rounded up to a multiple of ten, so that the Role rarely changes.
  */

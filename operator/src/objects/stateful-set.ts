@@ -41,6 +41,7 @@ import {
   memberEnv,
   metamasterContainer,
 } from "./metamaster-container.ts";
+import { NEVER, withPromptProbes, withPromptStartup } from "./prompt-probes.ts";
 import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
 import { supervisorSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
@@ -55,11 +56,6 @@ import { watchdogContainer, watchdogMount, watchdogVolume } from "./watchdog-con
 const GRACE_MARGIN_S = 10;
 /** The timeout of the sidecar's startup probe. The sidecar keeps it waiting for at most 25 s. */
 const GATE_TIMEOUT_S = 30;
-/**
- * A failure threshold that is never reached. With `gate: HoldStart`, the startup probe fails for as
- * long as the member is a standby.
- */
-const NEVER = 2_147_483_647;
 
 const PEER_ENV: readonly V1EnvVar[] = [
   { name: "METAMASTER_POD_IP", valueFrom: fieldRef("status.podIP") },
@@ -176,10 +172,13 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
       // The watchdog comes first so that it stops last: these containers stop in reverse order.
       watchdogContainer(spec, config.image, dataMount(cluster)),
       sidecar(cluster, config),
-      ...(user.initContainers ?? []),
+      // With `gate: HoldStart`, the master waits for the startup probes of the user's sidecars.
+      ...(user.initContainers ?? []).map(withPromptStartup),
     ],
     containers: user.containers.map((container) =>
-      container.name === spec.masterContainer ? masterContainer(cluster, container) : container,
+      container.name === spec.masterContainer
+        ? masterContainer(cluster, withPromptProbes(container))
+        : container,
     ),
     volumes: [
       ...(user.volumes ?? []),
@@ -231,6 +230,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
     httpGet: sidecarGet(spec, "/v1/gate"),
     periodSeconds: 1,
     timeoutSeconds: GATE_TIMEOUT_S,
+    // With `gate: HoldStart`, it fails for as long as the member is a standby.
     failureThreshold: NEVER,
   };
   return {

@@ -219,11 +219,13 @@ function failoverOf(raw: Fields): FailoverRecord | undefined {
     epoch,
     slot,
     atWallMs,
+    stopMs: numberOf(raw["stopMs"]),
     detectMs,
     leaseMs,
     drainMs,
     claimMs,
     openMs: numberOf(raw["openMs"]),
+    serviceMs: numberOf(raw["serviceMs"]),
     firstWriteMs: numberOf(raw["firstWriteMs"]),
   };
 }

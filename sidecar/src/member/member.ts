@@ -251,6 +251,11 @@ export class Member {
     }
   }
 
+  /** Records that the Service selects this primary, which ends its takeover for the clients. */
+  recordInService(): void {
+    this.#memory.term?.recordInService();
+  }
+
   /**
    * Returns whether the master may be blocked by an unavailable bucket, or was blocked by a slow
    * barrier since `sinceMs` (monotonic). False without a term. See `Term.isHeld`.

@@ -27,6 +27,7 @@ import type { Writer } from "../../kube/writer.ts";
 import type { Member } from "../../members/member.ts";
 import { clusterObjects, render } from "../../objects/cluster-objects.ts";
 import { namespaceOf, ownedMetadata } from "../../objects/metadata.ts";
+import { preflightRole } from "../../objects/rbac.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import { preflightPod } from "../../objects/stores/command-pods.ts";
 import { withPullSecrets } from "../../objects/user-pod.ts";
@@ -179,7 +180,7 @@ export class Preflight {
   }
 
   /**
-   * Applies the members' ServiceAccount and an empty Role, and tries the other objects in dry runs.
+   * Applies the members' ServiceAccount with the Job's rights, and tries all else in dry runs.
    * Returns why the StatefulSet, its pod or its volume would be refused. Throws a `RejectedError`
    * for other objects.
    */
@@ -195,15 +196,11 @@ export class Preflight {
 
     for (const manifest of manifests) {
       const current = store.current(manifest);
-      if (manifest.kind === "ServiceAccount") {
-        // The Job needs it.
+      if (manifest.kind === "ServiceAccount" || manifest.kind === "RoleBinding") {
         await writer.apply(manifest, current);
       } else if (manifest.kind === "Role") {
-        // A dry run of the RoleBinding needs a Role. It must grant nothing yet, because the pods
-        // with the members' names are still those of the old StatefulSet.
         await writer.dryRun(manifest, current);
-        const { apiVersion, kind, metadata } = manifest;
-        await writer.apply({ apiVersion, kind, metadata }, current);
+        await writer.apply(preflightRole(cluster), current);
       } else if (manifest.kind === "StatefulSet") {
         // The old StatefulSet still has the real name.
         const metadata = { ...manifest.metadata, name: preflightName(cluster) };

@@ -9,6 +9,7 @@ import { COMMAND_LABEL, CONFIG_ANNOTATION } from "../../../../api/src/labels.ts"
 import { dataVolume, type MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { identityLabels, podName, serviceAccountName } from "../metadata.ts";
 import { sidecarVolumes } from "../metamaster-container.ts";
+import { tokenMount, tokenVolume } from "../token-volume.ts";
 import { allContainers, userPodSpec } from "../user-pod.ts";
 import { commandContainer, commonPodSettings } from "./run-pods.ts";
 import { storeSettings } from "./store-access.ts";
@@ -75,7 +76,11 @@ export function commandPod(
  * start on purpose, because a second master must not run.
  */
 export function preflightPod(cluster: MetaMasterCluster, image: string): CommandPod {
-  const { metadata, spec } = commandPod(cluster, image, ["preflight"]);
+  const { metadata, spec } = commandPod(cluster, image, ["preflight", "--set=election.type=Lease"]);
+  const commands = spec.containers.map((container) => ({
+    ...container,
+    volumeMounts: [...(container.volumeMounts ?? []), tokenMount],
+  }));
   const user = userPodSpec(cluster.spec);
   const data = dataVolume(cluster.spec);
   const idle = allContainers(user).map(
@@ -96,8 +101,8 @@ export function preflightPod(cluster: MetaMasterCluster, image: string): Command
     ...(metadata && { metadata }),
     spec: {
       ...spec,
-      containers: [...spec.containers, ...idle],
-      volumes: [...(spec.volumes ?? []), ...(user.volumes ?? [])],
+      containers: [...commands, ...idle],
+      volumes: [...(spec.volumes ?? []), tokenVolume, ...(user.volumes ?? [])],
     },
   };
 }

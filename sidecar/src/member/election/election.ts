@@ -12,6 +12,8 @@ export interface Candidacy {
     | "OwnEpoch"
     | "Evidence"
     | "PrimarySilent";
+  /** Milliseconds from the old primary's last announcement of a handover to its release. */
+  readonly stopMs?: number | undefined;
   /** Milliseconds from the old primary's last sign of life until its absence was noticed. */
   readonly detectMs: number;
   /** Milliseconds from the end of `detectMs` until this member was allowed to claim. */

@@ -204,7 +204,8 @@ export class StandbyDuties {
    */
   withFailoverReason(candidacy: Candidacy): Candidacy {
     const { last } = this.#standby;
-    if (last?.by === undefined || candidacy.reason !== "Released") return candidacy;
+    if (candidacy.reason !== "Released") return candidacy;
+    if (last?.by === undefined) return { ...candidacy, stopMs: this.#standby.answers.stopMs };
     if (this.#released?.slot !== last.slot) return { ...candidacy, reason: "LeaseExpired" };
     const { pingedMs, detectMs } = this.#released;
     const leaseMs = this.#context.deps.clock.monotonicMs() - pingedMs - detectMs;

@@ -16,6 +16,8 @@ export interface FailoverRecord {
   /** The claim's slot. */
   readonly slot: number;
   readonly atWallMs: number;
+  /** In a planned change, from the old primary's last announcement to its release. */
+  readonly stopMs?: number | undefined;
   /** From the old primary's last sign of life until its absence was noticed. */
   readonly detectMs: number;
   /** From then until the member was allowed to claim. */
@@ -25,6 +27,8 @@ export interface FailoverRecord {
   readonly claimMs: number;
   /** From the claim to the master's first successful health check. */
   readonly openMs: number | undefined;
+  /** On Kubernetes, from then until the pod has the label by which the Service selects it. */
+  readonly serviceMs?: number | undefined;
   /** From then to the first durable write or barrier. */
   readonly firstWriteMs: number | undefined;
 }
@@ -48,7 +52,9 @@ export class FailoverTimer {
   #drainMs = 0;
   #claimMs = 0;
   #openMs: number | undefined;
-  #firstWriteMs: number | undefined;
+  /** When these two phases ended (monotonic). A master may write before any client reaches it. */
+  #inServiceAtMs: number | undefined;
+  #firstWriteAtMs: number | undefined;
 
   constructor(clock: Clock, candidacy: Candidacy) {
     this.#clock = clock;
@@ -73,29 +79,39 @@ export class FailoverTimer {
     this.#openMs ??= this.#lap();
   }
 
+  /** Records that the Service selects this member. Returns true for the first call. */
+  recordInService(): boolean {
+    if (this.#inServiceAtMs !== undefined) return false;
+    this.#inServiceAtMs = this.#clock.monotonicMs();
+    return true;
+  }
+
   /**
-   * Records the time until the first durable write after `recordOpened`, and returns true. For any
-   * other write it does nothing and returns false.
+   * Records the first durable write after `recordOpened`, and returns true. For any other write it
+   * does nothing and returns false.
    */
   recordFirstWrite(): boolean {
-    if (this.#openMs === undefined || this.#firstWriteMs !== undefined) return false;
-    this.#firstWriteMs = this.#lap();
+    if (this.#openMs === undefined || this.#firstWriteAtMs !== undefined) return false;
+    this.#firstWriteAtMs = this.#clock.monotonicMs();
     return true;
   }
 
   /** Builds a failover record from the times measured so far, dated now. */
   toRecord(who: Pick<FailoverRecord, "from" | "to" | "epoch" | "slot">): FailoverRecord {
+    const serviceMs = msBetween(this.#lastMs, this.#inServiceAtMs);
     return {
       kind: kinds[this.#candidacy.reason],
       cause: this.#candidacy.reason,
       ...who,
       atWallMs: this.#clock.wallMs(),
+      stopMs: this.#candidacy.stopMs,
       detectMs: this.#candidacy.detectMs,
       leaseMs: this.#candidacy.leaseMs,
       drainMs: this.#drainMs,
       claimMs: this.#claimMs,
       openMs: this.#openMs,
-      firstWriteMs: this.#firstWriteMs,
+      serviceMs,
+      firstWriteMs: msBetween(this.#lastMs + (serviceMs ?? 0), this.#firstWriteAtMs),
     };
   }
 
@@ -106,4 +122,9 @@ export class FailoverTimer {
     this.#lastMs = nowMs;
     return lap;
   }
+}
+
+/** Returns the length of a phase, which is 0 if it ended first, or undefined if it has not ended. */
+function msBetween(fromMs: number, toMs: number | undefined): number | undefined {
+  return toMs === undefined ? undefined : Math.max(0, toMs - fromMs);
 }

@@ -64,6 +64,13 @@ export class HandoverAnswers {
   readonly #facts: () => CandidateFacts;
   /** The slot of the `handover` entry in the current epoch to which this member has said yes. */
   #acceptedSlot: number | undefined;
+  /** The target of the last announcement of a handover, and when it was read (monotonic). */
+  #announced: { readonly to: string; readonly atMs: number } | undefined;
+  /**
+   * The time from the last announcement to its release, in which the primary stopped its master.
+   * Undefined if the last release was not announced.
+   */
+  stopMs: number | undefined;
   /** The log's last entry, if it is the release of a switchover to another member. */
   #reserved:
     | { readonly release: ReadEntry; readonly to: string; readonly untilMs: number; dueMs: number }
@@ -86,6 +93,13 @@ export class HandoverAnswers {
     const { to = "", untilMs = 0 } =
       entry.operations.find((each) => each.type === "handover") ?? {};
     const nowMs = deps.clock.monotonicMs();
+    if (entry.header.kind === "handover") this.#announced = { to, atMs: nowMs };
+    if (entry.header.kind === "release") {
+      // A release to another member doesn't belong to that announcement, which was refused.
+      this.stopMs = this.#announced?.to === to ? nowMs - this.#announced.atMs : undefined;
+      this.#announced = undefined;
+    }
+
     const isReserved = to !== "" && to !== config.member && switchedOverBy(entry, to) !== undefined;
     // The old primary checks at once, because it must report to the caller of the switchover.
     const dueMs = nowMs + (entry.header.writer.member === config.member ? 0 : refusalPollMs);

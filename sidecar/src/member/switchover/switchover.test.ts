@@ -126,6 +126,13 @@ describe.each([
     expect([machine.role, machine.master.epochs]).toEqual(["Primary", [2, 2]]);
   });
 
+  test("counts the time in which the old master stops", async () => {
+    const [old, { machine }] = await start(hasNoCheck);
+    old.master.stopMs = 900;
+    await world.settle(old.member.switchover({ to }, never));
+    expect(machine.member.status.failovers.at(-1)?.stopMs).toBeGreaterThan(800);
+  });
+
   const cells = Object.entries(faults)
     .filter(([, fault]) => !hasNoCheck || fault.needsHealthCheck !== true)
     .flatMap(([what, fault]) =>

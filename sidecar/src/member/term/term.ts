@@ -448,7 +448,7 @@ export class Term implements Primary, Holds {
   async barrier(signal: AbortSignal, caller: BarrierCaller): Promise<Barrier> {
     const answer = await this.#waits.measure(barrier(this, caller, signal));
     this.#context.deps.hooks?.acknowledged?.(answer.waitedMs);
-    this.#recordFirstWrite();
+    if (this.#origin.timer.recordFirstWrite()) this.#updateRecord();
     return answer;
   }
 
@@ -745,15 +745,20 @@ export class Term implements Primary, Holds {
     this.#shipper?.recordOtherEntry(draft, appended);
     if (draft.kind !== "wal") return;
     this.wroteMs = this.#nowMs();
-    this.#recordFirstWrite();
+    if (this.#origin.timer.recordFirstWrite()) this.#updateRecord();
+  }
+
+  /** Records that the Service selects this member, which ends the failover for its clients. */
+  recordInService(): void {
+    if (this.#origin.timer.recordInService()) this.#updateRecord();
   }
 
   /**
-   * Adds the time of the first durable write to the failover's record, and publishes the record
-   * again. Does nothing for later writes, or before the master is healthy.
+   * Adds the latest phase to the failover's record, and publishes the record again. Does nothing
+   * before the master is healthy.
    */
-  #recordFirstWrite(): void {
-    if (this.#record === undefined || !this.#origin.timer.recordFirstWrite()) return;
+  #updateRecord(): void {
+    if (this.#record === undefined) return;
     const { status } = this.#context;
 
     const { from, to, epoch, slot } = this.#record;

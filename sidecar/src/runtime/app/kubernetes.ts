@@ -1,7 +1,9 @@
 import { CLUSTER_LABEL } from "../../../../api/src/labels.ts";
 import { lockDirectoriesOf } from "./layer-config.ts";
-import { MetaMasterError } from "../../base/errors.ts";
-import { inClusterAccess } from "../kube/kube-access.ts";
+import type { Clock } from "../../base/clock.ts";
+import { retry } from "../../base/concurrency/retry.ts";
+import { codeOf, messageOf, MetaMasterError } from "../../base/errors.ts";
+import { inClusterAccess, type KubeAccess } from "../kube/kube-access.ts";
 import { KubeClient } from "../kube/kube-client.ts";
 import { KubeLeaseStore } from "../kube/kube-lease-store.ts";
 import { ClusterPods } from "../pod/cluster-pods.ts";
@@ -14,6 +16,9 @@ import { productVersion, type System } from "./system.ts";
 
 /** The time limit of one call to the API server. */
 const CALL_MS = 5000;
+/** How often `checkLeaseAccess` tries. A new pod's network and rights may take a moment. */
+const CHECK_ATTEMPTS = 4;
+const CHECK_PAUSE_MS = 1000;
 
 /** The parts of the Kubernetes API that a member in a pod uses. */
 export interface Kubernetes {
@@ -49,11 +54,7 @@ export async function openKubernetes(
     );
   }
 
-  const client = new KubeClient(
-    access,
-    { userAgent: `metamaster/${productVersion()}`, callMs: CALL_MS },
-    clock,
-  );
+  const client = clientOf(access, clock);
   const pods = new ClusterPods(client, cluster);
   const evidence = new PodEvidence(client, pods);
   const directories = lockDirectoriesOf(config);
@@ -71,4 +72,37 @@ export async function openKubernetes(
       hasEnded: ({ uid }, signal) => evidence.hasEnded(uid, signal),
     },
   };
+}
+
+/**
+ * Reads the cluster's Lease, which need not exist. Throws if this pod can't, because no member
+ * could then become primary.
+ */
+export async function checkLeaseAccess(
+  { election, cluster }: LoadedConfig["config"],
+  { clock }: System,
+  signal: AbortSignal,
+): Promise<void> {
+  const access = await inClusterAccess(process.env, election.serviceAccount, clock);
+  const client = clientOf(access, clock);
+  const onError = (cause: unknown, { attempt }: { readonly attempt: number }): void => {
+    if (attempt < CHECK_ATTEMPTS) return;
+    const message = `The members could not elect a primary through the API server at ${access.url}. ${messageOf(cause)}.`;
+    throw new MetaMasterError(codeOf(cause), message, {
+      cause,
+      hint: "Let the pods of this namespace reach the API server. Check NetworkPolicies, firewalls and the service mesh.",
+    });
+  };
+  try {
+    await retry({ clock, signal, pauseMs: () => CHECK_PAUSE_MS, onError }, () =>
+      new KubeLeaseStore(client, cluster, {}).read(signal),
+    );
+  } finally {
+    client.close();
+  }
+}
+
+function clientOf(access: KubeAccess, clock: Clock): KubeClient {
+  const userAgent = `metamaster/${productVersion()}`;
+  return new KubeClient(access, { userAgent, callMs: CALL_MS }, clock);
 }

@@ -429,7 +429,8 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     inBackground((signal) => pod.watch.run(signal));
     const { proxies } = served;
     if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
-    inBackground((signal) => keepRoleLabel({ ...tasks, ...term, ...pod }, signal));
+    const onServing = (): void => served.member.recordInService();
+    inBackground((signal) => keepRoleLabel({ ...tasks, ...term, ...pod, onServing }, signal));
   }
   if (kubernetes !== undefined) {
     const fence = { member: run.config.member, ...term, pods: kubernetes.pods };

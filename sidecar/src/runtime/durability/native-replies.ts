@@ -133,8 +133,7 @@ export class NativeReplies {
 
   /**
    * Tells the program to stop forwarding requests, and waits for its confirmation. Kills the
-   * program if that comes late. Running requests get a moment before their connections to the
-   * master are shut down. The next `serve` forwards requests again.
+   * program if that comes late. The next `serve` forwards requests again.
    */
   async stopRequests(): Promise<void> {
     if (this.#running === undefined) return;

@@ -19,6 +19,12 @@ const LISTEN_RETRY_MS = 1000;
 /** How long a master may take to write to its files what it has answered already. */
 const SETTLE_MS = 50;
 
+/**
+ * How long running requests may take in a planned stop. Then all clients are reset, so that they
+ * don't wait for a master that stops slowly, and the master doesn't wait for them.
+ */
+const FINISH_MS = 500;
+
 const LISTEN_HINT =
   "Set `proxy[0].listen` to a free port of this machine. The master needs another one, `proxy[0].master`. Further ports are `proxy[1]` and so on.";
 const listenTexts = {
@@ -120,13 +126,17 @@ export class ReplyProxy {
 
   /**
    * Stops forwarding requests, and then gives the master 50 ms to write. Call it before a planned
-   * stop, because some masters answer first, and don't finish writing when they are stopped. The
-   * proxy forwards requests again only after this member has stopped being writable and has become
-   * writable again.
+   * stop, because some masters answer first, and don't finish writing when they are stopped. Half a
+   * second later the proxy resets its clients and closes its port. It opens again only after this
+   * member has stopped being writable and has become writable again.
    */
   async quiesce(): Promise<void> {
     this.#isQuiet = true;
     if (!this.#isListening) return;
+    const serving = this.#serving;
+    this.#deps.clock.after(FINISH_MS, () =>
+      serving?.abort(new Error("the master is being stopped")),
+    );
     await this.#replies.stopRequests();
     await this.#deps.clock.sleep(SETTLE_MS);
   }

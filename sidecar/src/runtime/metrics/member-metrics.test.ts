@@ -213,7 +213,8 @@ test("a takeover counts once, and the next one doesn't inherit its phases", asyn
   };
   const lines = await linesOf(base, (metrics) => {
     metrics.recordTakeover(healthy);
-    metrics.recordTakeover({ ...healthy, firstWriteMs: 7 });
+    metrics.recordTakeover({ ...healthy, serviceMs: 5 });
+    metrics.recordTakeover({ ...healthy, serviceMs: 5, firstWriteMs: 7 });
     metrics.recordTakeover({ ...healthy, epoch: 6 });
   });
   expect(lines).toContain('metamaster_failovers_total{kind="Failover"} 2');

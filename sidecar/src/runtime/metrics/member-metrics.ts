@@ -7,7 +7,7 @@ import type { FailoverRecord } from "../../member/status/failover-record.ts";
 import type { MemberStatus } from "../../member/status/member-status.ts";
 import type { CheckpointReason } from "../../replica/ship/ship-types.ts";
 import type { ShipMetrics } from "../../replica/ship/ship-config.ts";
-import { failoverParts } from "./failover-parts.ts";
+import { phasesOf } from "../../../../api/src/takeover.ts";
 import { RecentMaximum } from "../../base/recent-maximum.ts";
 
 const ROLES = ["Syncing", "Standby", "Promoting", "Primary", "Fencing", "Halted"] as const;
@@ -113,6 +113,7 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     "Number of times this member became primary",
     ["kind"],
   );
+  #takeoverEpoch: number | undefined;
   readonly #failoverSeconds = this.#addGauge(
     "last_failover_seconds",
     "Duration of each phase of this member's last takeover",
@@ -460,12 +461,14 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
 
   /**
    * Counts a takeover by this member, and records the duration of each of its phases. The member
-   * reports a takeover a second time after the first write, which only updates the durations.
+   * reports a takeover again after each later phase, which only updates the durations.
    */
   recordTakeover(record: FailoverRecord): void {
-    if (record.firstWriteMs === undefined) this.#failovers.inc({ kind: record.kind });
+    if (record.epoch !== this.#takeoverEpoch) this.#failovers.inc({ kind: record.kind });
+    this.#takeoverEpoch = record.epoch;
     this.#failoverSeconds.reset();
-    for (const [part, ms] of failoverParts(record)) this.#failoverSeconds.set({ part }, ms / 1000);
+    for (const [part, ms] of Object.entries(phasesOf(record)))
+      this.#failoverSeconds.set({ part }, ms / 1000);
   }
 
   /**

@@ -56,7 +56,17 @@ beforeEach(async () => {
   hasReleased = false;
   problems = testProblems();
   keeping = keepRoleLabel(
-    { cluster: "meta", roles, checkLeads, pod, watch: pod, clock, logger: silent, problems },
+    {
+      cluster: "meta",
+      roles,
+      checkLeads,
+      onServing: () => undefined,
+      pod,
+      watch: pod,
+      clock,
+      logger: silent,
+      problems,
+    },
     over.signal,
   );
   await settle();

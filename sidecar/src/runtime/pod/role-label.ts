@@ -37,6 +37,8 @@ interface RoleLabelDeps extends TaskDeps {
   readonly roles: RoleBoard;
   /** Throws `NotPrimary` unless this member can prove right now that it is the only primary. */
   readonly checkLeads: () => void;
+  /** Called when the pod has got the label by which the Service selects it. */
+  readonly onServing: () => void;
   readonly pod: Pick<OwnPod, "get" | "patch">;
   readonly watch: Pick<PodWatch, "changed" | "view">;
 }
@@ -134,6 +136,7 @@ async function reconcileLabels(
       await setLabels(deps, wanted, signal);
       applied = wanted;
       appliedMs = clock.monotonicMs();
+      if (wanted[SERVING_LABEL] !== null) deps.onServing();
     } else if (showsOtherLabels) {
       await sleepOrNotified(clock, conflictMs - sinceMs, { notify: changed, since }, signal);
     } else if (role === "Primary" && wanted[SERVING_LABEL] === null) {

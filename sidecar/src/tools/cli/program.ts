@@ -218,7 +218,7 @@ function addPreflight(program: Command, invoke: Invoke): void {
     .command("preflight", { hidden: true })
     .summary("check that a new cluster could be initialized")
     .description(
-      "A Job runs this before a StatefulSet is adopted, while the old master still serves. It checks that the credentials work, that the bucket is safe to use, and that the prefix holds no cluster and no remains of one. It needs no data directory, and gives up on an unreachable store after about 20 seconds.",
+      "A Job runs this before a StatefulSet is adopted, while the old master still serves. It checks that the pod can read the Lease, that the credentials work, that the bucket is safe to use, and that the prefix holds no cluster and no remains of one. It needs no data directory, and gives up on an unreachable store after about 20 seconds.",
     )
     .action(
       actionOf(invoke)<object>(async (context) =>

@@ -17,7 +17,7 @@ import { approximateDuration, approximateSize } from "../../runtime/config/units
 import { exitCodes } from "./exit-codes.ts";
 import { requestsRows, sumRequests, type ClusterRequests } from "./requests-text.ts";
 import { successorLagText } from "./successor-text.ts";
-import { TAKEOVER_PHASES } from "./takeover-text.ts";
+import { TAKEOVER_PHASES } from "../../../../api/src/takeover.ts";
 
 type Fields = Record<string, unknown>;
 

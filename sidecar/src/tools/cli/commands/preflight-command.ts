@@ -1,4 +1,5 @@
 import { checkFoundable } from "../../../runtime/app/founding.ts";
+import { checkLeaseAccess } from "../../../runtime/app/kubernetes.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 
@@ -12,6 +13,8 @@ const RETRY_MS = 15_000;
 export async function preflightCommand(context: CommandContext): Promise<number> {
   const { config } = await context.config();
   const { cluster, bucket } = config;
+  if (config.election.type === "Lease")
+    await checkLeaseAccess(config, context.system, context.signal);
   await checkFoundable(config, context.system, context.logger, context.signal, RETRY_MS);
   context.console.result(
     { cluster, url: bucket.url },

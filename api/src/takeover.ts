@@ -1,0 +1,39 @@
+/**
+ * The phases of a takeover in order, each with the label that the two `status` commands print for
+ * it. A member reports a phase's duration in the field with its name and `Ms`, such as `claimMs`.
+ */
+export const TAKEOVER_PHASES = [
+  ["stop", "stop the old master"],
+  ["detect", "detect"],
+  ["lease", "wait for the lease"],
+  ["drain", "read the log"],
+  ["claim", "claim"],
+  ["open", "start the master"],
+  ["service", "join the Service"],
+  ["firstWrite", "first write"],
+] as const;
+
+type Phase = (typeof TAKEOVER_PHASES)[number][0];
+
+/** Returns the milliseconds of each phase that a member's record has measured, in their order. */
+export function phasesOf(record: {
+  readonly [Name in Phase as `${Name}Ms`]?: number | undefined;
+}): Record<string, number> {
+  return Object.fromEntries(
+    TAKEOVER_PHASES.flatMap(([phase]) => {
+      const ms = record[`${phase}Ms`];
+      return ms === undefined ? [] : [[phase, Math.round(ms)]];
+    }),
+  );
+}
+
+/**
+ * Returns for how many milliseconds clients could not write. The time until the first write is
+ * spent waiting for a client, so it doesn't count.
+ */
+export function downtimeMs({
+  firstWrite: _firstWrite,
+  ...phases
+}: Readonly<Record<string, number>>): number {
+  return Object.values(phases).reduce((sum, ms) => sum + ms, 0);
+}
