@@ -1627,13 +1627,13 @@ spec:
                     time:
                       type: string
                       maxLength: 64
-                      description: time is when the new primary was ready.
+                      description: time is when the new primary's master was healthy.
                       format: date-time
                     milliseconds:
                       type: object
                       additionalProperties:
                         type: number
-                      description: "milliseconds is the duration of each phase: detect, lease, drain, claim, open, firstWrite."
+                      description: "milliseconds is the duration of each phase: stop, detect, lease, drain, claim, open, service, firstWrite."
                       maxProperties: 16
                   required:
                     - to

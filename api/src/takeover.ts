@@ -13,16 +13,12 @@ export const TAKEOVER_PHASES = [
   ["firstWrite", "first write"],
 ] as const;
 
-type Phase = (typeof TAKEOVER_PHASES)[number][0];
-
 /** Returns the milliseconds of each phase that a member's record has measured, in their order. */
-export function phasesOf(record: {
-  readonly [Name in Phase as `${Name}Ms`]?: number | undefined;
-}): Record<string, number> {
+export function phasesOf(record: object): Record<string, number> {
   return Object.fromEntries(
     TAKEOVER_PHASES.flatMap(([phase]) => {
-      const ms = record[`${phase}Ms`];
-      return ms === undefined ? [] : [[phase, Math.round(ms)]];
+      const ms: unknown = Reflect.get(record, `${phase}Ms`);
+      return typeof ms === "number" ? [[phase, Math.round(ms)]] : [];
     }),
   );
 }

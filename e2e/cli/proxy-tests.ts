@@ -272,7 +272,8 @@ export function proxyTests(program: () => string): void {
   });
 
   test("a planned stop disconnects all clients, however long the master takes to end", async () => {
-    const [idle, waiting] = [await client(), await client()];
+    const idle = await client();
+    const waiting = await client();
     waiting.socket.write("one");
     await until(() => barriers.length === 1);
     await proxy.quiesce();

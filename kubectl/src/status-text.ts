@@ -237,8 +237,8 @@ function failoverRows(failover: StatusView["lastFailover"], nowMs: number): Row[
     const ms = milliseconds[name];
     return ms === undefined ? [] : [{ text, ms }];
   });
-  const isOver = milliseconds["service"] !== undefined;
-  const total = `${isOver ? "" : "at least "}${durationText(downtimeMs(milliseconds))}`;
+  const soFar = durationText(downtimeMs(milliseconds));
+  const total = milliseconds["service"] === undefined ? `at least ${soFar}` : soFar;
 
   const who = from === undefined || from === to ? to : `${from} to ${to}`;
   const split = known.map(({ text, ms }) => `${text} ${durationText(ms)}`).join(", ");

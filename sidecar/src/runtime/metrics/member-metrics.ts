@@ -467,8 +467,9 @@ export class MemberMetrics implements BucketObserver, ShipMetrics {
     if (record.epoch !== this.#takeoverEpoch) this.#failovers.inc({ kind: record.kind });
     this.#takeoverEpoch = record.epoch;
     this.#failoverSeconds.reset();
-    for (const [part, ms] of Object.entries(phasesOf(record)))
+    for (const [part, ms] of Object.entries(phasesOf(record))) {
       this.#failoverSeconds.set({ part }, ms / 1000);
+    }
   }
 
   /**

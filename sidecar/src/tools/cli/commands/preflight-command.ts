@@ -13,8 +13,9 @@ const RETRY_MS = 15_000;
 export async function preflightCommand(context: CommandContext): Promise<number> {
   const { config } = await context.config();
   const { cluster, bucket } = config;
-  if (config.election.type === "Lease")
+  if (config.election.type === "Lease") {
     await checkLeaseAccess(config, context.system, context.signal);
+  }
   await checkFoundable(config, context.system, context.logger, context.signal, RETRY_MS);
   context.console.result(
     { cluster, url: bucket.url },
