@@ -63,9 +63,9 @@ export const spec = z
     update,
     primaryService,
     primaryPlacement,
-    primaryEviction: z.enum(["AfterSwitchover", "Immediate"]).default("AfterSwitchover").meta({
+    primaryEviction: z.enum(["AfterSwitchover", "Immediate"]).default("Immediate").meta({
       description:
-        "primaryEviction determines when a node drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over.",
+        "primaryEviction determines whether a node drain may evict the primary of a cluster that has only one member. With `Immediate` it may, and the service is down until the pod runs again. With `AfterSwitchover` the drain waits until you add a member or delete the pod. With several members, the field has no effect.",
     }),
     bootstrap,
     backup,
@@ -75,7 +75,7 @@ export const spec = z
     }),
     gate: z.enum(["HoldStart", "HoldProcess", "RoleAware"]).default("HoldProcess").meta({
       description:
-        "gate determines how much of the master runs on a standby. With `HoldProcess` the master's container runs on every member, but its process starts only when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member, as a hot standby, and must itself react to changes of its member's role.",
+        "gate determines how much of the master runs on a standby. With `HoldProcess` the master's container runs on every member, but its process starts only when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and no disruption budget can protect them. With `RoleAware` the master runs on every member, as a hot standby, and must itself react to changes of its member's role.",
     }),
     sidecar,
     logging,

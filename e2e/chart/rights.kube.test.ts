@@ -138,7 +138,7 @@ async function createCluster(): Promise<void> {
     expect(await get(kind, "meta")).toMatch(/\/meta$/);
   }
   expect(await get("services")).toContain("service/meta-primary");
-  expect(await get("poddisruptionbudget", "meta-primary")).not.toBe("");
+  expect(await get("poddisruptionbudget", "meta-members")).not.toBe("");
 }
 
 async function expectHabitsRefused(): Promise<void> {

@@ -1,12 +1,13 @@
 import type { V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { beforeAll, describe, expect } from "@jest/globals";
 import type { Cluster } from "../cluster/cluster.ts";
+import { isEvicted } from "../cluster/eviction.ts";
 import { KubectlPlugin } from "../cluster/kubectl-plugin.ts";
 import { SCENARIO_MS_MAX } from "../cluster/scenario.ts";
 import type { StoreServer } from "../servers/server.ts";
 import { eventually } from "../tools/wait.ts";
 import { backupSpec, outputOf, untilRun } from "./backups/backup-runs.ts";
-import { isEvicted } from "./eviction.ts";
+import { drainScenarios } from "./drains.ts";
 import { heldProcessScenarios } from "./held-processes.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
 import { missingRows } from "./read-rows.ts";
@@ -26,6 +27,8 @@ const scenario = setUpTestBed(3, async (testBed) => {
 // They share this Kubernetes cluster, because starting another one takes a minute.
 describe("with probes on the master's container,", () =>
   heldProcessScenarios(scenario, () => ({ cluster, store })));
+
+describe("in a drain,", () => drainScenarios(scenario, () => ({ cluster, store })));
 
 describe("with default settings,", () => {
   beforeAll(async () => {
@@ -79,7 +82,7 @@ describe("with default settings,", () => {
     },
   );
 
-  scenario("draining the node of the primary starts with a switchover", async () => {
+  scenario("after the node of the primary is drained, the other members must stay", async () => {
     const { name, node } = await meta.primaryAndNode();
     const others = [...(await meta.pods())].filter(([, each]) => each.node !== node.name);
     await whileServing(meta, "node drained", async () => {
@@ -88,8 +91,8 @@ describe("with default settings,", () => {
       await cluster.kubectl(["drain", node.name, ...options, pods]);
       expect(await meta.untilPrimary()).not.toBe(name);
       // The evicted member waits for the node with its volume, so the other two must stay.
-      await eventually("the budget no longer counts the new primary as a standby", async () => {
-        const { status } = (await cluster.api.get("pdb", "meta-standby")) as V1PodDisruptionBudget;
+      await eventually("the budget allows no further eviction", async () => {
+        const { status } = (await cluster.api.get("pdb", "meta-members")) as V1PodDisruptionBudget;
         return status?.disruptionsAllowed === 0;
       });
       await meta.untilCondition("Replicating", "False StandbyMissing", /can't be scheduled/);
@@ -120,8 +123,8 @@ describe("with default settings,", () => {
       );
       expect(await meta.pods()).toEqual(members);
       await cluster.kubectl(["annotate", "pod", standby, "metamaster.io/new-volume=true"]);
-      await eventually("the primary can be evicted", async () => await isEvicted(cluster, name));
-      expect((await meta.primaryAndNode()).name).toBe(standby);
+      expect(await meta.untilOtherPrimary(name)).toBe(standby);
+      await eventually("the old primary is evicted", async () => await isEvicted(cluster, name));
     });
     await cluster.kubectl(["taint", "node", ...nodes, "pool:NoSchedule-"]);
     await scale(3);

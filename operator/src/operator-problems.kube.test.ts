@@ -229,10 +229,10 @@ test("while the spec is invalid, nothing is applied, and the running members are
     /^False Consequence The spec is not applied/,
   );
 
-  await server.kubectl(["delete", "pdb", `${name}-primary`]);
+  await server.kubectl(["delete", "pdb", `${name}-members`]);
   await fixture.until(
     "the budget exists again",
-    async () => !(await fixture.isGone("pdb", `${name}-primary`)),
+    async () => !(await fixture.isGone("pdb", `${name}-members`)),
   );
   await server.kubectl(["cordon", node]);
   await fixture.until("a switchover is requested", isSwitchoverRequested);

@@ -1,6 +1,7 @@
 import type { V1PodDisruptionBudget, V1Service } from "@kubernetes/client-node";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { setTimeout as sleep } from "node:timers/promises";
+import { isEvicted } from "../../e2e/cluster/eviction.ts";
 import { OperatorFixture } from "./testing/operator-fixture.ts";
 
 let fixture: OperatorFixture;
@@ -43,11 +44,47 @@ test("the operator creates the objects of a cluster, restores them after changes
     const edited = (await fixture.get("service", `${name}-primary`)) as V1Service;
     return edited.spec?.selector?.["typo"] === undefined;
   });
-  await fixture.patch("pdb", { spec: { minAvailable: 0 } }, `${name}-primary`);
+  await fixture.patch("pdb", { spec: { minAvailable: 0 } }, `${name}-members`);
   await fixture.until("the budget is restored", async () => {
-    const budget = (await fixture.get("pdb", `${name}-primary`)) as V1PodDisruptionBudget;
-    return budget.spec?.minAvailable === 1;
+    const budget = (await fixture.get("pdb", `${name}-members`)) as V1PodDisruptionBudget;
+    return budget.spec?.minAvailable === 2;
   });
+});
+
+test("one budget replaces those of 0.3.0, and keeps the primary while no standby could take over", async () => {
+  const { name, server, pods } = fixture;
+  const labels = { "metamaster.io/cluster": name };
+  for (const role of ["primary", "standby"]) {
+    await fixture.create({
+      apiVersion: "policy/v1",
+      kind: "PodDisruptionBudget",
+      metadata: {
+        name: `${name}-${role}`,
+        labels: { ...labels, "app.kubernetes.io/managed-by": "metamaster-operator" },
+      },
+      spec: { minAvailable: 1, selector: { matchLabels: labels } },
+    });
+  }
+  const untilBudgets = (expected: readonly number[]): Promise<void> =>
+    fixture.until(`the budgets demand ${expected.join()} pods`, async () => {
+      const all = await server.api.list("pdb", `metamaster.io/cluster=${name}`);
+      const demands = all.map(({ spec }: V1PodDisruptionBudget) => spec?.minAvailable);
+      return demands.join() === expected.join();
+    });
+  await fixture.apply({ gate: "HoldStart", replicas: 2 });
+  await fixture.startMembers(2);
+  const conditions = [{ type: "Ready", status: "True" }];
+  await fixture.patchStatus("pod", `${name}-0`, { conditions });
+  await fixture.patchStatus("pod", `${name}-1`, { phase: "Pending" });
+  await untilBudgets([0]);
+
+  pods.report(1, { canTakeOver: false });
+  await untilBudgets([1]);
+  expect(await isEvicted(server, `${name}-0`)).toBe(false);
+
+  // No controller has given the budget a status, so it allows no eviction. Kubernetes ignores that
+  // for a Pending pod, which is why the budget can't protect a standby with `HoldStart`.
+  expect(await isEvicted(server, `${name}-1`)).toBe(true);
 });
 
 test("values that the API server normalizes are not applied again and again", async () => {

@@ -897,8 +897,8 @@ spec:
                       description: rebalance lets the operator start a switchover just to move the primary to a better node or zone. The operator moves at most one cluster per minute, and only a healthy cluster that has not changed for ten minutes. It doesn't move a primary that switchover.target specifies. Defaults to false.
                       type: boolean
                 primaryEviction:
-                  default: AfterSwitchover
-                  description: primaryEviction determines when a node drain may evict the primary. With `AfterSwitchover` another member takes over first, and a cluster of one member blocks the drain. With `Immediate` the drain never waits for the primary, and writes are interrupted until a member has taken over. Defaults to "AfterSwitchover".
+                  default: Immediate
+                  description: primaryEviction determines whether a node drain may evict the primary of a cluster that has only one member. With `Immediate` it may, and the service is down until the pod runs again. With `AfterSwitchover` the drain waits until you add a member or delete the pod. With several members, the field has no effect. Defaults to "Immediate".
                   type: string
                   enum:
                     - AfterSwitchover
@@ -1246,7 +1246,7 @@ spec:
                     - Delete
                 gate:
                   default: HoldProcess
-                  description: gate determines how much of the master runs on a standby. With `HoldProcess` the master's container runs on every member, but its process starts only when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and Kubernetes may evict all of them at once. With `RoleAware` the master runs on every member, as a hot standby, and must itself react to changes of its member's role. Defaults to "HoldProcess".
+                  description: gate determines how much of the master runs on a standby. With `HoldProcess` the master's container runs on every member, but its process starts only when the member becomes primary. With `HoldStart` even the container starts only then, so the pods of standbys are not ready, and no disruption budget can protect them. With `RoleAware` the master runs on every member, as a hot standby, and must itself react to changes of its member's role. Defaults to "HoldProcess".
                   type: string
                   enum:
                     - HoldStart

@@ -2,9 +2,9 @@ import type { V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { expect } from "@jest/globals";
 import type { Cluster } from "../../cluster/cluster.ts";
 import { deadWebhook } from "../../cluster/dead-webhook.ts";
+import { isEvicted } from "../../cluster/eviction.ts";
 import type { StoreServer } from "../../servers/server.ts";
 import { eventually } from "../../tools/wait.ts";
-import { isEvicted } from "../eviction.ts";
 import { installOperator, MetaCluster } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
@@ -49,17 +49,17 @@ scenario("rebalancing moves the first primary to the preferred zone", async () =
   await meta.untilStable(3);
 });
 
-scenario("a healthy cluster meets its budgets, and only one standby can be evicted", async () => {
-  await eventually("the budgets are met", async () => {
+scenario("a healthy cluster meets its budget, and only one member can be evicted", async () => {
+  await eventually("the budget is met", async () => {
     const budgets = (await cluster.api.list("pdb")) as readonly V1PodDisruptionBudget[];
     const counts = budgets.map(({ status }) => [status?.currentHealthy, status?.desiredHealthy]);
-    return counts.join(" ") === "1,1 2,1";
+    return counts.join(" ") === "3,2";
   });
   const standbys = await standbysOf(meta);
   await cluster.kubectl(["cordon", ...standbys.map(({ node }) => node)]);
-  const names = [await meta.primary(), ...standbys.map(({ name }) => name)];
-  const evicted = await Promise.all(names.map((name) => isEvicted(cluster, name)));
-  expect([evicted[0], evicted.filter(Boolean).length]).toEqual([false, 1]);
+  const evicted = await Promise.all(standbys.map(({ name }) => isEvicted(cluster, name)));
+  expect(evicted.filter(Boolean)).toHaveLength(1);
+  expect(await isEvicted(cluster, await meta.untilPrimary())).toBe(false);
   expect(await meta.untilCondition("Progressing", "True DrainBlocked")).toMatch(/eviction waits/);
   await uncordonAll();
   await meta.untilStable(3);

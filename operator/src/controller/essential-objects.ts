@@ -2,20 +2,20 @@ import type { V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import { PROXIED_PORTS_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
-import type { Manifest } from "../base/object.ts";
+import { nameOf, type Manifest } from "../base/object.ts";
 import { RejectedError } from "../kube/api-errors.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import type { ObjectStore } from "../kube/object-store.ts";
 import type { Writer } from "../kube/writer.ts";
 import { primaryOf, unreachablePrimary, type Member } from "../members/member.ts";
-import { disruptionBudgets } from "../objects/disruption-budgets.ts";
+import { disruptionBudget } from "../objects/disruption-budget.ts";
 import { withInheritedMetadata } from "../objects/live-metadata.ts";
 import { offeredRevision, renderedAnnotation, storedRendering } from "../objects/rendering.ts";
 import { bypassError, plannedPorts, withoutBypass } from "../objects/reply-proxy.ts";
 import { servedPorts, type ServedPorts } from "../objects/served-ports.ts";
 import { primaryService } from "../objects/services.ts";
 import { statefulSet } from "../objects/stateful-set.ts";
-import { strandedCount } from "./placement/stranded-members.ts";
+import { budgetTerms } from "./placement/budget-terms.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
 
 export interface EssentialObjectsDeps {
@@ -36,8 +36,8 @@ export class EssentialObjects {
   }
 
   /**
-   * Applies the disruption budgets and the primary's Service, and takes an unproven pod template
-   * out of the StatefulSet. A rejected object causes a warning event, unless the message equals
+   * Applies the disruption budget and the primary's Service, and takes an unproven pod template out
+   * of the StatefulSet. A rejected object causes a warning event, unless the message equals
    * `specProblem`, which has been reported already.
    */
   async apply(
@@ -51,16 +51,11 @@ export class EssentialObjects {
     const withdrawn = set && withoutCanary(cluster, set);
     if (withdrawn !== undefined) await this.#applyOne(cluster, withdrawn, specProblem);
 
-    const pods = members.map(({ pod }) => pod);
     const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
-    // Without the budgets a drain would stop the primary at once.
-    for (const budget of disruptionBudgets(
-      cluster,
-      replicas - strandedCount(members, claims),
-      pods,
-    )) {
-      await this.#applyOne(cluster, budget, specProblem);
-    }
+    // Without the budget, a drain could evict all members at once.
+    const budget = disruptionBudget(cluster, budgetTerms(cluster, replicas, members, claims));
+    await this.#applyOne(cluster, budget, specProblem);
+    await deleteRoleBudgets(cluster, this.#deps);
 
     const service = essentialService(cluster, members, this.#deps.store);
     if (service !== undefined) await this.#applyOne(cluster, service, specProblem);
@@ -93,6 +88,21 @@ export class EssentialObjects {
       }
     }
   }
+}
+
+/**
+ * Deletes the two budgets, one for each role, that version 0.3.0 gave a cluster, once the budget
+ * for all members exists. Kubernetes refuses to evict a pod that has more than one budget.
+ */
+export async function deleteRoleBudgets(
+  cluster: MetaMasterCluster,
+  { store, writer }: Pick<EssentialObjectsDeps, "store" | "writer">,
+): Promise<void> {
+  const budgets = store.listOf("PodDisruptionBudget", cluster);
+  const named = (suffix: string): typeof budgets =>
+    budgets.filter((each) => nameOf(each) === `${cluster.metadata.name}-${suffix}`);
+  if (named("members").length === 0) return;
+  for (const budget of [...named("primary"), ...named("standby")]) await writer.delete(budget);
 }
 
 /**

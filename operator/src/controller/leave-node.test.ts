@@ -3,7 +3,6 @@ import { actionText, testMember, testMembers } from "../testing/test-members.ts"
 import { wait } from "./action.ts";
 import { leaveNode, type NodeGoal } from "./leave-node.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
-import { strandedCount } from "./placement/stranded-members.ts";
 
 const goal: NodeGoal = { currentReplicas: 2, maxLagSeconds: 10 };
 const allow: HoldBack = (action) => action;
@@ -58,6 +57,7 @@ test("a blocked drain says what to do", () => {
 test.each([
   ["P0! S1! S2!", "DeletePod m-2"],
   ["P0! S1! S2!-", "Wait"],
+  ["P0!- S1! S2!", "Nothing"],
   ["P0! S1! Y2", "Wait"],
   ["P0! S1!", "Wait"],
   ["P0! S1! S2~4", "Switchover m-2"],
@@ -72,7 +72,7 @@ test("another standby moves if the last one can't", () => {
   expect(actionText(action)).toBe("DeletePod m-1");
 });
 
-test("a drain waits for an evicted member, unless that member waits for the same node", () => {
+test("a drain waits for an evicted member, unless the next pod is Pending", () => {
   const status = { conditions: [{ type: "PodScheduled", status: "False" }] };
   const pod = { spec: { nodeName: "a", containers: [] } };
   const members = [
@@ -84,11 +84,15 @@ test("a drain waits for an evicted member, unless that member waits for the same
     reason: "DrainBlocked",
     message: expect.stringMatching(/^The node of m-1 is cordoned, but its eviction waits for m-2/),
   });
-  const stranded = ["a", "b"].map((node) => {
-    const annotations = { "volume.kubernetes.io/selected-node": node };
-    return strandedCount(members, [
-      { metadata: { name: "data-m-2", labels: { "metamaster.io/cluster": "m" }, annotations } },
-    ]);
+
+  const pending = testMember(1, "Standby", {
+    pod: { status: { phase: "Pending" } },
+    nodeDrained: "is cordoned",
   });
-  expect(stranded).toEqual([1, 0]);
+  expect(leaveNode(members.with(1, pending), goal, allow).type).toBe("Nothing");
+});
+
+test("the drain of the only member doesn't count as blocked if it may be evicted", () => {
+  const action = leaveNode(testMembers("P0!"), { ...goal, mayEvictOnlyMember: true }, keep);
+  expect(action.type).toBe("Nothing");
 });

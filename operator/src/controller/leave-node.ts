@@ -2,24 +2,28 @@ import { NEW_VOLUME_ANNOTATION } from "../../../api/src/labels.ts";
 import { isFollowing, primaryOf, type Member } from "../members/member.ts";
 import { nothing, wait, type Action } from "./action.ts";
 import type { HoldBack } from "./placement/replacement-check.ts";
-import { isUnschedulable } from "./placement/stranded-members.ts";
+import { isUnschedulable } from "./placement/budget-terms.ts";
 import { bestTarget, isOnGoodNode } from "./switchover.ts";
 
 export interface NodeGoal {
   /** The number of pods that must exist before one is moved to another node. */
   readonly currentReplicas: number;
   readonly maxLagSeconds: number;
+  /** A drain may evict the primary even if it is the only member. */
+  readonly mayEvictOnlyMember?: boolean;
 }
 
 /**
  * Chooses the next step that moves the primary off a node that is being drained or has been not
- * Ready for three minutes. The switchover unblocks the drain, or comes before Kubernetes evicts the
- * pod. If the nodes of all members are being drained, a standby is moved first. Returns a `Wait`
- * that says why if the move or the drain is blocked.
+ * Ready for three minutes. A switchover is quicker than the handover of an evicted primary, because
+ * the master serves while the standby prepares. If the nodes of all members are being drained, a
+ * standby is moved first. Returns a `Wait` that says why if the move or the drain is blocked.
  */
 export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: HoldBack): Action {
   const primary = primaryOf(members);
-  if (primary === undefined) return nothing;
+  // An evicted primary hands over by itself, and no standby may be moved meanwhile.
+  if (primary === undefined || primary.deleting) return nothing;
+  if (members.length === 1 && goal.mayEvictOnlyMember === true) return nothing;
   if (isOnGoodNode(primary)) return waitForBlockedEviction(members);
   const { name, nodeDrained } = primary;
   if (nodeDrained === undefined && primary.nodeLongNotReady !== true) return nothing;
@@ -50,12 +54,15 @@ export function leaveNode(members: readonly Member[], goal: NodeGoal, holdBack: 
 
 /**
  * Returns a `Wait` if a drain can't evict a standby because another member is unschedulable, and
- * `nothing` otherwise. The disruption budget lets a standby go only after the previous one is
- * back.
+ * `nothing` otherwise. The disruption budget lets a member go only after the previous one is back,
+ * unless its pod is Pending.
  */
 function waitForBlockedEviction(members: readonly Member[]): Action {
   const away = members.find(isUnschedulable);
-  const next = members.find((each) => isFollowing(each) && each.nodeDrained !== undefined);
+  const next = members.find(
+    (each) =>
+      isFollowing(each) && each.nodeDrained !== undefined && each.pod.status?.phase !== "Pending",
+  );
   if (away === undefined || next === undefined) return nothing;
   return wait(
     "DrainBlocked",
@@ -69,7 +76,7 @@ function waitForBlockedEviction(members: readonly Member[]): Action {
  * are being drained.
  *
  * An upgrade of a node pool cordons all old nodes before it drains the first. No standby is then on
- * a node where the primary could stay, so the drain would wait forever.
+ * a node where the primary could stay, so with `gate: HoldStart` the drain would wait forever.
  */
 function standbysToMove(
   members: readonly Member[],

@@ -50,6 +50,7 @@ export function goalOf(cluster: MetaMasterCluster, set: V1StatefulSet, plan: Rol
     canary: plan.canary,
     keepsPods: plan.keepsPods,
     maxLagSeconds: secondsOf(spec.checkpoint.interval),
+    mayEvictOnlyMember: spec.primaryEviction === "Immediate",
   };
 }
 
@@ -77,6 +78,7 @@ export function maintenanceGoalOf(
     revision: stored?.revision ?? "",
     updatePolicy: isProven && spec.update.policy !== "OnDelete" ? "BrokenOnly" : "OnDelete",
     maxLagSeconds: secondsOf(spec.checkpoint.interval),
+    mayEvictOnlyMember: spec.primaryEviction === "Immediate",
   };
 }
 

@@ -40,10 +40,11 @@ import {
 } from "./canary/safe-change.ts";
 import type { ClusterState } from "./cluster-state.ts";
 import { continueDeletion } from "./delete.ts";
-import { currentPorts, EssentialObjects } from "./essential-objects.ts";
+import { currentPorts, deleteRoleBudgets, EssentialObjects } from "./essential-objects.ts";
 import { FoundingGate } from "./founding/founding-gate.ts";
 import { Preflight, reportOf, type AwaitedSet } from "./founding/preflight.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
+import { budgetTerms } from "./placement/budget-terms.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
 import {
@@ -51,7 +52,6 @@ import {
   requestTrialPuts,
   type StallStep,
 } from "./placement/stalled-primary.ts";
-import { strandedCount } from "./placement/stranded-members.ts";
 import { PodCreation } from "./pod-creation.ts";
 import { requeueInterval, type RequeueIntervals } from "./requeue-interval.ts";
 import { RetryBackoff } from "./retry-backoff.ts";
@@ -438,14 +438,14 @@ export class Reconciler {
     const { cluster } = change.ports;
     const first = memory.founding.allowedReplicas({ cluster, members }, cluster.spec.replicas);
     const replicas = next.type === "SetReplicas" ? next.replicas : (set?.spec?.replicas ?? first);
+    const claims = this.#deps.store.listOf("PersistentVolumeClaim", cluster);
     const config = {
       image,
       served: currentPorts(cluster, members, this.#deps.store),
       accounts: accountsOf(members),
       clusterWide,
       replicas,
-      pods: members.map(({ pod }) => pod),
-      stranded: strandedCount(members, this.#deps.store.listOf("PersistentVolumeClaim", cluster)),
+      budget: budgetTerms(cluster, replicas, members, claims),
       rendering: change.proven,
       existing: set,
     };
@@ -461,6 +461,7 @@ export class Reconciler {
       }
     }
     const changed = await applyObjects(manifests, this.#deps);
+    await deleteRoleBudgets(cluster, this.#deps);
     await this.#applyAliases(cluster);
     return changed;
   }

@@ -1,8 +1,8 @@
-import type { V1Pod, V1StatefulSet } from "@kubernetes/client-node";
+import type { V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { digestOf } from "../base/digest.ts";
 import type { Manifest } from "../base/object.ts";
-import { disruptionBudgets } from "./disruption-budgets.ts";
+import { disruptionBudget, type BudgetTerms } from "./disruption-budget.ts";
 import { withInheritedMetadata } from "./live-metadata.ts";
 import { clusterRoleBinding, role, roleBinding, serviceAccount } from "./rbac.ts";
 import {
@@ -22,9 +22,8 @@ export interface ClusterObjectsConfig {
   /** The sidecar's image, unless the spec sets one. */
   readonly image: string;
   readonly replicas: number;
-  readonly pods?: readonly V1Pod[];
-  /** The number of members that the disruption budgets don't wait for. */
-  readonly stranded?: number;
+  /** By default, the disruption budget protects no pod. */
+  readonly budget?: BudgetTerms;
   readonly existing?: V1StatefulSet | undefined;
   /** The last rendering whose pods have served. By default, the current spec is rendered. */
   readonly rendering?: Rendering | undefined;
@@ -39,8 +38,8 @@ export interface ClusterObjectsConfig {
 }
 
 /**
- * Builds the manifests of a cluster's ServiceAccount, RBAC objects, Services, disruption budgets
- * and StatefulSet. They are in the order in which they are applied, so the pods come last.
+ * Builds the manifests of a cluster's ServiceAccount, RBAC objects, Services, disruption budget and
+ * StatefulSet. They are in the order in which they are applied, so the pods come last.
  */
 export function clusterObjects(
   cluster: MetaMasterCluster,
@@ -63,7 +62,7 @@ export function clusterObjects(
     headlessService(cluster, set.spec.serviceName ?? ""),
     primaryService(cluster, config.served),
     standbyService(cluster, config.served),
-    ...disruptionBudgets(cluster, config.replicas - (config.stranded ?? 0), config.pods ?? []),
+    disruptionBudget(cluster, config.budget ?? { minAvailable: 0, excluded: [] }),
     set,
   ].map((manifest) => withInheritedMetadata(cluster, manifest));
 }

@@ -254,7 +254,9 @@ async function stop(
 
   if (!forceStop.aborted && deps.master.running) {
     const mayWait = mayWaitForTables(context, term);
-    await announce(context, { ...handover, mayWait }).catch((error: unknown) => {
+    // A checkpoint is free only while the master serves. Otherwise the clients would wait for it.
+    const skipsCheckpoint = deps.hooks?.isMasterEvicted?.() === true;
+    await announce(context, { ...handover, mayWait, skipsCheckpoint }).catch((error: unknown) => {
       deps.logger.warn(
         { err: error },
         `Can't announce the stop, stopping anyway: ${messageOf(error)}`,
@@ -321,9 +323,9 @@ async function switchOver(
 
   let target: string;
   try {
-    const cantShip = localFault(context, term)?.kind === "CantShip";
+    const skipsCheckpoint = localFault(context, term)?.kind === "CantShip";
     const mayWait = mayWaitForTables(context, term);
-    target = await announce(context, { ...handover, mayWait, cantShip });
+    target = await announce(context, { ...handover, mayWait, skipsCheckpoint });
   } catch (error) {
     term.signal.throwIfAborted();
     if (hasCode(error, "SwitchoverRefused")) {

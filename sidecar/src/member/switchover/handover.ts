@@ -45,8 +45,8 @@ export interface Handover {
   readonly except?: readonly string[] | undefined;
   /** Returns whether tables may take longer than `stop.shipTimeout`. See `mayWaitForTables`. */
   readonly mayWait?: (target: string) => boolean;
-  /** The primary's files can't be shipped, so no checkpoint is tried. */
-  readonly cantShip?: boolean;
+  /** No checkpoint is tried, because the files can't be shipped or the master no longer serves. */
+  readonly skipsCheckpoint?: boolean;
   /** Called when everything is shipped. Must not reject. */
   readonly beforeRelease?: () => Promise<void>;
   /** Called at the end of each step, to measure it. */
@@ -60,8 +60,8 @@ type Release = Pick<Handover, "term" | "to" | "failed">;
  * while the master still runs, so that little is left to ship afterwards. Unless `to` is empty, it
  * waits before and after the checkpoint for a standby to answer that it can take over.
  *
- * If the disk takes no writes or `cantShip` is set, it skips the checkpoint, and only checks that
- * the first answer was not withdrawn.
+ * If the disk takes no writes or `skipsCheckpoint` is set, it skips the checkpoint, and only checks
+ * that the first answer was not withdrawn.
  *
  * Returns that standby, or the empty string if `to` is empty. Rejects with `SwitchoverRefused` if
  * no suitable standby answers.
@@ -88,7 +88,7 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
       to === "" ? to : await waitForAnswer(context, { to, except, slot, ms: answerMs }, signal);
 
     const sinceMs = clock.monotonicMs();
-    const canShip = context.disk.error === undefined && handover.cantShip !== true;
+    const canShip = context.disk.error === undefined && handover.skipsCheckpoint !== true;
     if (canShip) await shipCheckpoint(context, { ...handover, to: target }, signal);
     if (to === "") return to;
 

@@ -185,6 +185,7 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
         const { hungPorts = [], usedPorts = [] } = served.servingCheck?.serving ?? {};
         return hungPorts.some((port) => usedPorts.includes(port));
       },
+      isMasterEvicted: () => pod?.watch.view?.isTerminating === true,
       masterStopping: async () => {
         await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
       },
@@ -455,9 +456,10 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     const servingCheck = makeServingCheck(run.config, { ...tasks, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));
-    inBackground((signal) =>
-      maintainPod({ ...tasks, ...checked, member, isDatabaseOpen, masterWasRunning }, signal),
-    );
+    const stopMember = (): void =>
+      scope.abort(new MetaMasterError("MemberStopped", "this pod was deleted"));
+    const maintained = { member, stopMember, isDatabaseOpen, masterWasRunning };
+    inBackground((signal) => maintainPod({ ...tasks, ...checked, ...maintained }, signal));
   }
   return true;
 }

@@ -1,5 +1,6 @@
 import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { untilAborted } from "../../base/concurrency/scope.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { RoleBoard } from "../../member/role-board.ts";
@@ -13,6 +14,8 @@ let over: AbortController;
 let maintaining: Promise<void>;
 let deletions: number;
 let isCordoned: boolean;
+let terminating: PromiseWithResolvers<void>;
+let isStopped: boolean;
 
 beforeEach(() => {
   clock = new ManualClock();
@@ -20,16 +23,20 @@ beforeEach(() => {
   over = new AbortController();
   deletions = 0;
   isCordoned = true;
+  terminating = Promise.withResolvers();
+  isStopped = false;
   const gate = new Gate();
   gate.open();
   const deps = {
     member: { roles, status: { ineligibleReason: "MasterNotHeld" } },
+    stopMember: () => void (isStopped = true),
     gate,
     isDatabaseOpen: () => false,
     pod: { delete: async () => void deletions++, isOnCordonedNode: async () => isCordoned },
     watch: {
       view: { backOff: { cause: "Exited", code: "137", reason: "it exited with code 137" } },
       views: () => [],
+      untilTerminating: (signal: AbortSignal) => untilAborted(terminating.promise, signal),
     },
     gateType: "HoldProcess",
     clock,
@@ -75,3 +82,16 @@ test("a standby in back-off keeps its pod while its node is cordoned", async () 
   await pass(11_000);
   expect(deletions).toBe(1);
 });
+
+test.each(["Promoting", "Primary"] as const)(
+  "in a deleted pod, a standby keeps running, and stops once it is %s",
+  async (role) => {
+    roles.enter("Standby", "following");
+    terminating.resolve();
+    await pass(200);
+    expect(isStopped).toBe(false);
+    roles.enter(role, "the primary has left");
+    await pass(200);
+    expect(isStopped).toBe(true);
+  },
+);

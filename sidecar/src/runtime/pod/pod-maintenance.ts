@@ -18,6 +18,8 @@ const BACK_OFF_CHECK_MS = 1000;
 
 interface PodMaintenanceDeps extends TaskDeps, Pick<TrialPutsDeps, "served"> {
   readonly member: Member;
+  /** Stops the member gracefully, as SIGTERM does. */
+  readonly stopMember: () => void;
   readonly gate: Gate;
   /** Returns whether any process has a database open. */
   readonly isDatabaseOpen: () => boolean;
@@ -41,6 +43,7 @@ export async function maintainPod(deps: PodMaintenanceDeps, signal: AbortSignal)
   const { gateType } = deps;
   const tasks = [
     retryUntilDone(deps, "act on the changes of this pod", watchPod, signal),
+    retryUntilDone(deps, "hand over when this pod is deleted", handOverWhenDeleted, signal),
     retryUntilDone(deps, "send trial PUT requests for the operator", answerTrialPuts, signal),
     retryUntilDone(
       deps,
@@ -91,6 +94,24 @@ function retryUntilDone(
 
 /** The roles in which a member is becoming primary, is primary, or is stepping down. */
 const termRoles: ReadonlySet<Role> = new Set(["Primary", "Promoting", "Fencing"]);
+
+/**
+ * Stops the member as soon as it is primary, or becoming primary, in a pod that was deleted or
+ * evicted. The kubelet sends the sidecar SIGTERM only after all of the user's containers have
+ * exited. A preStop hook or a container that ignores SIGTERM would so delay the handover.
+ */
+async function handOverWhenDeleted(
+  { member, stopMember, watch, logger }: PodMaintenanceDeps,
+  signal: AbortSignal,
+): Promise<void> {
+  await watch.untilTerminating(signal);
+  let { state } = member.roles;
+  while (state.role !== "Primary" && state.role !== "Promoting") {
+    state = await member.roles.after(state.version, signal);
+  }
+  logger.info({}, "This pod was deleted, handing over to another member");
+  stopMember();
+}
 
 /**
  * Deletes this pod once its member has been primary and no longer is, and then waits until `signal`

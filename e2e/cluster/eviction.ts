@@ -1,7 +1,7 @@
-import type { Cluster } from "../cluster/cluster.ts";
+import type { Cluster } from "./cluster.ts";
 
 /** Evicts a pod. False: a disruption budget forbids it. */
-export async function isEvicted(cluster: Cluster, name: string): Promise<boolean> {
+export async function isEvicted(cluster: Pick<Cluster, "kubectl">, name: string): Promise<boolean> {
   const eviction = { apiVersion: "policy/v1", kind: "Eviction", metadata: { name } };
   const path = `/api/v1/namespaces/default/pods/${name}/eviction`;
   return await cluster
