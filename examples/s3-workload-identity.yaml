@@ -21,6 +21,19 @@ spec:
         runAsNonRoot: true
         fsGroup: 65532
         seccompProfile: { type: RuntimeDefault }
+      # Each member needs a node of its own, in at least two zones. An autoscaler adds nodes only
+      # for such a requirement, and not for the operator's preference.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: { matchLabels: { metamaster.io/cluster: meta } }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          labelSelector: { matchLabels: { metamaster.io/cluster: meta } }
+          maxSkew: 1
+          minDomains: 2 # Remove this line if all your nodes are in one zone.
+          whenUnsatisfiable: DoNotSchedule
       containers:
         - name: master
           image: registry.example.com/my-master:1.0
@@ -33,6 +46,8 @@ spec:
     tcp: 127.0.0.1:8080
   volumeClaimTemplate:
     spec:
+      # A new EKS cluster has no default class. `kubectl get storageclass` lists yours.
+      storageClassName: gp2
       resources:
         requests:
           storage: 10Gi

@@ -59,6 +59,7 @@ export const layers = {
       metrics: [],
       peer: ["config"],
       pod: ["kube", "proc", "master"],
+      inputs: ["pod"],
       durability: ["config", "proc", "master"],
       http: ["config", "proc", "pod"],
       app: ANYTHING,

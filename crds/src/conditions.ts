@@ -12,7 +12,8 @@ export const conditionMeanings = {
     "`OnSync` or `OnReply` protects the master's writes, or it calls the barrier.",
   Progressing: "A change is in progress, or is waiting to continue.",
   Degraded: "The spec is not applied, or a member or its node has a problem.",
-  Spread: "No two members share a node, and one is in the preferred zone.",
+  Spread:
+    "No two members share a node, one is in the preferred zone, and they use more than one zone if they can.",
   SuccessorReady: "The primary has a successor on another node, and `barrier.waitFor` is in force.",
   BackupsHealthy:
     "The last backup has succeeded in time, and no drill is failing. Present only if `spec.backup` is set.",
@@ -284,8 +285,9 @@ const reasons = {
   },
   PoorPlacement: {
     of: ["Spread"],
-    meaning: "Members share a node, or none is in `primaryPlacement.preferredZone`.",
-    action: "[Move a standby](../operations/placement.md) to another node.",
+    meaning:
+      "Members share a node, all are in one of several zones, or none is in `primaryPlacement.preferredZone`.",
+    action: "[Move a standby](../operations/placement.md) to another node or zone.",
   },
   Consequence: {
     of: conditionTypes,

@@ -10,6 +10,7 @@ import { backupSpec, outputOf, untilRun } from "./backups/backup-runs.ts";
 import { drainScenarios } from "./drains.ts";
 import { heldProcessScenarios } from "./held-processes.ts";
 import { installOperator, MetaCluster } from "./meta-cluster.ts";
+import { passwordScenarios } from "./passwords.ts";
 import { missingRows } from "./read-rows.ts";
 import { whileServing, writeRows, type ServiceClient } from "./service-client.ts";
 import { setUpTestBed } from "./test-bed.ts";
@@ -29,6 +30,9 @@ describe("with probes on the master's container,", () =>
   heldProcessScenarios(scenario, () => ({ cluster, store })));
 
 describe("in a drain,", () => drainScenarios(scenario, () => ({ cluster, store })));
+
+describe("after a change of a Secret,", () =>
+  passwordScenarios(scenario, () => ({ cluster, store })));
 
 describe("with default settings,", () => {
   beforeAll(async () => {

@@ -1,4 +1,11 @@
-import type { V1EndpointSlice, V1Lease, V1Node, V1Pod, V1Service } from "@kubernetes/client-node";
+import type {
+  V1EndpointSlice,
+  V1Lease,
+  V1Node,
+  V1PersistentVolumeClaim,
+  V1Pod,
+  V1Service,
+} from "@kubernetes/client-node";
 import { CLUSTER_LABEL } from "../../api/src/labels.ts";
 import type { MetaMasterCluster, Status } from "../../crds/src/index.ts";
 import { nothing } from "../../operator/src/controller/action.ts";
@@ -41,6 +48,12 @@ export function podsPath({ metadata }: MetaMasterCluster): string {
 function slicesPath({ metadata }: MetaMasterCluster): string {
   const selector = encodeURIComponent(`${CLUSTER_LABEL}=${metadata.name}`);
   return `/apis/discovery.k8s.io/v1/namespaces/${metadata.namespace ?? ""}/endpointslices?labelSelector=${selector}`;
+}
+
+/** Returns the API path that lists the claims of a cluster's members. */
+function claimsPath({ metadata }: MetaMasterCluster): string {
+  const selector = encodeURIComponent(`${CLUSTER_LABEL}=${metadata.name}`);
+  return `/api/v1/namespaces/${metadata.namespace ?? ""}/persistentvolumeclaims?labelSelector=${selector}`;
 }
 
 /** Reads the state of one cluster, once or repeatedly. Doesn't need the operator. */
@@ -122,9 +135,14 @@ export class Observer {
     pods: readonly V1Pod[],
     slices: readonly V1EndpointSlice[],
   ): Promise<Member[]> {
+    // The claims only explain why a pod has no node, and not every user may read them.
+    const claims = pods.some(({ spec }) => spec?.nodeName === undefined)
+      ? await this.#api.list<V1PersistentVolumeClaim>(claimsPath(cluster)).catch(() => [])
+      : [];
     const members = await observeMembers(cluster, {
       pods,
       slices,
+      claims,
       nodeNamed: () => undefined,
       lag: this.#lag,
       readReport: (_url, pod) => this.#reader.read(pod),

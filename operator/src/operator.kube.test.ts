@@ -278,3 +278,65 @@ test("for another storage class the StatefulSet is created again, and keeps its 
   expect((await fixture.statefulSet()).spec?.template).toEqual(before.spec?.template);
   expect(await fixture.isPodGone(0)).toBe(false);
 });
+
+test("the status says that members share a zone, unless they can't use the other one", async () => {
+  const { name, pods } = fixture;
+  const nodes = ["east", "east", "west"].map((zone, index) => ({
+    apiVersion: "v1",
+    kind: "Node",
+    metadata: { name: `${name}-node${index}`, labels: { "topology.kubernetes.io/zone": zone } },
+  }));
+  for (const node of nodes) await fixture.create(node);
+  await fixture.apply({ replicas: 2 });
+  await fixture.startMembers(1, `${name}-node0`);
+  await pods.create(1, "r1", `${name}-node1`);
+  await fixture.untilCondition("Spread", /^False PoorPlacement All members are in the zone east/);
+
+  const taints = [{ key: "gpu", effect: "NoSchedule" }];
+  await fixture.patch("node", { spec: { taints } }, `${name}-node2`);
+  await fixture.untilCondition("Spread", /^True/);
+  await fixture.server.kubectl(["delete", "node", ...nodes.map(({ metadata }) => metadata.name)]);
+});
+
+test("the status says that there is no default StorageClass, and a class in the spec replaces the claim", async () => {
+  const { name } = fixture;
+  const spec = { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "10Gi" } } };
+  await fixture.apply({ replicas: 1, volumeClaimTemplate: { spec } });
+  await fixture.until("the StatefulSet exists", async () => !(await fixture.isGone("statefulset")));
+  await fixture.setRevision("r1");
+  const [template] = (await fixture.statefulSet()).spec?.volumeClaimTemplates ?? [];
+  const labels = { "metamaster.io/cluster": name };
+  await fixture.create({
+    ...template,
+    metadata: { ...template?.metadata, name: `data-${name}-0`, labels },
+  });
+  await fixture.pods.create(0, "r1");
+  const message = "pod has unbound immediate PersistentVolumeClaims";
+  await fixture.patchStatus("pod", `${name}-0`, {
+    phase: "Pending",
+    conditions: [{ type: "PodScheduled", status: "False", message }],
+  });
+  await fixture.untilCondition("Degraded", /no default StorageClass/);
+
+  const metadata = { name };
+  await fixture.create({
+    apiVersion: "storage.k8s.io/v1",
+    kind: "StorageClass",
+    metadata,
+    provisioner: "example.com/none",
+  });
+  await fixture.apply({
+    replicas: 1,
+    volumeClaimTemplate: { spec: { ...spec, storageClassName: name } },
+  });
+  // No garbage collector ends the deletion of the StatefulSet with the old claim template.
+  await fixture.until("the StatefulSet has the class", async () => {
+    const set = await fixture.statefulSet();
+    if (set.metadata?.deletionTimestamp !== undefined) {
+      await fixture.patch("statefulset", { metadata: { finalizers: [] } });
+    }
+    return set.spec?.volumeClaimTemplates?.[0]?.spec?.storageClassName === name;
+  });
+  await fixture.setRevision("r1");
+  await fixture.until("the pod and its claim are replaced", () => fixture.isPodGone(0));
+});

@@ -83,6 +83,8 @@ function kubelet(addresses: Addresses, node: NodeFiles): object {
       "imagefs.available": "1%",
       "nodefs.inodesFree": "1%",
     },
+    // Since Kubernetes 1.35, the kubelet otherwise refuses to start on cgroup v1.
+    failCgroupV1: false,
     failSwapOn: false,
     // Deleted images could not be pulled again.
     imageGCHighThresholdPercent: 100,

@@ -13,7 +13,7 @@ export interface ClusterState {
   readonly service: V1Service | undefined;
   /** All EndpointSlices with the cluster's label. */
   readonly slices: readonly V1EndpointSlice[];
-  /** The zones of all nodes, if they can be read. */
+  /** The zones of the nodes that could run a member, if nodes can be read. */
   readonly nodeZones?: () => readonly (string | undefined)[];
   /** The node of the operator's pod, from which the members were queried, if it is known. */
   readonly operatorNode?: string | undefined;

@@ -1,9 +1,5 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
-import {
-  CANARY_ANNOTATION,
-  VOLUME_OUTDATED_ANNOTATION,
-  ZONE_LABEL,
-} from "../../../api/src/labels.ts";
+import { CANARY_ANNOTATION, VOLUME_OUTDATED_ANNOTATION } from "../../../api/src/labels.ts";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
@@ -45,6 +41,7 @@ import { FoundingGate } from "./founding/founding-gate.ts";
 import { Preflight, reportOf, type AwaitedSet } from "./founding/preflight.ts";
 import { goalOf, maintenanceGoalOf, nextAction, type Goal } from "./next-action.ts";
 import { budgetTerms } from "./placement/budget-terms.ts";
+import { usableZones } from "./placement/node-filter.ts";
 import { PrimaryPlacement } from "./placement/primary-placement.ts";
 import { ReplacementCheck, type HoldBack } from "./placement/replacement-check.ts";
 import {
@@ -174,6 +171,7 @@ export class Reconciler {
     const observed = await observeMembers(cluster, {
       pods: store.listOf("Pod", cluster),
       slices: store.listOf("EndpointSlice", cluster),
+      claims: store.listOf("PersistentVolumeClaim", cluster),
       nodeNamed: (node) => store.get("Node", node),
       lag: memory.lag,
       readReport,
@@ -652,8 +650,7 @@ export class Reconciler {
   ): Pick<ClusterState, "service" | "userServices" | "slices" | "nodeZones" | "operatorNode"> {
     const { store } = this.#deps;
     const service = store.get("Service", `${cluster.metadata.name}-primary`, namespaceOf(cluster));
-    const nodeZones = () =>
-      store.list("Node").map(({ metadata }) => metadata?.labels?.[ZONE_LABEL]);
+    const nodeZones = () => usableZones(store.list("Node"), store.listOf("Pod", cluster));
     const slices = store.listOf("EndpointSlice", cluster);
     const userServices = store.userServices(namespaceOf(cluster));
     return { service, userServices, slices, nodeZones, operatorNode: this.#config.node };

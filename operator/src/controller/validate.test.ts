@@ -36,6 +36,29 @@ test.each<[string, object, RegExp | undefined]>([
     },
     undefined,
   ],
+  [
+    "a master with a restartPolicy",
+    pod({}, { restartPolicy: "Never" }),
+    /master has a restartPolicy\./,
+  ],
+  [
+    "a master with restart rules",
+    pod({}, { restartPolicyRules: [{ action: "Restart" }] }),
+    /master has restartPolicyRules\./,
+  ],
+  [
+    "an init container with restart rules",
+    pod({ initContainers: [{ name: "init", restartPolicyRules: [{ action: "Restart" }] }] }),
+    /init has restartPolicyRules\./,
+  ],
+  [
+    "a native sidecar, and empty fields",
+    pod(
+      { initContainers: [{ name: "init", restartPolicy: "Always" }] },
+      { restartPolicy: null, restartPolicyRules: [] },
+    ),
+    undefined,
+  ],
   ["another port", pod({}, { ports: [{ containerPort: 9500, hostPort: 8400 }] }), undefined],
 ])("the error for %s", (_what, spec, error) => {
   const cluster = testCluster({ bucket: { url: "s3://bucket/meta/other" }, ...spec });

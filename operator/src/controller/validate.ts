@@ -1,8 +1,10 @@
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { field, itemsOf } from "../../../sidecar/src/base/text/json.ts";
 import { holdError } from "../objects/held-master.ts";
 import { bypassError } from "../objects/reply-proxy.ts";
 import { sizeError } from "../objects/rendering.ts";
 import { overlap, sourceStore } from "../objects/stores/store-access.ts";
+import { allContainers, masterContainerOf, userPodSpec } from "../objects/user-pod.ts";
 
 /**
  * Checks a spec for errors that the rules of the CustomResourceDefinition can't find. Returns a
@@ -15,6 +17,7 @@ export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): 
   return (
     sourceError(cluster) ??
     directoryError(cluster) ??
+    restartError(cluster) ??
     holdError(cluster.spec) ??
     bypassError(cluster.spec) ??
     sizeError(cluster) ??
@@ -26,6 +29,23 @@ export function specError(cluster: MetaMasterCluster, hasCertificate: boolean): 
 function directoryError({ spec }: MetaMasterCluster): string | undefined {
   if (spec.dataDirectory !== "/app") return undefined;
   return "spec.dataDirectory is /app, where the volume would hide the sidecar's program. Mount the master's data at another path, such as /app/data.";
+}
+
+/**
+ * Returns an error if the template changes when the kubelet restarts the master's container. The
+ * rules of any container count, because a rule can restart the whole pod.
+ */
+function restartError({ spec }: MetaMasterCluster): string | undefined {
+  const remedy =
+    "MetaMaster relies on the kubelet's usual restarts of the master. Remove the field.";
+  const ruled = allContainers(userPodSpec(spec)).find(
+    (container) => itemsOf(field(container, "restartPolicyRules")).length > 0,
+  );
+  if (ruled !== undefined) {
+    return `spec.template.spec: container ${ruled.name} has restartPolicyRules. ${remedy}`;
+  }
+  if (!masterContainerOf(spec)?.restartPolicy) return undefined;
+  return `spec.template.spec: container ${spec.masterContainer} has a restartPolicy. ${remedy}`;
 }
 
 /**
@@ -45,9 +65,9 @@ function sourceError({ spec }: MetaMasterCluster): string | undefined {
   const source = sourceStore(spec);
   if (source === undefined) return undefined;
   const isOwn = spec.bootstrap.from?.url === undefined;
-  const field = isOwn ? "spec.backup.bucket" : "spec.bootstrap.from";
+  const place = isOwn ? "spec.backup.bucket" : "spec.bootstrap.from";
   if (overlap(source, spec.bucket)) {
-    return `${field}.url (${source.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Correct it, or remove spec.bootstrap.from.`;
+    return `${place}.url (${source.url}) and spec.bucket.url overlap, but a cluster can't be a copy of itself. Correct it, or remove spec.bootstrap.from.`;
   }
 
   const isEncrypted = spec.bucket.encryption !== undefined;

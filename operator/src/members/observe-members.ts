@@ -1,6 +1,11 @@
-import type { V1EndpointSlice, V1Node, V1Pod } from "@kubernetes/client-node";
+import type {
+  V1EndpointSlice,
+  V1Node,
+  V1PersistentVolumeClaim,
+  V1Pod,
+} from "@kubernetes/client-node";
 import { ROLE_LABEL, SCHEME_ANNOTATION, TEMPLATE_ANNOTATION } from "../../../api/src/labels.ts";
-import { HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { dataVolume, HTTP_PORT, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../base/object.ts";
 import { nodeState, zoneOf } from "../kube/node-state.ts";
 import { addressesOf, primarySlices, readyAddresses } from "./endpoints.ts";
@@ -15,6 +20,8 @@ export interface ObservationDeps {
   readonly pods: readonly V1Pod[];
   /** All EndpointSlices with the cluster's label. */
   readonly slices: readonly V1EndpointSlice[];
+  /** The claims with the cluster's label, if they can be read. */
+  readonly claims?: readonly V1PersistentVolumeClaim[];
   readonly nodeNamed: (name: string) => V1Node | undefined;
   readonly lag: ReplicationLag;
   readonly readReport: ReadMemberReport;
@@ -24,6 +31,7 @@ interface ObservedPod {
   readonly pod: V1Pod;
   readonly ordinal: number;
   readonly node: V1Node | undefined;
+  readonly claim: V1PersistentVolumeClaim | undefined;
   readonly serving: boolean;
   /** The name of the master's container. */
   readonly masterContainer: string;
@@ -35,7 +43,7 @@ interface ObservedPod {
  */
 export async function observeMembers(
   cluster: MetaMasterCluster,
-  { pods, slices, nodeNamed, lag, readReport }: ObservationDeps,
+  { pods, slices, claims, nodeNamed, lag, readReport }: ObservationDeps,
 ): Promise<Member[]> {
   const { masterContainer } = cluster.spec;
   const served = readyAddresses(primarySlices(cluster, slices));
@@ -44,10 +52,12 @@ export async function observeMembers(
       const ordinal = ordinalOf(cluster, pod);
       if (ordinal === undefined) return [];
       const node = nodeNamed(pod.spec?.nodeName ?? "");
+      const claimName = `${dataVolume(cluster.spec)}-${nameOf(pod)}`;
+      const claim = claims?.find((each) => nameOf(each) === claimName);
       const serving = addressesOf(pod).some((address) => served.includes(address));
       return [
         requestReport(pod, readReport).then((answer) =>
-          memberOf({ pod, ordinal, node, serving, masterContainer }, answer),
+          memberOf({ pod, ordinal, node, claim, serving, masterContainer }, answer),
         ),
       ];
     }),
@@ -106,7 +116,7 @@ export function servesHttps({ metadata }: V1Pod): boolean {
  * `maybePrimary` and the lag, which depend on the other members.
  */
 function memberOf(
-  { pod, ordinal, node, serving, masterContainer }: ObservedPod,
+  { pod, ordinal, node, claim, serving, masterContainer }: ObservedPod,
   { report, tlsError }: Pick<Member, "report" | "tlsError">,
 ): Member {
   const { drained, notReady } = nodeState(node ?? {}, pod.spec?.tolerations);
@@ -119,7 +129,7 @@ function memberOf(
     role: report?.role ?? "Unknown",
     slot: report?.position?.slot ?? -1,
     hasError: reportedError(report) !== undefined,
-    podFailure: masterFailure(pod, masterContainer, report) ?? podFailure(pod),
+    podFailure: masterFailure(pod, masterContainer, report) ?? podFailure(pod, claim),
     maybePrimary: false,
     maybeStandby: false,
     lagSeconds: undefined,

@@ -1,4 +1,9 @@
-import type { V1ContainerStateTerminated, V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
+import type {
+  V1ContainerStateTerminated,
+  V1ContainerStatus,
+  V1PersistentVolumeClaim,
+  V1Pod,
+} from "@kubernetes/client-node";
 import { NEW_VOLUME_ANNOTATION, ROLE_LABEL } from "../../../api/src/labels.ts";
 import { HTTP_PORT, SIDECAR_CONTAINER, WATCHDOG_CONTAINER } from "../../../crds/src/index.ts";
 import { nameOf } from "../base/object.ts";
@@ -21,14 +26,21 @@ const EXPECTED: ReadonlySet<string> = new Set([
 
 /**
  * Describes why a pod can't be scheduled, or why one of its containers doesn't start or keeps
- * crashing. Returns undefined if the pod's status shows no such failure.
+ * crashing. Returns undefined if the pod's status shows no such failure. `claim` is the claim of
+ * the pod's data volume, if it is known.
  */
-export function podFailure(pod: V1Pod): string | undefined {
+export function podFailure(pod: V1Pod, claim?: V1PersistentVolumeClaim): string | undefined {
   const failure = containerStatuses(pod).flatMap((each) => containerFailure(pod, each) ?? [])[0];
   if (failure !== undefined) return failure;
 
   const scheduled = pod.status?.conditions?.find(({ type }) => type === "PodScheduled");
   if (scheduled?.status !== "False") return undefined;
+
+  // Kubernetes writes the default class into a claim that has none, as soon as there is a default.
+  const { spec } = claim ?? {};
+  if (spec !== undefined && (spec.storageClassName ?? spec.volumeName) === undefined) {
+    return "the pod can't be scheduled, because Kubernetes has no default StorageClass for its volume. Set spec.volumeClaimTemplate.spec.storageClassName, or mark a class as the default. To list the classes, run: kubectl get storageclass";
+  }
 
   const { message = "" } = scheduled;
   const remedy = /volume node affinity|PersistentVolume's node affinity/.test(message)

@@ -46,6 +46,7 @@ import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
 import { supervisorSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";
+import { inputCopies } from "./start-inputs.ts";
 import { memberStores } from "./stores/store-access.ts";
 import { syncMounts, syncVolumes, withSyncLibrary } from "./sync-library.ts";
 import { tokenMount, tokenVolume } from "./token-volume.ts";
@@ -187,6 +188,7 @@ function podSpec(cluster: MetaMasterCluster, config: TemplateConfig): V1PodSpec 
       tokenVolume,
       ...tlsVolumes(spec),
       ...syncVolumes(spec),
+      ...inputCopies(spec).volumes,
     ],
   };
 }
@@ -265,6 +267,7 @@ function sidecar(cluster: MetaMasterCluster, { image }: TemplateConfig): V1Conta
       ...tlsMounts(spec),
       ...syncMounts(spec),
       ...sidecarMounts(memberStores(spec)),
+      ...inputCopies(spec).mounts,
     ],
   };
 }

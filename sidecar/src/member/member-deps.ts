@@ -172,6 +172,11 @@ export interface MemberHooks {
   readonly masterStarting?: (isShipped: boolean) => void;
   /** Returns whether the master leaves its clients waiting, whatever its health check says. */
   readonly isMasterHung?: () => boolean;
+  /**
+   * Awaited before the master first serves in a term. A rejection counts as a failed start, unless
+   * the term is ending.
+   */
+  readonly confirmMasterMayServe?: ((signal: AbortSignal) => Promise<void>) | undefined;
   /** Returns whether someone else is stopping the master, as the kubelet does in a deleted pod. */
   readonly isMasterEvicted?: () => boolean;
   /** Called and awaited before the master is stopped at the planned end of a term. */

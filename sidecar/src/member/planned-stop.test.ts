@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
-import type { Replication } from "./member-deps.ts";
+import type { MemberDeps, Replication } from "./member-deps.ts";
 import { memoryClaim, memoryReader } from "./testing/memory-log.ts";
 import { modelReconcile } from "./testing/model-replica.ts";
 import { World, type Machine } from "./testing/member-world.ts";
@@ -23,7 +23,7 @@ afterEach(() => {
   for (const { failure } of [a, b, c]) expect(failure).toBeUndefined();
 });
 
-async function cluster(settings = {}, deps: Partial<Replication> = {}): Promise<void> {
+async function cluster(settings = {}, deps: Partial<MemberDeps & Replication> = {}): Promise<void> {
   a.start(settings, deps);
   await world.until(() => a.role === "Primary");
   b.start();
@@ -161,6 +161,15 @@ function startClaiming(machine: Machine): () => boolean {
 }
 
 describe("a stop", () => {
+  test("of an evicted primary waits for no checkpoint, because its master no longer serves", async () => {
+    await cluster({}, { hooks: { isMasterEvicted: () => true } });
+    a.write("row");
+    a.stop.abort(new Error("evicted"));
+    await world.until(() => a.end !== undefined && world.primaries.length === 1);
+    expect(a.shipper?.checkpoints).toEqual([]);
+    expect(world.primaries[0]?.disk.rows).toEqual(["row"]);
+  });
+
   test("of a primary ships the last writes, and a standby takes over at once", async () => {
     await cluster();
     a.write("row");

@@ -23,3 +23,26 @@ test.each([
   const spec = { replicas: 3, primaryPlacement: { preferredZone } };
   expect(described(members, { spec })["Spread"]).toMatch(expected);
 });
+
+test.each([
+  [
+    "east east east",
+    "east west north",
+    /^False PoorPlacement All members .* zone east.* north or west/,
+  ],
+  ["east east", "east west", /^False PoorPlacement/],
+  ["east east west", "east west north", /^True/],
+  ["east east east", "east east -", /^True/],
+  ["east east -", "east west", /^True/],
+  ["east", "east west", /^True/],
+])("members in the zones %s, with nodes in %s", (ofMembers, ofNodes, expected) => {
+  const members = zonesOf(ofMembers).map((zone, at) =>
+    testMember(at, "Standby", { pod: { spec: { nodeName: `n${at}`, containers: [] } }, zone }),
+  );
+  const state = { spec: { replicas: members.length }, nodeZones: () => zonesOf(ofNodes) };
+  expect(described(members, state)["Spread"]).toMatch(expected);
+});
+
+function zonesOf(text: string): (string | undefined)[] {
+  return text.split(" ").map((zone) => (zone === "-" ? undefined : zone));
+}

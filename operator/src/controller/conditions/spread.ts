@@ -2,9 +2,9 @@ import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
 
 /**
- * Computes the condition `Spread`: whether each member has a node of its own, and at least one
- * member is in the preferred zone if the spec has one. The zone is checked only once all desired
- * members have a node.
+ * Computes the condition `Spread`: whether each member has a node of its own, at least one member
+ * is in the preferred zone if the spec has one, and the members are not all in one zone while they
+ * could run in another. Zones are checked only once all desired members have a node.
  */
 export function spread(state: ClusterState): ConditionValue<"Spread"> {
   const { cluster, members } = state;
@@ -33,6 +33,19 @@ export function spread(state: ClusterState): ConditionValue<"Spread"> {
         : `They are in ${zones.join(", ")}. Correct spec.primaryPlacement.preferredZone, or move a member.`;
     const message = `No member is known to be in the preferred zone ${preferredZone}. ${remedy}`;
     return { status: "False", reason: "PoorPlacement", message };
+  }
+
+  const [zone] = zones;
+  const isInOneZone = zone !== undefined && placed.every((each) => each.zone === zone);
+  if (isComplete && placed.length > 1 && isInOneZone) {
+    const others = (state.nodeZones?.() ?? []).flatMap((each) =>
+      each === zone ? [] : (each ?? []),
+    );
+    if (others.length > 0) {
+      const fact = `All members are in the zone ${zone}, so they fail together.`;
+      const message = `${fact} Require a spread over zones in spec.template, and then replace the volume of a standby to move it to ${[...new Set(others)].toSorted().join(" or ")}.`;
+      return { status: "False", reason: "PoorPlacement", message };
+    }
   }
 
   return { status: "True", reason: "AsExpected", message: "No two members share a node." };

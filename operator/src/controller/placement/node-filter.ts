@@ -6,6 +6,7 @@ import type {
   V1PersistentVolume,
   V1Pod,
 } from "@kubernetes/client-node";
+import { ZONE_LABEL } from "../../../../api/src/labels.ts";
 import { nameOf } from "../../base/object.ts";
 import { parseQuantity } from "../../base/quantity.ts";
 import { blockingTaint, nodeState } from "../../kube/node-state.ts";
@@ -20,6 +21,16 @@ export interface PendingPod {
   readonly volume: V1PersistentVolume | undefined;
   /** The nodes of the cluster's other members. */
   readonly peerNodes: readonly V1Node[];
+}
+
+/** Lists the zone of each node that would accept one of these pods, if it had a new volume. */
+export function usableZones(
+  nodes: readonly V1Node[],
+  pods: readonly V1Pod[],
+): (string | undefined)[] {
+  const accepts = (node: V1Node): boolean =>
+    pods.some((pod) => whyUnfit(node, { pod, volume: undefined, peerNodes: [] }) === undefined);
+  return nodes.filter(accepts).map(({ metadata }) => metadata?.labels?.[ZONE_LABEL]);
 }
 
 /** Whether a pod on this node could use its volume, according to the volume's node affinity. */

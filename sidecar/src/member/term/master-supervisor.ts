@@ -302,6 +302,8 @@ export class MasterSupervisor {
     let isHot: boolean;
     try {
       await untilAborted(term.shipper.inherited.record(), signal);
+      const confirm = deps.hooks?.confirmMasterMayServe;
+      if (confirm !== undefined && !hasServed) await confirm(signal);
       isHot = isRoleAware && master.running;
       if (isHot) term.notifyMasterStarting();
       else await term.startMaster();

@@ -4,6 +4,8 @@
  * surrounds the master, such as the proxies and the tasks of a pod, and then runs the member
  * itself.
  */
+import { tmpdir } from "node:os";
+import { INPUTS_DIRECTORY } from "../../../../api/src/start-inputs.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -20,6 +22,7 @@ import type { MemberEnd } from "../../member/member-end.ts";
 import type { Member } from "../../member/member.ts";
 import type { MemberConfig } from "../../member/member-config.ts";
 import { MemberMetrics } from "../metrics/member-metrics.ts";
+import { StartInputs } from "../inputs/start-inputs.ts";
 import { TlsNetwork } from "../peer/tls-network.ts";
 import { fenceOtherPods } from "../pod/label-fence.ts";
 import type { OwnPod } from "../pod/own-pod.ts";
@@ -40,6 +43,7 @@ import { makeHoldServer, makeProbes, makeServingCheck } from "./hold-server.ts";
 import { makeMember, type MadeMember } from "./make-member.ts";
 import { ListedMembers } from "./member-list.ts";
 import { MemberListeners } from "./member-listeners.ts";
+import { confirmStartInputs, replaceOutdatedStandby } from "../inputs/outdated-pod.ts";
 import { makeProxies } from "./proxies/make-proxies.ts";
 import { makePreStop } from "./pre-stop.ts";
 import { ProtectionLogger } from "./protection-logger.ts";
@@ -185,6 +189,8 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
         const { hungPorts = [], usedPorts = [] } = served.servingCheck?.serving ?? {};
         return hungPorts.some((port) => usedPorts.includes(port));
       },
+      confirmMasterMayServe:
+        pod && ((signal) => confirmStartInputs({ ...system, logger, problems, ...pod }, signal)),
       isMasterEvicted: () => pod?.watch.view?.isTerminating === true,
       masterStopping: async () => {
         await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));
@@ -432,6 +438,8 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
     const onServing = (): void => served.member.recordInService();
     inBackground((signal) => keepRoleLabel({ ...tasks, ...term, ...pod, onServing }, signal));
+    const standby = { roles: served.board, isRoleAware: pod.gateType === "RoleAware" };
+    inBackground((signal) => replaceOutdatedStandby({ ...tasks, ...pod, ...standby }, signal));
   }
   if (kubernetes !== undefined) {
     const fence = { member: run.config.member, ...term, pods: kubernetes.pods };
@@ -451,14 +459,14 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
 
   const { member } = served;
   if (pod !== undefined && container !== undefined) {
-    const { gate, isDatabaseOpen } = container;
+    const { gate, hold, isDatabaseOpen } = container;
     const checked = { served, master, gate, ...pod };
     const servingCheck = makeServingCheck(run.config, { ...tasks, ...checked });
     served.servingCheck = servingCheck;
     inBackground((signal) => servingCheck.run(signal));
     const stopMember = (): void =>
       scope.abort(new MetaMasterError("MemberStopped", "this pod was deleted"));
-    const maintained = { member, stopMember, isDatabaseOpen, masterWasRunning };
+    const maintained = { member, stopMember, hold, isDatabaseOpen, masterWasRunning };
     inBackground((signal) => maintainPod({ ...tasks, ...checked, ...maintained }, signal));
   }
   return true;
@@ -488,7 +496,12 @@ async function unlessAborted<T>(
 function makePodWatch(
   { config, system, logger, problems, scope }: RunDeps,
   pod: OwnPod,
-): { readonly pod: OwnPod; readonly watch: PodWatch; readonly gateType: MemberConfig["gate"] } {
+): {
+  readonly pod: OwnPod;
+  readonly watch: PodWatch;
+  readonly inputs: StartInputs;
+  readonly gateType: MemberConfig["gate"];
+} {
   const onGone = (): void => {
     const why = "this pod was deleted from Kubernetes, but its containers still run";
     logger.warn({}, `${why}: stopping`);
@@ -497,6 +510,7 @@ function makePodWatch(
   return {
     pod,
     watch: new PodWatch({ pod, clock: system.clock, logger, problems, onGone }),
+    inputs: new StartInputs(INPUTS_DIRECTORY, `${tmpdir()}/start-inputs.json`),
     gateType: config.gate,
   };
 }

@@ -31,6 +31,8 @@ export interface PodView {
    * both restarts for longer than a lease.
    */
   readonly sidecarsRestarted: boolean;
+  /** The sidecar or the watchdog was restarted, for example with the node. */
+  readonly anySidecarRestarted: boolean;
   /** The master's container. Undefined if no annotation of the pod says which one that is. */
   readonly master?: MasterView | undefined;
 }
@@ -219,7 +221,8 @@ export function podView(pod: unknown): PodView {
     isTerminating: field(pod, "metadata", "deletionTimestamp") !== undefined,
     masterStarted: statuses.some((each) => masterStarted(each)),
     masterReady: masters.length > 0 && masters.every((each) => field(each, "ready") === true),
-    sidecarsRestarted: sidecarsRestarted(pod),
+    sidecarsRestarted: SIDECAR_CONTAINERS.every((name) => hasRestarted(pod, name)),
+    anySidecarRestarted: SIDECAR_CONTAINERS.some((name) => hasRestarted(pod, name)),
     backOff: backingOff === undefined ? undefined : exitOf(lastTerminationOf(backingOff)),
     master: typeof master === "string" ? masterView(pod, master) : undefined,
   };
@@ -270,15 +273,10 @@ function exitOf(ended: unknown): Failure {
   };
 }
 
-/**
- * Returns whether the containers of the sidecar and the watchdog have both restarted at least once.
- */
-function sidecarsRestarted(pod: unknown): boolean {
-  const statuses = itemsOf(field(pod, "status", "initContainerStatuses"));
-  return SIDECAR_CONTAINERS.every((name) =>
-    statuses.some(
-      (each) => field(each, "name") === name && Number(field(each, "restartCount") ?? 0) > 0,
-    ),
+/** Returns whether the init container with this name has restarted at least once. */
+function hasRestarted(pod: unknown, name: string): boolean {
+  return itemsOf(field(pod, "status", "initContainerStatuses")).some(
+    (each) => field(each, "name") === name && Number(field(each, "restartCount") ?? 0) > 0,
   );
 }
 

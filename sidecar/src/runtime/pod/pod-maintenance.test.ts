@@ -5,6 +5,7 @@ import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { RoleBoard } from "../../member/role-board.ts";
 import { Gate } from "./gate.ts";
+import type { PodView } from "./own-pod.ts";
 import { maintainPod } from "./pod-maintenance.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
 
@@ -16,6 +17,9 @@ let deletions: number;
 let isCordoned: boolean;
 let terminating: PromiseWithResolvers<void>;
 let isStopped: boolean;
+let view: Partial<PodView>;
+let hold: { hasHeld: boolean };
+let status: { ineligibleReason: string | undefined };
 
 beforeEach(() => {
   clock = new ManualClock();
@@ -25,16 +29,22 @@ beforeEach(() => {
   isCordoned = true;
   terminating = Promise.withResolvers();
   isStopped = false;
+  view = { backOff: { cause: "Exited", code: "137", reason: "it exited with code 137" } };
+  hold = { hasHeld: false };
+  status = { ineligibleReason: "MasterNotHeld" };
   const gate = new Gate();
   gate.open();
   const deps = {
-    member: { roles, status: { ineligibleReason: "MasterNotHeld" } },
+    member: { roles, status },
+    hold,
     stopMember: () => void (isStopped = true),
     gate,
     isDatabaseOpen: () => false,
     pod: { delete: async () => void deletions++, isOnCordonedNode: async () => isCordoned },
     watch: {
-      view: { backOff: { cause: "Exited", code: "137", reason: "it exited with code 137" } },
+      get view() {
+        return view;
+      },
       views: () => [],
       untilTerminating: (signal: AbortSignal) => untilAborted(terminating.promise, signal),
     },
@@ -93,5 +103,27 @@ test.each(["Promoting", "Primary"] as const)(
     roles.enter(role, "the primary has left");
     await pass(200);
     expect(isStopped).toBe(true);
+  },
+);
+
+test.each([
+  ["a process has waited in it", true, false, 1],
+  ["its sidecar has restarted", false, true, 1],
+  ["it is new, and its entry point can't be held", false, false, 0],
+])(
+  "a pod is replaced after a minute of MasterNotHeld only if that can help: %s",
+  async (_, hasHeld, anySidecarRestarted, expected) => {
+    isCordoned = false;
+    view = { anySidecarRestarted };
+    hold.hasHeld = hasHeld;
+    roles.enter("Standby", "following");
+    await pass(40_000);
+    status.ineligibleReason = undefined;
+    await pass(2000);
+    status.ineligibleReason = "MasterNotHeld";
+    await pass(55_000);
+    expect(deletions).toBe(0);
+    await pass(10_000);
+    expect(deletions).toBe(expected);
   },
 );

@@ -5,6 +5,7 @@ import type { Member } from "../../member/member.ts";
 import type { MemberConfig } from "../../member/member-config.ts";
 import type { Role } from "../../member/role-board.ts";
 import type { PodWatch } from "./pod-watch.ts";
+import type { ProcessHold } from "./process-hold.ts";
 import {
   answerTrialPuts,
   handleSwitchoverRequest,
@@ -15,12 +16,16 @@ import {
 const BACKOFF = { minMs: 500, maxMs: 10_000 };
 const ROLE_CHECK_MS = 200;
 const BACK_OFF_CHECK_MS = 1000;
+/** How long a standby waits for the kubelet to restart the master's container. */
+const NOT_HELD_MS_MAX = 60_000;
 
 interface PodMaintenanceDeps extends TaskDeps, Pick<TrialPutsDeps, "served"> {
   readonly member: Member;
   /** Stops the member gracefully, as SIGTERM does. */
   readonly stopMember: () => void;
   readonly gate: Gate;
+  /** Only with `gate: HoldProcess`. */
+  readonly hold: Pick<ProcessHold, "hasHeld"> | undefined;
   /** Returns whether any process has a database open. */
   readonly isDatabaseOpen: () => boolean;
   /** A master ran when this process started, so an earlier run had opened the gate. */
@@ -53,8 +58,8 @@ export async function maintainPod(deps: PodMaintenanceDeps, signal: AbortSignal)
     ),
   ];
   if (gateType === "HoldProcess") {
-    const name = "replace this pod, whose master's container is in CrashLoopBackOff";
-    tasks.push(retryUntilDone(deps, name, replaceAfterBackOff, signal));
+    const name = "replace this pod, whose master's container doesn't restart";
+    tasks.push(retryUntilDone(deps, name, replaceIfNotRestarted, signal));
   }
   if (gateType === "HoldStart") {
     tasks.push(
@@ -159,28 +164,43 @@ async function replaceAfterEarlierRun(
 }
 
 /**
- * Waits until a CrashLoopBackOff keeps this former primary from running its master, and then
- * deletes the pod. A standby keeps its pod while its node is cordoned.
+ * Waits until a CrashLoopBackOff keeps this former primary from running its master, or until
+ * `MasterNotHeld` has lasted a minute, and then deletes the pod. A standby keeps its pod while its
+ * node is cordoned.
  *
  * With `gate: HoldProcess`, the master's container restarts each time the member stops being
  * primary. After several restarts in a short time, the kubelet waits for up to five minutes. In
- * that time the member can't take over, or leads again without a master.
+ * that time the member can't take over, or leads again without a master. Kubernetes 1.35.0 to
+ * 1.35.3 may never restart the container (kubernetes/kubernetes#137146).
  */
-async function replaceAfterBackOff(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
+async function replaceIfNotRestarted(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
   const { member, pod, clock, logger } = deps;
+  let sinceMs = clock.monotonicMs();
   for (;;) {
-    while (!isHeldUpByBackOff(deps)) await clock.sleep(BACK_OFF_CHECK_MS, signal);
+    await clock.sleep(BACK_OFF_CHECK_MS, signal);
+    if (!awaitsRestart(deps)) sinceMs = clock.monotonicMs();
+    const isOverdue = clock.monotonicMs() - sinceMs >= NOT_HELD_MS_MAX;
+    if (!isOverdue && !isHeldUpByBackOff(deps)) continue;
+
     // If the node is cordoned, a new pod with a local volume could not be scheduled, whereas the
     // back-off ends by itself.
     if (member.roles.state.role !== "Standby" || !(await pod.isOnCordonedNode(signal))) break;
     await clock.sleep(BACKOFF.maxMs, signal);
   }
 
-  logger.info(
-    {},
-    "The master's container is in CrashLoopBackOff after its term as primary, replacing the pod",
-  );
+  logger.info({}, "The kubelet doesn't restart the master's container in time, replacing the pod");
   await pod.delete(signal);
+}
+
+/**
+ * Returns whether this standby reports `MasterNotHeld`, and a new pod may cure that. A pod that has
+ * never held a process has a slow init container or an entry point that can't be held, and so would
+ * each new pod. After a restart, the sidecar can't know whether its pod has held one.
+ */
+function awaitsRestart({ member, hold, watch }: PodMaintenanceDeps): boolean {
+  const mayHaveHeld = hold?.hasHeld === true || watch.view?.anySidecarRestarted === true;
+  const isStandby = member.roles.state.role === "Standby";
+  return mayHaveHeld && isStandby && member.status.ineligibleReason === "MasterNotHeld";
 }
 
 /**

@@ -17,6 +17,7 @@ export class ProcessHold {
   readonly #releasedFile: string;
   readonly #held = new Set<number>();
   #released: readonly ProcessInfo[];
+  #hasHeld = false;
 
   /**
    * Loads from `releasedFile` which running processes an earlier run of the sidecar has released.
@@ -27,6 +28,11 @@ export class ProcessHold {
     this.#releasedFile = releasedFile;
     const before = readReleased(releasedFile);
     this.#released = table.all().filter((process) => before.has(textOf(process)));
+  }
+
+  /** Returns whether a process has waited at the gate since this sidecar started. */
+  get hasHeld(): boolean {
+    return this.#hasHeld;
   }
 
   /** Returns the processes that have passed the gate, even before a restart of the sidecar. */
@@ -56,6 +62,7 @@ export class ProcessHold {
     if (asking.some((each) => isExec(each, this.#table))) return;
 
     this.#held.add(pid);
+    this.#hasHeld = true;
     try {
       await this.#gate.untilOpen(signal);
     } finally {

@@ -1,0 +1,12 @@
+// A container reads some Secrets and ConfigMaps only when it starts: for its environment, and for
+// mounts with `subPath`. These are its _start inputs_. The operator mounts a copy of each in the
+// sidecar, where the kubelet keeps it up to date. So the sidecar can see that one has changed,
+// although neither it nor the operator may read Secrets through the API.
+import { GROUP } from "./group.ts";
+
+/** The sidecar's directory that has one folder for each Secret and ConfigMap. */
+export const INPUTS_DIRECTORY = "/run/metamaster-inputs";
+/** On a pod: the sidecar sets a new value to make the kubelet update the pod's volumes. */
+export const REFRESH_ANNOTATION = `${GROUP}/refresh-inputs`;
+/** The file in each folder that has the value of `REFRESH_ANNOTATION` as of the last update. */
+export const REFRESH_FILE = ".metamaster-refresh";

@@ -1,0 +1,66 @@
+import { expect, test } from "@jest/globals";
+import { testCluster } from "../testing/test-cluster.ts";
+import { inputCopies } from "./start-inputs.ts";
+
+const items = [
+  { key: "a", path: "auth/password" },
+  { key: "b", path: "other" },
+];
+const volumes = [
+  { name: "secret", secret: { secretName: "s" } },
+  { name: "map", configMap: { name: "c", items } },
+  {
+    name: "both",
+    projected: { sources: [{ secret: { name: "s" } }, { configMap: { name: "c" } }] },
+  },
+  { name: "scratch", emptyDir: {} },
+];
+const key = (ref: string, name: string, which: string): object => ({
+  name: which,
+  valueFrom: { [ref]: { name, key: which } },
+});
+const mount = (name: string, fields: object = {}): object => ({
+  volumeMounts: [{ name, mountPath: "/etc/x", ...fields }],
+});
+
+/** Describes each copy as its folder and its keys, or `*` for all keys. */
+function copiesOf(gate: string, master: object, pod: object = {}): string {
+  const spec = { containers: [{ name: "master", ...master }], volumes, ...pod };
+  const copies = inputCopies(testCluster({ gate, template: { spec } }).spec);
+  const texts = copies.volumes.map(({ projected }, index) => {
+    const { secret, configMap } = projected?.sources?.[0] ?? {};
+    const keys = (secret ?? configMap)?.items?.map((item) => item.key).join() ?? "*";
+    return `${copies.mounts[index]?.mountPath.split("/").at(-1)}:${keys}`;
+  });
+  return texts.join(" ");
+}
+
+test.each<[string, object, string]>([
+  ["plain values", { env: [{ name: "A", value: "1" }], envFrom: null }, ""],
+  ["keys", { env: [key("secretKeyRef", "s", "a"), key("secretKeyRef", "s", "b")] }, "secret.s:a,b"],
+  ["a ConfigMap's key", { env: [key("configMapKeyRef", "c", "a")] }, "configMap.c:a"],
+  [
+    "envFrom",
+    {
+      env: [key("secretKeyRef", "s", "a")],
+      envFrom: [{ secretRef: { name: "s" } }, { configMapRef: { name: "s" } }],
+    },
+    "secret.s:* configMap.s:*",
+  ],
+  ["a mount that the kubelet updates", mount("secret"), ""],
+  ["a subPath", mount("secret", { subPath: "a" }), "secret.s:a"],
+  ["a subPath that is a folder of items", mount("map", { subPath: "./auth/" }), "configMap.c:a"],
+  ["a subPathExpr", mount("both", { subPathExpr: "$(A)" }), "secret.s:* configMap.c:*"],
+  ["a subPath of another volume", mount("scratch", { subPath: "a" }), ""],
+])("the sidecar gets a copy of what a waiting container has read: %s", (_, master, expected) => {
+  expect(copiesOf("HoldProcess", master)).toBe(expected);
+  expect(copiesOf("RoleAware", master)).toBe(expected);
+  expect(copiesOf("HoldStart", master)).toBe("");
+});
+
+test("all mounts of an init container count, unless it keeps running", () => {
+  const init = { name: "init", ...mount("map") };
+  const running = { ...init, restartPolicy: "Always" };
+  expect(copiesOf("HoldProcess", {}, { initContainers: [init] })).toBe("configMap.c:a,b");
+  expect(copiesOf("HoldProcess", {}, { initContainers: [running] })).toBe("");
+});

@@ -1,0 +1,131 @@
+import type {
+  V1Container,
+  V1KeyToPath,
+  V1PodSpec,
+  V1Volume,
+  V1VolumeMount,
+} from "@kubernetes/client-node";
+import {
+  INPUTS_DIRECTORY,
+  REFRESH_ANNOTATION,
+  REFRESH_FILE,
+} from "../../../api/src/start-inputs.ts";
+import type { Spec } from "../../../crds/src/index.ts";
+import { fieldRef } from "./metamaster-container.ts";
+import { allContainers, userPodSpec } from "./user-pod.ts";
+
+/** A Secret or ConfigMap that a container reads, or one of its keys. */
+interface Input {
+  readonly kind: "secret" | "configMap";
+  readonly name: string | undefined;
+  readonly key?: string | undefined;
+  /** The file that a volume makes of `key`. */
+  readonly path?: string | undefined;
+}
+
+/** The volumes with the copies of the start inputs, and their mounts in the sidecar. */
+export interface InputCopies {
+  readonly volumes: readonly V1Volume[];
+  readonly mounts: readonly V1VolumeMount[];
+}
+
+/**
+ * Builds a volume for each Secret and ConfigMap that the user's containers read only at their start
+ * (see api/src/start-inputs.ts). It has only the keys that they use. `gate: HoldStart` needs none,
+ * because the containers then start only when their member becomes primary.
+ */
+export function inputCopies(spec: Spec): InputCopies {
+  const inputs = spec.gate === "HoldStart" ? [] : startInputs(userPodSpec(spec));
+  const folders = [...new Set(inputs.map(folderOf))];
+  return {
+    volumes: folders.map((folder, index) =>
+      volumeWith(
+        volumeName(index),
+        inputs.filter((each) => folderOf(each) === folder),
+      ),
+    ),
+    mounts: folders.map((folder, index) => ({
+      name: volumeName(index),
+      mountPath: `${INPUTS_DIRECTORY}/${folder}`,
+      readOnly: true,
+    })),
+  };
+}
+
+function folderOf({ kind, name }: Input): string {
+  return `${kind}.${name}`.slice(0, 255);
+}
+
+function volumeName(index: number): string {
+  return `metamaster-input-${index}`;
+}
+
+/** Builds the volume for `inputs`, which all belong to the same Secret or ConfigMap. */
+function volumeWith(name: string, inputs: readonly Input[]): V1Volume {
+  const { kind = "secret", name: object } = inputs[0] ?? {};
+  const isWhole = inputs.some(({ key }) => key === undefined);
+  const keys = new Set(inputs.flatMap(({ key }) => key ?? []));
+  const items = isWhole ? {} : { items: [...keys].map((key) => ({ key, path: key })) };
+  // A missing object is for the user's container to report.
+  const copy = { [kind]: { name: object, optional: true, ...items } };
+  const marker = {
+    path: REFRESH_FILE,
+    ...fieldRef(`metadata.annotations['${REFRESH_ANNOTATION}']`),
+  };
+  return { name, projected: { sources: [copy, { downwardAPI: { items: [marker] } }] } };
+}
+
+/** Lists what the pod's containers read only once. An init container reads all its mounts once. */
+function startInputs(pod: V1PodSpec): Input[] {
+  const inputs = allContainers(pod).flatMap((container) => {
+    const runsOnce = !pod.containers.includes(container) && container.restartPolicy !== "Always";
+    const mounted = listOf(container.volumeMounts)
+      .filter(({ subPath, subPathExpr }) => runsOnce || subPath || subPathExpr)
+      .flatMap((mount) => mountInputs(pod, mount));
+    return [...environmentInputs(container), ...mounted];
+  });
+  return inputs.filter(({ name }) => typeof name === "string");
+}
+
+function environmentInputs({ env, envFrom }: V1Container): Input[] {
+  return [
+    ...listOf(env).flatMap(({ valueFrom }): Input[] => [
+      { kind: "secret", name: undefined, ...valueFrom?.secretKeyRef },
+      { kind: "configMap", name: undefined, ...valueFrom?.configMapKeyRef },
+    ]),
+    ...listOf(envFrom).flatMap(({ secretRef, configMapRef }): Input[] => [
+      { kind: "secret", name: secretRef?.name },
+      { kind: "configMap", name: configMapRef?.name },
+    ]),
+  ];
+}
+
+/** Lists the objects or keys that a mount shows to its container. */
+function mountInputs(pod: V1PodSpec, { name, subPath }: V1VolumeMount): Input[] {
+  const { secret, configMap, projected } = pod.volumes?.find((each) => each.name === name) ?? {};
+  const inputs = [
+    ...keysOf("secret", secret?.secretName, secret?.items),
+    ...keysOf("configMap", configMap?.name, configMap?.items),
+    ...listOf(projected?.sources).flatMap((source) => [
+      ...keysOf("secret", source.secret?.name, source.secret?.items),
+      ...keysOf("configMap", source.configMap?.name, source.configMap?.items),
+    ]),
+  ];
+
+  const selected = (subPath ?? "").split("/").filter((part) => part !== "" && part !== ".");
+  if (selected.length === 0) return inputs;
+  return inputs
+    .map((each) => ({ key: selected[0], path: selected[0], ...each }))
+    .filter(({ path }) => `${path}/`.startsWith(`${selected.join("/")}/`));
+}
+
+/** Returns one input for each of a volume's `items`, or one for the whole object without them. */
+function keysOf(kind: Input["kind"], name: string | undefined, items?: V1KeyToPath[]): Input[] {
+  const listed = listOf(items).map(({ key, path }) => ({ kind, name, key, path }));
+  return listed.length > 0 ? listed : [{ kind, name }];
+}
+
+/** Returns the items of a list in the user's template, which the API server validates only later. */
+function listOf<T>(list: readonly T[] | undefined): readonly T[] {
+  return Array.isArray(list) ? list.filter((each) => each !== null) : [];
+}

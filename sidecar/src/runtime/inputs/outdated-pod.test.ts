@@ -1,0 +1,112 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { setImmediate } from "node:timers/promises";
+import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { REFRESH_ANNOTATION, REFRESH_FILE } from "../../../../api/src/start-inputs.ts";
+import { silent } from "../../base/testing/silent-logger.ts";
+import { ManualClock } from "../../base/testing/test-clock.ts";
+import { testProblems } from "../../base/testing/test-problems.ts";
+import { RoleBoard } from "../../member/role-board.ts";
+import { StartInputs } from "./start-inputs.ts";
+import { podView, type PodView } from "../pod/own-pod.ts";
+import {
+  confirmStartInputs,
+  replaceOutdatedStandby,
+  type OutdatedPodDeps,
+} from "./outdated-pod.ts";
+
+let directory: string;
+let clock: ManualClock;
+let over: AbortController;
+let deletions: number;
+let others: PodView[];
+
+/** Writes the copy of the Secret, as the kubelet does. */
+function writeCopy(files: Readonly<Record<string, string>>): void {
+  const folder = `${directory}/inputs/secret.s`;
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(`${folder}/..data`, { recursive: true });
+  for (const [name, text] of Object.entries(files)) writeFileSync(`${folder}/${name}`, text);
+}
+
+/** Starts a sidecar. When it asks for an update, the kubelet delivers `secret`, if that is given. */
+function sidecar(secret?: Readonly<Record<string, string>>): OutdatedPodDeps {
+  return {
+    inputs: new StartInputs(`${directory}/inputs`, `${directory}/record`),
+    pod: {
+      patch: async ({ annotations }) => {
+        const files = { ...secret, [REFRESH_FILE]: annotations?.[REFRESH_ANNOTATION] ?? "" };
+        if (secret !== undefined) clock.after(300, () => writeCopy(files));
+      },
+      delete: async () => void deletions++,
+      clusterPods: async () => others,
+    },
+    clock,
+    logger: silent,
+    problems: testProblems(),
+  };
+}
+
+async function pass(ms: number): Promise<void> {
+  for (let left = ms; left > 0; left -= 100) {
+    await setImmediate();
+    clock.advance(100);
+  }
+  await setImmediate();
+}
+
+beforeEach(() => {
+  directory = mkdtempSync(`${tmpdir()}/inputs-`);
+  clock = new ManualClock();
+  over = new AbortController();
+  deletions = 0;
+  others = [];
+  writeCopy({ password: "first" });
+});
+
+afterEach(() => {
+  over.abort(new Error("over"));
+  rmSync(directory, { recursive: true });
+});
+
+test.each<[string, Record<string, string> | undefined, boolean]>([
+  ["the Secret is unchanged", { password: "first" }, true],
+  ["the Secret was deleted", {}, true],
+  ["the kubelet doesn't answer", undefined, true],
+  ["a value has changed", { password: "second" }, false],
+  ["a key was added", { password: "first", user: "a" }, false],
+])(
+  "at a takeover, the master starts or else the pod is replaced: %s",
+  async (_, secret, starts) => {
+    let hasStarted = false;
+    confirmStartInputs(sidecar(secret), over.signal).then(
+      () => (hasStarted = true),
+      () => undefined,
+    );
+    await pass(4000);
+    expect({ hasStarted, deletions }).toEqual({ hasStarted: starts, deletions: starts ? 0 : 1 });
+  },
+);
+
+test("a restarted sidecar still knows what the containers have read", () => {
+  sidecar();
+  writeCopy({ password: "second" });
+  expect(sidecar().inputs.changed()).toEqual(["secret.s"]);
+});
+
+test("an outdated pod stays while it is primary, and while another hot standby restarts", async () => {
+  const roles = new RoleBoard(clock);
+  roles.enter("Primary", "serving");
+  void replaceOutdatedStandby({ ...sidecar(), roles, isRoleAware: true }, over.signal);
+  writeCopy({ password: "second" });
+  await pass(6000);
+
+  others = [podView({})];
+  roles.enter("Standby", "handed over");
+  await pass(6000);
+  expect(deletions).toBe(0);
+
+  others = [];
+  await pass(6000);
+  expect(deletions).toBe(1);
+});
