@@ -2754,7 +2754,7 @@ spec:
           - services
   matchConditions:
     - name: leads-to-a-primary
-      expression: oldObject.spec.?selector[?'metamaster.io/serving'].hasValue()
+      expression: oldObject.spec.?selector[?'metamaster.io/serving'].hasValue() || (!has(oldObject.spec.selector) && oldObject.metadata.?annotations[?'metamaster.io/aliased'].hasValue())
     - name: may-keep-its-pods
       expression: has(object.spec.selector) && object.spec.selector.all(key, oldObject.spec.?selector[?key].orValue(object.spec.selector[key]) == object.spec.selector[key])
     - name: from-a-manifest

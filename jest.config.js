@@ -45,7 +45,7 @@ const withoutBasicTests = globSync(
     "e2e/failover/{binlog,long-runs,second-mounts,scripted/peak-load}.test.ts",
     "e2e/{bucket/connections,changes/replayed-stream,ui/page}.test.ts",
     "e2e/chart/{alerts,rights.kube,statefulset-policy.kube}.test.ts",
-    "kubectl/src/{plugin,commands/adopt}.kube.test.ts",
+    "kubectl/src/{plugin,commands/adopt,commands/adopt-tools,commands/adopt-signals}.kube.test.ts",
     "operator/src/{operator-limits,objects/resource-remedy}.kube.test.ts",
   ],
   { cwd: import.meta.dirname },

@@ -6,7 +6,7 @@ data:
     local found = {}
     for _, condition in ipairs(status.conditions or {}) do found[condition.type] = condition end
     local function health(word, from) return { status = word, message = from.message } end
-    if status.observedGeneration ~= obj.metadata.generation or found.Ready == nil then
+    if status.observedGeneration ~= obj.metadata.generation or status.phase == nil then
       return { status = "Progressing", message = "Waiting for the operator." }
     end
     if found.Stalled then return health("Degraded", found.Stalled) end

@@ -88,6 +88,21 @@ export const PREFLIGHT_ANNOTATION = `${GROUP}/preflight-requested-at`;
  */
 export const ADOPTED_ANNOTATION = `${GROUP}/adopted-from`;
 /**
+ * On the resource: the user's Services through which clients reach the master, separated by commas.
+ * `kubectl metamaster adopt` sets it, and the cluster is not ready without them.
+ */
+export const CLIENT_SERVICES_ANNOTATION = `${GROUP}/client-services`;
+/**
+ * On the resource: `cutover` or `leave`, from just before that command stops the master until it
+ * has finished or gone back. With it, the status can explain the outage if the command is killed.
+ */
+export const UNFINISHED_ANNOTATION = `${GROUP}/unfinished`;
+/**
+ * On a headless Service whose selector `cutover` has removed. The chart's policy for Services then
+ * refuses a manifest that brings the selector back.
+ */
+export const ALIASED_ANNOTATION = `${GROUP}/aliased`;
+/**
  * On the Lease: its recent holders as `NONCE@MS,...`. The Lease's spec has only the current one.
  */
 export const HELD_BY_ANNOTATION = `${GROUP}/held-by`;

@@ -115,7 +115,8 @@ const reasons = {
   NoPrimary: {
     of: ["Ready"],
     phase: "NoPrimary",
-    meaning: "No member is primary, or the primary's node has failed.",
+    meaning:
+      "No member is primary, the primary's node has failed, or `cutover` or `leave` has stopped the master.",
     action: runbook("MetaMasterNoPrimary"),
   },
   NotObserved: {

@@ -33,9 +33,10 @@ export class Helm {
     this.#home = home;
   }
 
-  static async open(): Promise<Helm> {
-    const { helm } = await buildPrograms(["helm"], (line) => console.log(line));
-    return new Helm(helm, await mkdtemp(join(tmpdir(), "metamaster-helm-")));
+  static async open(version: 3 | 4 = 3): Promise<Helm> {
+    const program = version === 3 ? "helm" : "helm4";
+    const paths = await buildPrograms([program], (line) => console.log(line));
+    return new Helm(paths[program], await mkdtemp(join(tmpdir(), "metamaster-helm-")));
   }
 
   async close(): Promise<void> {

@@ -1,4 +1,4 @@
-import { spawn, type ChildProcessByStdio } from "node:child_process";
+import { spawn, type ChildProcess, type ChildProcessByStdio } from "node:child_process";
 import { chmod, mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { delimiter, join, resolve } from "node:path";
@@ -48,7 +48,10 @@ export class KubectlPlugin {
     return join(this.#folder, "kubectl");
   }
 
-  /** For a command that runs until it is ended. */
+  /**
+   * For a command that runs until it is ended. It has a process group of its own, as in a shell, so
+   * that a test can signal it together with its children.
+   */
   start(...args: string[]): ChildProcessByStdio<null, Readable, Readable> {
     const path = [this.#folder, process.env["PATH"]].join(delimiter);
     return spawn(process.execPath, [AS_NODE_20, program, ...args], {
@@ -56,17 +59,13 @@ export class KubectlPlugin {
       env: { ...process.env, KUBECONFIG: this.#kubeconfig, PATH: path },
       stdio: ["ignore", "pipe", "pipe"],
       timeout: RUN_MS_MAX,
+      killSignal: "SIGKILL",
+      detached: true,
     });
   }
 
   async run(...args: string[]): Promise<PluginResult> {
-    const child = this.start(...args);
-    let out = "";
-    let err = "";
-    child.stdout.on("data", (text) => (out += String(text)));
-    child.stderr.on("data", (text) => (err += String(text)));
-    const code = await new Promise<number | null>((done) => child.once("close", done));
-    return { code, out, err };
+    return await resultOf(this.start(...args));
   }
 
   /** A file that the program has written. */
@@ -77,6 +76,24 @@ export class KubectlPlugin {
   async close(): Promise<void> {
     await rm(this.#folder, { recursive: true, force: true });
   }
+}
+
+/** Waits until a command from `KubectlPlugin.start` has exited, and returns what it has printed. */
+export async function resultOf(
+  child: ChildProcessByStdio<null, Readable, Readable>,
+): Promise<PluginResult> {
+  let out = "";
+  let err = "";
+  child.stdout.on("data", (text) => (out += String(text)));
+  child.stderr.on("data", (text) => (err += String(text)));
+  const code = await new Promise<number | null>((done) => child.once("close", done));
+  return { code, out, err };
+}
+
+/** Sends a signal to a running, detached process and its children, as a terminal does. */
+export function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
+  const { pid, exitCode, signalCode } = child;
+  if (pid !== undefined && exitCode === null && signalCode === null) process.kill(-pid, signal);
 }
 
 /** Makes the kubectl in `kube` a program of its own. */

@@ -2,9 +2,9 @@ import { ALL_PROGRAMS, buildPrograms, type Program } from "./programs.ts";
 import { LocalCluster } from "./local/local.ts";
 
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
-  kube: ["kube", "helm"],
+  kube: ["kube", "helm", "helm4"],
   local: [],
-  cluster: ["kube", "helm", "kube-state-metrics"],
+  cluster: ["kube", "helm", "helm4", "kube-state-metrics"],
 };
 
 /**

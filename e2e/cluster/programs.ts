@@ -20,12 +20,14 @@ import { micromambaInstall } from "../tools/micromamba.ts";
 
 const run = promisify(execFile);
 
-/** The first argument of `kube` selects the program: etcd, or one of Kubernetes. */
-export type Program = "kube" | "coredns" | "helm" | "pause" | "kube-state-metrics";
+/** The first argument of `kube` selects etcd or a program of Kubernetes. `helm` is version 3. */
+export type Program = "kube" | "coredns" | "helm" | "helm4" | "pause" | "kube-state-metrics";
 
 const KUBERNETES = "v1.34.4";
 /** The newest patch releases that conda-forge has. */
 const INSTALLED = ["kubernetes-server=1.34", "kubernetes-client=1.34", "kubernetes-helm=3.19"];
+/** Helm 4 needs newer libraries of Kubernetes than `programs/go.mod` has, so it stays apart. */
+const HELM_4 = "4.2.0";
 const TAGS = ["-tags", "kubernetes"];
 const SOURCES = join(sourceFolder(), "programs");
 const BUILD_MS_MAX = 45 * 60_000;
@@ -53,13 +55,15 @@ export const ALL_PROGRAMS: readonly Program[] = [
   "kube",
   "coredns",
   "helm",
+  "helm4",
   "pause",
   "kube-state-metrics",
 ];
 
 /** Returns the path of a program, which may not exist yet. It contains a digest of the sources. */
 async function programPath(program: Program): Promise<string> {
-  return join(cacheFolder(), `kubernetes-${await digest()}`, program);
+  const file = program === "helm4" ? `helm-${HELM_4}` : program;
+  return join(cacheFolder(), `kubernetes-${await digest()}`, file);
 }
 
 /**
@@ -99,6 +103,8 @@ async function build(program: Program, path: string): Promise<void> {
     if (program === "pause") {
       const source = join(SOURCES, "pause/pause.c");
       await run("gcc", ["-Os", "-static", "-o", out, source], { timeout: 60_000 });
+    } else if (program === "helm4") {
+      await rename(await installHelm4(folder), out);
     } else if (program === "helm" && (await installKubernetes(path, folder))) {
       await symlink("kubernetes/bin/helm", out);
     } else {
@@ -134,6 +140,17 @@ async function installKubernetes(path: string, temporary: string): Promise<boole
     if (!existsSync(prefix)) throw error;
   });
   return true;
+}
+
+/** Installs Helm 4 below `folder`, from conda-forge or else from its sources. Returns its path. */
+async function installHelm4(folder: string): Promise<string> {
+  const prefix = join(folder, "installed");
+  if (!(await micromambaInstall(prefix, [`kubernetes-helm=${HELM_4}`]))) {
+    const env = { ...process.env, ...GO_ENV, GOBIN: join(prefix, "bin") };
+    const source = `helm.sh/helm/v4/cmd/helm@v${HELM_4}`;
+    await run("go", ["install", ...GO_FLAGS, source], { env, timeout: BUILD_MS_MAX });
+  }
+  return join(prefix, "bin/helm");
 }
 
 async function requireGo(program: Program): Promise<void> {

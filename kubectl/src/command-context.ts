@@ -1,5 +1,6 @@
 import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
+import { Interruption } from "./interruption.ts";
 import { KubeApi, type KubectlOptions } from "./kube-api.ts";
 import { coloured, plain, type Paint } from "./paint.ts";
 
@@ -25,6 +26,7 @@ export class CommandContext {
   readonly terminal: Terminal;
   readonly isJson: boolean;
   readonly paint: Paint;
+  readonly interruption: Interruption = new Interruption((text) => this.printNote(text));
   readonly #options: KubectlOptions;
   #api: KubeApi | undefined;
 

@@ -4,8 +4,8 @@ import {
   type ChildProcessByStdio,
   type StdioOptions,
 } from "node:child_process";
-import { rmSync } from "node:fs";
-import { mkdtemp } from "node:fs/promises";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
 import { request, type IncomingMessage } from "node:http";
 import { tmpdir } from "node:os";
 import { join, resolve as resolvePath } from "node:path";
@@ -22,6 +22,8 @@ export interface KubectlOptions {
 }
 
 const REQUEST_MS_MAX = 15_000;
+/** How long after its connections have broken the exit of `kubectl proxy` may be reported. */
+const EXIT_NOTICE_MS = 1000;
 
 interface RequestOptions {
   readonly timeoutMs?: number;
@@ -48,21 +50,17 @@ export class KubeApi {
   /** The same options as `flags`, as separate arguments. */
   readonly flagWords: readonly string[];
   readonly #command: readonly string[];
-  readonly #socket: string;
+  readonly #proxy: KubectlProxy;
   /** Stops the proxy and deletes its socket. Also runs when this process exits. */
   readonly close: () => void;
 
-  private constructor(
-    command: readonly string[],
-    namespace: string,
-    { socket, close }: { readonly socket: string; readonly close: () => void },
-  ) {
+  private constructor(command: readonly string[], namespace: string, proxy: KubectlProxy) {
     this.#command = command;
     this.namespace = namespace;
     this.flagWords = [...command.slice(1), "-n", namespace];
     this.flags = this.flagWords.join(" ");
-    this.#socket = socket;
-    this.close = close;
+    this.#proxy = proxy;
+    this.close = proxy.close;
   }
 
   /**
@@ -77,30 +75,15 @@ export class KubeApi {
       ...(context === undefined ? [] : ["--context", context]),
     ];
 
-    const folder = await mkdtemp(join(tmpdir(), "metamaster-"));
-    const socket = join(folder, "api");
-    const proxy = spawn(
-      program,
-      [...command.slice(1), "proxy", "--append-server-path", `--unix-socket=${socket}`],
-      { stdio: ["inherit", "pipe", "pipe"] },
-    );
-
-    const close = (): void => {
-      process.off("exit", close);
-      // If the spawn has failed there is no PID, and Node.js may send the signal to any process.
-      if (proxy.pid !== undefined) proxy.kill();
-      rmSync(folder, { recursive: true, force: true });
-    };
-    process.once("exit", close);
-
+    const proxy = new KubectlProxy(command);
     try {
       const [namespace] = await Promise.all([
         options.namespace ?? currentNamespace(command),
-        waitForProxy(program, proxy),
+        proxy.ensureRunning(),
       ]);
-      return new KubeApi(command, namespace, { socket, close });
+      return new KubeApi(command, namespace, proxy);
     } catch (error) {
-      close();
+      proxy.close();
       throw error;
     }
   }
@@ -150,10 +133,31 @@ export class KubeApi {
   }
 
   /**
+   * Like `#send`, but repeats the request if the proxy has exited. Ctrl-C also reaches the proxy,
+   * and a command may then still have to start a master.
+   */
+  async #request(
+    method: string,
+    path: string,
+    options: RequestOptions,
+    body?: string,
+  ): Promise<string> {
+    const child = await this.#proxy.ensureRunning();
+    try {
+      return await this.#send(method, path, options, body);
+    } catch (error) {
+      const isCutOff = !(error instanceof ApiError || error instanceof TimeoutFailure);
+      if (!isCutOff || !(await hasExited(child))) throw error;
+      await this.#proxy.ensureRunning();
+      return await this.#send(method, path, options, body);
+    }
+  }
+
+  /**
    * Sends one HTTP request through the proxy, and returns the response body. Throws `ApiError` for
    * a status of 300 or more, and another `Failure` if no response arrives.
    */
-  async #request(
+  async #send(
     method: string,
     path: string,
     { timeoutMs = REQUEST_MS_MAX, headers }: RequestOptions,
@@ -163,7 +167,7 @@ export class KubeApi {
     const { status, text } = await new Promise<Answer>((resolve, reject) => {
       const sent = request(
         {
-          socketPath: this.#socket,
+          socketPath: this.#proxy.socket,
           method,
           path,
           signal: AbortSignal.timeout(timeoutMs),
@@ -192,6 +196,68 @@ export class KubeApi {
     if (status < 300) return text;
     throw new ApiError(status, text);
   }
+}
+
+/** A `kubectl proxy` on a temporary socket, which is started again if it has exited. */
+class KubectlProxy {
+  readonly #command: readonly string[];
+  readonly #folder = mkdtempSync(join(tmpdir(), "metamaster-"));
+  readonly socket = join(this.#folder, "api");
+  #child: ChildProcess | undefined;
+  /** Settles once the current process listens. Undefined while there is no process. */
+  #listening: Promise<void> | undefined;
+  #isClosed = false;
+
+  constructor(command: readonly string[]) {
+    this.#command = command;
+    process.once("exit", this.close);
+  }
+
+  /** Stops the proxy for good, and deletes its socket. */
+  readonly close = (): void => {
+    process.off("exit", this.close);
+    this.#isClosed = true;
+    // If the spawn has failed there is no PID, and Node.js may send the signal to any process.
+    if (this.#child?.pid !== undefined) this.#child.kill();
+    rmSync(this.#folder, { recursive: true, force: true });
+  };
+
+  /**
+   * Starts the proxy unless it runs or is closed, and returns its process. Throws a `Failure` if it
+   * can't start.
+   */
+  async ensureRunning(): Promise<ChildProcess | undefined> {
+    if (this.#isClosed) return undefined;
+    this.#listening ??= this.#start();
+    const child = this.#child;
+    try {
+      await this.#listening;
+      return child;
+    } catch (error) {
+      // A terminal that closes sends its signal twice, and the second may hit the new process.
+      if (child?.signalCode !== "SIGHUP") throw error;
+      return await this.ensureRunning();
+    }
+  }
+
+  async #start(): Promise<void> {
+    const [program = "", ...options] = this.#command;
+    const args = [...options, "proxy", "--append-server-path", `--unix-socket=${this.socket}`];
+    const child = spawn(program, args, { stdio: ["inherit", "pipe", "pipe"] });
+    this.#child = child;
+    child.once("exit", () => {
+      this.#listening = undefined;
+    });
+    await waitForProxy(program, child);
+  }
+}
+
+/** Whether a process has exited. It waits a moment, because its connections break first. */
+async function hasExited(child: ChildProcess | undefined): Promise<boolean> {
+  if (child === undefined) return false;
+  if (child.exitCode !== null || child.signalCode !== null) return true;
+  const exit = once(child, "exit", { signal: AbortSignal.timeout(EXIT_NOTICE_MS) });
+  return (await exit.catch(() => undefined)) !== undefined;
 }
 
 /** The API server, or the member behind it, refused a request. */

@@ -31,19 +31,27 @@ const terminal: Terminal = {
   },
 };
 
+let running: CommandContext | undefined;
+
 for (const name of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
-  process.on(name, () => exit(exitCodes.interrupted));
+  process.on(name, () => {
+    if (running?.interruption.receive(name) ?? true) exit(exitCodes.interrupted);
+  });
 }
+// A command that is starting the master again must outlive its terminal.
+process.stderr.on("error", () => undefined);
 // The reader may exit first, as in `kubectl metamaster logs | head`.
 process.stdout.on("error", () => exit(exitCodes.ok));
 
 const program = buildProgram(async (options, work) => {
   const context = new CommandContext(terminal, new SystemClock(), options);
+  running = context;
   try {
     process.exitCode = await work(context);
   } catch (error) {
     terminal.err(`${errorText(error)}\n`);
     process.exitCode = hasCode(error, "UsageInvalid") ? exitCodes.usage : exitCodes.failure;
+    if (context.interruption.isRequested) process.exitCode = exitCodes.interrupted;
   } finally {
     context.close();
   }

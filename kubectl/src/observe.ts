@@ -9,12 +9,15 @@ import type {
 import { CLUSTER_LABEL } from "../../api/src/labels.ts";
 import type { MetaMasterCluster, Status } from "../../crds/src/index.ts";
 import { nothing } from "../../operator/src/controller/action.ts";
+import type { ClusterState } from "../../operator/src/controller/cluster-state.ts";
+import { clientServicesOf } from "../../operator/src/controller/conditions/user-services.ts";
 import { statusOf } from "../../operator/src/controller/status.ts";
 import type { Member } from "../../operator/src/members/member.ts";
 import { observeMembers } from "../../operator/src/members/observe-members.ts";
 import { NODE_LEASES, NodeCheck } from "../../operator/src/members/node-check.ts";
 import { ReplicationLag } from "../../operator/src/members/replication-lag.ts";
 import type { Clock } from "../../sidecar/src/base/clock.ts";
+import { Objects } from "./adoption/objects.ts";
 import { findCluster } from "./find-cluster.ts";
 import { ApiError, type KubeApi } from "./kube-api.ts";
 import { MemberReader } from "./member-reader.ts";
@@ -110,11 +113,27 @@ export class Observer {
       members,
       service,
       slices,
+      ...(await this.#fetchAdoptedObjects(cluster, members)),
       action: nothing,
       replicas,
       nowMs,
     });
     return { cluster, members, status, silent: new Set(this.#reader.failures.keys()), nowMs };
+  }
+
+  /** Fetches the user's objects that decide whether an adopted master serves. */
+  async #fetchAdoptedObjects(
+    cluster: MetaMasterCluster,
+    members: readonly Member[],
+  ): Promise<Pick<ClusterState, "oldSet" | "userServices">> {
+    const isWaiting = cluster.status?.preflight !== undefined && members.length === 0;
+    if (!isWaiting && clientServicesOf(cluster).length === 0) return {};
+
+    const objects = new Objects(this.#api);
+    const userServices = await objects.list("Service", `!${CLUSTER_LABEL}`);
+    if (!isWaiting) return { userServices };
+    const oldSet = (await objects.find("StatefulSet", cluster.metadata.name)) ?? "Gone";
+    return { userServices, oldSet };
   }
 
   /** Fetches the Service `<name>-primary`. Returns undefined if it doesn't exist. */

@@ -26,9 +26,9 @@ import {
 import { cutoverCommand, type CutoverOptions } from "./commands/cutover-command.ts";
 import { leaveCommand, type LeaveOptions } from "./commands/leave-command.ts";
 import { logsCommand } from "./commands/logs-command.ts";
+import { manifestsCommand } from "./commands/manifests-command.ts";
 import { podChangesCommand } from "./commands/pod-changes-command.ts";
 import { acceptLossCommand } from "./commands/pod-accept-loss-command.ts";
-import { postRenderCommand } from "./commands/post-render-command.ts";
 import { reportCommand } from "./commands/report-command.ts";
 import { rolloutActions, rolloutCommand, type RolloutAction } from "./commands/rollout-command.ts";
 import { statusCommand } from "./commands/status-command.ts";
@@ -171,7 +171,7 @@ function addReport(program: Command, invoke: Invoke, version: string): void {
     );
 }
 
-/** Registers the commands `adopt`, `cutover`, `leave` and `post-render`. */
+/** Registers the commands `adopt`, `cutover`, `leave` and `manifests`. */
 function addAdoption(program: Command, invoke: Invoke): void {
   program
     .command("adopt")
@@ -205,7 +205,7 @@ function addAdoption(program: Command, invoke: Invoke): void {
     .command("cutover")
     .summary("replace the StatefulSet by the members")
     .description(
-      "Checks that the members can take over, while the old master still serves. Then it stops that master, starts the cluster on its data, and switches over once.\n\nIf a check or the copy of the data fails, the StatefulSet runs as before. After an interruption, run the command again.",
+      "Checks that the members can take over, while the old master still serves. Then it stops that master, starts the cluster on its data, and switches over once.\n\nIf a check or the copy of the data fails, or after Ctrl-C, the StatefulSet runs as before. If the command is killed, run it again.",
     )
     .argument("<name>", "the cluster")
     .option("--leader <name>", "confirm that the adopted pod of a group is still its leader")
@@ -218,7 +218,7 @@ function addAdoption(program: Command, invoke: Invoke): void {
     .command("leave")
     .summary("end the cluster, and run the master without MetaMaster")
     .description(
-      "Stops the members, brings one member's volume up to date, and ends the cluster in its bucket. After an adoption, it then starts the master in a plain StatefulSet. It shows its plan, and changes nothing without --yes.\n\nIt also undoes an adoption that has failed. After an interruption, run the command again.",
+      "Stops the members, brings one member's volume up to date, and ends the cluster in its bucket. After an adoption, it then starts the master in a plain StatefulSet. It shows its plan, and changes nothing without --yes.\n\nIt also undoes an adoption that has failed. Ctrl-C starts the members again, unless the cluster is being ended already. If the command is killed, run it again.",
     )
     .argument("<name>", "the cluster")
     .option("--yes", "carry out the plan")
@@ -232,14 +232,14 @@ function addAdoption(program: Command, invoke: Invoke): void {
     );
 
   program
-    .command("post-render")
-    .summary("remove the adopted objects from a Helm chart's output")
+    .command("manifests")
+    .summary("print what replaces the old manifests in Git")
     .description(
-      "A post-renderer for `helm upgrade`. It copies manifests from standard input to standard output, without the objects that `cutover` has taken out of the release.",
+      "Prints the MetaMasterCluster with the Services, ConfigMaps and other objects that it needs, in the form that they have after the cutover. It names the Secrets, but doesn't print them. It changes nothing.",
     )
     .argument("<name>", "the cluster")
     .action((name: string, options: CommonOptions) =>
-      invoke(options, (context) => postRenderCommand(context, name, process.stdin)),
+      invoke(options, (context) => manifestsCommand(context, name)),
     );
 }
 

@@ -26,6 +26,7 @@ import {
   isReady,
   isStarting,
 } from "../../operator/src/controller/conditions/ready.ts";
+import { unfinishedCommand } from "../../operator/src/controller/conditions/unfinished-command.ts";
 import { causeText } from "../../operator/src/controller/failover.ts";
 import {
   isFollowing,
@@ -216,7 +217,9 @@ export function statusView(observation: Observation): StatusView {
 function healthOf(observation: Observation): Health {
   const { members, status, cluster } = observation;
   const ready = findCondition(status, "Ready");
-  if (status.preflight !== undefined && members.length === 0) return "AwaitingCutover";
+  if (status.preflight !== undefined && members.length === 0) {
+    return ready?.reason === "NoPrimary" ? "Down" : "AwaitingCutover";
+  }
   if (ready?.reason === "WritesNotDurable") return "NotDurable";
   if (ready?.reason === "NoPrimary" && mayOnlyBeCutOff(observation)) return "Unknown";
   if (ready?.status !== "True") return ready?.status === "False" ? "Down" : "Unknown";
@@ -304,7 +307,7 @@ function summaryOf(observation: Observation, health: Health): string {
 }
 
 /** Returns the summary for a cluster whose clients can't write. */
-function outageSummary({ members, status }: Observation): string {
+function outageSummary({ cluster, members, status }: Observation): string {
   const { reason, message = "" } = findCondition(status, "Ready") ?? {};
   if (reason === "LedElsewhere") {
     return "The members here follow a primary outside of this MetaMasterCluster.";
@@ -312,6 +315,7 @@ function outageSummary({ members, status }: Observation): string {
 
   const isUnfounded = message === status.founding?.message;
   if (reason !== "NoPrimary" || isPrimaryLost(members) || isUnfounded) return message;
+  if (status.preflight !== undefined || unfinishedCommand(cluster) === "leave") return message;
 
   const next = members.find(isPromoting);
   if (next === undefined) return "There is no primary.";

@@ -8,6 +8,7 @@ import { promisify } from "node:util";
 import { afterAll, expect } from "@jest/globals";
 import { nodeNamed } from "../../cluster/cluster.ts";
 import { writeImages } from "../../cluster/image.ts";
+import { signalGroup } from "../../cluster/kubectl-plugin.ts";
 import type { ScenarioFunction } from "../../cluster/scenario.ts";
 import { fencesOf } from "../../docs/documents.ts";
 import { accessKey, secretKey } from "../../servers/server.ts";
@@ -42,7 +43,8 @@ export const tutorial = {
   apply: tutorialBlock("apply -f kvrocks-cluster.yaml"),
   cutover: tutorialBlock("kubectl metamaster cutover"),
   withoutSubchart: tutorialBlock("enabled=false"),
-  postRenderer: tutorialBlock("--post-renderer"),
+  uninstall: tutorialBlock("helm uninstall"),
+  manifests: tutorialBlock("metamaster manifests"),
   leave: tutorialBlock("kubectl metamaster leave"),
 };
 
@@ -158,14 +160,18 @@ export class Adoption {
     );
   }
 
-  /** Runs one command, and kills it as soon as it has printed `line` to stderr. */
-  async interrupt(text: string, line: string): Promise<void> {
+  /** Runs one command, and signals it as soon as it has printed `line` to stderr. */
+  async interrupt(text: string, line: string, signal: NodeJS.Signals): Promise<void> {
     const options = { cwd: this.folder, env: this.#environment, timeout: COMMAND_MS_MAX };
-    const child = spawn("sh", ["-ec", `exec ${this.#script(text)}`], options);
+    const child = spawn("sh", ["-ec", `exec ${this.#script(text)}`], {
+      ...options,
+      detached: true,
+    });
     let printed = "";
     child.stderr.on("data", (data) => {
+      const isSent = printed.includes(line);
       printed += String(data);
-      if (printed.includes(line)) child.kill("SIGINT");
+      if (!isSent && printed.includes(line)) signalGroup(child, signal);
     });
     await once(child, "close");
     expect(printed).toContain(line);

@@ -36,7 +36,6 @@ export const guide = {
   cutover: block("metamaster cutover"),
   scaleUp: block("--replicas=5"),
   scaleDown: block("--replicas=2"),
-  upgradeWorkers: block("--post-renderer"),
   leave: block("metamaster leave"),
 };
 

@@ -29,49 +29,43 @@ async function installAndAdopt(user: Adoption, folder: string): Promise<void> {
   await user.served("cutover", () => user.shell(tutorial.cutover));
 }
 
-/** Runs Helm's commands. `upgrade` is the tutorial's way to upgrade the rest of the release. */
-async function useHelm(user: Adoption, upgrade: string): Promise<void> {
-  const members = "kubectl get statefulset/kvrocks secret/kvrocks-settings service/kvrocks";
-  const versions = `${members} -o jsonpath='{..uid} {..generation} {..selector} {..targetPort}'`;
-  const before = await user.shell(versions);
-  const revision = (): Promise<string> => user.field("configmap/other", ".data.revision");
-
-  await user.undisturbed(async () => {
-    await expect(user.shell("helm upgrade storage ./storage")).rejects.toThrow(
-      "cannot be imported",
-    );
-    await user.shell(upgrade);
-    expect(await revision()).toBe("3");
-    await user.shell("helm rollback storage 1");
-    expect(await revision()).toBe("1");
-  });
-  expect(await user.shell(versions)).toEqual(before);
+async function expectRefusedUpgrade(user: Adoption, releaseAndChart: string): Promise<void> {
+  await expect(user.shell(`helm upgrade ${releaseAndChart}`)).rejects.toThrow("cannot be imported");
 }
 
-scenario("a release of its own is upgraded and rolled back, and takes its objects back", () =>
+scenario("a release of its own is uninstalled, and its objects move to Git", () =>
   inNamespace("own-release", async (user) => {
     await user.write("storage/Chart.yaml", chart("storage"));
     await installAndAdopt(user, "storage");
-    await useHelm(user, tutorial.postRenderer);
+
+    await user.undisturbed(async () => {
+      await user.shell(tutorial.uninstall);
+      await user.shell(`${tutorial.manifests}\nkubectl apply -f kvrocks.yaml`);
+    });
+    await user.loseNode();
+  }),
+);
+
+scenario("a subchart is turned off and rolled back, and takes its objects back", () =>
+  inNamespace("subchart", async (user) => {
+    await user.write("storage/Chart.yaml", chart("storage", SUBCHART));
+    await user.write("storage/charts/kvrocks/Chart.yaml", chart("kvrocks"));
+    await installAndAdopt(user, "storage/charts/kvrocks");
+    const revision = (): Promise<string> => user.field("configmap/other", ".data.revision");
+
+    await user.undisturbed(async () => {
+      await expectRefusedUpgrade(user, "storage ./storage");
+      await user.shell(tutorial.withoutSubchart);
+      expect(await revision()).toBe("3");
+      await user.shell("helm rollback storage 1");
+      expect(await revision()).toBe("1");
+    });
 
     await user.served("leave", () => user.shell(tutorial.leave));
     await user.served("upgrade", () => user.shell("helm upgrade storage ./storage --wait"));
     await user.undisturbed(() => user.shell("helm rollback storage 1 --wait"));
     await user.shell("helm upgrade storage ./storage; helm uninstall storage --wait");
     expect((await user.shell("kubectl get statefulsets,services -o name")).stdout).toBe("");
-  }),
-);
-
-scenario("a subchart is turned off, rolled back and uninstalled", () =>
-  inNamespace("subchart", async (user) => {
-    await user.write("storage/Chart.yaml", chart("storage", SUBCHART));
-    await user.write("storage/charts/kvrocks/Chart.yaml", chart("kvrocks"));
-    await installAndAdopt(user, "storage/charts/kvrocks");
-    await useHelm(user, tutorial.withoutSubchart);
-
-    await user.undisturbed(() => user.shell("helm uninstall storage --wait"));
-    await user.loseNode();
-    await user.served("leave", () => user.shell(tutorial.leave));
   }),
 );
 
@@ -98,7 +92,7 @@ scenario("the guide for a Raft group leads from its chart to five members, and t
       const settings = await curvine.readFromPrimary(user, curvine.SETTINGS);
       expect(settings.match(/journal_addrs.*\nid = \d/g)).toEqual(["journal_addrs]]\nid = 2"]);
 
-      await user.undisturbed(() => user.shell(guide.upgradeWorkers));
+      await user.undisturbed(() => expectRefusedUpgrade(user, "curvine curvine/curvine"));
       for (const [replicas, command] of [
         [5, guide.scaleUp],
         [2, guide.scaleDown],

@@ -24,16 +24,22 @@ scenario("a master that needs its pod's name, with an exporter and only a headle
       /warning: If the container exporter .* 8402 instead of 6666/,
     );
     await user.shell(tutorial.apply);
+    await user.served("Ctrl-C in cutover", () =>
+      user.interrupt(tutorial.cutover, "Stopping the master", "SIGINT"),
+    );
     await user.served("cutover", async () => {
-      await user.interrupt(tutorial.cutover, "Stopping the master");
+      await user.interrupt(tutorial.cutover, "Stopping the master", "SIGKILL");
       await user.shell(tutorial.cutover);
     });
 
     // The aliases follow a Service that gets a new address.
     await user.served("new address", () => user.shell("kubectl delete service kvrocks-primary"));
     await user.loseNode();
+    await user.served("Ctrl-C in leave", () =>
+      user.interrupt(tutorial.leave, "Stopping the members", "SIGINT"),
+    );
     await user.served("leave", async () => {
-      await user.interrupt(tutorial.leave, "Ending the cluster");
+      await user.interrupt(tutorial.leave, "Ending the cluster", "SIGKILL");
       await user.shell(tutorial.leave);
     });
   }),
@@ -48,7 +54,7 @@ scenario("a group with two claims is adopted from a copy of its leader", () =>
     await user.shell(tutorial.apply);
     await expect(user.shell(tutorial.cutover)).rejects.toThrow("add --leader kvrocks-1");
     await user.served("cutover", async () => {
-      await user.interrupt(`${tutorial.cutover} --leader kvrocks-1`, "Copying the data");
+      await user.interrupt(`${tutorial.cutover} --leader kvrocks-1`, "Copying the data", "SIGKILL");
       await user.shell(tutorial.cutover);
     });
 

@@ -10,6 +10,7 @@ import { isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { firstUploadText } from "../../../sidecar/src/tools/cli/first-upload-text.ts";
 import { masterPorts, whyHoldStart } from "./cluster-spec.ts";
 import { findRelease, laterHooks, type HelmRelease } from "./helm-release.ts";
+import { textOf } from "./needed-objects.ts";
 import type { Objects } from "./objects.ts";
 import type { Candidate } from "./obstacles.ts";
 import { masterServices } from "./services.ts";
@@ -34,7 +35,7 @@ export async function adoptionNotes(
     ...copyNotes(candidate),
     ...gateNotes(candidate),
     ...durabilityNotes(cluster),
-    ...(release === undefined ? [manifestNote(candidate)] : [releaseNote(release, cluster)]),
+    ...(release === undefined ? [manifestNote(candidate)] : [releaseNote(release)]),
     ...policyNotes(workload),
   ];
   const warnings = [
@@ -64,11 +65,9 @@ export function sharedBudgets({ budgets, otherPods }: Workload): string[] {
     .map(nameOf);
 }
 
-/** Returns the flags with which Helm leaves out the objects that a cluster has taken over. */
-export function postRendererFlags({ metadata }: MetaMasterCluster): string {
-  const args = ["post-render", metadata.name, `--namespace=${metadata.namespace}`];
-  const flags = args.map((each) => `--post-renderer-args=${each}`);
-  return ["--post-renderer=kubectl-metamaster", ...flags].join(" ");
+/** Says what to do with a Helm release once the cutover has taken the master out of it. */
+export function releaseAdvice({ name }: HelmRelease): string {
+  return `The chart of the Helm release ${name} no longer manages the master, and \`helm upgrade\` refuses to run while the chart renders it. If the release has only the master, uninstall it, which leaves what the members need. Otherwise use the chart's setting for an external database, or if it has none, change the release's other objects with kubectl.`;
 }
 
 function copyNotes({ workload, layout }: Candidate): string[] {
@@ -105,12 +104,12 @@ function durabilityNotes({ spec }: MetaMasterCluster): string[] {
 function manifestNote({ workload, master }: Candidate): string {
   const services = masterServices(workload, master).map((each) => `Service/${nameOf(each)}`);
   const changed = [`StatefulSet/${workload.name}`, ...services].join(", ");
-  return `The cutover replaces or changes ${changed}. If a tool such as Argo CD applies their manifests, first make it stop doing so, without deleting them.`;
+  return `The cutover replaces or changes ${changed}. If a tool such as Argo CD applies their manifests, pause it until the cutover has ended. Then give it the output of \`kubectl metamaster manifests ${workload.name}\` instead.`;
 }
 
-function releaseNote(release: HelmRelease, cluster: MetaMasterCluster): string {
-  const objects = release.objects.map(({ kind, name }) => `${kind}/${name}`).join(", ");
-  return `The cutover takes these objects out of the Helm release ${release.name}, because the members need or replace them: ${objects}. \`helm uninstall\` and \`helm rollback\` then leave them alone. \`helm upgrade\` refuses to run while the chart renders one of them, so turn the master's subchart off if it has one, or add: ${postRendererFlags(cluster)}`;
+function releaseNote(release: HelmRelease): string {
+  const objects = release.objects.map(textOf).join(", ");
+  return `The cutover takes these objects out of their Helm release, because the members need or replace them: ${objects}. This holds from then on: ${releaseAdvice(release)}`;
 }
 
 function policyNotes({ name, policies }: Workload): string[] {

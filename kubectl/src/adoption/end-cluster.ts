@@ -1,6 +1,6 @@
 /** The first half of `leave`: it stops the members, and ends the cluster in its bucket. */
 import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
-import { findCondition, KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { findCondition, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { secondsOf } from "../../../operator/src/base/duration.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { hasHadPrimary } from "../../../operator/src/controller/failover.ts";
@@ -10,7 +10,7 @@ import { Failure } from "../failure.ts";
 import { findCluster } from "../find-cluster.ts";
 import { claimOfMember, ensureFirstClaim } from "./adopted-data.ts";
 import { unlessRefused, type Objects } from "./objects.ts";
-import type { AdoptionRecord } from "./record.ts";
+import { setUnfinished, type AdoptionRecord } from "./record.ts";
 import { CommandFailure, deleteVolumeJobs, isOverdue, runVolumeJob } from "./volume-job.ts";
 import { waitUntilDone } from "./wait.ts";
 
@@ -87,7 +87,7 @@ export async function stopMembers(
   timeout: number,
 ): Promise<void> {
   context.printNote("Stopping the members.");
-  await objects.patch(KIND, name, { spec: { replicas: 0 } });
+  await setUnfinished(objects, name, "leave", { replicas: 0 });
 
   // A pod on a lost node never disappears. The Job checks in the log that it doesn't matter.
   const seconds = timeout + secondsOf(spec.stop.grace) + secondsOf(spec.stop.shipTimeout);

@@ -1,7 +1,7 @@
 import { expect, test } from "@jest/globals";
 import { withoutObjects, type HelmRelease } from "./helm-release.ts";
 
-// Helm itself checks the stored format, in e2e/scenarios/full/adopt-helm.cluster.test.ts.
+// Helm itself checks the stored format, in ../commands/adopt-tools.kube.test.ts.
 
 const release: HelmRelease = {
   name: "storage",
@@ -9,6 +9,10 @@ const release: HelmRelease = {
   objects: [
     { kind: "Service", name: "meta" },
     { kind: "ClusterRole", name: "meta" },
+  ],
+  spared: [
+    { kind: "Namespace", name: "db" },
+    { kind: "ExternalSecret", name: "password" },
   ],
 };
 const OTHER =
@@ -24,6 +28,8 @@ test.each<[string, string, boolean]>([
     "kind: Service\nmetadata: {name: meta, namespace: x}",
     false,
   ],
+  ["the namespace itself", "kind: Namespace\nmetadata: {name: db}", true],
+  ["the owner of a Secret", "kind: ExternalSecret\nmetadata: {name: password}", true],
   ["another name", "kind: Service\nmetadata: {name: meta-2}", false],
   ["an empty document", "# nothing", false],
 ])("a manifest with %s loses only what is taken", (_what, text, isTaken) => {

@@ -5,22 +5,22 @@
  * `helm upgrade` refuses, before it changes anything, while the chart still renders one of them
  * (docs/decisions/0083).
  */
-import type { KubernetesObject, V1RoleBinding, V1Secret } from "@kubernetes/client-node";
+import type { KubernetesObject, V1Secret } from "@kubernetes/client-node";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { parseDocument } from "yaml";
 import * as z from "zod";
-import { GROUP } from "../../../api/src/group.ts";
 import type { Spec } from "../../../crds/src/index.ts";
-import { nameOf, type KubeObject } from "../../../operator/src/base/object.ts";
-import { userPodSpec } from "../../../operator/src/objects/user-pod.ts";
+import { nameOf } from "../../../operator/src/base/object.ts";
 import { isObject } from "../../../sidecar/src/base/text/json.ts";
 import { Failure } from "../failure.ts";
+import { findNeeded, indirectNeeds, type Named, type Needed } from "./needed-objects.ts";
 import { unlessRefused, type Objects, type Reference } from "./objects.ts";
-import { referencesOf, referencesTo, type Workload } from "./workload.ts";
+import type { Workload } from "./workload.ts";
 
 const RELEASE_ANNOTATION = "meta.helm.sh/release-name";
 const NAMESPACE_ANNOTATION = "meta.helm.sh/release-namespace";
-const SAVED_ANNOTATION = `${GROUP}/taken-from-release`;
+/** Matches those of the needed kinds that have no namespace. */
+const CLUSTER_SCOPED = /^Cluster|^Namespace$|Class$/;
 
 /** The part of Helm's stored release that this file reads (docs/private-apis.md). */
 const storedRelease = z.looseObject({
@@ -35,6 +35,8 @@ export interface HelmRelease {
   readonly name: string;
   readonly namespace: string;
   readonly objects: readonly Reference[];
+  /** Further objects that leave the revisions if they are in them. An upgrade takes them back. */
+  readonly spared?: readonly Named[];
 }
 
 /**
@@ -51,49 +53,26 @@ export async function findRelease(
   const namespace = annotations[NAMESPACE_ANNOTATION] ?? objects.namespace;
   if (name === undefined) return undefined;
 
-  const { bucket, serviceAccount } = spec;
-  const bucketSecrets = [bucket.credentials, bucket.encryption, bucket.ca];
-  const needed: Reference[] = [
-    { kind: "StatefulSet", name: workload.name },
-    ...referencesTo("Service", workload.services.map(nameOf)),
-    ...referencesTo("NetworkPolicy", workload.policies.map(nameOf)),
-    ...referencesTo("PodDisruptionBudget", workload.budgets.map(nameOf)),
-    ...referencesOf(userPodSpec(spec)),
-    ...referencesTo("ServiceAccount", [serviceAccount.name]),
-    ...referencesTo(
-      "Secret",
-      bucketSecrets.map((each) => each?.secretRef.name),
-    ),
-    ...(await permissionsOf(objects, serviceAccount.name ?? "default")),
+  const needed = await findNeeded(objects, workload, spec);
+  const candidates: Needed[] = [
+    { kind: "StatefulSet", name: workload.name, live: workload.set },
+    ...workload.budgets.map((live): Needed => ({
+      kind: "PodDisruptionBudget",
+      name: nameOf(live),
+      live,
+    })),
+    ...needed,
   ];
-  const live = await Promise.all(
-    needed.map((each) => unlessRefused(403, objects.find(each.kind, each.name))),
-  );
-  const belongs = (object: KubeObject | undefined): boolean => {
-    const own = object?.metadata?.annotations ?? {};
-    return own[RELEASE_ANNOTATION] === name && own[NAMESPACE_ANNOTATION] === namespace;
+  const own = candidates.filter(({ live }) => {
+    const owner = live?.metadata?.annotations ?? {};
+    return owner[RELEASE_ANNOTATION] === name && owner[NAMESPACE_ANNOTATION] === namespace;
+  });
+  return {
+    name,
+    namespace,
+    objects: own.map((each) => ({ kind: each.kind, name: each.name })),
+    spared: indirectNeeds(needed, spec, objects.namespace),
   };
-  return { name, namespace, objects: needed.filter((_, index) => belongs(live[index])) };
-}
-
-/** Lists the bindings of a ServiceAccount and their roles, as far as the user may read them. */
-async function permissionsOf(objects: Objects, account: string | undefined): Promise<Reference[]> {
-  const bindsAccount = ({ subjects = [] }: V1RoleBinding): boolean =>
-    subjects.some(
-      ({ kind, name, namespace = objects.namespace }) =>
-        kind === "ServiceAccount" && name === account && namespace === objects.namespace,
-    );
-
-  const found: Reference[] = [];
-  for (const kind of ["RoleBinding", "ClusterRoleBinding"] as const) {
-    const bindings = (await unlessRefused(403, objects.list(kind))) ?? [];
-    for (const binding of bindings.filter(bindsAccount)) {
-      const { roleRef } = binding;
-      const role = roleRef.kind === "Role" ? "Role" : "ClusterRole";
-      found.push({ kind, name: nameOf(binding) }, { kind: role, name: roleRef.name });
-    }
-  }
-  return found;
 }
 
 /**
@@ -181,38 +160,23 @@ async function annotate(
   }
 }
 
-/**
- * Returns the annotations for a StatefulSet that stays outside of `release` after its cluster has
- * ended. Helm is not its owner, and it lists the objects that `post-render` must still remove.
- */
-export function withReleaseSaved(
-  annotations: Record<string, string> | undefined,
-  release: HelmRelease | undefined,
-): Record<string, string> {
-  const { [RELEASE_ANNOTATION]: _owner, ...others } = annotations ?? {};
-  return release === undefined
-    ? others
-    : { ...others, [SAVED_ANNOTATION]: JSON.stringify(release) };
-}
-
-/** Reads the release that `withReleaseSaved` has saved on a StatefulSet, if any. */
-export function savedRelease(set: KubeObject | undefined): HelmRelease | undefined {
-  const text = set?.metadata?.annotations?.[SAVED_ANNOTATION];
-  return text === undefined ? undefined : (JSON.parse(text) as HelmRelease);
+/** Returns the annotations for a StatefulSet that Helm must not take back. */
+export function withoutRelease(annotations: Record<string, string> = {}): Record<string, string> {
+  const { [RELEASE_ANNOTATION]: _owner, ...others } = annotations;
+  return others;
 }
 
 /**
- * Removes `release.objects`, which are in `namespace`, from a stream of YAML documents. Documents
- * without such an object stay as they are.
+ * Removes the objects of `release`, which are in `namespace`, from a stream of YAML documents.
+ * Documents without such an object stay as they are.
  */
 export function withoutObjects(manifest: string, release: HelmRelease, namespace: string): string {
+  const taken = [...release.objects, ...(release.spared ?? [])];
   const isTaken = (object: unknown): boolean => {
     const { kind, metadata }: KubernetesObject = isObject(object) ? object : {};
     const isHere =
-      kind?.startsWith("Cluster") || (metadata?.namespace || release.namespace) === namespace;
-    return (
-      isHere && release.objects.some((each) => each.kind === kind && each.name === metadata?.name)
-    );
+      CLUSTER_SCOPED.test(kind ?? "") || (metadata?.namespace || release.namespace) === namespace;
+    return isHere && taken.some((each) => each.kind === kind && each.name === metadata?.name);
   };
 
   const documents = manifest.split(/^(?=---(?:\s|$))/m).map((text) => {

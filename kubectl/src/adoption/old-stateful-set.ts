@@ -1,8 +1,10 @@
 /** Stops the StatefulSet that is adopted, and restores it. */
 import type { V1StatefulSet } from "@kubernetes/client-node";
 import { CLUSTER_LABEL, SERVICE_NAME_LABEL } from "../../../api/src/labels.ts";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
+import { unfinishedCommand } from "../../../operator/src/controller/conditions/unfinished-command.ts";
+import { hasHadPrimary } from "../../../operator/src/controller/failover.ts";
 import type { CommandContext } from "../command-context.ts";
 import { Failure } from "../failure.ts";
 import { firstClaim } from "./adopted-data.ts";
@@ -10,6 +12,7 @@ import { returnToRelease, takeFromRelease } from "./helm-release.ts";
 import { unlessRefused, type Objects } from "./objects.ts";
 import {
   recordName,
+  setUnfinished,
   writeRecord,
   type AdoptionRecord,
   type Cutover,
@@ -22,6 +25,19 @@ import { ordinalOf, podNamesOf } from "./workload.ts";
 
 /** The time that a pod may take to disappear, in addition to its grace period. */
 const STOP_MARGIN_SECONDS = 60;
+
+/** Whether this is a StatefulSet that the operator has not created. */
+export function isPlain(set: V1StatefulSet | undefined): set is V1StatefulSet {
+  return set !== undefined && set.metadata?.labels?.[CLUSTER_LABEL] === undefined;
+}
+
+/** Builds the error for a StatefulSet that something else has changed while it was being stopped. */
+export function changedFailure(name: string): Failure {
+  return new Failure(
+    `Something has changed the StatefulSet ${name} while this command stopped it, so its master may have run again.`,
+    "Make sure that no tool, such as Argo CD, applies its manifest.",
+  );
+}
 
 /**
  * Returns the steps in which a group shrinks before its last pods stop. Each step lists the pods
@@ -91,8 +107,11 @@ async function removePods(
   const grace = set.spec?.template.spec?.terminationGracePeriodSeconds ?? 30;
   await waitUntilDone(context, { seconds: grace + STOP_MARGIN_SECONDS }, async () => {
     // Until the controller has seen the change, it would create a deleted pod again.
-    const { metadata, status } = (await objects.find("StatefulSet", nameOf(set))) ?? {};
-    if (status?.observedGeneration !== metadata?.generation) {
+    const live = await objects.find("StatefulSet", nameOf(set));
+    if (live !== undefined && podNamesOf(live).some((name) => names.includes(name))) {
+      throw changedFailure(nameOf(set));
+    }
+    if (live?.status?.observedGeneration !== live?.metadata?.generation) {
       return { text: "Waiting for Kubernetes to scale the StatefulSet." };
     }
 
@@ -137,8 +156,29 @@ export async function isHandedOver(
   { cluster, original }: Cutover,
 ): Promise<boolean> {
   const { name } = cluster.metadata;
-  if ((await objects.find("StatefulSet", name))?.metadata?.uid === original.uid) return false;
+  const set = await objects.find("StatefulSet", name);
+  if (set?.metadata?.uid === original.uid) return false;
+  // A master that is ready has opened its databases, so no member has locked them.
+  const isReady = (set?.status?.readyReplicas ?? 0) > 0;
+  if (isReady && (await isCreatedAgain(objects, { cluster, original }))) return false;
   return (await objects.list("PersistentVolumeClaim", `${CLUSTER_LABEL}=${name}`)).length > 0;
+}
+
+/**
+ * Returns whether something has created the old StatefulSet again during a cutover, before the
+ * operator could take its name. A tool that applies the old manifests can be that fast.
+ */
+export async function isCreatedAgain(
+  objects: Objects,
+  { cluster, original }: Pick<Cutover, "cluster" | "original">,
+): Promise<boolean> {
+  const { name } = cluster.metadata;
+  const set = await objects.find("StatefulSet", name);
+  if (!isPlain(set) || set.metadata?.uid === original.uid) return false;
+
+  const resource = await objects.find(KIND, name);
+  if (unfinishedCommand(resource) !== "cutover" || hasHadPrimary(resource?.status)) return false;
+  return (await objects.list("Pod", `${CLUSTER_LABEL}=${name}`)).length === 0;
 }
 
 /**
@@ -189,6 +229,7 @@ export async function abandonCutover(
     const labels = { [CLUSTER_LABEL]: null };
     await objects.patch("PersistentVolumeClaim", claim, { metadata: { labels } });
   }
+  await setUnfinished(objects, name, null);
   await objects.delete("ConfigMap", recordName(name));
 }
 
@@ -209,10 +250,13 @@ export async function restoreOriginal(
 /**
  * Gives the Services their old selectors, and creates the budgets again. A Service keeps the ports
  * that it has now, because they may have changed since, but no longer targets the sidecar's proxy.
+ *
+ * The fields of these objects and of the StatefulSet then get their old managers back. Otherwise a
+ * server-side apply, as Helm 4 uses it, would report a conflict with this program's changes.
  */
 export async function restoreSurroundings(
   objects: Objects,
-  { routes, budgets }: Original,
+  { routes, budgets, managers = [] }: Original,
   cluster: MetaMasterCluster,
 ): Promise<void> {
   for (const route of routes) {
@@ -224,6 +268,9 @@ export async function restoreSurroundings(
   }
   for (const budget of budgets) {
     await unlessRefused(409, objects.create("PodDisruptionBudget", budget));
+  }
+  for (const { kind, name, managedFields } of managers) {
+    await unlessRefused(404, objects.patch(kind, name, { metadata: { managedFields } }));
   }
 }
 

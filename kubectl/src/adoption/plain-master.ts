@@ -7,7 +7,7 @@ import { nameOf } from "../../../operator/src/base/object.ts";
 import { userPodSpec } from "../../../operator/src/objects/user-pod.ts";
 import type { CommandContext } from "../command-context.ts";
 import { claimOfMember } from "./adopted-data.ts";
-import { returnToRelease, withReleaseSaved } from "./helm-release.ts";
+import { returnToRelease, withoutRelease } from "./helm-release.ts";
 import type { Objects } from "./objects.ts";
 import { ensureStatefulSet, restoreOriginal, restoreSurroundings } from "./old-stateful-set.ts";
 import { isPodLabel, withoutPodIdentity } from "./pod-identity.ts";
@@ -15,11 +15,6 @@ import type { Cutover, Original } from "./record.ts";
 import { applyRoute, leadsToPrimary, routeOf, routeToPlainMaster } from "./services.ts";
 import { waitUntilDone } from "./wait.ts";
 import { claimTemplatesOf, ordinalOf, podNamesOf, referencesOf } from "./workload.ts";
-
-/** Whether this is a StatefulSet that the operator has not created. */
-export function isPlain(set: V1StatefulSet | undefined): set is V1StatefulSet {
-  return set !== undefined && set.metadata?.labels?.[CLUSTER_LABEL] === undefined;
-}
 
 /** Whether a StatefulSet has at most one pod, and that pod mounts `claim`. */
 export function servesClaim(set: V1StatefulSet, claim: string): boolean {
@@ -82,7 +77,7 @@ export function plainStatefulSet(
   cluster: MetaMasterCluster,
   member: string,
 ): V1StatefulSet {
-  const { set, pod, release } = original;
+  const { set, pod } = original;
   const { spec } = cluster;
   const before = set.spec?.template.spec ?? { containers: [] };
   const podSpec: V1PodSpec = {
@@ -101,7 +96,7 @@ export function plainStatefulSet(
   return {
     metadata: {
       ...set.metadata,
-      annotations: withReleaseSaved(set.metadata?.annotations, release),
+      annotations: withoutRelease(set.metadata?.annotations),
     },
     spec: { ...same, replicas: 1, ordinals: { start: ordinalOf(pod) }, volumeClaimTemplates: [] },
   };

@@ -3,10 +3,16 @@
  * With that record, both `cutover` and `leave` can continue after an interruption, and `leave` can
  * restore what the adoption has replaced. The ConfigMap has no owner, so it outlives the resource.
  */
-import type { V1PodDisruptionBudget, V1StatefulSet } from "@kubernetes/client-node";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import type {
+  V1ManagedFieldsEntry,
+  V1PodDisruptionBudget,
+  V1StatefulSet,
+} from "@kubernetes/client-node";
+import { UNFINISHED_ANNOTATION } from "../../../api/src/labels.ts";
+import { KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { HelmRelease } from "./helm-release.ts";
-import type { Objects } from "./objects.ts";
+import type { Kept } from "./needed-objects.ts";
+import { unlessRefused, type Objects, type Reference } from "./objects.ts";
 import type { Route } from "./services.ts";
 import type { SidecarImage } from "./volume-job.ts";
 import type { Source } from "./volume-layout.ts";
@@ -26,6 +32,15 @@ export interface Original {
   /** The PodDisruptionBudgets that the operator's budgets replace. */
   readonly budgets: readonly V1PodDisruptionBudget[];
   readonly release: HelmRelease | undefined;
+  /** The objects that the cutover protects from pruning. */
+  readonly kept?: readonly Kept[];
+  /** Who managed the fields of the StatefulSet, the Services and the budgets. */
+  readonly managers?: readonly FieldManagers[];
+}
+
+/** An object, and the clients that own its fields in server-side apply. */
+export interface FieldManagers extends Reference {
+  readonly managedFields: readonly V1ManagedFieldsEntry[];
 }
 
 /** Where the data is after a cluster has ended. */
@@ -83,4 +98,19 @@ export async function writeRecord(objects: Objects, record: AdoptionRecord): Pro
   } else {
     await objects.patch("ConfigMap", recordName(name), { data });
   }
+}
+
+/**
+ * Notes on the resource `name` that a command is about to stop the master, or with null that it has
+ * finished. The operator reads no ConfigMaps, and needs this note to explain an outage. `spec` is
+ * changed in the same request. Does nothing if the resource is gone.
+ */
+export async function setUnfinished(
+  objects: Objects,
+  name: string,
+  command: "cutover" | "leave" | null,
+  spec: object = {},
+): Promise<void> {
+  const metadata = { annotations: { [UNFINISHED_ANNOTATION]: command } };
+  await unlessRefused(404, objects.patch(KIND, name, { metadata, spec }));
 }

@@ -4,7 +4,7 @@
  * names become aliases of `<name>-primary`.
  */
 import type { V1Container, V1Service, V1ServiceSpec } from "@kubernetes/client-node";
-import { CLUSTER_LABEL, SERVING_LABEL } from "../../../api/src/labels.ts";
+import { ALIASED_ANNOTATION, CLUSTER_LABEL, SERVING_LABEL } from "../../../api/src/labels.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { aliasesByService, isHeadless } from "../../../operator/src/objects/aliases.ts";
@@ -122,5 +122,6 @@ export async function applyRoute(objects: Objects, { name, ...route }: Route): P
   const removed = Object.keys(service.spec?.selector ?? {}).map((key) => [key, null]);
   const isEmpty = Object.keys(route.selector).length === 0;
   const selector = isEmpty ? null : { ...Object.fromEntries(removed), ...route.selector };
-  await objects.patch("Service", name, { spec: { ...route, selector } });
+  const metadata = { annotations: { [ALIASED_ANNOTATION]: isEmpty ? "true" : null } };
+  await objects.patch("Service", name, { metadata, spec: { ...route, selector } });
 }

@@ -30,7 +30,8 @@ export interface Pending {
 /**
  * Calls `check` until it returns undefined, and prints what it waits for whenever that changes.
  * Throws a `TimeoutFailure` with `hint` after `seconds`, not counting the time in which `progress`
- * advances. A request that the API server doesn't answer is repeated.
+ * advances. A request that the API server doesn't answer is repeated. A signal ends the wait of a
+ * step that is abortable.
  */
 export async function waitUntilDone(
   context: CommandContext,
@@ -46,6 +47,7 @@ export async function waitUntilDone(
   for (;;) {
     const pending = await check().catch(pendingIfUnanswered);
     if (pending === undefined) return;
+    context.interruption.throwIfAborted();
     limit.extendIfProgressing(pending.progress);
     if (limit.remainingMs <= 0) {
       throw new TimeoutFailure(`No progress for ${seconds} s. ${pending.text}`, hint);

@@ -4,17 +4,20 @@
  * applied, and `cutover` then replaces the StatefulSet.
  */
 import type { V1Container } from "@kubernetes/client-node";
-import { stringify } from "yaml";
-import { ADOPTED_ANNOTATION } from "../../../api/src/labels.ts";
+import { ADOPTED_ANNOTATION, CLIENT_SERVICES_ANNOTATION } from "../../../api/src/labels.ts";
 import { KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
+import { nameOf } from "../../../operator/src/base/object.ts";
 import { specError } from "../../../operator/src/controller/validate.ts";
 import { kinds } from "../../../operator/src/kube/kinds.ts";
+import { isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { adoptionNotes } from "../adoption/adoption-notes.ts";
 import { adoptedSpec, healthPort } from "../adoption/cluster-spec.ts";
 import { listensOnLoopback } from "../adoption/loopback-check.ts";
 import { membersPolicies } from "../adoption/network-policy.ts";
+import { printManifests } from "../adoption/print-manifests.ts";
 import { Objects } from "../adoption/objects.ts";
 import { refuseAdvertisedAddress, refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
+import { masterServices } from "../adoption/services.ts";
 import { configMapCopies } from "../adoption/settings-copies.ts";
 import { findMaster, volumeLayout, type VolumeLayout } from "../adoption/volume-layout.ts";
 import { readWorkload, refusal, type Workload } from "../adoption/workload.ts";
@@ -65,14 +68,10 @@ export async function adoptCommand(
     resource,
   ];
   const notes = await adoptionNotes(objects, candidate, cluster);
-  context.printResult({ apiVersion: "v1", kind: "List", items }, () =>
-    items
-      .map((item) =>
-        stringify(item, { version: "1.1", aliasDuplicateObjects: false, lineWidth: 0 }),
-      )
-      .join("---\n")
-      .trimEnd(),
-  );
+  printManifests(context, items, [
+    "Apply this file beside the old manifests. A tool that prunes must not get it in their place.",
+    `After the cutover, this prints the file for such a tool: kubectl metamaster manifests ${name}`,
+  ]);
   for (const note of notes) context.printNote(`${note}\n`);
   context.printNote(nextSteps(candidate, objects.api.flags));
   return exitCodes.ok;
@@ -117,7 +116,14 @@ function resourceFor(candidate: Candidate, options: AdoptOptions): object {
   const { name, set, podName } = candidate.workload;
   const { bucket: url, region, endpoint, secret, durability, waitFor } = options;
   const credentials = secret === undefined ? undefined : { secretRef: { name: secret } };
-  const annotations = { [ADOPTED_ANNOTATION]: `${podName} ${set.status?.updateRevision ?? ""}` };
+  // The headless Services are in `spec.primaryService.aliases`.
+  const services = masterServices(candidate.workload, candidate.master).filter(
+    (each) => !isHeadless(each),
+  );
+  const annotations = {
+    [ADOPTED_ANNOTATION]: `${podName} ${set.status?.updateRevision ?? ""}`,
+    [CLIENT_SERVICES_ANNOTATION]: services.map(nameOf).join(",") || undefined,
+  };
   return {
     apiVersion: kinds[KIND].apiVersion,
     kind: KIND,

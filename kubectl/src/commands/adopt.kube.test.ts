@@ -3,7 +3,11 @@ import { gunzipSync, gzipSync } from "node:zlib";
 import type { V1PodSpec, V1Secret, V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "@jest/globals";
 import { parseAllDocuments } from "yaml";
-import { KubectlPlugin, type PluginResult } from "../../../e2e/cluster/kubectl-plugin.ts";
+import {
+  KubectlPlugin,
+  signalGroup,
+  type PluginResult,
+} from "../../../e2e/cluster/kubectl-plugin.ts";
 import { textOf } from "../../../e2e/docs/documents.ts";
 import { slowTest } from "../../../e2e/tools/slow-test.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
@@ -200,7 +204,7 @@ test("leave waits for a first member that doesn't answer, and stops nothing in t
     pods.setRole(0, "Standby", 10, 2);
     expect(await nextNote()).toContain("Checking that a Job can reach the bucket");
   } finally {
-    leaving.kill();
+    signalGroup(leaving, "SIGKILL");
   }
 });
 
@@ -295,7 +299,7 @@ slowTest("a cancelled cutover leaves Helm's release as it was", async () => {
   const before = await helmView();
 
   const cutover = plugin.start("cutover", name);
-  await untilCutoverStops().finally(() => cutover.kill());
+  await untilCutoverStops().finally(() => signalGroup(cutover, "SIGKILL"));
   const { out } = await withController(plugin.run("leave", name, "--yes"));
   expect(out).toContain("The adoption is cancelled");
   expect(await helmView()).toEqual(before);
@@ -335,7 +339,7 @@ test("after the handover, deleted claims or a deleted resource never bring the o
   // No kubelet runs the Job, so the test records its success.
   const leaving = plugin.start("leave", name, "--yes");
   const hasJob = async () => (await server.kubectl(["get", "jobs"])).includes(`${name}-0-leave`);
-  await fixture.until("the Job exists", hasJob).finally(() => leaving.kill());
+  await fixture.until("the Job exists", hasJob).finally(() => signalGroup(leaving, "SIGKILL"));
   const api = await KubeApi.open({ kubeconfig: server.kubeconfig }, plugin.kubectl);
   const objects = new Objects(api);
   const left = { member: `${name}-0`, usesOldVolumes: false };

@@ -2,15 +2,17 @@
  * `cutover` replaces a StatefulSet by the members of the MetaMasterCluster with the same name.
  *
  * The operator starts the first member as soon as the old StatefulSet is gone. Until that deletion,
- * a failure restores the StatefulSet. After it, `leave` is the way back. The command can be run
- * again after an interruption at any step.
+ * a failure or a signal restores the StatefulSet. After it, `leave` is the way back. If the command
+ * is killed at any step, it can be run again.
  */
+import type { KubernetesObject } from "@kubernetes/client-node";
 import { ADOPTED_ANNOTATION, CLUSTER_LABEL } from "../../../api/src/labels.ts";
-import type { MetaMasterCluster } from "../../../crds/src/index.ts";
+import { KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
+import { unfinishedCommand } from "../../../operator/src/controller/conditions/unfinished-command.ts";
 import { aliasesByService, isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
-import { postRendererFlags, sharedBudgets } from "../adoption/adoption-notes.ts";
+import { releaseAdvice, sharedBudgets } from "../adoption/adoption-notes.ts";
 import { checkData, copyData, firstClaim } from "../adoption/adopted-data.ts";
 import { findRelease, requireRevisions, takeFromRelease } from "../adoption/helm-release.ts";
 import {
@@ -19,10 +21,14 @@ import {
   waitForPrimary,
   waitForStandby,
 } from "../adoption/milestones.ts";
+import { findNeeded, keptOf, protectFromPruning, textOf } from "../adoption/needed-objects.ts";
 import { Objects, ownMetadata, unlessRefused } from "../adoption/objects.ts";
 import { refuseBrokenGroup, refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
 import {
   abandonCutover,
+  changedFailure,
+  isCreatedAgain,
+  isPlain,
   leaveRelease,
   shrinkSteps,
   stopOldPods,
@@ -31,14 +37,16 @@ import {
 import {
   readRecord,
   recordName,
+  setUnfinished,
   writeRecord,
   type AdoptionRecord,
   type Cutover,
+  type FieldManagers,
   type Original,
 } from "../adoption/record.ts";
 import { applyRoute, masterServices, routeOf, routeToPrimary } from "../adoption/services.ts";
 import { refuseUneditedCopies } from "../adoption/settings-copies.ts";
-import { isPlain, waitUntilReady } from "../adoption/plain-master.ts";
+import { waitUntilReady } from "../adoption/plain-master.ts";
 import { waitUntilDone } from "../adoption/wait.ts";
 import { deleteVolumeJobs } from "../adoption/volume-job.ts";
 import { findMaster, hasLayout, sourceTemplates, volumeLayout } from "../adoption/volume-layout.ts";
@@ -77,20 +85,27 @@ export async function cutoverCommand(
   }
 
   const set = await objects.find("StatefulSet", name);
-  if (isPlain(set)) {
-    await replaceStatefulSet(
-      context,
-      objects,
-      { cluster, record, uid: set.metadata?.uid },
-      options,
-    );
-  } else if (record === undefined) {
+  if (!isPlain(set) && record === undefined) {
     throw new Failure(
       `${name} has no StatefulSet to replace.`,
       `See: kubectl metamaster status ${name} ${objects.api.flags}`,
     );
   }
-  const saved = await finishHandOver(context, objects, name);
+  const saved = await context.interruption.hold(async () => {
+    const found = { cluster, record, uid: set?.metadata?.uid };
+    if (isPlain(set)) {
+      await replaceStatefulSet(context, objects, found, options);
+    } else {
+      await context.interruption.abortable(() => waitForTakeover(context, objects, name, timeout));
+    }
+    return await finishHandOver(context, objects, name);
+  });
+  if (context.interruption.isRequested) {
+    throw new Failure(
+      "The command was interrupted after it had deleted the old StatefulSet. The operator starts the members.",
+      "Run this command again, to wait for them and to try a switchover.",
+    );
+  }
 
   await waitForPrimary(context, name, timeout);
   const serving = await findCluster(objects.api, name);
@@ -98,13 +113,15 @@ export async function cutoverCommand(
   const primary = await proveFailover(context, cluster, timeout);
   await waitForHealthy(context, name, timeout);
 
-  context.printResult({ primary }, () => summary(cluster, primary, saved?.original));
+  context.printResult({ primary }, () =>
+    summary(cluster, primary, saved?.original, objects.api.flags),
+  );
   return exitCodes.ok;
 }
 
 /**
- * Runs all steps up to the deletion of the old StatefulSet, which has this `uid`. If one fails, it
- * restores that StatefulSet.
+ * Runs all steps until the operator has replaced the old StatefulSet, which has this `uid`. If one
+ * fails or is interrupted, it restores that StatefulSet.
  */
 async function replaceStatefulSet(
   context: CommandContext,
@@ -118,29 +135,60 @@ async function replaceStatefulSet(
 ): Promise<void> {
   const { cluster, record, uid } = found;
   const { name } = cluster.metadata;
-  if (record !== undefined && record.original?.uid !== uid) {
+  const { interruption } = context;
+  const { timeout } = options;
+  const earlier = record?.original && { ...record, original: record.original };
+  const isSameSet = record === undefined || earlier?.original.uid === uid;
+  if (!isSameSet && !(earlier && (await isCreatedAgain(objects, earlier)))) {
     throw new Failure(
       `An earlier adoption of ${name} was neither completed nor undone.`,
       `Run: kubectl metamaster leave ${name} --yes ${objects.api.flags}`,
     );
   }
 
-  const interrupted = record?.original && { ...record, original: record.original };
-  const isResumed = interrupted !== undefined && (await isBeingStopped(objects, interrupted));
+  const isResumed = earlier !== undefined && isSameSet && (await isBeingStopped(objects, earlier));
   // While the old master still serves, everything is checked again, because days may have passed.
-  if (interrupted !== undefined && !isResumed) await abandonCutover(context, objects, interrupted);
-  let cutover = isResumed ? interrupted : await prepare(context, objects, cluster, options);
+  if (earlier !== undefined && !isResumed) await goBack(context, objects, earlier, timeout);
+  let cutover = isResumed
+    ? earlier
+    : await interruption.abortable(() => prepare(context, objects, cluster, options));
 
   try {
     if (!isResumed) {
-      await checkWithoutStopping(context, objects, cutover, options.timeout);
+      await writeRecord(objects, cutover);
+      await interruption.abortable(() => checkWithoutStopping(context, objects, cutover, timeout));
       cutover = { ...cutover, isStopping: true };
       await writeRecord(objects, cutover);
     }
-    await handOver(context, objects, cutover, options.timeout);
+    const stopped = await interruption.abortable(() =>
+      stopAndRedirect(context, objects, cutover, timeout),
+    );
+    await deleteIfUnchanged(context, objects, cutover.original, stopped);
+    await waitForTakeover(context, objects, name, timeout);
   } catch (error) {
-    await restoreAfter(error, context, objects, cutover, options.timeout);
+    await restoreAfter(error, context, objects, cutover, timeout);
   }
+}
+
+/** Waits until the operator has created its StatefulSet. Throws a `Failure` if another is faster. */
+async function waitForTakeover(
+  context: CommandContext,
+  objects: Objects,
+  name: string,
+  seconds: number,
+): Promise<void> {
+  const hint = `The service is down. See: kubectl metamaster status ${name} ${objects.api.flags}`;
+  await waitUntilDone(context, { seconds, hint }, async () => {
+    const set = await objects.find("StatefulSet", name);
+    if (set === undefined || set.metadata?.deletionTimestamp !== undefined) {
+      return { text: "Waiting for the operator to create the members' StatefulSet." };
+    }
+    if (!isPlain(set)) return undefined;
+    throw new Failure(
+      `Something has created the StatefulSet ${name} again, so no member can start.`,
+      "Make sure that no tool, such as Argo CD, applies its manifest.",
+    );
+  });
 }
 
 /**
@@ -155,10 +203,14 @@ async function finishHandOver(
   try {
     const record = await readRecord(objects, name);
     const current = record && (await leaveRelease(objects, record));
+    await protectFromPruning(objects, record?.original?.kept ?? []);
     await deleteVolumeJobs(context, objects, name);
+    if (unfinishedCommand(await objects.find(KIND, name)) === "cutover") {
+      await setUnfinished(objects, name, null);
+    }
     return current;
   } catch (error) {
-    const hint = `The members take over, but the cutover is not complete. Remove the cause, and run this command again. Until then, don't upgrade or uninstall a Helm release that had the StatefulSet ${name}.`;
+    const hint = `The members take over, but the cutover is not complete. Remove the cause, and run this command again. Until then, don't run Helm or a tool that prunes on the manifests that had the StatefulSet ${name}.`;
     throw new Failure(messageOf(error), hint, error);
   }
 }
@@ -175,8 +227,8 @@ async function isBeingStopped(
 }
 
 /**
- * Checks the workload, has the operator repeat its checks, and saves the record. It changes nothing
- * of the workload.
+ * Checks the workload, has the operator repeat its checks, and returns the record to save. It
+ * changes nothing of the workload.
  */
 async function prepare(
   context: CommandContext,
@@ -192,6 +244,15 @@ async function prepare(
   const { cluster, sidecar } = await waitForPreflight(context, objects, applied, timeout);
 
   const shared = sharedBudgets(workload);
+  const budgets = workload.budgets.filter((budget) => !shared.includes(nameOf(budget)));
+  const services = masterServices(workload, master);
+  const needed = await findNeeded(objects, workload, cluster.spec);
+  // A tool can take a claim for its own, because the claim has the labels of its StatefulSet.
+  const claim = workload.claims.find((each) => nameOf(each) === firstClaim(cluster));
+  if (claim !== undefined) {
+    needed.push({ kind: "PersistentVolumeClaim", name: nameOf(claim), live: claim });
+  }
+
   const original: Original = {
     set: {
       metadata: ownMetadata(workload.set),
@@ -201,15 +262,21 @@ async function prepare(
     pod: workload.podName,
     isCopy: layout.isCopy,
     sources: layout.sources,
-    routes: masterServices(workload, master).map(routeOf),
-    budgets: workload.budgets
-      .filter((budget) => !shared.includes(nameOf(budget)))
-      .map((budget) => ({ metadata: ownMetadata(budget), spec: budget.spec ?? {} })),
+    routes: services.map(routeOf),
+    budgets: budgets.map((budget) => ({ metadata: ownMetadata(budget), spec: budget.spec ?? {} })),
     release: await findRelease(objects, workload, cluster.spec),
+    kept: keptOf(needed),
+    managers: [
+      managersOf("StatefulSet", workload.set),
+      ...services.map((each) => managersOf("Service", each)),
+      ...budgets.map((each) => managersOf("PodDisruptionBudget", each)),
+    ],
   };
-  const cutover = { cluster, sidecar, original, isInRelease: original.release !== undefined };
-  await writeRecord(objects, cutover);
-  return cutover;
+  return { cluster, sidecar, original, isInRelease: original.release !== undefined };
+}
+
+function managersOf(kind: FieldManagers["kind"], object: KubernetesObject): FieldManagers {
+  return { kind, name: nameOf(object), managedFields: object.metadata?.managedFields ?? [] };
 }
 
 /** Reads the workload again, and throws a `Failure` unless the resource still fits it. */
@@ -275,30 +342,37 @@ async function checkWithoutStopping(
     await requireRevisions(objects, original.release);
     await takeFromRelease(dryRun, original.release);
   }
+  for (const each of await protectFromPruning(dryRun, original.kept ?? [])) {
+    context.printNote(
+      `warning: You may not change ${textOf(each)}, so nothing keeps a tool that prunes from deleting it. The members need it.`,
+    );
+  }
   // Check the group again. A follower may have failed during the checks above, and the leader
   // needs its quorum until it has stopped.
   refuseBrokenGroup(await readWorkload(objects, name, original.pod));
 }
 
-/** Stops the old master, copies its data if necessary, and lets the operator start a member. */
-async function handOver(
+/**
+ * Stops the old master, copies its data if necessary, and points the Services at the members.
+ * Returns the generation of the stopped StatefulSet.
+ */
+async function stopAndRedirect(
   context: CommandContext,
   objects: Objects,
   cutover: Cutover,
   timeout: number,
-): Promise<void> {
+): Promise<number> {
   const { cluster, original } = cutover;
   const { name } = cluster.metadata;
-  context.printNote(
-    `Stopping the master. If this command is interrupted, run it again, or go back with: kubectl metamaster leave ${name} --yes ${objects.api.flags}`,
-  );
+  await setUnfinished(objects, name, "cutover");
+  context.printNote("Stopping the master. Ctrl-C starts it again.");
   await stopOldPods(context, objects, original);
   const stopped = (await objects.find("StatefulSet", name))?.metadata?.generation ?? 0;
   if (original.isCopy) await copyData(context, objects, cutover, { timeout, generation: stopped });
 
   await waitForNoEndpoints(context, objects, [...aliasesByService(cluster.spec).keys()]);
   await redirect(objects, cutover);
-  await deleteIfUnchanged(context, objects, name, stopped);
+  return stopped;
 }
 
 /**
@@ -308,17 +382,16 @@ async function handOver(
 async function deleteIfUnchanged(
   context: CommandContext,
   objects: Objects,
-  name: string,
+  { set: old, uid }: Original,
   generation: number,
 ): Promise<void> {
+  const name = nameOf(old);
   await waitUntilDone(context, { seconds: 60 }, async () => {
     const set = await objects.find("StatefulSet", name);
-    if (!isPlain(set) || set.metadata?.deletionTimestamp !== undefined) return undefined;
+    const isDeleted = set?.metadata?.uid !== uid || set.metadata.deletionTimestamp !== undefined;
+    if (isDeleted) return undefined;
     if (set.spec?.replicas !== 0 || set.metadata?.generation !== generation) {
-      throw new Failure(
-        `Something has changed the StatefulSet ${name} during the cutover, so its master may have run again.`,
-        "Make sure that no tool, such as Argo CD, applies its manifest.",
-      );
+      throw changedFailure(name);
     }
     // With the version, a request that arrives late can't delete a StatefulSet that was restored.
     const { resourceVersion = "" } = set.metadata;
@@ -338,6 +411,20 @@ async function redirect(objects: Objects, { cluster, original }: Cutover): Promi
   await objects.patch("PersistentVolumeClaim", firstClaim(cluster), { metadata: { labels } });
 }
 
+/** Undoes a cutover that has started no member, and waits for the old master if it was stopped. */
+async function goBack(
+  context: CommandContext,
+  objects: Objects,
+  cutover: Cutover,
+  timeout: number,
+): Promise<void> {
+  const { name } = cutover.cluster.metadata;
+  // Only the start of its master shows that such a StatefulSet can use the data.
+  if (await isCreatedAgain(objects, cutover)) await waitUntilReady(context, objects, name, timeout);
+  await abandonCutover(context, objects, cutover);
+  if (cutover.isStopping === true) await waitUntilReady(context, objects, name, timeout);
+}
+
 /** Restores the old StatefulSet after `error`, and throws a `Failure` that says so. */
 async function restoreAfter(
   error: unknown,
@@ -348,13 +435,15 @@ async function restoreAfter(
 ): Promise<never> {
   const { name } = cutover.cluster.metadata;
   const hint = error instanceof Failure && error.hint !== undefined ? [error.hint] : [];
-  let outcome = `The StatefulSet ${name} runs as it did before. Remove the cause, and run this command again.`;
+  const retry = context.interruption.isRequested
+    ? ""
+    : " Remove the cause, and run this command again.";
+  let outcome = `The StatefulSet ${name} runs as it did before.${retry}`;
   try {
     if (cutover.isStopping === true) {
       context.printNote(`${messageOf(error)}\nStarting the old master again.`);
     }
-    await abandonCutover(context, objects, cutover);
-    if (cutover.isStopping === true) await waitUntilReady(context, objects, name, timeout);
+    await goBack(context, objects, cutover, timeout);
   } catch (second) {
     outcome = `The old master may not be serving: ${messageOf(second)} Run this command again, or: kubectl metamaster leave ${name} --yes ${objects.api.flags}`;
   }
@@ -387,6 +476,7 @@ function summary(
   cluster: MetaMasterCluster,
   primary: string,
   original: Original | undefined,
+  flags: string,
 ): string {
   const lines = [`${cluster.metadata.name} is adopted and healthy. Its primary is ${primary}.`];
   if (original?.isCopy === true) {
@@ -395,10 +485,9 @@ function summary(
     );
     lines.push(`The old claims (${claims.join(", ")}) are untouched, and outdated from now on.`);
   }
-  if (original?.release !== undefined) {
-    lines.push(
-      `To upgrade the rest of the Helm release ${original.release.name}, turn the master's subchart off if it has one, or add: ${postRendererFlags(cluster)}`,
-    );
-  }
+  if (original?.release !== undefined) lines.push(releaseAdvice(original.release));
+  lines.push(
+    `If you keep manifests in Git, replace the old ones with the output of: kubectl metamaster manifests ${cluster.metadata.name} ${flags}`,
+  );
   return lines.join("\n");
 }

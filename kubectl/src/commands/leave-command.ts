@@ -1,9 +1,11 @@
 /**
  * `leave` ends a cluster, and gives its newest data back to the plain master. It stops the members,
  * runs `metamaster leave` on a member's volume, deletes the resource, and restores what the
- * adoption has replaced. It can be run again after an interruption at any step.
+ * adoption has replaced. A signal starts the members again, unless the cluster is being ended
+ * already. If the command is killed at any step, it can be run again.
  */
 import type { V1StatefulSet } from "@kubernetes/client-node";
+import { GROUP } from "../../../api/src/group.ts";
 import { CLUSTER_LABEL, QUARANTINE_ANNOTATION } from "../../../api/src/labels.ts";
 import {
   dataVolume,
@@ -20,17 +22,18 @@ import {
   readNamespaceUid,
   stopMembers,
 } from "../adoption/end-cluster.ts";
+import { allowPruning } from "../adoption/needed-objects.ts";
 import { Objects, unlessRefused } from "../adoption/objects.ts";
 import {
   abandonCutover,
   isHandedOver,
+  isPlain,
   leaveRelease,
   restoreOriginal,
   stopOldPods,
 } from "../adoption/old-stateful-set.ts";
 import {
   isInPlace,
-  isPlain,
   releaseServices,
   servesClaim,
   startPlainMaster,
@@ -39,6 +42,7 @@ import {
 import {
   readRecord,
   recordName,
+  setUnfinished,
   writeRecord,
   type AdoptionRecord,
   type Left,
@@ -50,6 +54,9 @@ import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 import { Failure } from "../failure.ts";
 import { findCluster } from "../find-cluster.ts";
+
+/** Keeps the deleted resource, which reports the outage, until the plain master is starting. */
+const LEAVE_FINALIZER = `${GROUP}/leave`;
 
 /** The options of `leave`. `timeout` is how many seconds each step may take without progress. */
 export interface LeaveOptions {
@@ -89,14 +96,12 @@ export async function leaveCommand(
     return exitCodes.ok;
   }
 
-  let outcome: string;
-  if (record === undefined) {
-    outcome = await cancelAdoption(context, objects, found, options);
-  } else {
+  const outcome = await context.interruption.hold(async () => {
+    if (record === undefined) return await cancelAdoption(context, objects, found, options);
     const current = await leaveRelease(objects, record);
     const left = current.left ?? (await stopAndEnd(context, objects, found, current, options));
-    outcome = await startMaster(context, objects, { ...current, left }, options);
-  }
+    return await startMaster(context, objects, { ...current, left }, options);
+  });
   context.printResult({ outcome }, () => outcome);
   return exitCodes.ok;
 }
@@ -255,16 +260,19 @@ async function stopAndEnd(
   const { cluster } = record;
   if (!oldVolumes) refuseOutdatedSet(set, firstClaim(cluster), record);
   const options = { namespaceUid: await readNamespaceUid(objects), timeout };
-  await checkBeforeStop(context, objects, record, timeout);
+  await context.interruption.abortable(() => checkBeforeStop(context, objects, record, timeout));
   await writeRecord(objects, record);
 
   // A StatefulSet that was applied by hand can't open the locked databases, but keeps trying.
   const handApplied = isPlain(set) && !oldVolumes ? set : undefined;
   try {
-    if (handApplied !== undefined) {
-      await stopOldPods(context, objects, { set: handApplied, pod: `${name}-0` });
-    }
-    await stopMembers(context, objects, cluster, timeout);
+    await context.interruption.abortable(async () => {
+      if (handApplied !== undefined) {
+        await stopOldPods(context, objects, { set: handApplied, pod: `${name}-0` });
+      }
+      await stopMembers(context, objects, cluster, timeout);
+    });
+    // A signal doesn't abort this Job, because no member can start once it has ended the cluster.
     const member = await endCluster(context, objects, record, options).catch((error: unknown) => {
       // The old volumes don't depend on the copy, which may be the very thing that is lost.
       if (!oldVolumes) throw error;
@@ -284,7 +292,7 @@ async function stopAndEnd(
     if ((handApplied?.status?.readyReplicas ?? 0) > 0) {
       await objects.patch("StatefulSet", name, { spec: { replicas: 1 } });
     }
-    await objects.patch(KIND, name, { spec: { replicas: cluster.spec.replicas } });
+    await setUnfinished(objects, name, null, { replicas: cluster.spec.replicas });
     const hint = `The members are starting again. If they halt with ClusterEnded, the cluster has already ended. In both cases, remove the cause and run this command again. See: kubectl metamaster status ${name} ${objects.api.flags}`;
     throw new Failure(messageOf(error), hint, error);
   }
@@ -319,6 +327,7 @@ async function startMaster(
   const claim = claimOfMember(cluster, left.member);
   await writeRecord(objects, record);
   await deleteVolumeJobs(context, objects, name);
+  await setLeaveFinalizer(context, objects, name, true);
   await deleteResource(context, objects, name, timeout);
   const labels = { [CLUSTER_LABEL]: null };
   await unlessRefused(404, objects.patch("PersistentVolumeClaim", claim, { metadata: { labels } }));
@@ -339,12 +348,36 @@ async function startMaster(
     }
   }
   await releaseServices(objects, cluster);
+  await allowPruning(objects, original?.kept ?? []);
+  await setLeaveFinalizer(context, objects, name, false);
 
   const hasMaster = original !== undefined || set !== undefined;
   const startSeconds = cluster.status?.masterStart?.lastSeconds ?? 0;
   if (hasMaster) await waitUntilReady(context, objects, name, timeout + 2 * startSeconds);
   await objects.delete("ConfigMap", recordName(name));
   return await summary(objects, record, hasMaster);
+}
+
+/** Adds or removes `LEAVE_FINALIZER`. A resource that is being deleted already can't get it. */
+async function setLeaveFinalizer(
+  context: CommandContext,
+  objects: Objects,
+  name: string,
+  isWanted: boolean,
+): Promise<void> {
+  await waitUntilDone(context, { seconds: 60 }, async () => {
+    const { metadata } = (await objects.find(KIND, name)) ?? {};
+    const { finalizers: all = [], resourceVersion, deletionTimestamp } = metadata ?? {};
+    if (metadata === undefined || all.includes(LEAVE_FINALIZER) === isWanted) return undefined;
+    if (isWanted && deletionTimestamp !== undefined) return undefined;
+
+    const others = all.filter((each) => each !== LEAVE_FINALIZER);
+    const finalizers = isWanted ? [...others, LEAVE_FINALIZER] : others;
+    // The patch replaces the whole list, which the operator also changes.
+    const change = { metadata: { finalizers, resourceVersion } };
+    await unlessRefused(409, objects.patch(KIND, name, change));
+    return { text: `Changing the finalizers of ${name}.` };
+  });
 }
 
 async function removeStatefulSet(
@@ -372,8 +405,9 @@ async function deleteResource(
     const sets = await objects.list("StatefulSet", selector);
     // A pod on a lost node keeps the resource, but need not keep the master from starting.
     const hasLostPods = (await objects.list("Pod", selector)).length > 0;
-    const isGone = hasLostPods || (await objects.find(KIND, name)) === undefined;
-    if (sets.length === 0 && isGone) return undefined;
+    const { finalizers = [] } = (await objects.find(KIND, name))?.metadata ?? {};
+    const isReleased = finalizers.every((each) => each === LEAVE_FINALIZER);
+    if (sets.length === 0 && (hasLostPods || isReleased)) return undefined;
     return { text: "Waiting for the operator to delete the resource." };
   });
 }
@@ -406,7 +440,7 @@ async function summary(
     const release = original.release.name;
     lines.push(
       left.usesOldVolumes || isInPlace(original, left.member)
-        ? `The next \`helm upgrade\` of ${release} takes its objects back.`
+        ? `The next \`helm upgrade\` of ${release} takes its objects back. It applies the chart's values, so first give those the image and the settings that the master has now.`
         : `The objects stay outside of the Helm release ${release}, whose chart would serve other volumes.`,
     );
   }

@@ -1,4 +1,4 @@
-import type { V1EndpointSlice, V1Service } from "@kubernetes/client-node";
+import type { V1EndpointSlice, V1Service, V1StatefulSet } from "@kubernetes/client-node";
 import type { MetaMasterCluster, RolloutStatus, RunKind, Status } from "../../../crds/src/index.ts";
 import type { Member } from "../members/member.ts";
 import type { Action } from "./action.ts";
@@ -46,6 +46,8 @@ export interface ClusterState {
   readonly serviceProblem?: string | undefined;
   /** The Services that users have created in the cluster's namespace. */
   readonly userServices?: readonly V1Service[];
+  /** The StatefulSet that the cluster waits to replace. Undefined if it doesn't wait for one. */
+  readonly oldSet?: V1StatefulSet | "Gone" | undefined;
   /** The new results of the operator's Jobs. Undefined keeps those of the old status. */
   readonly runs?: Pick<Status, RunKind | "founding" | "preflight">;
   /** What the deletion of the cluster waits for. */

@@ -9,9 +9,13 @@ import type { ClusterState } from "./cluster-state.ts";
 import { isPrimaryLost } from "./conditions/outage.ts";
 import { isReady } from "./conditions/ready.ts";
 import { HANDOVER_MS_MAX } from "./conditions/switching-over.ts";
+import { commandOutage } from "./conditions/unfinished-command.ts";
 import { hasHadPrimary } from "./failover.ts";
 
-type State = Pick<ClusterState, "cluster" | "members" | "replicas" | "nowMs">;
+type State = Pick<
+  ClusterState,
+  "cluster" | "members" | "replicas" | "nowMs" | "oldSet" | "userServices"
+>;
 
 /**
  * Returns the phase, which `kubectl get` shows as STATUS: the worst problem in the conditions, or
@@ -20,7 +24,7 @@ type State = Pick<ClusterState, "cluster" | "members" | "replicas" | "nowMs">;
 export function phaseOf(conditions: Condition[], state: State): Phase {
   if (findCondition({ conditions }, "Ready")?.reason === "SwitchingOver") return "SwitchingOver";
 
-  const isStarting = isStartingUp(conditions, state);
+  const isStarting = commandOutage(state) === undefined && isStartingUp(conditions, state);
   const normal = isStarting ? normalAtStart(conditions, state) : [];
   const present = conditions
     .filter(({ type, reason }) => type === "Ready" || reason !== ("NotObserved" satisfies Reason))

@@ -61,6 +61,7 @@ import {
   type Attempts,
 } from "./switchover-attempt.ts";
 import { SwitchoverRequests } from "./switchover-requests.ts";
+import { unfinishedCommand } from "./conditions/unfinished-command.ts";
 import { closedProxyError, serviceProblem } from "./conditions/user-services.ts";
 import { specError } from "./validate.ts";
 import { podNameOf, type ResizeState } from "./volumes.ts";
@@ -232,12 +233,12 @@ export class Reconciler {
    */
   async #awaitCutover({ cluster, memory }: Context, awaited: AwaitedSet): Promise<number> {
     const preflight = await memory.preflight.advance(cluster);
-    const state = { cluster, members: [], replicas: 0, runs: { preflight } };
+    const state = { cluster, members: [], replicas: 0, runs: { preflight }, oldSet: awaited };
     await this.#writeStatus(memory, { ...state, ...reportOf(cluster, preflight, awaited) });
 
-    // The operator doesn't watch other people's StatefulSets. Once this one is scaled to zero, the
-    // service is down until the operator notices its deletion.
-    const isBusy = preflight.state === "Running" || awaited === "Stopped";
+    // The operator doesn't watch other people's StatefulSets. During a cutover, the service is
+    // down until the operator notices the deletion of this one.
+    const isBusy = preflight.state === "Running" || unfinishedCommand(cluster) === "cutover";
     return isBusy ? this.#config.busyMs : this.#config.steadyMs;
   }
 

@@ -22,6 +22,7 @@ import { isReady, primaryElected, ready } from "./conditions/ready.ts";
 import { replicating } from "./conditions/replicating.ts";
 import { spread } from "./conditions/spread.ts";
 import { successorReady, successorStatus } from "./conditions/successor-ready.ts";
+import { commandOutage } from "./conditions/unfinished-command.ts";
 import { latestFailover } from "./failover.ts";
 import { masterStartOf } from "./master-start.ts";
 import { phaseOf } from "./phase.ts";
@@ -71,7 +72,7 @@ export function statusOf(observed: ClusterState): Status {
   };
 
   return {
-    conditions: [...current, ...kstatusOf(current, state)],
+    conditions: withKstatus(current, state),
     phase: phaseOf(current, state),
     ...optionalField("observedGeneration", metadata.generation),
     replicas: members.length,
@@ -112,15 +113,25 @@ export function statusOf(observed: ClusterState): Status {
 }
 
 /**
- * Returns the condition `Stalled` if a change has failed, `Reconciling` if one is in progress, and
- * otherwise no condition. Flux and Helm wait for these by the rules of kstatus
- * (kubernetes-sigs/cli-utils).
+ * Adapts the conditions to the rules of kstatus (kubernetes-sigs/cli-utils), by which Flux and Helm
+ * wait. It adds `Stalled` if a change has failed, and `Reconciling` if one is in progress.
+ *
+ * A resource that only waits for its cutover has reached its goal, because the cutover comes after
+ * the installation. It has no condition `Ready`: kstatus would wait for one that isn't True, and
+ * one that is True would tell scripts that a member serves.
  */
-function kstatusOf(current: Condition[], state: ClusterState): Condition[] {
+function withKstatus(current: Condition[], state: ClusterState): Condition[] {
+  const { preflight } = state.runs ?? state.cluster.status ?? {};
+  const isDown = commandOutage(state) !== undefined;
+  if (preflight?.state === "Passed" && state.members.length === 0 && !isDown) {
+    return current.filter(({ type }) => type !== "Ready");
+  }
+
   const failure = state.specProblem ?? rolloutProblem(state)?.message;
   const source = findCondition({ conditions: current }, failure ? "Degraded" : "Progressing");
-  if (source?.status !== "True") return [];
-  return [{ ...source, type: failure ? "Stalled" : "Reconciling", reason: "Consequence" }];
+  if (source?.status !== "True") return current;
+  const type = failure ? "Stalled" : "Reconciling";
+  return [...current, { ...source, type, reason: "Consequence" }];
 }
 
 /**

@@ -40,6 +40,12 @@ function secondsAt(time: string | undefined): number | undefined {
   return time === undefined ? undefined : Date.parse(time) / 1000;
 }
 
+/** Returns how many members should run. The alerts take 0 to mean that no service is expected. */
+function desiredMembers({ spec, status }: CountedCluster): number {
+  if (findCondition(status, "Ready")?.reason === "NoPrimary") return Math.max(1, spec.replicas);
+  return status?.preflight === undefined ? spec.replicas : 0;
+}
+
 const metrics: readonly ClusterMetric[] = [
   {
     name: "metamaster_cluster_run_last_success_timestamp_seconds",
@@ -87,8 +93,8 @@ const metrics: readonly ClusterMetric[] = [
   },
   {
     name: "metamaster_cluster_members_desired",
-    help: "Desired number of members. 0 while the StatefulSet that is to be adopted still exists.",
-    samples: ({ spec, status }) => [[status?.preflight === undefined ? spec.replicas : 0]],
+    help: "Desired number of members. 0 while the StatefulSet that is to be adopted serves. At least 1 while `cutover` or `leave` has stopped the master.",
+    samples: (cluster) => [[desiredMembers(cluster)]],
   },
   {
     name: "metamaster_cluster_members_ready",

@@ -2,6 +2,7 @@ import { KubeConfig, type V1Pod, type V1StatefulSet } from "@kubernetes/client-n
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Registry } from "prom-client";
 import { parse } from "yaml";
 import { customResourceDefinition } from "../../../crds/src/crd.ts";
 import type { MetaMasterCluster } from "../../../crds/src/index.ts";
@@ -10,6 +11,7 @@ import { startApiServer, type ApiServer } from "../../../e2e/cluster/api-server.
 import { untilEstablished } from "../../../e2e/cluster/established.ts";
 import { SystemClock } from "../../../sidecar/src/base/system/system-clock.ts";
 import { withSharedConnections } from "../kube/connections.ts";
+import { registerClusterMetrics } from "../metrics/cluster-metrics.ts";
 import { Operator } from "../operator.ts";
 import { FakePods } from "./fake-pods.ts";
 import { WITHOUT_PROXY_AND_TAILS } from "./test-cluster.ts";
@@ -172,6 +174,14 @@ export class OperatorFixture {
     const { status } = await this.cluster(which, namespace);
     const found = status?.conditions?.find((each) => each.type === type);
     return [found?.status, found?.reason, found?.message].join(" ").trim();
+  }
+
+  /** The value of one of the operator's metrics for the cluster, or undefined if it is missing. */
+  async metric(name: string): Promise<number | undefined> {
+    const cluster = await this.cluster();
+    const registry = new Registry();
+    registerClusterMetrics(registry, () => [cluster]);
+    return (await registry.getSingleMetric(name)?.get())?.values[0]?.value;
   }
 
   async untilCondition(type: string, expected: RegExp, which = this.name): Promise<void> {

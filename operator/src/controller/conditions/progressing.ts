@@ -7,6 +7,7 @@ import { hasHadPrimary } from "../failover.ts";
 import { consequence, type ConditionValue } from "./condition.ts";
 import { describeMember, sentences } from "./member-text.ts";
 import { isStarting } from "./ready.ts";
+import { cutoverReminder } from "./unfinished-command.ts";
 
 type Value = ConditionValue<"Progressing">;
 
@@ -48,6 +49,9 @@ export function progressing(state: ClusterState): Value {
     const message = [`Waiting until ${starting.name} is ready`, describeMember(starting)];
     return active(planned, sentences(message));
   }
+
+  const reminder = cutoverReminder(cluster);
+  if (reminder !== undefined) return active("UpdatePaused", reminder);
 
   const reload = pendingReload(cluster, members);
   if (reload !== undefined) return active("Reloading", reload);

@@ -6,6 +6,8 @@ import { consequence, type ConditionValue } from "./condition.ts";
 import { describeMember, isUnreachable, hasKnownFailure, sentences } from "./member-text.ts";
 import { keepVolumesAdvice, noPrimaryCondition, waitingForTails } from "./no-primary.ts";
 import { closedPorts, outageOf } from "./outage.ts";
+import { commandOutage } from "./unfinished-command.ts";
+import { clientServiceOutage } from "./user-services.ts";
 
 /**
  * Whether a member counts as ready: a primary that is not being deleted, or a standby that can take
@@ -27,7 +29,11 @@ export function isStarting(member: Member): boolean {
  */
 export function ready(state: ClusterState): ConditionValue<"Ready"> {
   const { members, replicas } = state;
-  const outage = awaitingCutover(state) ?? (replicas === 0 ? scaledToZero(state) : outageOf(state));
+  const outage =
+    commandOutage(state) ??
+    awaitingCutover(state) ??
+    (replicas === 0 ? scaledToZero(state) : outageOf(state)) ??
+    clientServiceOutage(state);
   if (outage !== undefined) return outage;
 
   const count = members.filter(isReady).length;

@@ -1,9 +1,13 @@
 import type { V1Pod, V1Service } from "@kubernetes/client-node";
-import { ROLE_LABEL, SERVING_LABEL } from "../../../../api/src/labels.ts";
-import { proxyPortAt, type Spec } from "../../../../crds/src/index.ts";
+import {
+  CLIENT_SERVICES_ANNOTATION,
+  ROLE_LABEL,
+  SERVING_LABEL,
+} from "../../../../api/src/labels.ts";
+import { proxyPortAt, type MetaMasterCluster, type Spec } from "../../../../crds/src/index.ts";
 import { nameOf } from "../../base/object.ts";
 import { covers } from "../../kube/covers.ts";
-import type { Member } from "../../members/member.ts";
+import { primaryOf, type Member } from "../../members/member.ts";
 import { aliasesByService, canServeAliases, isHeadless } from "../../objects/aliases.ts";
 import {
   isTarget,
@@ -14,6 +18,8 @@ import {
 } from "../../objects/reply-proxy.ts";
 import { servedPorts } from "../../objects/served-ports.ts";
 import { masterContainerOf } from "../../objects/user-pod.ts";
+import type { ClusterState } from "../cluster-state.ts";
+import type { ConditionValue } from "./condition.ts";
 
 // Checks of the Services that users have created. The operator never changes such a Service, but
 // reports it if it sends clients to the wrong pod or port.
@@ -27,6 +33,33 @@ type Check = (spec: Spec, pods: readonly Member[], all: readonly V1Service[]) =>
 export function selects({ spec }: V1Service, { metadata }: V1Pod): boolean {
   const labels = { ...metadata?.labels, [SERVING_LABEL]: "true" };
   return Object.keys(spec?.selector ?? {}).length > 0 && covers(labels, spec?.selector);
+}
+
+/** Returns the names of the user's Services through which clients reach an adopted master. */
+export function clientServicesOf({ metadata }: MetaMasterCluster): string[] {
+  return metadata.annotations?.[CLIENT_SERVICES_ANNOTATION]?.match(/[^,\s]+/g) ?? [];
+}
+
+/**
+ * Computes the condition `Ready`, which is always False, if one of the clients' Services is missing
+ * or doesn't select the primary. Returns undefined otherwise, and if the Services are unknown.
+ */
+export function clientServiceOutage(state: ClusterState): ConditionValue<"Ready"> | undefined {
+  const { cluster, members, userServices } = state;
+  const primary = primaryOf(members);
+  if (userServices === undefined || primary === undefined) return undefined;
+
+  for (const name of clientServicesOf(cluster)) {
+    const service = userServices.find((each) => nameOf(each) === name);
+    // The endpoints of a Service without a selector are the user's own business.
+    const isRight = service && (!service.spec?.selector || selects(service, primary.pod));
+    if (isRight) continue;
+
+    const fault = service ? "doesn't select the primary. Correct it" : "is missing. Create it";
+    const message = `The clients' Service ${name} ${fault}, with the selector and the target ports of ${cluster.metadata.name}-primary. If no client needs it, remove its name from the annotation ${CLIENT_SERVICES_ANNOTATION} of the MetaMasterCluster.`;
+    return { status: "False", reason: "ServiceMisrouted", message };
+  }
+  return undefined;
 }
 
 /**

@@ -70,8 +70,8 @@ interface Observed {
   readonly set: V1StatefulSet | undefined;
 }
 
-/** The state of the StatefulSet that a cluster waits to replace. */
-export type AwaitedSet = "Running" | "Stopped" | "Gone";
+/** The StatefulSet that a cluster waits to replace. */
+export type AwaitedSet = V1StatefulSet | "Gone";
 
 type Result = Pick<PreflightStatus, "state" | "message">;
 
@@ -86,9 +86,9 @@ export class Preflight {
   }
 
   /**
-   * Returns the state of the StatefulSet that this cluster waits to replace, or undefined if the
-   * members may run. Once the checks have begun, the deletion of that StatefulSet is not enough,
-   * because it may be an accident. The first claim must also have the cluster's label.
+   * Returns the StatefulSet that this cluster waits to replace, or undefined if the members may
+   * run. Once the checks have begun, the deletion of that StatefulSet is not enough, because it may
+   * be an accident. The first claim must also have the cluster's label.
    */
   async awaitedSet({ cluster, members, set }: Observed): Promise<AwaitedSet | undefined> {
     const { store, lookup } = this.#deps;
@@ -102,8 +102,7 @@ export class Preflight {
       return status?.preflight === undefined || isHandedOver ? undefined : "Gone";
     }
     // The cache may not have the operator's own StatefulSet yet.
-    if (found.metadata?.labels?.[MANAGED_BY_LABEL] === FIELD_MANAGER) return undefined;
-    return found.spec?.replicas === 0 ? "Stopped" : "Running";
+    return found.metadata?.labels?.[MANAGED_BY_LABEL] === FIELD_MANAGER ? undefined : found;
   }
 
   /**
