@@ -26,7 +26,9 @@ async function followTutorial(user: Adoption): Promise<void> {
   expect(await user.field(`mmc/${user.name}`, ".status.primary")).not.toBe(`${user.name}-0`);
 
   // The old manifest doesn't change the Service if it is applied, and may not replace it.
-  await expect(user.shell(tutorial.start)).rejects.toThrow(/Forbidden.*service\/\w+ unchanged/s);
+  const route = await user.field(`service/${user.name}`, ".spec");
+  await expect(user.shell(tutorial.start)).rejects.toThrow(/Forbidden.*service\/\w+ configured/s);
+  expect(await user.field(`service/${user.name}`, ".spec")).toBe(route);
   await expect(user.shell(`kubectl replace -f ${MANIFEST}`)).rejects.toThrow(
     /would (bypass|also lead to standbys)/,
   );
