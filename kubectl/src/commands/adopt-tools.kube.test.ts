@@ -47,6 +47,9 @@ test("after the cutover, no file that a tool applies or prunes with harms the cl
   await user.apply(resource);
   await fixture.untilCondition("Progressing", /checks have passed/);
   expect((await plugin.run("manifests", name)).err).toContain("`cutover` has not finished");
+  await kubectl("delete", `service/${name}`);
+  expect((await plugin.run("cutover", name)).err).toContain("Services no longer match");
+  await user.apply(user.manifests());
   await user.cutOver();
   const before = await fingerprint();
 
@@ -90,6 +93,10 @@ test("after the cutover, no file that a tool applies or prunes with harms the cl
   await leave();
   await user.apply(user.manifests());
   expect(await kubectl("get", ...user.needed, "-o=yaml")).not.toMatch(/Prune=false|aliased/);
+
+  // A tool that still has the cluster's file takes the Service away from the plain master.
+  await user.apply(forGit);
+  await fixture.untilCondition("Ready", /Nothing serves.*Give that Service its old selector/);
 });
 
 /** Stops the operator while `cutover` waits for the old pod, and lets it delete the StatefulSet. */

@@ -10,6 +10,7 @@ import { ADOPTED_ANNOTATION, CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import { KIND, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { unfinishedCommand } from "../../../operator/src/controller/conditions/unfinished-command.ts";
+import { clientServicesOf } from "../../../operator/src/controller/conditions/user-services.ts";
 import { aliasesByService, isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { messageOf } from "../../../sidecar/src/base/errors.ts";
 import { releaseAdvice, sharedBudgets } from "../adoption/adoption-notes.ts";
@@ -282,9 +283,10 @@ function managersOf(kind: FieldManagers["kind"], object: KubernetesObject): Fiel
 /** Reads the workload again, and throws a `Failure` unless the resource still fits it. */
 async function readCandidate(
   objects: Objects,
-  { metadata, spec }: MetaMasterCluster,
+  cluster: MetaMasterCluster,
   leader: string | undefined,
 ): Promise<Candidate> {
+  const { metadata, spec } = cluster;
   const { name, annotations } = metadata;
   const again = `Remove the resource with \`kubectl metamaster leave ${name} --yes\`, and run \`kubectl metamaster adopt\` again.`;
   const [pod, revision = ""] = annotations?.[ADOPTED_ANNOTATION]?.split(" ") ?? [];
@@ -296,12 +298,12 @@ async function readCandidate(
   const master = findMaster(workload, spec.masterContainer);
   const layout = volumeLayout(workload, master, spec.dataDirectory);
   const aliases = aliasesByService(spec);
+  const services = masterServices(workload, master);
   const isCurrent =
     (workload.set.status?.updateRevision ?? "") === revision &&
     hasLayout(spec, layout, master) &&
-    masterServices(workload, master).every(
-      (each) => isHeadless(each) === aliases.has(nameOf(each)),
-    );
+    services.every((each) => isHeadless(each) === aliases.has(nameOf(each))) &&
+    clientServicesOf(cluster).every((each) => services.map(nameOf).includes(each));
   if (!isCurrent) {
     const reason = "Its template, its volumes or its Services no longer match the resource.";
     throw refusal(workload, reason, again);
