@@ -102,3 +102,20 @@ export const needsSecret: Trait = ({ master, others }) => {
   others.push({ apiVersion: "v1", kind: "Secret", metadata, stringData: { TZ: "UTC" } });
   master.envFrom = [{ secretRef: metadata }];
 };
+
+/** The data is on a claim that is not from a template, as with a chart's `existingClaim`. */
+export const existingClaim: Trait = ({ spec, pod, others }) => {
+  const { metadata, spec: claim } = spec.volumeClaimTemplates!.shift()!;
+  const claimName = "existing";
+  others.push({
+    apiVersion: "v1",
+    kind: "PersistentVolumeClaim",
+    metadata: { name: claimName },
+    spec: claim,
+  });
+  pod.volumes = [
+    ...(pod.volumes ?? []),
+    { name: metadata!.name!, persistentVolumeClaim: { claimName } },
+  ];
+  if (spec.volumeClaimTemplates!.length === 0) delete spec.volumeClaimTemplates;
+};

@@ -70,6 +70,20 @@ scenario("a group with two claims is adopted from a copy of its leader", () =>
   }),
 );
 
+scenario("a claim that is not from a template is adopted from a copy", () =>
+  inNamespace("existing", async (user) => {
+    await start(user, "kvrocks", [shapes.existingClaim]);
+    expect(await user.adopt()).toContain("copies the data of existing");
+    await user.shell(tutorial.apply);
+    await user.served("cutover", () => user.shell(tutorial.cutover));
+    await user.served("leave", async () => {
+      expect((await user.shell(tutorial.leave)).stdout).toMatch(/kubectl delete pvc .*existing/);
+    });
+    // The old manifest would serve the old claim.
+    await user.undisturbed(() => expect(user.shell(tutorial.start)).rejects.toThrow("Forbidden"));
+  }),
+);
+
 const UNREADABLE = "/var/lib/kvrocks/unreadable";
 
 /** When the master first stops, it leaves a file that can't be copied. */

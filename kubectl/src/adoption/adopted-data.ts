@@ -8,6 +8,7 @@ import type { CommandContext } from "../command-context.ts";
 import type { Objects } from "./objects.ts";
 import type { Cutover, Original } from "./record.ts";
 import { runVolumeJob, type ClaimMount } from "./volume-job.ts";
+import { sourceClaim } from "./volume-layout.ts";
 
 const SOURCE = "/source";
 const TARGET = "/target";
@@ -107,10 +108,10 @@ function copyCommand({ isCopy }: Original): [string, ...string[]] {
 }
 
 function sourceMounts({ sources, pod }: Original): ClaimMount[] {
-  return sources.map(({ template, subPath, folder }) => ({
-    claim: `${template}-${pod}`,
-    mountPath: posix.join(SOURCE, folder),
-    subPath,
+  return sources.map((source) => ({
+    claim: sourceClaim(source, pod),
+    mountPath: posix.join(SOURCE, source.folder),
+    subPath: source.subPath,
     readOnly: true,
   }));
 }

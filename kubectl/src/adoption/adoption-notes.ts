@@ -14,7 +14,7 @@ import { textOf } from "./needed-objects.ts";
 import type { Objects } from "./objects.ts";
 import type { Candidate } from "./obstacles.ts";
 import { masterServices } from "./services.ts";
-import { sourceTemplates } from "./volume-layout.ts";
+import { sourceClaims } from "./volume-layout.ts";
 import { referencesOf, type Workload } from "./workload.ts";
 
 /**
@@ -72,7 +72,7 @@ export function releaseAdvice({ name }: HelmRelease): string {
 
 function copyNotes({ workload, layout }: Candidate): string[] {
   if (!layout.isCopy) return [];
-  const claims = sourceTemplates(layout).map((template) => `${template}-${workload.podName}`);
+  const claims = sourceClaims(layout, workload.podName);
   const copy = `The cutover copies the data of ${claims.join(" and ")} to a new volume. The master is stopped during the copy, and the old volumes stay untouched.`;
   if (layout.sources.length === 1) return [copy];
   const folders = layout.sources.map(({ folder }) => folder).join(", ");

@@ -12,14 +12,20 @@ import { plainStatefulSet, servesClaim } from "./plain-master.ts";
 import { routeOf, routeToPlainMaster, routeToPrimary } from "./services.ts";
 import type { Objects } from "./objects.ts";
 import { configMapCopies, refuseUneditedCopies } from "./settings-copies.ts";
-import { findMaster, hasLayout, masterMounts, volumeLayout } from "./volume-layout.ts";
+import {
+  findMaster,
+  hasLayout,
+  masterMounts,
+  sourceClaims,
+  volumeLayout,
+} from "./volume-layout.ts";
 import { claimTemplatesOf, podNamesOf, type Workload } from "./workload.ts";
 
 type Trait = shapes.Trait;
 
 /** Returns the tutorial's StatefulSet with these traits, as if it ran. Its last pod is adopted. */
 function candidateOf(traits: readonly Trait[], more: Partial<Workload> = {}): Candidate {
-  const { set, spec, pod: template, services } = shapes.objectsWith(...traits);
+  const { set, spec, pod: template, services, others } = shapes.objectsWith(...traits);
   set.metadata = { ...set.metadata, namespace: "db" };
   const podNames = podNamesOf(set);
   const podName = podNames.at(-1)!;
@@ -39,10 +45,13 @@ function candidateOf(traits: readonly Trait[], more: Partial<Workload> = {}): Ca
       status: { conditions: [{ type: "Ready", status: "True" }] },
     })),
     otherPods: [],
-    claims: (spec.volumeClaimTemplates ?? []).map((claim) => ({
-      ...claim,
-      metadata: { name: `${nameOf(claim)}-${podName}` },
-    })),
+    claims: [
+      ...(spec.volumeClaimTemplates ?? []).map((claim) => ({
+        ...claim,
+        metadata: { name: `${nameOf(claim)}-${podName}` },
+      })),
+      ...others.filter((each: k8s.KubernetesObject) => each.kind === "PersistentVolumeClaim"),
+    ],
     services,
     policies: [],
     budgets: [],
@@ -106,6 +115,12 @@ describe("what can't be kept is refused with the reason", () => {
     ["Not all of its pods are ready", [shapes.group], { pods: [] }],
     ["without a network", [({ pod }) => pod.containers.push({ name: "istio-proxy" })]],
     ["only one node can", [mountsShared], { claims: [OWN, claim("x")] }],
+    ["mounts a claim of its own", [shapes.existingClaim, shapes.group]],
+    [
+      "also mounts the claim existing",
+      [shapes.existingClaim],
+      { otherPods: [{ spec: shapes.objectsWith(shapes.existingClaim).pod }] },
+    ],
     [
       "also selects the pod",
       [],
@@ -262,6 +277,62 @@ describe.each(COMBINATIONS)("with the traits %s", (_names, traits) => {
       expect(acceptsOldManifest).toBe(servesClaim(workload.set, dataClaim));
     },
   );
+});
+
+describe.each<[string, Trait[], string[]]>([
+  ["alone", [], ["existing"]],
+  ["with a subPath and an init container", [shapes.subPath, initContainer], ["existing"]],
+  ["beside a template", [shapes.secondClaim], ["existing", "journal-kvrocks-0"]],
+])("a claim that is not from a template, %s,", (_, traits, sources) => {
+  const candidate = candidateOf([...traits, shapes.existingClaim]);
+  const { workload, layout } = candidate;
+  const cluster = clusterOf(candidate);
+  const original = {
+    ...layout,
+    set: workload.set,
+    pod: "kvrocks-0",
+    uid: "",
+    routes: [],
+    budgets: [],
+    release: undefined,
+  };
+  const plain = plainStatefulSet(original, cluster, "kvrocks-0");
+
+  test("is copied, and no member mounts it", () => {
+    refuseObstacles(candidate);
+    expect([layout.isCopy, sourceClaims(layout, "kvrocks-0")]).toEqual([true, sources]);
+    expect(userPodSpec(cluster.spec).volumes).toEqual([]);
+    expect(hasLayout(cluster.spec, layout, candidate.master)).toBe(true);
+  });
+
+  test("is not served after leaving, not even if the old manifest is applied", () => {
+    expect(servesClaim(plain, "replicated-kvrocks-0")).toBe(true);
+    expect(servesClaim(plain, "existing")).toBe(false);
+    const immutable = (set: k8s.V1StatefulSet): unknown => [
+      set.spec?.selector,
+      claimTemplatesOf(set),
+    ];
+    expect(immutable(plain)).not.toEqual(immutable(workload.set));
+  });
+
+  test("can be adopted again after leaving, onto other claims", () => {
+    const template = plain.spec!.template.spec!;
+    const again = candidateOf([], {
+      set: plain,
+      template,
+      claims: [claim("replicated-kvrocks-0")],
+    });
+    refuseObstacles(again);
+    expect(again.layout.volume).toBe("replicated-again");
+  });
+});
+
+test("a claim that many nodes can mount is copied only if the pod has no other", () => {
+  const claims = [claim("existing", "ReadWriteMany"), claim("journal-kvrocks-0")];
+  const sourcesWith = (...traits: Trait[]): string[] =>
+    sourceClaims(candidateOf([...traits, shapes.existingClaim], { claims }).layout, "kvrocks-0");
+  expect(sourcesWith()).toEqual(["existing"]);
+  expect(sourcesWith(shapes.secondClaim)).toEqual(["journal-kvrocks-0"]);
 });
 
 test("each folder of a copy is named after the master's path, where the sidecar looks for WALs", () => {

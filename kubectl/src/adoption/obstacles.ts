@@ -6,8 +6,16 @@ import { selects } from "../../../operator/src/controller/conditions/user-servic
 import { allContainers } from "../../../operator/src/objects/user-pod.ts";
 import { findHostnameUse } from "./pod-identity.ts";
 import { masterServices } from "./services.ts";
-import type { VolumeLayout } from "./volume-layout.ts";
-import { claimOf, claimsFrom, referencesOf, refusal, type Workload } from "./workload.ts";
+import { sourceClaim, type VolumeLayout } from "./volume-layout.ts";
+import {
+  claimOf,
+  claimsFrom,
+  existingClaimsOf,
+  isShareable,
+  referencesOf,
+  refusal,
+  type Workload,
+} from "./workload.ts";
 
 /** A workload, with the decisions about its master and its volumes. */
 export interface Candidate {
@@ -36,6 +44,7 @@ const checks: readonly ((candidate: Candidate) => Obstacle | undefined)[] = [
   meshObstacle,
   claimObstacle,
   sharedVolumeObstacle,
+  sharedDataObstacle,
   sharedServiceObstacle,
 ];
 
@@ -163,11 +172,11 @@ function claimObstacle({ workload, layout }: Candidate): Obstacle | undefined {
   if (allContainers(workload.template).some(({ volumeDevices = [] }) => volumeDevices.length > 0)) {
     return ["It uses a block device, but MetaMaster replicates files.", "Use a file system."];
   }
-  for (const { template } of layout.sources) {
-    const { metadata } = claimOf(workload, template) ?? {};
+  for (const source of layout.sources) {
+    const { metadata } = claimOf(workload, source.template) ?? {};
     const isOwned = (metadata?.ownerReferences ?? []).length > 0;
     if (metadata === undefined || isOwned || metadata.deletionTimestamp !== undefined) {
-      const claim = `${template}-${workload.podName}`;
+      const claim = sourceClaim(source, workload.podName);
       return [
         `The claim ${claim} has an owner or is being deleted, so its volume may go with the pod.`,
         `See: kubectl describe pvc ${claim}`,
@@ -185,18 +194,34 @@ function claimObstacle({ workload, layout }: Candidate): Obstacle | undefined {
   ];
 }
 
-function sharedVolumeObstacle({ workload: { template, claims } }: Candidate): Obstacle | undefined {
-  const mounted = referencesOf(template).filter(({ kind }) => kind === "PersistentVolumeClaim");
-  const single = claims.find(
-    (claim) =>
-      mounted.some(({ name }) => name === nameOf(claim)) &&
-      !claim.spec?.accessModes?.some((mode) => mode.endsWith("Many")),
+function sharedVolumeObstacle({ workload }: Candidate): Obstacle | undefined {
+  const copied = existingClaimsOf(workload);
+  const kept = (workload.template.volumes ?? []).filter(({ name }) => !copied.has(name));
+  const mounted = kept.map(({ persistentVolumeClaim }) => persistentVolumeClaim?.claimName);
+  const single = workload.claims.find(
+    (claim) => mounted.includes(nameOf(claim)) && !isShareable(claim),
   );
   if (single === undefined) return undefined;
   return [
     `All members would mount the claim ${nameOf(single)}, but only one node can.`,
     "Move its files to a volume from volumeClaimTemplates, or to a ReadWriteMany volume.",
   ];
+}
+
+/** Refuses a claim that the cutover would copy while another pod keeps using the original. */
+function sharedDataObstacle({ workload }: Candidate): Obstacle | undefined {
+  const copied = [...existingClaimsOf(workload).values()];
+  for (const pod of workload.otherPods) {
+    const claim = referencesOf(pod.spec ?? { containers: [] }).find(
+      ({ kind, name }) => kind === "PersistentVolumeClaim" && copied.includes(name),
+    );
+    if (claim === undefined) continue;
+    return [
+      `The pod ${nameOf(pod)} also mounts the claim ${claim.name}, but the master would move to a copy of it.`,
+      "Give the other pod a claim of its own, or wait until it has finished.",
+    ];
+  }
+  return undefined;
 }
 
 function sharedServiceObstacle({ workload, master }: Candidate): Obstacle | undefined {

@@ -1,5 +1,5 @@
 /** The second half of `leave`: it starts the master without MetaMaster. */
-import type { V1PodSpec, V1StatefulSet } from "@kubernetes/client-node";
+import type { V1LabelSelector, V1PodSpec, V1StatefulSet } from "@kubernetes/client-node";
 import { CLUSTER_LABEL } from "../../../api/src/labels.ts";
 import { dataVolume, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import { secondsOf } from "../../../operator/src/base/duration.ts";
@@ -69,8 +69,8 @@ export async function startPlainMaster(
 /**
  * Builds a StatefulSet of one pod, which has the adopted pod's name and the volume of `member`. If
  * that is the pod's original volume, it has the original's immutable fields, so the user's own
- * manifest applies to it. Otherwise it has no claim templates, so Kubernetes rejects that manifest,
- * which would serve outdated data.
+ * manifest applies to it. Otherwise one of those fields differs, so Kubernetes rejects that
+ * manifest, which would serve outdated data.
  */
 export function plainStatefulSet(
   original: Original,
@@ -93,13 +93,31 @@ export function plainStatefulSet(
   const claimName = claimOfMember(cluster, member);
   const data = { name: dataVolume(spec), persistentVolumeClaim: { claimName } };
   podSpec.volumes = [...(podSpec.volumes ?? []), data];
+  const selector = claimTemplatesOf(set).length > 0 ? same.selector : reworded(same.selector);
   return {
     metadata: {
       ...set.metadata,
       annotations: withoutRelease(set.metadata?.annotations),
     },
-    spec: { ...same, replicas: 1, ordinals: { start: ordinalOf(pod) }, volumeClaimTemplates: [] },
+    spec: {
+      ...same,
+      selector,
+      replicas: 1,
+      ordinals: { start: ordinalOf(pod) },
+      volumeClaimTemplates: [],
+    },
   };
+}
+
+/** Returns a selector that selects the same pods, but that Kubernetes takes for a different one. */
+function reworded({ matchLabels = {}, matchExpressions = [] }: V1LabelSelector): V1LabelSelector {
+  const ofLabels = Object.entries(matchLabels).map(([key, value]) => ({
+    key,
+    operator: "In",
+    values: [value],
+  }));
+  const added = ofLabels.length > 0 ? ofLabels : matchExpressions.slice(0, 1);
+  return { matchExpressions: [...matchExpressions, ...added] };
 }
 
 /** Points the user's Services that still lead to the primary at a plain master. */

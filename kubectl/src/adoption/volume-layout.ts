@@ -1,14 +1,14 @@
 /**
  * A member has one data volume. The only pod of a StatefulSet keeps its volume if it has just one,
- * and mounts all of it. In every other case, one pod's data is copied to a new volume, where each
- * container finds it under the same paths as before.
+ * from a claim template, and mounts all of it. In every other case, one pod's data is copied to a
+ * new volume, where each container finds it under the same paths as before.
  */
 import type { V1Container, V1VolumeMount } from "@kubernetes/client-node";
 import { posix } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { dataVolume, type Spec } from "../../../crds/src/index.ts";
 import { allContainers, masterContainerOf } from "../../../operator/src/objects/user-pod.ts";
-import { claimTemplatesOf, refusal, type Workload } from "./workload.ts";
+import { claimsFrom, dataVolumesOf, existingClaimsOf, refusal, type Workload } from "./workload.ts";
 
 /** The name of the new volume. It differs from the old names, so that the old claims stay. */
 const COPY_VOLUME = "replicated";
@@ -17,8 +17,10 @@ const COPY_DIRECTORY = "/metamaster/data";
 
 /** A directory of an old volume, and its place on the members' volume. */
 export interface Source {
-  /** The name of the claim template. */
+  /** The name of the pod's volume, which is that of its claim template if it has one. */
   readonly template: string;
+  /** The name of the claim, if it is not from a template. */
+  readonly claim?: string | undefined;
   /** The directory on the old volume, or "" for all of it. */
   readonly subPath: string;
   /** The directory on the members' volume, or "" for its root. */
@@ -40,14 +42,14 @@ export interface VolumeLayout {
  * mounts a claim. Throws a `Failure` if there is none, or if there are several.
  */
 export function findMaster(workload: Workload, wanted: string | undefined): V1Container {
-  const templates = claimTemplatesOf(workload.set);
+  const templates = dataVolumesOf(workload);
   const candidates = workload.template.containers.filter(
     (container) => claimMounts(container, templates).length > 0,
   );
   if (candidates.length === 0) {
     throw refusal(
       workload,
-      "None of its containers mounts a volume from volumeClaimTemplates.",
+      "None of its containers mounts a claim of its own.",
       "If the data is on another kind of volume, follow the steps by hand in docs/guides/existing-data.md.",
     );
   }
@@ -72,7 +74,8 @@ export function volumeLayout(
   master: V1Container,
   directory = COPY_DIRECTORY,
 ): VolumeLayout {
-  const templates = claimTemplatesOf(workload.set);
+  const templates = dataVolumesOf(workload);
+  const existing = existingClaimsOf(workload);
   const own = claimMounts(master, templates);
   const all = allContainers(workload.template).flatMap((each) => claimMounts(each, templates));
   const outermost = withoutContained([...own, ...all]);
@@ -91,19 +94,35 @@ export function volumeLayout(
       const path = isMastersPath(mount)
         ? posix.relative(isChosen ? directory : "/", mount.mountPath)
         : `volumes/${part.template}/${part.subPath}`;
-      return { ...part, folder: posix.resolve("/", path).slice(1) };
+      return {
+        ...part,
+        claim: existing.get(mount.name),
+        folder: posix.resolve("/", path).slice(1),
+      };
     });
-    return { volume: COPY_VOLUME, dataDirectory: directory, isCopy: true, sources };
+    return { volume: copyVolume(workload), dataDirectory: directory, isCopy: true, sources };
   }
 
   const isOnlyPod = workload.podNames.length === 1 && workload.podName === `${workload.name}-0`;
-  const isCopy = !isOnlyPod || templates.length > 1 || subPathOf(root) !== "";
+  const isCopy = !isOnlyPod || templates.length > 1 || existing.size > 0 || subPathOf(root) !== "";
   return {
-    volume: isCopy ? COPY_VOLUME : root.name,
+    volume: isCopy ? copyVolume(workload) : root.name,
     dataDirectory: root.mountPath.replace(/\/+$/, ""),
     isCopy,
-    sources: [{ ...partOf(root), folder: "" }],
+    sources: [{ ...partOf(root), claim: existing.get(root.name), folder: "" }],
   };
+}
+
+/**
+ * Returns the name of the new volume. After `leave`, a master runs on a member's claim, and a
+ * second adoption needs other names for its claims.
+ */
+function copyVolume(workload: Workload): string {
+  const used = [...existingClaimsOf(workload).values()];
+  const isTaken = claimsFrom(workload.claims, COPY_VOLUME, workload.name).some((claim) =>
+    used.includes(claim),
+  );
+  return isTaken ? `${COPY_VOLUME}-again` : COPY_VOLUME;
 }
 
 /**
@@ -215,7 +234,17 @@ export function movedMount({ volume, sources }: VolumeLayout, mount: V1VolumeMou
   return { ...rest, name: volume, [subPathExpr === undefined ? "subPath" : "subPathExpr"]: path };
 }
 
-/** Returns the names of the claim templates whose data the members get. */
+/** Returns the name of the claim that has a source's data in the pod `pod`. */
+export function sourceClaim({ template, claim }: Source, pod: string): string {
+  return claim ?? `${template}-${pod}`;
+}
+
+/** Returns the names of the claims whose data the members get from the pod `pod`, each once. */
+export function sourceClaims({ sources }: Pick<VolumeLayout, "sources">, pod: string): string[] {
+  return [...new Set(sources.map((source) => sourceClaim(source, pod)))];
+}
+
+/** Returns the names of the pod's volumes whose data the members get. */
 export function sourceTemplates({ sources }: Pick<VolumeLayout, "sources">): string[] {
   return [...new Set(sources.map(({ template }) => template))];
 }

@@ -154,12 +154,48 @@ export function referencesTo(
   return [...new Set(names)].filter((name) => name !== undefined).map((name) => ({ kind, name }));
 }
 
-/** Returns the adopted pod's PersistentVolumeClaim for one of the claim templates, if it exists. */
+/** Returns the adopted pod's PersistentVolumeClaim for one of its `dataVolumesOf`, if it exists. */
 export function claimOf(
-  { claims, podName }: Workload,
-  template: string,
+  workload: Workload,
+  volume: string,
 ): k8s.V1PersistentVolumeClaim | undefined {
-  return claims.find((claim) => nameOf(claim) === `${template}-${podName}`);
+  const name = existingClaimsOf(workload).get(volume) ?? `${volume}-${workload.podName}`;
+  return workload.claims.find((claim) => nameOf(claim) === name);
+}
+
+/** Returns the names of the pod's volumes whose data the members get. */
+export function dataVolumesOf(workload: Workload): string[] {
+  return [...claimTemplatesOf(workload.set), ...existingClaimsOf(workload).keys()];
+}
+
+/**
+ * Returns the claims with data that are not from a template, as with a chart's `existingClaim`, by
+ * the names of their volumes. A claim that several nodes can mount stays shared by the members,
+ * unless the pod has no other. The pods of a group have no such claim of their own.
+ */
+export function existingClaimsOf({
+  set,
+  template,
+  podNames,
+  claims,
+}: Workload): Map<string, string> {
+  const templates = claimTemplatesOf(set);
+  const mounts = allContainers(template).flatMap(({ volumeMounts = [] }) => volumeMounts);
+  const written = (template.volumes ?? []).flatMap(({ name, persistentVolumeClaim: source }) => {
+    const claim = claims.find((each) => nameOf(each) === source?.claimName);
+    const isWritten = mounts.some((mount) => mount.name === name && mount.readOnly !== true);
+    const isOwn = podNames.length === 1 && !templates.includes(name);
+    return claim && isOwn && isWritten && source?.readOnly !== true ? [{ name, claim }] : [];
+  });
+
+  const unshared = written.filter(({ claim }) => !isShareable(claim));
+  const chosen = templates.length + unshared.length > 0 ? unshared : written;
+  return new Map(chosen.map(({ name, claim }) => [name, nameOf(claim)]));
+}
+
+/** Whether pods on several nodes can mount the claim. */
+export function isShareable({ spec }: k8s.V1PersistentVolumeClaim): boolean {
+  return spec?.accessModes?.some((mode) => mode.endsWith("Many")) === true;
 }
 
 /** Returns the names of a StatefulSet's claim templates. */

@@ -50,7 +50,7 @@ import { refuseUneditedCopies } from "../adoption/settings-copies.ts";
 import { waitUntilReady } from "../adoption/plain-master.ts";
 import { waitUntilDone } from "../adoption/wait.ts";
 import { deleteVolumeJobs } from "../adoption/volume-job.ts";
-import { findMaster, hasLayout, sourceTemplates, volumeLayout } from "../adoption/volume-layout.ts";
+import { findMaster, hasLayout, sourceClaims, volumeLayout } from "../adoption/volume-layout.ts";
 import { podNamesOf, readWorkload, refusal } from "../adoption/workload.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
@@ -482,9 +482,7 @@ function summary(
 ): string {
   const lines = [`${cluster.metadata.name} is adopted and healthy. Its primary is ${primary}.`];
   if (original?.isCopy === true) {
-    const claims = sourceTemplates(original).map(
-      (template) => `${template}-${cluster.metadata.name}-*`,
-    );
+    const claims = sourceClaims(original, `${cluster.metadata.name}-*`);
     lines.push(`The old claims (${claims.join(", ")}) are untouched, and outdated from now on.`);
   }
   if (original?.release !== undefined) lines.push(releaseAdvice(original.release));

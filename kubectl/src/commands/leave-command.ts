@@ -425,7 +425,10 @@ async function summary(
   const spare = all.filter(({ metadata }) => !metadata?.annotations?.[QUARANTINE_ANNOTATION]);
   const ofMembers = claimsFrom(spare, dataVolume(cluster.spec), name);
   const oldTemplates = original?.isCopy === true ? claimTemplatesOf(original.set) : [];
-  const old = oldTemplates.flatMap((template) => claimsFrom(all, template, name));
+  const old = [
+    ...oldTemplates.flatMap((template) => claimsFrom(all, template, name)),
+    ...new Set(original?.sources.flatMap((source) => source.claim ?? [])),
+  ];
   const outdated = left.usesOldVolumes
     ? ofMembers
     : [...ofMembers, ...old].filter((each) => each !== claim);
