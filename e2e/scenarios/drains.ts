@@ -3,8 +3,9 @@ import { isEvicted } from "../cluster/eviction.ts";
 import { SCENARIO_MS_MAX, type ScenarioFunction } from "../cluster/scenario.ts";
 import { eventually } from "../tools/wait.ts";
 import { MASTER_IMAGE } from "./images.ts";
-import { MetaCluster } from "./meta-cluster.ts";
+import { MetaCluster, type MetaClusterOptions } from "./meta-cluster.ts";
 import { whileServing } from "./service-client.ts";
+import { SYNCS_WAL } from "./syncs-wal.ts";
 import type { TestBed } from "./test-bed.ts";
 
 const DRAIN = ["--delete-emptydir-data", "--timeout=180s", "--pod-selector=metamaster.io/cluster"];
@@ -16,6 +17,15 @@ const lingering = {
   imagePullPolicy: "Never",
   command: ["sh", "-c", "trap '' TERM; until [ -e /tmp/exit ]; do sleep 1; done"],
   volumeMounts: [{ name: "tmp", mountPath: "/tmp" }],
+};
+
+const EVICTED: Readonly<Record<string, MetaClusterOptions>> = {
+  "HoldStart and OnReply": { hasDefaults: true, spec: { gate: "HoldStart" } },
+  "HoldProcess and OnSync": {
+    unmodified: true,
+    masterModule: SYNCS_WAL,
+    spec: { durability: "OnSync" },
+  },
 };
 
 /**
@@ -55,26 +65,31 @@ export function drainScenarios(scenario: ScenarioFunction, testBed: () => TestBe
     scenario.slow(name, () => drainAllNodes(gate));
   }
 
-  scenario.slow("an evicted primary hands over before its pod's containers exit", async () => {
+  async function evictPrimary(name: string, settings: MetaClusterOptions): Promise<void> {
     const { cluster, store } = testBed();
     const pod = {
       initContainers: [{ ...lingering, restartPolicy: "Always" }],
       volumes: [{ name: "tmp", emptyDir: {} }],
     };
-    const options = { replicas: 2, hasDefaults: true, spec: { gate: "HoldStart" }, pod };
+    const options = { ...settings, replicas: 2, pod };
     meta = await MetaCluster.create(cluster, store, "meta", options);
     await meta.apply();
     const primary = await meta.untilStable(2);
-    const letExit = (name: string): Promise<string> =>
-      cluster.kubectl(["exec", name, "-c", lingering.name, "--", "sh", "-c", ": >/tmp/exit"]);
+    const letExit = (member: string): Promise<string> =>
+      cluster.kubectl(["exec", member, "-c", lingering.name, "--", "sh", "-c", ": >/tmp/exit"]);
 
-    await whileServing(meta, "primary evicted", async (client) => {
+    await whileServing(meta, `primary evicted with ${name}`, async (client) => {
       await eventually("the primary is evicted", () => isEvicted(cluster, primary));
       const next = await meta.untilOtherPrimary(primary);
       await client.untilAcknowledged();
       expect(await meta.untilFailoverTo(next)).toBe("Released");
       expect(await isEvicted(cluster, next)).toBe(false);
-      for (const name of [primary, next]) await letExit(name);
+      for (const member of [primary, next]) await letExit(member);
     });
-  });
+  }
+
+  for (const [name, settings] of Object.entries(EVICTED)) {
+    const title = `an evicted primary hands over before its pod's containers exit, with ${name}`;
+    scenario.slow(title, () => evictPrimary(name, settings));
+  }
 }

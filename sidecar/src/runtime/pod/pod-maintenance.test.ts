@@ -35,7 +35,7 @@ beforeEach(() => {
   const gate = new Gate();
   gate.open();
   const deps = {
-    member: { roles, status },
+    member: { roles, status, setContainerBackOff: () => undefined },
     hold,
     stopMember: () => void (isStopped = true),
     gate,
@@ -45,8 +45,11 @@ beforeEach(() => {
       get view() {
         return view;
       },
-      views: () => [],
-      untilTerminating: (signal: AbortSignal) => untilAborted(terminating.promise, signal),
+      async *views(signal: AbortSignal) {
+        yield { annotations: {} };
+        await untilAborted(terminating.promise, signal);
+        yield { annotations: {}, isTerminating: true };
+      },
     },
     gateType: "HoldProcess",
     clock,

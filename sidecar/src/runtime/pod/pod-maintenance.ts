@@ -109,7 +109,11 @@ async function handOverWhenDeleted(
   { member, stopMember, watch, logger }: PodMaintenanceDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  await watch.untilTerminating(signal);
+  // A pod that is merely missing doesn't count, because `PodWatch` confirms that first.
+  for await (const { isTerminating } of watch.views(signal)) {
+    if (isTerminating) break;
+  }
+
   let { state } = member.roles;
   while (state.role !== "Primary" && state.role !== "Promoting") {
     state = await member.roles.after(state.version, signal);
