@@ -407,7 +407,7 @@ test("events say why a drain is blocked, and why a pod is replaced", async () =>
   const node = `${name}-node`;
   const spec = { unschedulable: true };
   await fixture.create({ apiVersion: "v1", kind: "Node", metadata: { name: node }, spec });
-  await fixture.apply({ replicas: 1 });
+  await fixture.apply({ replicas: 1, primaryEviction: "AfterSwitchover" });
   await fixture.startMembers(1, node);
   await fixture.untilCondition(
     "Progressing",

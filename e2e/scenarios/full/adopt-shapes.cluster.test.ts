@@ -76,6 +76,7 @@ scenario("a claim that is not from a template is adopted from a copy", () =>
     expect(await user.adopt()).toContain("copies the data of existing");
     await user.shell(tutorial.apply);
     await user.served("cutover", () => user.shell(tutorial.cutover));
+    expect(await user.field("pvc/existing", ".metadata.annotations")).toContain("Prune=false");
     await user.served("leave", async () => {
       expect((await user.shell(tutorial.leave)).stdout).toMatch(/kubectl delete pvc .*existing/);
     });

@@ -13,7 +13,7 @@ import type { Spec } from "../../../crds/src/index.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { isObject } from "../../../sidecar/src/base/text/json.ts";
 import { Failure } from "../failure.ts";
-import { findNeeded, indirectNeeds, type Named, type Needed } from "./needed-objects.ts";
+import { findKept, indirectNeeds, type Named, type Needed } from "./needed-objects.ts";
 import { unlessRefused, type Objects, type Reference } from "./objects.ts";
 import type { Workload } from "./workload.ts";
 
@@ -53,7 +53,7 @@ export async function findRelease(
   const namespace = annotations[NAMESPACE_ANNOTATION] ?? objects.namespace;
   if (name === undefined) return undefined;
 
-  const needed = await findNeeded(objects, workload, spec);
+  const needed = await findKept(objects, workload, spec);
   const candidates: Needed[] = [
     { kind: "StatefulSet", name: workload.name, live: workload.set },
     ...workload.budgets.map((live): Needed => ({

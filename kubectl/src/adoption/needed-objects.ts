@@ -9,7 +9,7 @@ import type { Spec } from "../../../crds/src/index.ts";
 import { nameOf, type KubeObject } from "../../../operator/src/base/object.ts";
 import { userPodSpec } from "../../../operator/src/objects/user-pod.ts";
 import { unlessRefused, type Objects, type Reference } from "./objects.ts";
-import { referencesOf, referencesTo, type Workload } from "./workload.ts";
+import { existingClaimsOf, referencesOf, referencesTo, type Workload } from "./workload.ts";
 
 /** `kubectl apply --prune` deletes only objects with this annotation, or with the label below. */
 export const LAST_APPLIED_ANNOTATION = "kubectl.kubernetes.io/last-applied-configuration";
@@ -67,6 +67,22 @@ export async function findNeeded(
     })),
   );
   return needed.filter(({ live }) => live?.metadata?.labels?.[CLUSTER_LABEL] === undefined);
+}
+
+/**
+ * Fetches the objects that an adoption must keep: those of `findNeeded`, and the claims that are
+ * not from a template. Such a claim is the only way back to the data from before the copy.
+ */
+export async function findKept(
+  objects: Objects,
+  workload: Workload,
+  spec: Spec,
+): Promise<Needed[]> {
+  const copied = [...existingClaimsOf(workload).values()];
+  const claims = workload.claims
+    .filter((claim) => copied.includes(nameOf(claim)))
+    .map((live): Needed => ({ kind: "PersistentVolumeClaim", name: nameOf(live), live }));
+  return [...(await findNeeded(objects, workload, spec)), ...claims];
 }
 
 /** Lists the Secrets and ConfigMaps that any field below `value` refers to, as a store's keys do. */

@@ -22,7 +22,7 @@ import {
   waitForPrimary,
   waitForStandby,
 } from "../adoption/milestones.ts";
-import { findNeeded, keptOf, protectFromPruning, textOf } from "../adoption/needed-objects.ts";
+import { findKept, keptOf, protectFromPruning, textOf } from "../adoption/needed-objects.ts";
 import { Objects, ownMetadata, unlessRefused } from "../adoption/objects.ts";
 import { refuseBrokenGroup, refuseObstacles, type Candidate } from "../adoption/obstacles.ts";
 import {
@@ -247,7 +247,7 @@ async function prepare(
   const shared = sharedBudgets(workload);
   const budgets = workload.budgets.filter((budget) => !shared.includes(nameOf(budget)));
   const services = masterServices(workload, master);
-  const needed = await findNeeded(objects, workload, cluster.spec);
+  const needed = await findKept(objects, workload, cluster.spec);
   // A tool can take a claim for its own, because the claim has the labels of its StatefulSet.
   const claim = workload.claims.find((each) => nameOf(each) === firstClaim(cluster));
   if (claim !== undefined) {
