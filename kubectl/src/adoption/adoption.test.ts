@@ -279,6 +279,8 @@ describe.each(COMBINATIONS)("with the traits %s", (_names, traits) => {
   );
 });
 
+const immutable = (set: k8s.V1StatefulSet): unknown => [set.spec?.selector, claimTemplatesOf(set)];
+
 describe.each<[string, Trait[], string[]]>([
   ["alone", [], ["existing"]],
   ["with a subPath and an init container", [shapes.subPath, initContainer], ["existing"]],
@@ -308,10 +310,6 @@ describe.each<[string, Trait[], string[]]>([
   test("is not served after leaving, not even if the old manifest is applied", () => {
     expect(servesClaim(plain, "replicated-kvrocks-0")).toBe(true);
     expect(servesClaim(plain, "existing")).toBe(false);
-    const immutable = (set: k8s.V1StatefulSet): unknown => [
-      set.spec?.selector,
-      claimTemplatesOf(set),
-    ];
     expect(immutable(plain)).not.toEqual(immutable(workload.set));
   });
 

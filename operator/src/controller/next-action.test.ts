@@ -95,7 +95,8 @@ test.each<[string, object, string, string, string]>([
     "Nothing",
   ],
   ["the primary's node is drained", {}, "P0! S1 S2", "Switchover m-1", "Switchover m-1"],
-  ["the only member's node is drained", {}, "P0!", "Wait", "Wait"],
+  ["the only member's node is drained", {}, "P0!", "Nothing", "Nothing"],
+  ["that member may not be evicted", { primaryEviction: "AfterSwitchover" }, "P0!", "Wait", "Wait"],
   ["all members have the previous template", {}, "P0' S1' S2'", "DeletePod m-2", "Nothing"],
   ["one of them is broken", {}, "P0' S1' Y2'", "DeletePod m-2", "DeletePod m-2"],
   [

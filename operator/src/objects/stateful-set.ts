@@ -46,10 +46,10 @@ import { proxiedPorts, proxyLabels, stopHook } from "./reply-proxy.ts";
 import { supervisorSecurity } from "./security-context.ts";
 import { sidecarConfig } from "./sidecar-config.ts";
 import { schemeAnnotation, sidecarGet, tlsMounts, tlsVolumes } from "./sidecar-tls.ts";
-import { inputCopies } from "./start-inputs.ts";
+import { inputCopies } from "./volumes/start-inputs.ts";
 import { memberStores } from "./stores/store-access.ts";
 import { syncMounts, syncVolumes, withSyncLibrary } from "./sync-library.ts";
-import { tokenMount, tokenVolume } from "./token-volume.ts";
+import { tokenMount, tokenVolume } from "./volumes/token-volume.ts";
 import { userPodSpec } from "./user-pod.ts";
 import { watchdogContainer, watchdogMount, watchdogVolume } from "./watchdog-container.ts";
 

@@ -9,7 +9,7 @@ import { COMMAND_LABEL, CONFIG_ANNOTATION } from "../../../../api/src/labels.ts"
 import { dataVolume, type MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { identityLabels, podName, serviceAccountName } from "../metadata.ts";
 import { sidecarVolumes } from "../metamaster-container.ts";
-import { tokenMount, tokenVolume } from "../token-volume.ts";
+import { tokenMount, tokenVolume } from "../volumes/token-volume.ts";
 import { allContainers, userPodSpec } from "../user-pod.ts";
 import { commandContainer, commonPodSettings } from "./run-pods.ts";
 import { storeSettings } from "./store-access.ts";

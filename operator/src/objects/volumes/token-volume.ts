@@ -1,5 +1,5 @@
 import type { V1Volume, V1VolumeMount } from "@kubernetes/client-node";
-import { fieldRef } from "./metamaster-container.ts";
+import { fieldRef } from "../metamaster-container.ts";
 
 // The ServiceAccount token. Kubernetes would mount it in every container, but only the sidecar
 // needs it, so the operator builds the same volume itself.

@@ -9,10 +9,10 @@ import {
   INPUTS_DIRECTORY,
   REFRESH_ANNOTATION,
   REFRESH_FILE,
-} from "../../../api/src/start-inputs.ts";
-import type { Spec } from "../../../crds/src/index.ts";
-import { fieldRef } from "./metamaster-container.ts";
-import { allContainers, userPodSpec } from "./user-pod.ts";
+} from "../../../../api/src/start-inputs.ts";
+import type { Spec } from "../../../../crds/src/index.ts";
+import { fieldRef } from "../metamaster-container.ts";
+import { allContainers, userPodSpec } from "../user-pod.ts";
 
 /** A Secret or ConfigMap that a container reads, or one of its keys. */
 interface Input {

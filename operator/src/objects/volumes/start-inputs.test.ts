@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { testCluster } from "../testing/test-cluster.ts";
+import { testCluster } from "../../testing/test-cluster.ts";
 import { inputCopies } from "./start-inputs.ts";
 
 const items = [
