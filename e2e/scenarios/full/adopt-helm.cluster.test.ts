@@ -1,4 +1,5 @@
 import { expect } from "@jest/globals";
+import { eventually } from "../../tools/wait.ts";
 import { setUpAdoptions, tutorial, type Adoption } from "../adopt/adoption.ts";
 import * as curvine from "../adopt/raft-group.ts";
 import * as shapes from "../adopt/shapes.ts";
@@ -42,6 +43,22 @@ scenario("a release of its own is uninstalled, and its objects move to Git", () 
       await user.shell(tutorial.uninstall);
       await user.shell(`${tutorial.manifests}\nkubectl apply -f kvrocks.yaml`);
     });
+
+    // The operator may not read Secrets, so the members must notice this. A change of the pods
+    // makes the kubelet update their volumes at once.
+    const degraded = (): Promise<string> =>
+      user.field("mmc/kvrocks", '.status.conditions[?(@.type=="Degraded")].message');
+    await user.shell("kubectl get secret kvrocks-settings -o yaml >secret.yaml");
+    await user.shell(
+      `kubectl delete secret kvrocks-settings; kubectl annotate pods --all deleted=true`,
+    );
+    await eventually("the status names the Secret", async () =>
+      (await degraded()).includes("Secret kvrocks-settings"),
+    );
+    await user.shell(`kubectl create -f secret.yaml; kubectl annotate pods --all deleted-`);
+    await user.shell(
+      "kubectl wait mmc/kvrocks --for=jsonpath='{.status.phase}'=Healthy --timeout=2m",
+    );
     await user.loseNode();
   }),
 );

@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { testCluster } from "../../testing/test-cluster.ts";
-import { inputCopies } from "./start-inputs.ts";
+import { inputCopies, requiredCopies } from "./start-inputs.ts";
 
 const items = [
   { key: "a", path: "auth/password" },
@@ -13,6 +13,7 @@ const volumes = [
     name: "both",
     projected: { sources: [{ secret: { name: "s" } }, { configMap: { name: "c" } }] },
   },
+  { name: "maybe", secret: { secretName: "s", optional: true } },
   { name: "scratch", emptyDir: {} },
 ];
 const key = (ref: string, name: string, which: string): object => ({
@@ -24,9 +25,9 @@ const mount = (name: string, fields: object = {}): object => ({
 });
 
 /** Describes each copy as its folder and its keys, or `*` for all keys. */
-function copiesOf(gate: string, master: object, pod: object = {}): string {
+function copiesOf(gate: string, master: object, pod: object = {}, build = inputCopies): string {
   const spec = { containers: [{ name: "master", ...master }], volumes, ...pod };
-  const copies = inputCopies(testCluster({ gate, template: { spec } }).spec);
+  const copies = build(testCluster({ gate, template: { spec } }).spec);
   const texts = copies.volumes.map(({ projected }, index) => {
     const { secret, configMap } = projected?.sources?.[0] ?? {};
     const keys = (secret ?? configMap)?.items?.map((item) => item.key).join() ?? "*";
@@ -63,4 +64,17 @@ test("all mounts of an init container count, unless it keeps running", () => {
   const running = { ...init, restartPolicy: "Always" };
   expect(copiesOf("HoldProcess", {}, { initContainers: [init] })).toBe("configMap.c:a,b");
   expect(copiesOf("HoldProcess", {}, { initContainers: [running] })).toBe("");
+});
+
+test.each<[string, object, string]>([
+  ["a key", { env: [key("secretKeyRef", "s", "a")] }, "secret.s:a"],
+  ["envFrom", { envFrom: [{ configMapRef: { name: "c" } }] }, "configMap.c:*"],
+  ["an optional envFrom", { envFrom: [{ secretRef: { name: "s", optional: true } }] }, ""],
+  ["a whole volume", mount("both"), "secret.s:* configMap.c:*"],
+  ["an optional volume", mount("maybe"), ""],
+  ["volumes that nothing mounts", {}, ""],
+])("the sidecar gets a copy of what a container can't start without: %s", (_, master, expected) => {
+  for (const gate of ["HoldProcess", "RoleAware", "HoldStart"]) {
+    expect(copiesOf(gate, master, {}, requiredCopies)).toBe(expected);
+  }
 });

@@ -9,6 +9,7 @@ import {
   INPUTS_DIRECTORY,
   REFRESH_ANNOTATION,
   REFRESH_FILE,
+  REQUIRED_DIRECTORY,
 } from "../../../../api/src/start-inputs.ts";
 import type { Spec } from "../../../../crds/src/index.ts";
 import { fieldRef } from "../metamaster-container.ts";
@@ -21,6 +22,8 @@ interface Input {
   readonly key?: string | undefined;
   /** The file that a volume makes of `key`. */
   readonly path?: string | undefined;
+  /** The container also starts without it. */
+  readonly optional?: boolean | undefined;
 }
 
 /** The volumes with the copies of the start inputs, and their mounts in the sidecar. */
@@ -36,17 +39,33 @@ export interface InputCopies {
  */
 export function inputCopies(spec: Spec): InputCopies {
   const inputs = spec.gate === "HoldStart" ? [] : startInputs(userPodSpec(spec));
+  return copiesOf(inputs, INPUTS_DIRECTORY, "metamaster-input");
+}
+
+/** Builds a volume for each Secret and ConfigMap without which a user's container can't start. */
+export function requiredCopies(spec: Spec): InputCopies {
+  const pod = userPodSpec(spec);
+  const inputs = allContainers(pod).flatMap((container) => [
+    ...environmentInputs(container),
+    ...listOf(container.volumeMounts).flatMap((mount) => mountInputs(pod, mount)),
+  ]);
+  const required = inputs.filter(({ name, optional }) => typeof name === "string" && !optional);
+  return copiesOf(required, REQUIRED_DIRECTORY, "metamaster-required");
+}
+
+/** Builds one volume per object, whose name begins with `prefix`, and its mount in `directory`. */
+function copiesOf(inputs: readonly Input[], directory: string, prefix: string): InputCopies {
   const folders = [...new Set(inputs.map(folderOf))];
   return {
     volumes: folders.map((folder, index) =>
       volumeWith(
-        volumeName(index),
+        `${prefix}-${index}`,
         inputs.filter((each) => folderOf(each) === folder),
       ),
     ),
     mounts: folders.map((folder, index) => ({
-      name: volumeName(index),
-      mountPath: `${INPUTS_DIRECTORY}/${folder}`,
+      name: `${prefix}-${index}`,
+      mountPath: `${directory}/${folder}`,
       readOnly: true,
     })),
   };
@@ -56,17 +75,13 @@ function folderOf({ kind, name }: Input): string {
   return `${kind}.${name}`.slice(0, 255);
 }
 
-function volumeName(index: number): string {
-  return `metamaster-input-${index}`;
-}
-
 /** Builds the volume for `inputs`, which all belong to the same Secret or ConfigMap. */
 function volumeWith(name: string, inputs: readonly Input[]): V1Volume {
   const { kind = "secret", name: object } = inputs[0] ?? {};
   const isWhole = inputs.some(({ key }) => key === undefined);
   const keys = new Set(inputs.flatMap(({ key }) => key ?? []));
   const items = isWhole ? {} : { items: [...keys].map((key) => ({ key, path: key })) };
-  // A missing object is for the user's container to report.
+  // The kubelet empties an optional volume if its object is deleted.
   const copy = { [kind]: { name: object, optional: true, ...items } };
   const marker = {
     path: REFRESH_FILE,
@@ -94,8 +109,8 @@ function environmentInputs({ env, envFrom }: V1Container): Input[] {
       { kind: "configMap", name: undefined, ...valueFrom?.configMapKeyRef },
     ]),
     ...listOf(envFrom).flatMap(({ secretRef, configMapRef }): Input[] => [
-      { kind: "secret", name: secretRef?.name },
-      { kind: "configMap", name: configMapRef?.name },
+      { kind: "secret", name: undefined, ...secretRef },
+      { kind: "configMap", name: undefined, ...configMapRef },
     ]),
   ];
 }
@@ -104,11 +119,11 @@ function environmentInputs({ env, envFrom }: V1Container): Input[] {
 function mountInputs(pod: V1PodSpec, { name, subPath }: V1VolumeMount): Input[] {
   const { secret, configMap, projected } = pod.volumes?.find((each) => each.name === name) ?? {};
   const inputs = [
-    ...keysOf("secret", secret?.secretName, secret?.items),
-    ...keysOf("configMap", configMap?.name, configMap?.items),
+    ...keysOf("secret", secret?.secretName, secret),
+    ...keysOf("configMap", configMap?.name, configMap),
     ...listOf(projected?.sources).flatMap((source) => [
-      ...keysOf("secret", source.secret?.name, source.secret?.items),
-      ...keysOf("configMap", source.configMap?.name, source.configMap?.items),
+      ...keysOf("secret", source.secret?.name, source.secret),
+      ...keysOf("configMap", source.configMap?.name, source.configMap),
     ]),
   ];
 
@@ -120,9 +135,14 @@ function mountInputs(pod: V1PodSpec, { name, subPath }: V1VolumeMount): Input[] 
 }
 
 /** Returns one input for each of a volume's `items`, or one for the whole object without them. */
-function keysOf(kind: Input["kind"], name: string | undefined, items?: V1KeyToPath[]): Input[] {
-  const listed = listOf(items).map(({ key, path }) => ({ kind, name, key, path }));
-  return listed.length > 0 ? listed : [{ kind, name }];
+function keysOf(
+  kind: Input["kind"],
+  name: string | undefined,
+  source: { readonly items?: V1KeyToPath[]; readonly optional?: boolean } | undefined,
+): Input[] {
+  const whole = { kind, name, optional: source?.optional };
+  const listed = listOf(source?.items).map(({ key, path }) => ({ ...whole, key, path }));
+  return listed.length > 0 ? listed : [whole];
 }
 
 /** Returns the items of a list in the user's template, which the API server validates only later. */

@@ -31,6 +31,11 @@ export const kubeErrorCodes = {
       "The process does not run in a Kubernetes pod, or its service account token is not mounted.",
     remedy: "Run it in a pod and mount the token in its container, or set `election.type: Log`.",
   },
+  KubeObjectDeleted: {
+    kind: "invalid",
+    meaning: "A Secret or ConfigMap that the pod's containers need for their start was deleted.",
+    remedy: "Create it again. Until then, don't restart the members or switch over.",
+  },
   KubeRequestInvalid: {
     kind: "invalid",
     meaning: "The Kubernetes API rejected a request as invalid.",

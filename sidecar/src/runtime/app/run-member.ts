@@ -5,7 +5,7 @@
  * itself.
  */
 import { tmpdir } from "node:os";
-import { INPUTS_DIRECTORY } from "../../../../api/src/start-inputs.ts";
+import { INPUTS_DIRECTORY, REQUIRED_DIRECTORY } from "../../../../api/src/start-inputs.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
@@ -22,6 +22,7 @@ import type { MemberEnd } from "../../member/member-end.ts";
 import type { Member } from "../../member/member.ts";
 import type { MemberConfig } from "../../member/member-config.ts";
 import { MemberMetrics } from "../metrics/member-metrics.ts";
+import { watchDeletedInputs } from "../inputs/deleted-inputs.ts";
 import { StartInputs } from "../inputs/start-inputs.ts";
 import { TlsNetwork } from "../peer/tls-network.ts";
 import { fenceOtherPods } from "../pod/label-fence.ts";
@@ -451,6 +452,8 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
 
   if (pod !== undefined) {
     inBackground((signal) => pod.watch.run(signal));
+    const required = new StartInputs(REQUIRED_DIRECTORY, `${tmpdir()}/required-inputs.json`);
+    watchDeletedInputs(required, run.problems);
     const { proxies } = served;
     if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
     const onServing = (): void => served.member.recordInService();

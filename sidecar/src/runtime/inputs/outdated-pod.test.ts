@@ -7,6 +7,7 @@ import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
 import { RoleBoard } from "../../member/role-board.ts";
+import { watchDeletedInputs } from "./deleted-inputs.ts";
 import { StartInputs } from "./start-inputs.ts";
 import { podView, type PodView } from "../pod/own-pod.ts";
 import {
@@ -109,4 +110,20 @@ test("an outdated pod stays while it is primary, and while another hot standby r
   others = [];
   await pass(6000);
   expect(deletions).toBe(1);
+});
+
+test.each<[string, Record<string, string>, Record<string, string>, string[]]>([
+  ["is deleted", { a: "1" }, { [REFRESH_FILE]: "" }, ["KubeObjectDeleted"]],
+  ["has changed", { a: "1" }, { b: "2" }, []],
+  ["never had a key", {}, {}, []],
+])("a restarted sidecar's warnings about a Secret that %s", (_what, first, later, codes) => {
+  writeCopy(first);
+  sidecar();
+  writeCopy(later);
+  const problems = testProblems();
+  watchDeletedInputs(new StartInputs(`${directory}/inputs`, `${directory}/record`), problems);
+  expect(problems.list().map(({ code }) => code)).toEqual(codes);
+
+  writeCopy(first);
+  expect(problems.list()).toEqual([]);
 });

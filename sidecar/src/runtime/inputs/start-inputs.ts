@@ -50,6 +50,18 @@ export class StartInputs {
     });
   }
 
+  /** Returns the names of the objects that had keys at first, and have none now. */
+  deleted(): string[] {
+    return [...this.#first]
+      .filter(([folder, digest]) => digest !== "" && this.#isEmptied(folder))
+      .map(([folder]) => folder);
+  }
+
+  #isEmptied(folder: string): boolean {
+    const names = readdirSync(`${this.#directory}/${folder}`);
+    return names.every((name) => name.startsWith(KUBELET_PREFIX) || name === REFRESH_FILE);
+  }
+
   /** Returns whether the kubelet has updated all folders since the pod got this annotation value. */
   isRefreshed(value: string): boolean {
     return [...this.#first.keys()].every((folder) =>
