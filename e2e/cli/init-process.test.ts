@@ -107,6 +107,21 @@ testAsProcess1("`metamaster run` as process 1 reaps the orphans of the master", 
   expect(await endOf(outer)).toEqual({ code: 3, signal: null });
 });
 
+/** Makes /bin/sh unusable. It needs a mount namespace of its own. */
+const HIDE_SHELL = 'mount --bind /dev/null "$(readlink -f /bin/sh)"';
+
+testAsProcess1.each([
+  ["process 1", `${HIDE_SHELL} && exec "$@"`],
+  ["another process", `${HIDE_SHELL} && "$@"; exit`],
+])("without a shell, `metamaster run` as %s exits with one error", async (_name, script) => {
+  const member = new MemberProcess({ name: "alpha", root });
+  const command = [process.execPath, METAMASTER, "run", "--config", member.config, "--", "true"];
+  const outer = start("unshare", ...(unshareArgs ?? []), "/bin/sh", "-c", script, "sh", ...command);
+  expect(await endOf(outer)).toEqual({ code: 1, signal: null });
+  expect(output().match(/needs \/bin\/sh/g)).toHaveLength(1);
+  expect(output()).not.toMatch(/stack trace|^ +at /m);
+});
+
 const SIGNALLED = `
 for (const name of ["TERM", "INT", "HUP"]) process.on("SIG" + name, () => {
   console.log("got " + name);

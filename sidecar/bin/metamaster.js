@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 /** Starts the built command line. An old Node.js must be able to parse this file. */
-import { existsSync, readdirSync, readlinkSync } from "node:fs";
+import { accessSync, constants, existsSync, readdirSync, readlinkSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { setFlagsFromString } from "node:v8";
 
@@ -77,6 +77,16 @@ function hasInheritedFiles() {
   });
 }
 
+/** Returns whether /bin/sh can be executed. If it can't, `process.execve` would abort Node. */
+function hasShell() {
+  try {
+    accessSync("/bin/sh", constants.X_OK);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
 if (!newEnough(process.versions.node)) {
   const own = fileURLToPath(new URL("../../node_modules/.bin", import.meta.url));
   const orOwn = existsSync(`${own}/node`) ? `, or run: export PATH=${own}:$PATH` : ".";
@@ -86,7 +96,8 @@ if (!newEnough(process.versions.node)) {
 }
 if (!existsSync(main)) fail("not built yet: run `make build` in the repository.");
 
-const isInit = process.pid === 1 && command === "run";
+// Without a shell, `run` starts no master and reports why, so there are no orphans to reap.
+const isInit = process.pid === 1 && command === "run" && hasShell();
 const hasFlags = MEMBER_FLAGS.every((flag) => process.execArgv.includes(flag));
 const mayRestart = isMember && process.platform === "linux";
 if (isInit || (!hasFlags && mayRestart && !hasInheritedFiles())) restartMember(isInit);

@@ -180,7 +180,7 @@ export const memberErrorCodes = {
   PlatformUnsupported: {
     kind: "invalid",
     meaning: "This machine can't supervise a master.",
-    remedy: "Run `metamaster run` on Linux, with /proc mounted.",
+    remedy: "Run `metamaster run` on Linux, with /proc mounted and a shell at /bin/sh.",
   },
   PromotionStalled: {
     kind: "transient",

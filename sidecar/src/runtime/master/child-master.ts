@@ -127,12 +127,24 @@ export class ChildMaster implements Master {
   outsideReason: string | undefined;
   #lastExit: Promise<MasterExit> = Promise.resolve({ code: undefined, signal: undefined });
 
-  /** Prepares to run the master, but starts nothing. Throws `PlatformUnsupported` without /proc. */
+  /**
+   * Prepares to run the master, but starts nothing. Throws `PlatformUnsupported` without /proc or
+   * /bin/sh.
+   */
   constructor(config: ChildMasterConfig, deps: ChildMasterDeps) {
     if (!existsSync("/proc/locks") || !existsSync("/proc/uptime")) {
       throw new MetaMasterError(
         "PlatformUnsupported",
         "MetaMaster can supervise a master only on Linux with /proc mounted.",
+      );
+    }
+    if (!isExecutable("/bin/sh")) {
+      throw new MetaMasterError(
+        "PlatformUnsupported",
+        "MetaMaster needs /bin/sh to start and supervise a master, but this system has no such shell.",
+        {
+          hint: "Install MetaMaster in your master's image, and choose a base image with a shell. MetaMaster's own image has none, because it is made for the operator and the sidecar on Kubernetes.",
+        },
       );
     }
     this.#config = config;
