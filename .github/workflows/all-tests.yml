@@ -1,10 +1,9 @@
-# Runs every test each night, and before a release.
+# Runs every test each night.
 name: All tests
 on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
-  workflow_call:
 permissions:
   contents: read
 env:

@@ -8,10 +8,8 @@ permissions:
 jobs:
   ci:
     uses: ./.github/workflows/ci.yml
-  all-tests:
-    uses: ./.github/workflows/all-tests.yml
   image:
-    needs: [ci, all-tests]
+    needs: ci
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:

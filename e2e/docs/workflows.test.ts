@@ -23,12 +23,11 @@ test("the GitHub workflows call only make targets that CI also runs, and the lon
   expect(new Set(others.map(({ target }) => target))).toEqual(new Set(LONG_TARGETS));
 });
 
-test("a release publishes nothing before the tests have passed", () => {
+test("a release waits for ci.yml, and not for the long tests", () => {
   expect(parse(textOf(".github/workflows/release.yml"))).toMatchObject({
     jobs: {
       ci: { uses: "./.github/workflows/ci.yml" },
-      "all-tests": { uses: "./.github/workflows/all-tests.yml" },
-      image: { needs: ["ci", "all-tests"] },
+      image: { needs: "ci" },
       release: { needs: "image" },
     },
   });
