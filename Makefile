@@ -9,7 +9,7 @@ SEEDS ?= 10000
 NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all deps demo dev cluster test test-system test-store unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint format samples docs install.yaml native \
+.PHONY: help help-all deps demo dev cluster test test-system test-store test-kind unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint format samples docs install.yaml native \
   recording screenshot site site-dev system-notice install build test-tools release kube-programs clean
 
 # A target checks the machine before it builds.
@@ -72,6 +72,9 @@ system-notice: needs-linux+amd64+debian+root+go+micromamba
 
 test-store: build ### the contract tests and a failover in your own store (BUCKET=s3://bucket/prefix, ENDPOINT=, REGION=)
 	@node e2e/store/main.ts
+
+test-kind: needs-linux+amd64+debian+root+go+micromamba deps ### the quick start on Docker and kind, which it installs (20 minutes, root, cgroup v1; e2e/kind/README.md)
+	@$(JEST) --selectProjects=kind --runInBand $(ARGS)
 
 integration: test-tools ### the tests with real RocksDB and real object stores (ARGS as for unit)
 	@$(JEST) --selectProjects=integration --runInBand $(ARGS)

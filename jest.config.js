@@ -15,6 +15,7 @@ import { FILES_OF_TURN, IS_ONE_TURN } from "./e2e/tools/all-tests.ts";
  * - `kube`: `x.kube.test.ts`. Needs a Kubernetes API server.
  * - `cluster`: `x.cluster.test.ts`. Needs a whole Kubernetes cluster.
  * - `timing`: `timing.cluster.test.ts`. Needs a whole cluster and an otherwise idle machine.
+ * - `kind`: `x.kind.test.ts`. Needs root and cgroup v1, for a Docker engine of its own.
  */
 export const common = {
   testEnvironment: "<rootDir>/scripts/jest-environment.js",
@@ -33,12 +34,14 @@ const slow = "\\.slow\\.test\\.ts$";
 const root = "\\.root\\.test\\.ts$";
 const kube = "[./]kube\\.test\\.ts$";
 const cluster = "[./]cluster\\.test\\.ts$";
+const kind = "\\.kind\\.test\\.ts$";
 const timing = "/timing\\.cluster\\.test\\.ts$";
 /** These files have no basic tests, so `make test-system` runs them only in their turn. */
 const withoutBasicTests = globSync(
   [
     "e2e/cluster/node-faults.cluster.test.ts",
     "e2e/scenarios/full/*.test.ts",
+    "e2e/kind/*.test.ts",
     "e2e/scenarios/{third-party,outages,changes}.cluster.test.ts",
     "e2e/cli/{damaged-history,shared-outage,backup-store-full}.test.ts",
     "e2e/cli/{strangers,peer-strangers,different-users,crash-dumps,silent-dns}.test.ts",
@@ -78,6 +81,7 @@ export default {
         slow,
         kube,
         cluster,
+        kind,
         ...leftOut,
       ],
     },
@@ -94,5 +98,11 @@ export default {
       testPathIgnorePatterns: ["/node_modules/", timing, ...leftOut],
     },
     { ...common, displayName: "timing", testRegex: timing },
+    {
+      ...common,
+      displayName: "kind",
+      testRegex: kind,
+      testPathIgnorePatterns: ["/node_modules/", ...leftOut],
+    },
   ],
 };

@@ -33,6 +33,16 @@ spec:
       labels:
         app: store
     spec:
+      # On kind's control plane, the store outlasts the loss or the drain of a worker.
+      tolerations:
+        - { key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule }
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              preference:
+                matchExpressions:
+                  - { key: node-role.kubernetes.io/control-plane, operator: Exists }
       initContainers:
         - name: bucket
           image: versity/versitygw:v1.8.0

@@ -73,6 +73,8 @@ const suites = {
   // One cluster keeps two CPUs busy. Beside a second one, a file takes about twice as long, and its
   // clients time out. The memory limit makes Jest use a worker, which it ends after the last file.
   cluster: jest("cluster", "--maxWorkers=1", "--workerIdleMemoryLimit=2GB"),
+  // Its only file runs in one turn.
+  kind: jest("kind", "--runInBand", "--passWithNoTests"),
   sim: simulator("sim", seedsOf("sim")),
   damage: simulator("damage", seedsOf("damage"), "--scenario=Damage"),
   bench: {

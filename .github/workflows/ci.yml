@@ -44,12 +44,15 @@ jobs:
         with:
           init-shell: none
       - run: make test-system SUITES="slow integration+sim kube+damage"
-  # The runner has Docker, kind, kubectl and Helm.
+  # The runner has Docker, Go, kubectl and Helm. Its kind may be too old for the node image.
   quick-start:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+      - run: |
+          go install sigs.k8s.io/kind@v0.33.0
+          echo "$(go env GOPATH)/bin" >> "$GITHUB_PATH"
       - run: examples/quick-start/up.sh
       - run: examples/quick-start/check.sh .cache/kubeconfig
       - if: failure()

@@ -83,6 +83,13 @@ test.each(pages)("%s has no comment after a command", (path) =>
   expect(shellLinesOf(path).filter((line) => /\S\s+#(\s|$)/.test(line))).toEqual([]),
 );
 
+// Otherwise an image from a Mac is for arm64 only, and doesn't start on most clouds' nodes.
+test("each image that the documentation pushes is built for both processors", () => {
+  const pushes = pages.flatMap(shellLinesOf).filter((line) => /\bdocker\b.*\bpush\b/.test(line));
+  expect(pushes).not.toEqual([]);
+  expect(pushes.filter((line) => !line.includes("--platform linux/amd64,linux/arm64"))).toEqual([]);
+});
+
 /** The `metamaster` commands in code blocks and in backquotes. */
 function commandsOf(path: string): readonly string[] {
   const fenced = shellLinesOf(path).flatMap(

@@ -37,7 +37,7 @@ export async function buildServers(): Promise<string[]> {
     }
     if (present && (await isCurrent(name))) continue;
     try {
-      await withProgress(`the object store ${name}`, build(name));
+      await withProgress(`the object store ${name}`, buildServer(name));
     } catch (error) {
       problems.push(`${name}: ${firstLines(error)}`);
     }
@@ -79,8 +79,8 @@ async function isCurrent(name: GoServerName): Promise<boolean> {
   });
 }
 
-/** Builds into a temporary folder and renames, so that a killed build leaves no partial binary. */
-async function build(name: GoServerName): Promise<void> {
+/** Builds a server in a temporary folder and renames it, so that a killed build leaves no part. */
+export async function buildServer(name: GoServerName): Promise<void> {
   const { package: goPackage, version, installed, tags = "" } = catalog[name];
   await mkdir(cacheFolder(), { recursive: true });
   const folder = await mkdtemp(join(cacheFolder(), `.build-${name}-`));

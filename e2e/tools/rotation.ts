@@ -10,7 +10,7 @@ import { join } from "node:path";
 
 export const TURNS = 30;
 /** The projects of jest.config.js whose files take turns. */
-export const ROTATING_SUITES = ["integration", "kube", "timing", "cluster"];
+export const ROTATING_SUITES = ["integration", "kube", "timing", "cluster", "kind"];
 
 const FULL_RUN = join(import.meta.dirname, "../../.ci/full-run.json");
 

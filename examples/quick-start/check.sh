@@ -5,11 +5,8 @@ set -eu
 export KUBECONFIG="${1:?pass the kubeconfig file of a test cluster}"
 
 # The client checks all earlier rows, then adds more.
-rows=0
 run_client() {
-  kubectl exec -i client -- /bin/node --input-type=module - "run-$$" $rows $((rows + 20)) \
-    < "$(dirname "$0")/client.js"
-  rows=$((rows + 20))
+  kubectl exec -i deploy/client -- node < "$(dirname "$0")/client.js"
 }
 # The status reports no primary while the primary answers too slowly.
 primary() {
@@ -22,10 +19,6 @@ scale() {
   done
 }
 
-trap 'kubectl delete pod client --now --ignore-not-found' EXIT
-kubectl run client --image=metamaster-kv-master:latest --image-pull-policy=Never \
-  --command -- /bin/node -e 'setInterval(() => {}, 1000)'
-kubectl wait pod/client --for=condition=Ready --timeout=2m
 run_client
 
 lost=$(primary)
