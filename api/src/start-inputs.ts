@@ -15,3 +15,5 @@ export const REQUIRED_DIRECTORY = "/run/metamaster-required";
 export const REFRESH_ANNOTATION = `${GROUP}/refresh-inputs`;
 /** The file in each folder that has the value of `REFRESH_ANNOTATION` as of the last update. */
 export const REFRESH_FILE = ".metamaster-refresh";
+/** Each key without which a container can't start has a second file, whose name begins like this. */
+export const KEY_FILE_PREFIX = ".metamaster-key-";

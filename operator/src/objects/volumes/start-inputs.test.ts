@@ -78,3 +78,14 @@ test.each<[string, object, string]>([
     expect(copiesOf(gate, master, {}, requiredCopies)).toBe(expected);
   }
 });
+
+test("the keys without which a container can't start are marked, also in a whole object", () => {
+  const maybe = { name: "B", valueFrom: { secretKeyRef: { name: "s", key: "b", optional: true } } };
+  const env = [maybe, key("secretKeyRef", "s", "a"), key("secretKeyRef", "s", "a")];
+  const master = { name: "master", env, envFrom: [{ secretRef: { name: "s" } }] };
+  const { spec } = testCluster({ template: { spec: { containers: [master] } } });
+  const marked = { name: "s", optional: true, items: [{ key: "a", path: ".metamaster-key-0" }] };
+  for (const build of [inputCopies, requiredCopies]) {
+    expect(build(spec).volumes[0]?.projected?.sources).toContainEqual({ secret: marked });
+  }
+});

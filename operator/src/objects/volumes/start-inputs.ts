@@ -7,6 +7,7 @@ import type {
 } from "@kubernetes/client-node";
 import {
   INPUTS_DIRECTORY,
+  KEY_FILE_PREFIX,
   REFRESH_ANNOTATION,
   REFRESH_FILE,
   REQUIRED_DIRECTORY,
@@ -83,11 +84,15 @@ function volumeWith(name: string, inputs: readonly Input[]): V1Volume {
   const items = isWhole ? {} : { items: [...keys].map((key) => ({ key, path: key })) };
   // The kubelet empties an optional volume if its object is deleted.
   const copy = { [kind]: { name: object, optional: true, ...items } };
+  const required = new Set(inputs.flatMap(({ key, optional }) => (optional ? [] : (key ?? []))));
+  const files = [...required].map((key, index) => ({ key, path: `${KEY_FILE_PREFIX}${index}` }));
+  const copies = [copy];
+  if (files.length > 0) copies.push({ [kind]: { name: object, optional: true, items: files } });
   const marker = {
     path: REFRESH_FILE,
     ...fieldRef(`metadata.annotations['${REFRESH_ANNOTATION}']`),
   };
-  return { name, projected: { sources: [copy, { downwardAPI: { items: [marker] } }] } };
+  return { name, projected: { sources: [...copies, { downwardAPI: { items: [marker] } }] } };
 }
 
 /** Lists what the pod's containers read only once. An init container reads all its mounts once. */

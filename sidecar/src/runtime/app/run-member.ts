@@ -452,8 +452,7 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
 
   if (pod !== undefined) {
     inBackground((signal) => pod.watch.run(signal));
-    const required = new StartInputs(REQUIRED_DIRECTORY, `${tmpdir()}/required-inputs.json`);
-    watchDeletedInputs(required, run.problems);
+    watchDeletedInputs(pod.required, run.problems);
     const { proxies } = served;
     if (proxies.length > 0) served.preStop = makePreStop({ ...run, ...pod, proxies });
     const onServing = (): void => served.member.recordInService();
@@ -520,6 +519,7 @@ function makePodWatch(
   readonly pod: OwnPod;
   readonly watch: PodWatch;
   readonly inputs: StartInputs;
+  readonly required: StartInputs;
   readonly gateType: MemberConfig["gate"];
 } {
   const onGone = (): void => {
@@ -531,6 +531,7 @@ function makePodWatch(
     pod,
     watch: new PodWatch({ pod, clock: system.clock, logger, problems, onGone }),
     inputs: new StartInputs(INPUTS_DIRECTORY, `${tmpdir()}/start-inputs.json`),
+    required: new StartInputs(REQUIRED_DIRECTORY, `${tmpdir()}/required-inputs.json`),
     gateType: config.gate,
   };
 }

@@ -14,7 +14,7 @@ export function watchDeletedInputs(required: StartInputs, problems: Problems): v
         folder.replace(/^secret\./, "Secret ").replace(/^configMap\./, "ConfigMap "),
       );
     if (names.length === 0) return undefined;
-    const message = `The next master may not start, because these objects are deleted or have lost their keys: ${names.join(", ")}.`;
+    const message = `The next master may not start, because these objects are deleted or have lost a key: ${names.join(", ")}.`;
     return new MetaMasterError("KubeObjectDeleted", message);
   });
 }

@@ -2,7 +2,11 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { setImmediate } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
-import { REFRESH_ANNOTATION, REFRESH_FILE } from "../../../../api/src/start-inputs.ts";
+import {
+  KEY_FILE_PREFIX,
+  REFRESH_ANNOTATION,
+  REFRESH_FILE,
+} from "../../../../api/src/start-inputs.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
@@ -21,6 +25,7 @@ let clock: ManualClock;
 let over: AbortController;
 let deletions: number;
 let others: PodView[];
+let deletedObjects: string[];
 
 /** Writes the copy of the Secret, as the kubelet does. */
 function writeCopy(files: Readonly<Record<string, string>>): void {
@@ -34,6 +39,7 @@ function writeCopy(files: Readonly<Record<string, string>>): void {
 function sidecar(secret?: Readonly<Record<string, string>>): OutdatedPodDeps {
   return {
     inputs: new StartInputs(`${directory}/inputs`, `${directory}/record`),
+    required: { deleted: () => deletedObjects },
     pod: {
       patch: async ({ annotations }) => {
         const files = { ...secret, [REFRESH_FILE]: annotations?.[REFRESH_ANNOTATION] ?? "" };
@@ -62,6 +68,7 @@ beforeEach(() => {
   over = new AbortController();
   deletions = 0;
   others = [];
+  deletedObjects = [];
   writeCopy({ password: "first" });
 });
 
@@ -89,6 +96,25 @@ test.each<[string, Record<string, string> | undefined, boolean]>([
   },
 );
 
+const KEY = `${KEY_FILE_PREFIX}0`;
+
+test.each<[string, Record<string, string>, string[], number]>([
+  ["all that it needs exists", { a: "1", b: "2", [KEY]: "1" }, [], 2],
+  ["a key is gone that no container names", { a: "1", [KEY]: "1" }, [], 2],
+  ["a required key is gone", { b: "1" }, [], 0],
+  ["another required object is gone", { a: "1", b: "2", [KEY]: "1" }, ["secret.t"], 0],
+])("an outdated pod goes only if a new one could start: %s", async (_, later, gone, expected) => {
+  writeCopy({ a: "1", b: "1", [KEY]: "1" });
+  const deps = sidecar(later);
+  const roles = new RoleBoard(clock);
+  roles.enter("Standby", "following");
+  deletedObjects = gone;
+  void replaceOutdatedStandby({ ...deps, roles, isRoleAware: false }, over.signal);
+  confirmStartInputs(deps, over.signal).catch(() => undefined);
+  await pass(6000);
+  expect(deletions).toBe(expected);
+});
+
 test("a restarted sidecar still knows what the containers have read", () => {
   sidecar();
   writeCopy({ password: "second" });
@@ -114,6 +140,7 @@ test("an outdated pod stays while it is primary, and while another hot standby r
 
 test.each<[string, Record<string, string>, Record<string, string>, string[]]>([
   ["is deleted", { a: "1" }, { [REFRESH_FILE]: "" }, ["KubeObjectDeleted"]],
+  ["has lost a required key", { a: "1", [KEY]: "1" }, { b: "1" }, ["KubeObjectDeleted"]],
   ["has changed", { a: "1" }, { b: "2" }, []],
   ["never had a key", {}, {}, []],
 ])("a restarted sidecar's warnings about a Secret that %s", (_what, first, later, codes) => {

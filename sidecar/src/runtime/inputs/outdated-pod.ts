@@ -19,6 +19,7 @@ const REFRESH_CHECK_MS = 20;
 
 export interface OutdatedPodDeps extends TaskDeps {
   readonly inputs: Pick<StartInputs, "isEmpty" | "changed" | "isRefreshed">;
+  readonly required: Pick<StartInputs, "deleted">;
   readonly pod: Pick<OwnPod, "patch" | "delete" | "clusterPods">;
 }
 
@@ -41,7 +42,7 @@ export async function replaceOutdatedStandby(
   if (inputs.isEmpty) return;
 
   const work: Task["work"] = async () => {
-    const changed = inputs.changed();
+    const changed = reasonsToReplace(deps);
     if (changed.length === 0 || roles.state.role !== "Standby") return undefined;
     const pods = isRoleAware ? await pod.clusterPods(signal) : [];
     const isAnyRestarting = pods.some(
@@ -65,11 +66,16 @@ export async function confirmStartInputs(
 ): Promise<void> {
   if (deps.inputs.isEmpty) return;
   await refreshInputs(deps, signal);
-  const changed = deps.inputs.changed();
+  const changed = reasonsToReplace(deps);
   if (changed.length === 0) return;
 
   await replacePod(deps, changed, signal);
   await untilAborted(Promise.withResolvers<never>().promise, signal);
+}
+
+/** Returns the start inputs that have changed, or none while a new pod could not start. */
+function reasonsToReplace({ inputs, required }: OutdatedPodDeps): string[] {
+  return required.deleted().length > 0 ? [] : inputs.changed();
 }
 
 /**

@@ -1,8 +1,8 @@
 import { createHash } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
-import { REFRESH_FILE } from "../../../../api/src/start-inputs.ts";
+import { KEY_FILE_PREFIX, REFRESH_FILE } from "../../../../api/src/start-inputs.ts";
 import { errnoOf } from "../../base/system/node-file-errors.ts";
-import { fieldsOf } from "../../base/text/json.ts";
+import { field, fieldsOf } from "../../base/text/json.ts";
 
 /** The kubelet's own entries in a volume begin like this, and no key may. */
 const KUBELET_PREFIX = "..";
@@ -10,7 +10,7 @@ const KUBELET_PREFIX = "..";
 /** Tells whether the start inputs (see api/src/start-inputs.ts) have changed in this pod's life. */
 export class StartInputs {
   readonly #directory: string;
-  /** The first digest of each folder. */
+  /** The first `digest` of each folder, and its first number of required `keys`. */
   readonly #first: ReadonlyMap<string, unknown>;
 
   /**
@@ -25,10 +25,13 @@ export class StartInputs {
     }
 
     if (!existsSync(recordFile)) {
-      const digests = Object.fromEntries(
-        readdirSync(directory).map((folder) => [folder, this.#digestOf(folder) ?? ""]),
+      const record = Object.fromEntries(
+        readdirSync(directory).map((folder) => [
+          folder,
+          { digest: this.#digestOf(folder) ?? "", keys: this.#countRequiredKeys(folder) },
+        ]),
       );
-      writeFileSync(`${recordFile}.new`, JSON.stringify(digests), { mode: 0o600, flush: true });
+      writeFileSync(`${recordFile}.new`, JSON.stringify(record), { mode: 0o600, flush: true });
       renameSync(`${recordFile}.new`, recordFile);
     }
     this.#first = new Map(Object.entries(fieldsOf(JSON.parse(readFileSync(recordFile, "utf8")))));
@@ -44,17 +47,28 @@ export class StartInputs {
    * object doesn't count, because a new pod could not start without it.
    */
   changed(): string[] {
-    return [...this.#first.keys()].filter((folder) => {
+    const changed = [...this.#first.keys()].filter((folder) => {
       const digest = this.#digestOf(folder);
-      return digest !== undefined && digest !== this.#first.get(folder);
+      return digest !== undefined && digest !== field(this.#first.get(folder), "digest");
     });
+    const deleted = this.deleted();
+    return changed.filter((folder) => !deleted.includes(folder));
   }
 
-  /** Returns the names of the objects that had keys at first, and have none now. */
+  /** Returns the names of the objects that have lost all their keys, or a required one. */
   deleted(): string[] {
     return [...this.#first]
-      .filter(([folder, digest]) => digest !== "" && this.#isEmptied(folder))
+      .filter(
+        ([folder, first]) =>
+          (field(first, "digest") !== "" && this.#isEmptied(folder)) ||
+          this.#countRequiredKeys(folder) < Number(field(first, "keys")),
+      )
       .map(([folder]) => folder);
+  }
+
+  #countRequiredKeys(folder: string): number {
+    const names = readdirSync(`${this.#directory}/${folder}`);
+    return names.filter((name) => name.startsWith(KEY_FILE_PREFIX)).length;
   }
 
   #isEmptied(folder: string): boolean {
