@@ -26,6 +26,7 @@ let over: AbortController;
 let deletions: number;
 let others: PodView[];
 let deletedObjects: string[];
+let isCordoned: boolean;
 
 /** Writes the copy of the Secret, as the kubelet does. */
 function writeCopy(files: Readonly<Record<string, string>>): void {
@@ -47,6 +48,7 @@ function sidecar(secret?: Readonly<Record<string, string>>): OutdatedPodDeps {
       },
       delete: async () => void deletions++,
       clusterPods: async () => others,
+      isOnCordonedNode: async () => isCordoned,
     },
     clock,
     logger: silent,
@@ -69,6 +71,7 @@ beforeEach(() => {
   deletions = 0;
   others = [];
   deletedObjects = [];
+  isCordoned = false;
   writeCopy({ password: "first" });
 });
 
@@ -95,6 +98,20 @@ test.each<[string, Record<string, string> | undefined, boolean]>([
     expect({ hasStarted, deletions }).toEqual({ hasStarted: starts, deletions: starts ? 0 : 1 });
   },
 );
+
+test("an outdated standby keeps its pod while its node is cordoned", async () => {
+  const roles = new RoleBoard(clock);
+  roles.enter("Standby", "following");
+  isCordoned = true;
+  void replaceOutdatedStandby({ ...sidecar(), roles, isRoleAware: false }, over.signal);
+  writeCopy({ password: "second" });
+  await pass(6000);
+  expect(deletions).toBe(0);
+
+  isCordoned = false;
+  await pass(6000);
+  expect(deletions).toBe(1);
+});
 
 const KEY = `${KEY_FILE_PREFIX}0`;
 

@@ -20,7 +20,7 @@ const REFRESH_CHECK_MS = 20;
 export interface OutdatedPodDeps extends TaskDeps {
   readonly inputs: Pick<StartInputs, "isEmpty" | "changed" | "isRefreshed">;
   readonly required: Pick<StartInputs, "deleted">;
-  readonly pod: Pick<OwnPod, "patch" | "delete" | "clusterPods">;
+  readonly pod: Pick<OwnPod, "patch" | "delete" | "clusterPods" | "isOnCordonedNode">;
 }
 
 interface StandbyDeps extends OutdatedPodDeps {
@@ -44,6 +44,8 @@ export async function replaceOutdatedStandby(
   const work: Task["work"] = async () => {
     const changed = reasonsToReplace(deps);
     if (changed.length === 0 || roles.state.role !== "Standby") return undefined;
+    // With a local volume, the new pod could not be scheduled. That volume may have the only tail.
+    if (await pod.isOnCordonedNode(signal)) return undefined;
     const pods = isRoleAware ? await pod.clusterPods(signal) : [];
     const isAnyRestarting = pods.some(
       ({ isTerminating, labels }) => isTerminating || labels[ROLE_LABEL] === undefined,
