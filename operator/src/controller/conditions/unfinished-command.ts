@@ -13,6 +13,7 @@ import type { MetaMasterCluster } from "../../../../crds/src/index.ts";
 import { nameOf } from "../../base/object.ts";
 import type { ClusterState } from "../cluster-state.ts";
 import type { ConditionValue } from "./condition.ts";
+import { clientServicesOf } from "./user-services.ts";
 
 type Facts = Pick<ClusterState, "cluster" | "oldSet" | "userServices">;
 
@@ -50,7 +51,12 @@ function cutoverOutage({ cluster, oldSet, userServices = [] }: Facts): string | 
   if (unfinishedCommand(cluster) === "cutover" && !runsAdoptedPod(oldSet, cluster)) {
     return `The command \`cutover\` has stopped the old master, and no member has started yet. ${continueWith("cutover", cluster)}`;
   }
-  const redirected = userServices.find(({ spec }) => spec?.selector?.[CLUSTER_LABEL] === name);
+  // Any other Service may have been created for the members in advance.
+  const redirected = userServices.find(
+    (each) =>
+      clientServicesOf(cluster).includes(nameOf(each)) &&
+      each.spec?.selector?.[CLUSTER_LABEL] === name,
+  );
   if (redirected === undefined) return undefined;
   const cause = `The Service ${nameOf(redirected)} leads only to members, but none can start while the plain StatefulSet ${name} exists.`;
   return unfinishedCommand(cluster) === "cutover"
