@@ -6,7 +6,7 @@
  */
 import { tmpdir } from "node:os";
 import { INPUTS_DIRECTORY, REQUIRED_DIRECTORY } from "../../../../api/src/start-inputs.ts";
-import { pause, Scope } from "../../base/concurrency/scope.ts";
+import { Scope } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Logger } from "../../base/logger.ts";
 import { readProcFile } from "../../base/system/proc-file.ts";
@@ -71,8 +71,6 @@ export interface RunMemberDeps {
 
 /** How often the problems that are derived from other state are updated and logged. */
 const PROBLEMS_CHECK_MS = 1000;
-/** How long the HTTP API outlasts a member that has stopped by itself in a deleted pod. */
-const PRE_STOP_WAIT_MS = 3000;
 
 /** The result if the process is told to stop before the member runs. */
 const stoppedEarly: MemberEnd = { reason: "Stopped", masterExit: undefined, unshipped: false };
@@ -116,14 +114,7 @@ export async function runMember(deps: RunMemberDeps, signal: AbortSignal): Promi
       peers = await TlsNetwork.listen(config.peer.address, { ...system, logger });
     }
 
-    const end = await runWithHttpApi({
-      ...deps,
-      problems,
-      kubernetes,
-      peers,
-      scope,
-      stopRequested: signal,
-    });
+    const end = await runWithHttpApi({ ...deps, problems, kubernetes, peers, scope });
     if (removed !== undefined && end.reason !== "MasterWillNotDie") throw removed;
     return end;
   } finally {
@@ -141,8 +132,6 @@ interface RunDeps extends RunMemberDeps {
   readonly peers: Wiring["peers"];
   /** Aborting it stops the member gracefully. */
   readonly scope: Scope;
-  /** Aborts when the process is told to stop. The member may also stop by itself. */
-  readonly stopRequested: AbortSignal;
 }
 
 /** What exists once the member is built and its HTTP API listens. */
@@ -298,13 +287,7 @@ async function runWithMasterServices(run: ServedRun, master: Master): Promise<Me
   for (const proxy of proxies) inBackground((signal) => proxy.run(served.board, signal));
   const { container } = run.master;
   if (container !== undefined) inBackground((signal) => container.guard(problems, signal));
-  const end = await made.run(scope.signal);
-
-  // An evicted primary may be quicker than the kubelet, whose preStop hook would then fail.
-  if (run.pod?.watch.view?.isTerminating === true) {
-    await pause(run.system.clock, PRE_STOP_WAIT_MS, run.stopRequested);
-  }
-  return end;
+  return await made.run(scope.signal);
 }
 
 /**
@@ -485,7 +468,15 @@ async function preparePod(run: ServedRun, master: Master): Promise<true> {
     inBackground((signal) => servingCheck.run(signal));
     const stopMember = (): void =>
       scope.abort(new MetaMasterError("MemberStopped", "this pod was deleted"));
-    const maintained = { member, stopMember, hold, isDatabaseOpen, masterWasRunning };
+    const areProxiesOpen = (): boolean => served.proxies.every(({ isListening }) => isListening);
+    const maintained = {
+      member,
+      stopMember,
+      areProxiesOpen,
+      hold,
+      isDatabaseOpen,
+      masterWasRunning,
+    };
     inBackground((signal) => maintainPod({ ...tasks, ...checked, ...maintained }, signal));
   }
   return true;

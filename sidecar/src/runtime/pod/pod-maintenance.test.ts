@@ -17,6 +17,7 @@ let deletions: number;
 let isCordoned: boolean;
 let terminating: PromiseWithResolvers<void>;
 let isStopped: boolean;
+let master: { isRunning: boolean; isReachable: boolean };
 let view: Partial<PodView>;
 let hold: { hasHeld: boolean };
 let status: { ineligibleReason: string | undefined };
@@ -29,6 +30,7 @@ beforeEach(() => {
   isCordoned = true;
   terminating = Promise.withResolvers();
   isStopped = false;
+  master = { isRunning: false, isReachable: true };
   view = { backOff: { cause: "Exited", code: "137", reason: "it exited with code 137" } };
   hold = { hasHeld: false };
   status = { ineligibleReason: "MasterNotHeld" };
@@ -39,7 +41,8 @@ beforeEach(() => {
     hold,
     stopMember: () => void (isStopped = true),
     gate,
-    isDatabaseOpen: () => false,
+    isDatabaseOpen: () => master.isRunning,
+    areProxiesOpen: () => master.isReachable,
     pod: { delete: async () => void deletions++, isOnCordonedNode: async () => isCordoned },
     watch: {
       get view() {
@@ -108,6 +111,20 @@ test.each(["Promoting", "Primary"] as const)(
     expect(isStopped).toBe(true);
   },
 );
+
+test.each([
+  ["its master has exited", { isRunning: false }],
+  ["the preStop hook has closed its proxy", { isReachable: false }],
+])("the primary of a deleted pod serves until %s", async (_, change) => {
+  master.isRunning = true;
+  roles.enter("Primary", "serving");
+  terminating.resolve();
+  await pass(60_000);
+  expect(isStopped).toBe(false);
+  Object.assign(master, change);
+  await pass(200);
+  expect(isStopped).toBe(true);
+});
 
 test.each([
   ["a process has waited in it", true, false, 1],

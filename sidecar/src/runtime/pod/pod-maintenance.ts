@@ -23,6 +23,8 @@ interface PodMaintenanceDeps extends TaskDeps, Pick<TrialPutsDeps, "served"> {
   readonly member: Member;
   /** Stops the member gracefully, as SIGTERM does. */
   readonly stopMember: () => void;
+  /** Returns whether clients can connect to all proxies. The preStop hook closes them. */
+  readonly areProxiesOpen: () => boolean;
   readonly gate: Gate;
   /** Only with `gate: HoldProcess`. */
   readonly hold: Pick<ProcessHold, "hasHeld"> | undefined;
@@ -101,22 +103,23 @@ function retryUntilDone(
 const termRoles: ReadonlySet<Role> = new Set(["Primary", "Promoting", "Fencing"]);
 
 /**
- * Stops the member as soon as it is primary, or becoming primary, in a pod that was deleted or
- * evicted. The kubelet sends the sidecar SIGTERM only after all of the user's containers have
- * exited. A preStop hook or a container that ignores SIGTERM would so delay the handover.
+ * Stops a primary whose pod was deleted or evicted, as soon as it no longer serves. The kubelet
+ * sends the sidecar SIGTERM only after all of the user's containers have exited, so another
+ * container could delay the handover. Until the kubelet acts, the master keeps serving: it may be
+ * running the user's preStop hook, or the kubelet may be down.
  */
-async function handOverWhenDeleted(
-  { member, stopMember, watch, logger }: PodMaintenanceDeps,
-  signal: AbortSignal,
-): Promise<void> {
+async function handOverWhenDeleted(deps: PodMaintenanceDeps, signal: AbortSignal): Promise<void> {
+  const { member, stopMember, watch, clock, logger } = deps;
   // A pod that is merely missing doesn't count, because `PodWatch` confirms that first.
   for await (const { isTerminating } of watch.views(signal)) {
     if (isTerminating) break;
   }
 
-  let { state } = member.roles;
-  while (state.role !== "Primary" && state.role !== "Promoting") {
-    state = await member.roles.after(state.version, signal);
+  for (;;) {
+    const { role } = member.roles.state;
+    if (role === "Promoting") break;
+    if (role === "Primary" && !(deps.areProxiesOpen() && deps.isDatabaseOpen())) break;
+    await clock.sleep(ROLE_CHECK_MS, signal);
   }
   logger.info({}, "This pod was deleted, handing over to another member");
   stopMember();
