@@ -48,6 +48,25 @@ test("switchover waits until the operator has switched over", async () => {
   });
 });
 
+test("switchover doesn't succeed while the Service has no endpoint", async () => {
+  const { name, pods } = fixture;
+  await fixture.apply();
+  await fixture.startMembers(3);
+  const switched = plugin.run("switchover", name, "--to", `${name}-1`, "--timeout", "20s");
+  await fixture.until("the switchover is requested", async () => {
+    return (await fixture.requestedTarget(0)) === 1;
+  });
+  await pods.serve([]);
+  pods.setRole(0, "Standby", 9, 2);
+  pods.setRole(1, "Primary", 9, 2);
+  expect(await switched).toMatchObject({
+    code: 1,
+    err: expect.stringMatching(
+      /-1 is primary, but doesn't serve after 20 s\. .*no ready endpoint/s,
+    ),
+  });
+});
+
 test("checkpoint tries a primary that doesn't answer", async () => {
   const { name, server } = fixture;
   await fixture.apply();

@@ -60,8 +60,8 @@ export async function switchoverCommand(
 }
 
 /**
- * Sets `spec.switchover` to the standby `target`, and waits until its master serves. Throws if the
- * switchover fails, or after `timeout` seconds.
+ * Sets `spec.switchover` to the standby `target`, and waits until the Service leads to it. Throws
+ * if the switchover fails, or after `timeout` seconds.
  */
 export async function switchOver(
   context: CommandContext,
@@ -116,6 +116,14 @@ async function waitForSwitchover(
       context.printNote(progress);
     }
     await clock.sleep(POLL_MS);
+  }
+
+  const { status } = await findCluster(api, name);
+  if (status?.primary === target) {
+    throw new Failure(
+      `${target} is primary, but doesn't serve after ${timeout} s. ${findCondition(status, "Ready")?.message ?? ""}`,
+      `See: kubectl metamaster status ${name} ${api.flags}`,
+    );
   }
 
   const lastProgress = shown === "" ? "The operator has not reacted." : shown;
