@@ -5,7 +5,7 @@ import { parseQuantity } from "../../../operator/src/base/quantity.ts";
 import { hasLabels } from "../../../operator/src/controller/placement/node-filter.ts";
 import { isTarget, proxiedPorts, targetOf } from "../../../operator/src/objects/reply-proxy.ts";
 import { sidecarSecurity } from "../../../operator/src/objects/security-context.ts";
-import { allContainers } from "../../../operator/src/objects/user-pod.ts";
+import { allContainers, userPodSpec } from "../../../operator/src/objects/user-pod.ts";
 import { isHeadless } from "../../../operator/src/objects/aliases.ts";
 import { firstUploadText } from "../../../sidecar/src/tools/cli/first-upload-text.ts";
 import { masterPorts, whyHoldStart } from "./cluster-spec.ts";
@@ -42,7 +42,7 @@ export async function adoptionNotes(
     ...groupWarnings(workload),
     ...exporterWarnings(candidate, cluster),
     ...headlessWarnings(candidate),
-    ...volumeWarnings(workload),
+    ...volumeWarnings(cluster),
     ...userWarnings(cluster),
     ...sharedBudgets(workload).map(
       (name) =>
@@ -171,7 +171,9 @@ function headlessWarnings(candidate: Candidate): string[] {
     });
 }
 
-function volumeWarnings({ template }: Workload): string[] {
+/** Returns a warning for each volume of the members that holds data, but is not replicated. */
+export function volumeWarnings({ spec }: MetaMasterCluster): string[] {
+  const template = userPodSpec(spec);
   const claims = referencesOf(template).filter(({ kind }) => kind === "PersistentVolumeClaim");
   const hostPaths = (template.volumes ?? []).filter(({ hostPath }) => hostPath !== undefined);
   return [

@@ -4,6 +4,7 @@ import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import * as shapes from "../../../e2e/scenarios/adopt/shapes.ts";
 import { nameOf } from "../../../operator/src/base/object.ts";
 import { allContainers, userPodSpec } from "../../../operator/src/objects/user-pod.ts";
+import { volumeWarnings } from "./adoption-notes.ts";
 import { adoptedSpec } from "./cluster-spec.ts";
 import { membersPolicies } from "./network-policy.ts";
 import { refuseAdvertisedAddress, refuseObstacles, type Candidate } from "./obstacles.ts";
@@ -304,6 +305,7 @@ describe.each<[string, Trait[], string[]]>([
     refuseObstacles(candidate);
     expect([layout.isCopy, sourceClaims(layout, "kvrocks-0")]).toEqual([true, sources]);
     expect(userPodSpec(cluster.spec).volumes).toEqual([]);
+    expect(volumeWarnings(cluster)).toEqual([]);
     expect(hasLayout(cluster.spec, layout, candidate.master)).toBe(true);
   });
 
@@ -331,6 +333,11 @@ test("a claim that many nodes can mount is copied only if the pod has no other",
     sourceClaims(candidateOf([...traits, shapes.existingClaim], { claims }).layout, "kvrocks-0");
   expect(sourcesWith()).toEqual(["existing"]);
   expect(sourcesWith(shapes.secondClaim)).toEqual(["journal-kvrocks-0"]);
+});
+
+test("a claim that the members share gets a warning", () => {
+  const candidate = candidateOf([mountsShared], { claims: [OWN, claim("x", "ReadWriteMany")] });
+  expect(volumeWarnings(clusterOf(candidate))).toEqual([expect.stringContaining("the claim x,")]);
 });
 
 test("each folder of a copy is named after the master's path, where the sidecar looks for WALs", () => {
