@@ -57,6 +57,7 @@ function candidateOf(traits: readonly Trait[], more: Partial<Workload> = {}): Ca
     policies: [],
     budgets: [],
     configMaps: [],
+    flags: "--context prod -n db",
     ...more,
   };
   const master = findMaster(workload, "kvrocks");
@@ -141,7 +142,11 @@ describe("what can't be kept is refused with the reason", () => {
       "$(uname -n)",
     ].map((text): [string, Trait[]] => ["reads the host name from the kernel", [script(text)]]),
   ])("%s (case %#)", (...[reason, traits, more]) => {
-    expect(() => refuseObstacles(candidateOf(traits, more))).toThrow(reason);
+    const refuse = (): void => refuseObstacles(candidateOf(traits, more));
+    expect(refuse).toThrow(reason);
+    // Such a command may delete a claim, so it must not reach another namespace.
+    const hint = expect.not.stringMatching(/kubectl (?!.*--context prod -n db)/);
+    expect(refuse).toThrow(expect.objectContaining({ hint }));
   });
 
   test.each<[string, Trait[], Partial<Workload>?]>([

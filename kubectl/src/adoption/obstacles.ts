@@ -78,10 +78,10 @@ export function refuseAdvertisedAddress({ workload, master }: Candidate, spec: S
   );
 }
 
-function ownerObstacle({ workload: { set } }: Candidate): Obstacle | undefined {
+function ownerObstacle({ workload: { set, flags } }: Candidate): Obstacle | undefined {
   const [owner] = set.metadata?.ownerReferences ?? [];
   if (owner?.kind === "MetaMasterCluster") {
-    return ["It is adopted already.", `See: kubectl metamaster status ${owner.name}`];
+    return ["It is adopted already.", `See: kubectl metamaster status ${owner.name} ${flags}`];
   }
   if (owner !== undefined) {
     return [
@@ -117,23 +117,23 @@ function hostnameObstacle({ workload }: Candidate): Obstacle | undefined {
   ];
 }
 
-function retentionObstacle({ workload: { name, set } }: Candidate): Obstacle | undefined {
+function retentionObstacle({ workload: { name, set, flags } }: Candidate): Obstacle | undefined {
   const { whenDeleted, whenScaled } = set.spec?.persistentVolumeClaimRetentionPolicy ?? {};
   if (whenDeleted !== "Delete" && whenScaled !== "Delete") return undefined;
   return [
     "Its volumes would be deleted when it stops, because of its persistentVolumeClaimRetentionPolicy.",
-    `Run: kubectl patch statefulset ${name} -p '{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain","whenScaled":"Retain"}}}'`,
+    `Run: kubectl patch statefulset ${name} ${flags} -p '{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain","whenScaled":"Retain"}}}'`,
   ];
 }
 
 function rolloutObstacle({
-  workload: { name, set, pod, podName },
+  workload: { name, set, pod, podName, flags },
 }: Candidate): Obstacle | undefined {
   const revision = pod?.metadata?.labels?.["controller-revision-hash"];
   if (pod?.status?.phase === "Running" && revision === set.status?.updateRevision) return undefined;
   return [
     `The pod ${podName} doesn't run with the current template, so that template may not work.`,
-    `Complete the rollout first. See: kubectl rollout status statefulset/${name}`,
+    `Complete the rollout first. See: kubectl rollout status statefulset/${name} ${flags}`,
   ];
 }
 
@@ -179,7 +179,7 @@ function claimObstacle({ workload, layout }: Candidate): Obstacle | undefined {
       const claim = sourceClaim(source, workload.podName);
       return [
         `The claim ${claim} has an owner or is being deleted, so its volume may go with the pod.`,
-        `See: kubectl describe pvc ${claim}`,
+        `See: kubectl describe pvc ${claim} ${workload.flags}`,
       ];
     }
   }
@@ -190,7 +190,7 @@ function claimObstacle({ workload, layout }: Candidate): Obstacle | undefined {
   if (leftovers.length === 0) return undefined;
   return [
     "The members would get the volumes of earlier pods, whose data could become primary.",
-    `Save what you need from them, and run: kubectl delete pvc ${leftovers.join(" ")}`,
+    `Save what you need from them, and run: kubectl delete pvc ${leftovers.join(" ")} ${workload.flags}`,
   ];
 }
 

@@ -32,6 +32,8 @@ export interface Workload {
   readonly budgets: readonly k8s.V1PodDisruptionBudget[];
   /** The ConfigMaps that its pod template refers to. */
   readonly configMaps: readonly k8s.V1ConfigMap[];
+  /** The options with which a kubectl command in an advice reaches these objects. */
+  readonly flags: string;
 }
 
 /**
@@ -86,6 +88,7 @@ export async function readWorkload(
       ({ spec }) => spec?.selector && hasLabels(spec.selector, metadata?.labels),
     ),
     configMaps: configMaps.filter((each) => each !== undefined),
+    flags: objects.api.flags,
   };
 }
 

@@ -288,7 +288,7 @@ async function readCandidate(
 ): Promise<Candidate> {
   const { metadata, spec } = cluster;
   const { name, annotations } = metadata;
-  const again = `Remove the resource with \`kubectl metamaster leave ${name} --yes\`, and run \`kubectl metamaster adopt\` again.`;
+  const again = `Remove the resource with \`kubectl metamaster leave ${name} --yes ${objects.api.flags}\`, and run \`kubectl metamaster adopt\` again.`;
   const [pod, revision = ""] = annotations?.[ADOPTED_ANNOTATION]?.split(" ") ?? [];
   if (pod === undefined) {
     throw new Failure(`The MetaMasterCluster ${name} was not printed by \`adopt\`.`, again);
@@ -461,14 +461,15 @@ async function proveFailover(
   { metadata: { name }, spec }: MetaMasterCluster,
   timeout: number,
 ): Promise<string> {
-  const cluster = await findCluster(await context.api(), name);
+  const api = await context.api();
+  const cluster = await findCluster(api, name);
   const primary = cluster.status?.primary ?? `${name}-0`;
   if (spec.replicas < 2 || primary !== `${name}-0`) return primary;
 
   const target = await waitForStandby(context, name, timeout);
   context.printNote("Switching over, to show that the master also works on another member.");
   await switchOver(context, cluster, target, timeout).catch((error: unknown) => {
-    const hint = `The cluster stays adopted, but may not survive the loss of ${primary}. Remove the cause, and run this command again. To see how to return to the plain master, run: kubectl metamaster leave ${name}`;
+    const hint = `The cluster stays adopted, but may not survive the loss of ${primary}. Remove the cause, and run this command again. To see how to return to the plain master, run: kubectl metamaster leave ${name} ${api.flags}`;
     throw new Failure(`The switchover has failed. ${messageOf(error)}`, hint, error);
   });
   return target;
