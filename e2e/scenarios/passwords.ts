@@ -53,24 +53,28 @@ export function passwordScenarios(scenario: ScenarioFunction, testBed: () => Tes
     });
   }
 
-  for (const gate of ["HoldProcess", "HoldStart"]) {
-    scenario.slow(
-      `a revoked password doesn't come back with a failover, with ${gate}`,
-      async () => {
-        const { cluster, store } = testBed();
-        await setPassword("first");
-        meta = await MetaCluster.create(cluster, store, "meta", {
-          replicas: 2,
-          master,
-          pod,
-          spec: { gate },
-        });
-        await meta.apply();
-        await meta.untilStable(2);
+  for (const [gate, node] of [
+    ["HoldProcess", "a schedulable"],
+    ["HoldProcess", "a cordoned"],
+    ["HoldStart", "a schedulable"],
+  ]) {
+    const name = `a revoked password doesn't come back on ${node} node, with ${gate}`;
+    scenario.slow(name, async () => {
+      const { cluster, store } = testBed();
+      await setPassword("first");
+      const options = { replicas: 2, master, pod, spec: { gate } };
+      meta = await MetaCluster.create(cluster, store, "meta", options);
+      await meta.apply();
+      const standby = (await meta.untilStable(2)) === "meta-0" ? "meta-1" : "meta-0";
+      const where = await cluster.kubectl(["get", "pod", standby, "-o=jsonpath={.spec.nodeName}"]);
 
+      if (node === "a cordoned") await cluster.kubectl(["cordon", where]);
+      try {
         await setPassword("second");
         expect(await passwordsAfterFailover()).toBe("second second");
-      },
-    );
+      } finally {
+        await cluster.kubectl(["uncordon", where]);
+      }
+    });
   }
 }

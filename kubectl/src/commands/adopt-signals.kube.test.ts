@@ -120,6 +120,19 @@ describe("leave", () => {
     }
   });
 
+  test("is forgotten if someone starts the members again after kill -9", async () => {
+    const { fixture } = user;
+    await prepare();
+    await user.cutOver();
+    (await untilStopping("leave")).signal("SIGKILL");
+    await fixture.patch("mmc", { spec: { replicas: 3 } });
+    await fixture.until("the mark is gone", async () => {
+      const { annotations = {} } = (await fixture.cluster()).metadata;
+      return annotations["metamaster.io/unfinished"] === undefined;
+    });
+    expect((await user.start("manifests").result).code).toBe(0);
+  });
+
   test("can be killed at each step, and finishes in spite of a late signal", async () => {
     const { fixture, objects, name } = user;
     await prepare();

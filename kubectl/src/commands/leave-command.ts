@@ -181,7 +181,9 @@ function currentRecord(
   if (sidecar === undefined) {
     throw new Failure(
       `The operator has not reported which image the sidecar of ${name} has.`,
-      `See: kubectl metamaster status ${name}`,
+      resource.metadata.finalizers?.includes(LEAVE_FINALIZER) === true
+        ? `The record of an earlier \`leave\` is gone, for example because the namespace is being deleted. To let the resource go, remove its finalizer ${LEAVE_FINALIZER}: kubectl edit mmc ${name} ${objects.api.flags}`
+        : `See: kubectl metamaster status ${name} ${objects.api.flags}`,
     );
   }
   // An interrupted run has set the replicas to 0. After a failure, the earlier number is restored.

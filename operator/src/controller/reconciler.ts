@@ -1,5 +1,9 @@
 import type { V1StatefulSet } from "@kubernetes/client-node";
-import { CANARY_ANNOTATION, VOLUME_OUTDATED_ANNOTATION } from "../../../api/src/labels.ts";
+import {
+  CANARY_ANNOTATION,
+  UNFINISHED_ANNOTATION,
+  VOLUME_OUTDATED_ANNOTATION,
+} from "../../../api/src/labels.ts";
 import { resource, type MetaMasterCluster } from "../../../crds/src/index.ts";
 import type { Clock } from "../../../sidecar/src/base/clock.ts";
 import type { Logger } from "../../../sidecar/src/base/logger.ts";
@@ -35,6 +39,7 @@ import {
   type SafeChange,
 } from "./canary/safe-change.ts";
 import type { ClusterState } from "./cluster-state.ts";
+import { isLeaveGivenUp } from "./conditions/unfinished-command.ts";
 import { continueDeletion } from "./delete.ts";
 import { currentPorts, deleteRoleBudgets, EssentialObjects } from "./essential-objects.ts";
 import { FoundingGate } from "./founding/founding-gate.ts";
@@ -268,6 +273,7 @@ export class Reconciler {
     if (rejection !== undefined) return await this.#maintain(context, rejection);
 
     await this.#addFinalizer(cluster);
+    if (isLeaveGivenUp(cluster)) await this.#forgetLeave(cluster);
     const switchoverError = requestedSwitchoverError(memory.attempts, context);
     const change = safeChange(context, candidate(), this.#deps.clock.wallMs());
     const goal = set && {
@@ -409,6 +415,13 @@ export class Reconciler {
     if (!finalizers.includes(FINALIZER)) {
       await this.#setFinalizers(cluster, [...finalizers, FINALIZER]);
     }
+  }
+
+  /** Removes the mark of `leave`. Fails with status 409 if the resource has changed meanwhile. */
+  async #forgetLeave(cluster: MetaMasterCluster): Promise<void> {
+    const { resourceVersion } = cluster.metadata;
+    const annotations = { [UNFINISHED_ANNOTATION]: null };
+    await this.#deps.writer.patch(cluster, { metadata: { annotations, resourceVersion } });
   }
 
   /**

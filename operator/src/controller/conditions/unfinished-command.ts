@@ -23,6 +23,14 @@ export function unfinishedCommand(cluster: MetaMasterCluster | undefined): strin
 }
 
 /**
+ * Whether someone has given up a killed `leave` by starting the members again. The command marks
+ * the resource in the same write that stops them.
+ */
+export function isLeaveGivenUp(cluster: MetaMasterCluster): boolean {
+  return unfinishedCommand(cluster) === "leave" && cluster.spec.replicas > 0;
+}
+
+/**
  * Computes the condition `Ready`, which is always False, if `cutover` or `leave` is the reason that
  * nothing serves. Returns undefined at other times.
  */

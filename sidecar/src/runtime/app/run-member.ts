@@ -191,7 +191,11 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
         return hungPorts.some((port) => usedPorts.includes(port));
       },
       confirmMasterMayServe:
-        pod && ((signal) => confirmStartInputs({ ...system, logger, problems, ...pod }, signal)),
+        pod &&
+        ((signal) => {
+          const hold = deps.master.container?.hold;
+          return confirmStartInputs({ ...system, logger, problems, ...pod, hold }, signal);
+        }),
       isMasterEvicted: () => pod?.watch.view?.isTerminating === true,
       masterStopping: async () => {
         await Promise.all(served.proxies.map((proxy) => proxy.quiesce()));

@@ -113,6 +113,16 @@ test("an outdated standby keeps its pod while its node is cordoned", async () =>
   expect(deletions).toBe(1);
 });
 
+test("a takeover on a cordoned node restarts the master's container instead of the pod", async () => {
+  isCordoned = true;
+  let kills = 0;
+  const hold = { killHeld: () => void kills++ };
+  const confirmed = confirmStartInputs({ ...sidecar({ password: "second" }), hold }, over.signal);
+  await pass(1000);
+  await confirmed;
+  expect([kills, deletions]).toEqual([1, 0]);
+});
+
 const KEY = `${KEY_FILE_PREFIX}0`;
 
 test.each<[string, Record<string, string>, string[], number]>([

@@ -23,6 +23,11 @@ export interface OutdatedPodDeps extends TaskDeps {
   readonly pod: Pick<OwnPod, "patch" | "delete" | "clusterPods" | "isOnCordonedNode">;
 }
 
+interface TakeoverDeps extends OutdatedPodDeps {
+  /** Only with `gate: HoldProcess`. */
+  readonly hold?: { killHeld(): void } | undefined;
+}
+
 interface StandbyDeps extends OutdatedPodDeps {
   readonly roles: Pick<RoleBoard, "state">;
   /** The standbys serve reads, so they should not all restart at once. */
@@ -60,16 +65,23 @@ export async function replaceOutdatedStandby(
 
 /**
  * Resolves if the master may start with the inputs that its container has. Otherwise it deletes the
- * pod, which stops the member, and rejects when `signal` aborts.
+ * pod, which stops the member, and rejects when `signal` aborts. On a cordoned node, a new pod
+ * might never start, so it only restarts the master's container, and resolves.
  */
-export async function confirmStartInputs(
-  deps: OutdatedPodDeps,
-  signal: AbortSignal,
-): Promise<void> {
+export async function confirmStartInputs(deps: TakeoverDeps, signal: AbortSignal): Promise<void> {
   if (deps.inputs.isEmpty) return;
   await refreshInputs(deps, signal);
   const changed = reasonsToReplace(deps);
   if (changed.length === 0) return;
+
+  if (await deps.pod.isOnCordonedNode(signal)) {
+    deps.logger.warn(
+      { changed },
+      "A Secret or ConfigMap has changed, but the node is cordoned. Containers that already run keep the old values until the pod is replaced",
+    );
+    deps.hold?.killHeld();
+    return;
+  }
 
   await replacePod(deps, changed, signal);
   await untilAborted(Promise.withResolvers<never>().promise, signal);

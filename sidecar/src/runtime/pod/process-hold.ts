@@ -51,6 +51,13 @@ export class ProcessHold {
     );
   }
 
+  /** Kills the waiting processes, so that the kubelet starts the master's container again. */
+  killHeld(): void {
+    for (const each of this.#table.all()) {
+      if (this.#held.has(each.pid)) this.#table.signal(each, "SIGKILL");
+    }
+  }
+
   /**
    * Waits on behalf of a process until the gate opens, and then records it as released, in memory
    * and in the file. Resolves at once for a process of `kubectl exec` or an exec probe.
