@@ -40,7 +40,7 @@ function writeCopy(files: Readonly<Record<string, string>>): void {
 function sidecar(secret?: Readonly<Record<string, string>>): OutdatedPodDeps {
   return {
     inputs: new StartInputs(`${directory}/inputs`, `${directory}/record`),
-    required: { deleted: () => deletedObjects },
+    required: { isEmpty: true, isRefreshed: () => true, deleted: () => deletedObjects },
     pod: {
       patch: async ({ annotations }) => {
         const files = { ...secret, [REFRESH_FILE]: annotations?.[REFRESH_ANNOTATION] ?? "" };
@@ -121,6 +121,18 @@ test("a takeover on a cordoned node restarts the master's container instead of t
   await pass(1000);
   await confirmed;
   expect([kills, deletions]).toEqual([1, 0]);
+});
+
+test("a master whose container starts only at the takeover waits for its volumes' update", async () => {
+  const { inputs: required, ...rest } = sidecar({ password: "second" });
+  const inputs = new StartInputs(`${directory}/none`, `${directory}/unused`);
+  let isConfirmed = false;
+  const deps = { ...rest, inputs, required: required as StartInputs };
+  void confirmStartInputs(deps, over.signal).then(() => (isConfirmed = true));
+  await pass(200);
+  expect(isConfirmed).toBe(false);
+  await pass(500);
+  expect([isConfirmed, deletions]).toEqual([true, 0]);
 });
 
 const KEY = `${KEY_FILE_PREFIX}0`;

@@ -19,7 +19,7 @@ const REFRESH_CHECK_MS = 20;
 
 export interface OutdatedPodDeps extends TaskDeps {
   readonly inputs: Pick<StartInputs, "isEmpty" | "changed" | "isRefreshed">;
-  readonly required: Pick<StartInputs, "deleted">;
+  readonly required: Pick<StartInputs, "isEmpty" | "deleted" | "isRefreshed">;
   readonly pod: Pick<OwnPod, "patch" | "delete" | "clusterPods" | "isOnCordonedNode">;
 }
 
@@ -69,7 +69,7 @@ export async function replaceOutdatedStandby(
  * might never start, so it only restarts the master's container, and resolves.
  */
 export async function confirmStartInputs(deps: TakeoverDeps, signal: AbortSignal): Promise<void> {
-  if (deps.inputs.isEmpty) return;
+  if (deps.inputs.isEmpty && deps.required.isEmpty) return;
   await refreshInputs(deps, signal);
   const changed = reasonsToReplace(deps);
   if (changed.length === 0) return;
@@ -93,18 +93,21 @@ function reasonsToReplace({ inputs, required }: OutdatedPodDeps): string[] {
 }
 
 /**
- * Makes the kubelet update the copies of the start inputs, and waits until it has. By itself, the
- * kubelet does that only about once per minute. A failure is only logged, because the cluster would
- * otherwise have no primary.
+ * Makes the kubelet update the pod's volumes, and waits until the sidecar's copies show that it
+ * has. By itself, the kubelet does that only about once per minute, so with any gate the master
+ * could start with an old file. A failure is only logged, because the cluster would otherwise have
+ * no primary.
  */
 async function refreshInputs(deps: OutdatedPodDeps, signal: AbortSignal): Promise<void> {
-  const { inputs, pod, clock, logger } = deps;
+  const { inputs, required, pod, clock, logger } = deps;
   const value = new Date(clock.wallMs()).toISOString();
   const limit = { clock, ms: REFRESH_MS_MAX, signal, what: "the kubelet's update of the volumes" };
   try {
     await withDeadline(limit, async (inner) => {
       await pod.patch({ annotations: { [REFRESH_ANNOTATION]: value } }, inner);
-      while (!inputs.isRefreshed(value)) await clock.sleep(REFRESH_CHECK_MS, inner);
+      while (!inputs.isRefreshed(value) || !required.isRefreshed(value)) {
+        await clock.sleep(REFRESH_CHECK_MS, inner);
+      }
     });
   } catch (error) {
     signal.throwIfAborted();
