@@ -74,6 +74,8 @@ beforeEach(async () => {
 
 afterEach(async () => {
   over.abort(new Error("over"));
+  await settle();
+  await pass(3000);
   await keeping;
 });
 
@@ -195,4 +197,27 @@ test("the label is removed at the end", async () => {
   over.abort(new Error("over"));
   await keeping;
   expect(pod.patched).toEqual([null, "standby", null]);
+});
+
+test.each([
+  ["has never served", false, 0, 0],
+  ["still serves", true, undefined, 3000],
+  ["has left the Service a second ago", true, 1000, 2000],
+  ["has left the Service long ago", true, 5000, 0],
+])("a pod that %s outlasts kube-proxy's route to it", async (_, isReady, agoMs, waitMs) => {
+  pod.isReady = isReady;
+  roles.enter("Primary", "test");
+  await pass(2000);
+  if (agoMs !== undefined) {
+    roles.enter("Standby", "test");
+    await settle();
+    await pass(agoMs);
+  }
+
+  const sinceMs = clock.monotonicMs();
+  const endMs = keeping.then(() => clock.monotonicMs());
+  over.abort(new Error("over"));
+  await settle();
+  await pass(5000);
+  expect((await endMs) - sinceMs).toBe(waitMs);
 });

@@ -17,6 +17,13 @@ const UNREADY_READ_MS = 2000;
 /** The longest pause between patches while another client keeps setting another label. */
 const CONFLICT_MS_MAX = 60_000;
 
+/**
+ * How long the pod outlasts its serving label. Until kube-proxy has caught up, it still sends new
+ * connections here. While the pod exists they are refused at once. Afterwards nothing answers, and
+ * Linux keeps trying the same address for over two minutes.
+ */
+const UNROUTING_MS = 3000;
+
 /** The value of the role label in each role. Undefined means that the pod has no such label. */
 const roleLabels: Readonly<Record<Role, "primary" | "standby" | undefined>> = {
   Primary: "primary",
@@ -47,17 +54,20 @@ interface RoleLabelDeps extends TaskDeps {
  * Keeps this pod's role and serving labels in line with the member's role and the master's
  * readiness until `signal` aborts, then tries for up to 2 s to remove them. It also restores the
  * cluster's label, which stays. A patch that timed out may still take effect after the next one, so
- * the labels are set again whenever the watch shows wrong ones. Never rejects.
+ * the labels are set again whenever the watch shows wrong ones. It returns no sooner than 3 s after
+ * the pod has lost the serving label. Never rejects.
  */
 export async function keepRoleLabel(deps: RoleLabelDeps, signal: AbortSignal): Promise<void> {
-  const { roles, watch } = deps;
+  const { roles, watch, clock } = deps;
   const changed = new Notify();
   const unsubscribe = roles.onRole(() => changed.notify());
   const over = new AbortController();
   void forwardChanges(watch, changed, over.signal);
   try {
-    const applied = await reconcileLabels(deps, changed, signal);
+    const { applied, servedUntilMs } = await reconcileLabels(deps, changed, signal);
     if (!labelsMatch(NO_LABELS, applied)) await removeLabels(deps);
+    const sinceMs = Math.max(0, clock.monotonicMs() - servedUntilMs);
+    if (sinceMs < UNROUTING_MS) await clock.sleep(UNROUTING_MS - sinceMs);
   } finally {
     over.abort(new Error("the label is no longer kept"));
     unsubscribe();
@@ -97,17 +107,18 @@ function labelsMatch(labels: Labels, found: PodView["labels"] | undefined): bool
  * Patches this pod's labels whenever they don't match the member's role and the master's readiness,
  * or the cluster's label is wrong, until `signal` aborts. Backs off if another client keeps
  * changing them. Returns the labels that it set last, or undefined if it can't know what the pod
- * has.
+ * has. Also returns when it last removed the serving label, or Infinity if that is still set.
  */
 async function reconcileLabels(
   deps: RoleLabelDeps,
   changed: Notify,
   signal: AbortSignal,
-): Promise<Labels | undefined> {
+): Promise<{ readonly applied: Labels | undefined; readonly servedUntilMs: number }> {
   const { roles, pod, watch, clock } = deps;
   // The labels of our last patch. Undefined at first, because an earlier run may have left any.
   let applied: Labels | undefined;
   let appliedMs = -Infinity;
+  let servedUntilMs = -Infinity;
   let since = changed.count;
   let conflictMs = WATCH_LAG_MS;
   // The pod as seen before the last patch. A newer view may predate the patch too, but not for
@@ -136,7 +147,9 @@ async function reconcileLabels(
       await setLabels(deps, wanted, signal);
       applied = wanted;
       appliedMs = clock.monotonicMs();
-      if (wanted[SERVING_LABEL] !== null) deps.onServing();
+      const isServing = wanted[SERVING_LABEL] !== null;
+      servedUntilMs = isServing ? Infinity : Math.min(servedUntilMs, appliedMs);
+      if (isServing) deps.onServing();
     } else if (showsOtherLabels) {
       await sleepOrNotified(clock, conflictMs - sinceMs, { notify: changed, since }, signal);
     } else if (role === "Primary" && wanted[SERVING_LABEL] === null) {
@@ -160,7 +173,7 @@ async function reconcileLabels(
     stalledMs: Infinity,
   };
   await runTask(task, deps, signal);
-  return applied;
+  return { applied, servedUntilMs };
 }
 
 /**
