@@ -158,6 +158,13 @@ describe("leave", () => {
     });
     await expectNamedOutage("leave --yes", "Deleting");
 
+    // The deletion of the namespace takes the record first.
+    const { server } = fixture;
+    const record = await server.kubectl(["get", `configmap/${name}-adoption`, "-o=json"]);
+    await server.kubectl(["delete", `configmap/${name}-adoption`]);
+    expect((await user.start("leave", "--yes").result).err).toContain("remove its finalizer");
+    await server.kubectl(["create", "-f", "-"], record);
+
     const last = user.start("leave", "--yes");
     await fixture.until("the resource is gone", () => fixture.isGone("mmc"));
     last.signal("SIGINT");

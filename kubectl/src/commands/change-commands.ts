@@ -118,16 +118,27 @@ async function waitForSwitchover(
     await clock.sleep(POLL_MS);
   }
 
+  throw await timeoutFailure(api, name, { target, timeout }, shown);
+}
+
+/** Builds the error for a switchover that is not complete in time. `shown` is its last progress. */
+async function timeoutFailure(
+  api: KubeApi,
+  name: string,
+  { target, timeout }: { readonly target: string; readonly timeout: number },
+  shown: string,
+): Promise<Failure> {
   const { status } = await findCluster(api, name);
   if (status?.primary === target) {
-    throw new Failure(
-      `${target} is primary, but doesn't serve after ${timeout} s. ${findCondition(status, "Ready")?.message ?? ""}`,
+    const why = findCondition(status, "Ready")?.message ?? "";
+    return new Failure(
+      `${target} is primary, but doesn't serve after ${timeout} s. ${why}`,
       `See: kubectl metamaster status ${name} ${api.flags}`,
     );
   }
 
   const lastProgress = shown === "" ? "The operator has not reacted." : shown;
-  throw new Failure(
+  return new Failure(
     `${target} is not primary after ${timeout} s. ${lastProgress}`,
     `The request stays in spec.switchover. To withdraw it: kubectl ${api.flags} patch mmc ${name} --type=merge -p '{"spec":{"switchover":null}}'`,
   );

@@ -89,7 +89,7 @@ export async function leaveCommand(
   const objects = new Objects(await context.api());
   const found = await findParts(objects, name);
   const hasStarted = await hasMemberStarted(objects, found);
-  const record = hasStarted ? currentRecord(found, options) : undefined;
+  const record = hasStarted ? currentRecord(found, options, objects.api.flags) : undefined;
   if (options.yes !== true) {
     const plan = record === undefined ? cancelPlan(name) : leavePlan(record, options);
     context.printResult({ plan }, () => `${plan}\nNothing was changed. To go ahead, add --yes.`);
@@ -162,6 +162,7 @@ function isSameResource(record: AdoptionRecord, resource: MetaMasterCluster | un
 function currentRecord(
   { name, resource, record, set }: Found,
   options: LeaveOptions,
+  flags: string,
 ): AdoptionRecord {
   if (options.oldVolumes === true && record?.original?.isCopy !== true) {
     throw new Failure(
@@ -182,8 +183,8 @@ function currentRecord(
     throw new Failure(
       `The operator has not reported which image the sidecar of ${name} has.`,
       resource.metadata.finalizers?.includes(LEAVE_FINALIZER) === true
-        ? `The record of an earlier \`leave\` is gone, for example because the namespace is being deleted. To let the resource go, remove its finalizer ${LEAVE_FINALIZER}: kubectl edit mmc ${name} ${objects.api.flags}`
-        : `See: kubectl metamaster status ${name} ${objects.api.flags}`,
+        ? `The record of an earlier \`leave\` is gone, for example because the namespace is being deleted. To let the resource go, remove its finalizer ${LEAVE_FINALIZER}: kubectl edit mmc ${name} ${flags}`
+        : `See: kubectl metamaster status ${name} ${flags}`,
     );
   }
   // An interrupted run has set the replicas to 0. After a failure, the earlier number is restored.
