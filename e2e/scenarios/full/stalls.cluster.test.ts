@@ -96,17 +96,21 @@ scenario("a standby takes over if only the primary can't reach the bucket", asyn
   await forgetReplacement("NoBucket");
 });
 
-scenario("a standby takes over from a frozen master without a health check", async () => {
-  const name = await meta.primary();
-  const freeze = async (): Promise<void> => {
-    // Only after its first minute is a master known to have served.
-    await sleep(CUT_MS);
-    await signalProcesses(cluster, name, "SIGSTOP", "master");
-    await meta.untilOtherPrimary(name);
-  };
-  await whileServing(meta, "master frozen", freeze, GOAL);
-  await forgetReplacement("NotAccepting");
-});
+scenario(
+  "a frozen master is restarted in place, by the default health check of OnReply",
+  async () => {
+    const name = await meta.primary();
+    const freeze = async (client: ServiceClient): Promise<void> => {
+      // Only after its first minute is a master known to have served.
+      await sleep(CUT_MS);
+      await signalProcesses(cluster, name, "SIGSTOP", "master");
+      await client.untilAcknowledged();
+    };
+    await whileServing(meta, "master frozen", freeze, GOAL);
+    expect(await meta.untilStable(2)).toBe(name);
+    expect(await meta.get()).not.toHaveProperty("status.replacement");
+  },
+);
 
 scenario("the primary stays if the standby or the operator has no pod network", async () => {
   const { name, node } = await meta.primaryAndNode();
