@@ -5,6 +5,7 @@ import { isEvicted } from "../cluster/eviction.ts";
 import { KubectlPlugin } from "../cluster/kubectl-plugin.ts";
 import { SCENARIO_MS_MAX } from "../cluster/scenario.ts";
 import type { StoreServer } from "../servers/server.ts";
+import { ALL_TESTS } from "../tools/all-tests.ts";
 import { eventually } from "../tools/wait.ts";
 import { backupSpec, outputOf, untilRun } from "./backups/backup-runs.ts";
 import { drainScenarios } from "./drains.ts";
@@ -29,10 +30,13 @@ const scenario = setUpTestBed(3, async (testBed) => {
 describe("with probes on the master's container,", () =>
   heldProcessScenarios(scenario, () => ({ cluster, store })));
 
-describe("in a drain,", () => drainScenarios(scenario, () => ({ cluster, store })));
+// These have only slow scenarios, and Jest refuses a hook in a block without tests.
+if (ALL_TESTS) {
+  describe("in a drain,", () => drainScenarios(scenario, () => ({ cluster, store })));
 
-describe("after a change of a Secret,", () =>
-  passwordScenarios(scenario, () => ({ cluster, store })));
+  describe("after a change of a Secret,", () =>
+    passwordScenarios(scenario, () => ({ cluster, store })));
+}
 
 describe("with default settings,", () => {
   beforeAll(async () => {
