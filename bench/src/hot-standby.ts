@@ -1,140 +1,155 @@
-import { mkdtempSync } from "node:fs";
+/** Measures failovers of `examples/hot-standby`, with a store that is as far away as S3. */
+import { randomBytes } from "node:crypto";
+import { existsSync, readdirSync } from "node:fs";
 import { Agent } from "node:http";
 import { join } from "node:path";
-import { buildStandbyReads } from "../../e2e/rocksdb/build-program.ts";
-import { rocksdbTools } from "../../e2e/rocksdb/rocksdb-tools.ts";
-import { until } from "../../e2e/tools/wait.ts";
-import { BenchMember, metamaster } from "./bench-member.ts";
-import { isAcknowledged, loadWhile, type WriteRequest } from "./http-load.ts";
-import { timed, type Row } from "./rows.ts";
+import { setTimeout as sleep } from "node:timers/promises";
+import { put } from "../../e2e/cli/key-value.ts";
+import type { BucketConfig } from "../../sidecar/src/bucket/open.ts";
+import type { BenchMember } from "./bench-member.ts";
+import { HotCluster } from "./hot-cluster.ts";
+import { isAcknowledged, loadWhile } from "./http-load.ts";
+import { median, timed, type Row } from "./rows.ts";
+
+const LOSS_MARGIN_MS = 1000;
+const ROLLOUT_PAUSE_MS = 3000;
+const LOST_MS_MAX = 100;
+const LARGE_ROW_BYTES = 64_000;
+/** The small rows before the checkpoint, and the pause after each of them. */
+const SMALL_ROWS = 300;
+const PACE_MS = 4;
 
 export interface HotStandbySizes {
-  readonly loadSeconds: number;
+  /** How long the master takes to start cold. */
+  readonly restoreSeconds: number;
   readonly detectionMs: number;
+  readonly losses: number;
 }
 
-const LOSS_MARGIN_MS = 1500;
-const ROLLOUT_PAUSE_MS = 3000;
+/** Measures the write downtime of a rollout, and of lost machines. */
+export function hotStandby(
+  root: string,
+  bucket: BucketConfig,
+  sizes: HotStandbySizes,
+): Promise<Row[]> {
+  const { restoreSeconds, detectionMs, losses } = sizes;
+  const row = (what: string, samples: number[], bound: string, boundMs: number): Row => ({
+    what,
+    against: `a cold start of ${restoreSeconds} s`,
+    measured: `${samples.map((ms) => (ms / 1000).toFixed(2)).join(", ")} s`,
+    bound,
+    holds: Math.max(...samples) <= boundMs,
+    figures: { samples, ...sizes },
+  });
+  const flags = [`--restore-seconds=${restoreSeconds}`, "--checkpoint-entries=5000"];
 
-/** Three members with `examples/standby-reads`, which needs `loadSeconds` to load its rows. */
-export async function hotStandby(root: string, sizes: HotStandbySizes): Promise<Row[]> {
-  const cluster = await HotCluster.create(root, sizes);
-  try {
-    for (const member of cluster.members) cluster.start(member);
-    await cluster.untilServes();
-    const { pauseMs } = await loadWhile(cluster.servers, 1, cluster.next, () => cluster.rollOut());
-    const lossMs = await cluster.losePrimary();
-    const row = (what: string, ms: number, bound: string, boundMs: number): Row => ({
-      what,
-      against: `a load of ${sizes.loadSeconds} s`,
-      measured: `${(ms / 1000).toFixed(2)} s`,
-      bound,
-      holds: ms <= boundMs,
-      figures: { ms, ...sizes },
-    });
+  return HotCluster.during(root, bucket, { flags, detectionMs }, async (cluster) => {
+    const servers = cluster.members.map(({ masterUrl }) => masterUrl);
+    const { pauseMs } = await loadWhile(servers, 1, cluster.next, () => cluster.rollOut());
+
+    const lossesMs: number[] = [];
+    while (lossesMs.length < losses) {
+      const primary = await cluster.settledPrimary();
+      await loadWhile([primary.masterUrl], 1, cluster.next, async () => {
+        await sleep(1000);
+        lossesMs.push(await timed(() => cluster.lose(primary)));
+      });
+      await primary.kill();
+      cluster.start(primary);
+    }
+
     return [
-      row("longest pause in a rollout of hot standbys", pauseMs, "<= 3 s", ROLLOUT_PAUSE_MS),
+      row("longest pause in a rollout of hot standbys", [pauseMs], "<= 3 s", ROLLOUT_PAUSE_MS),
       row(
         "a lost machine until the first write on a hot standby",
-        lossMs,
-        `<= detection (${sizes.detectionMs / 1000} s) + 1.5 s`,
-        sizes.detectionMs + LOSS_MARGIN_MS,
+        lossesMs,
+        `<= detection (${detectionMs / 1000} s) + 1 s`,
+        detectionMs + LOSS_MARGIN_MS,
       ),
     ];
-  } finally {
-    await Promise.all(cluster.members.map((member) => member.kill()));
-  }
+  });
 }
 
-class HotCluster {
-  readonly members: readonly BenchMember[];
-  readonly servers: readonly string[];
-  readonly #program: string;
-  readonly #loadSeconds: number;
-  #rows = 0;
+export interface CheckpointSizes {
+  /** The size of the master's checkpoint. */
+  readonly bytes: number;
+  /** The speed of the primary's link to the store. */
+  readonly bytesPerSecond: number;
+  readonly losses: number;
+}
 
-  static async create(root: string, sizes: HotStandbySizes): Promise<HotCluster> {
-    const found = rocksdbTools();
-    if ("missing" in found) throw new Error(found.missing);
-    const program = await buildStandbyReads(found.tools);
-    const folder = mkdtempSync(join(root, "hot-"));
-    const bucket = { url: `file://${mkdtempSync(join(root, "hot-bucket-"))}` };
-    const members: BenchMember[] = [];
-    for (const name of ["one", "two", "three"]) {
-      const settings = [
-        "gate: RoleAware",
-        `failover: { detection: ${sizes.detectionMs}ms, restartGrace: 0s }`,
-        `peer: { address: "127.0.0.1:0", node: ${name} }`,
-      ];
-      members.push(await BenchMember.create(name, folder, bucket, settings));
+/**
+ * Measures which writes are lost with a machine, halfway through the upload of the master's
+ * checkpoint. The master replies without a barrier. Each loss has a cluster of its own.
+ */
+export async function lossInCheckpoint(
+  root: string,
+  createBucket: () => Promise<BucketConfig>,
+  sizes: CheckpointSizes,
+): Promise<Row[]> {
+  const largeRows = Math.ceil(sizes.bytes / LARGE_ROW_BYTES);
+  const flags = ["--no-barrier", `--checkpoint-entries=${largeRows + SMALL_ROWS}`];
+  const uploadMs = (sizes.bytes / sizes.bytesPerSecond) * 1000;
+
+  const loseOnce = async (cluster: HotCluster): Promise<number> => {
+    const first = await cluster.settledPrimary();
+    for (let row = 0; row < largeRows; row++) {
+      const value = randomBytes(LARGE_ROW_BYTES * 0.75).toString("base64");
+      await put(first.masterUrl, `large${row}`, value);
+      // Otherwise the standbys would fall far behind.
+      if (row % 100 === 0) await first.barrier();
     }
-    return new HotCluster(members, program, sizes.loadSeconds);
-  }
+    await first.checkpoint();
 
-  private constructor(members: readonly BenchMember[], program: string, loadSeconds: number) {
-    this.members = members;
-    this.servers = members.map(({ masterUrl }) => masterUrl);
-    this.#program = program;
-    this.#loadSeconds = loadSeconds;
-  }
+    const primary = await cluster.settledPrimary();
+    for (const link of cluster.links.values()) link.bytesPerSecond = sizes.bytesPerSecond;
+    const acknowledgedAt = await writeIntoCheckpoint(primary, uploadMs / 2);
+    return await lostMs(await cluster.lose(primary), acknowledgedAt);
+  };
 
-  readonly next = (): WriteRequest => ({ method: "PUT", path: `/kv/${this.#rows++}`, body: "x" });
-
-  start(member: BenchMember): void {
-    const { database, directory, masterUrl } = member;
-    const args = [database, join(directory, "secondary"), new URL(masterUrl).port];
-    member.start(this.#program, ...args, `${this.#loadSeconds}`);
+  const samples: number[] = [];
+  while (samples.length < sizes.losses) {
+    const options = { flags, detectionMs: 3000 };
+    samples.push(await HotCluster.during(root, await createBucket(), options, loseOnce));
   }
+  return [
+    {
+      what: "`Async` writes that are lost with a machine during the master's checkpoint",
+      against: `${sizes.bytes / 1e6} MB, whose upload takes ${(uploadMs / 1000).toFixed(1)} s`,
+      measured: `${samples.map((ms) => ms.toFixed(0)).join(", ")} ms`,
+      bound: `median <= ${LOST_MS_MAX} ms`,
+      holds: median(samples) <= LOST_MS_MAX,
+      figures: { samples, ...sizes },
+    },
+  ];
+}
 
-  /** The first primary loads too. */
-  async untilServes(): Promise<void> {
-    await this.settledPrimary();
-    await this.#untilWrite(this.servers);
-  }
+/**
+ * Writes small rows until the master's checkpoint is `ms` old. Returns when each row was
+ * acknowledged.
+ */
+async function writeIntoCheckpoint(primary: BenchMember, ms: number): Promise<number[]> {
+  const checkpoints = join(primary.directory, "data/checkpoints");
+  const hasCheckpoint = (): boolean =>
+    existsSync(checkpoints) && readdirSync(checkpoints).some((name) => !name.endsWith(".tmp"));
 
-  /** Freezes it, so that no connection is reset. Returns the ms until another member serves. */
-  async losePrimary(): Promise<number> {
-    const lost = await this.settledPrimary();
-    lost.signalAll("SIGSTOP");
-    return await timed(() =>
-      this.#untilWrite(this.servers.filter((url) => url !== lost.masterUrl)),
-    );
+  const acknowledgedAt: number[] = [];
+  let endMs = Infinity;
+  while (performance.now() < endMs) {
+    await sleep(PACE_MS);
+    await put(primary.masterUrl, `small${acknowledgedAt.length}`, "x");
+    acknowledgedAt.push(performance.now());
+    if (endMs === Infinity && hasCheckpoint()) endMs = performance.now() + ms;
   }
+  return acknowledgedAt;
+}
 
-  /** As the operator does it: the standbys first, and the primary after a switchover. */
-  async rollOut(): Promise<void> {
-    const primary = await this.settledPrimary();
-    for (const member of [...this.members.filter((each) => each !== primary), primary]) {
-      if (member === primary) {
-        await metamaster(["switchover", "--config", member.config], member.directory);
-      }
-      await member.stop();
-      this.start(member);
-      await this.settledPrimary();
-    }
-  }
-
-  /** Waits until both standbys have loaded, and one of them is the successor. */
-  settledPrimary(): Promise<BenchMember> {
-    return this.#until("a primary has two hot standbys", async () => {
-      const statuses = await Promise.all(this.members.map((member) => member.status()));
-      const hot = statuses.filter((status) => status?.canTakeOver === true);
-      const index = statuses.findIndex((status) => status?.role === "Primary");
-      const hasSuccessor = statuses[index]?.successor?.member !== undefined;
-      return hot.length === 2 && hasSuccessor ? this.members[index] : undefined;
-    });
-  }
-
-  /** One request at a time: the example has one thread, and would fall behind. */
-  async #untilWrite(servers: readonly string[]): Promise<void> {
-    const agent = new Agent();
-    await this.#until("a write is acknowledged", async () => {
-      for (const url of servers) if (await isAcknowledged(agent, url, this.next())) return true;
-      return false;
-    });
-  }
-
-  #until<T>(what: string, probe: () => Promise<T | undefined | false>): Promise<T> {
-    return until(what, probe, { timeoutMs: 120_000 + 2000 * this.#loadSeconds });
-  }
+/** Returns the time from the last row that `primary` has to the last that was acknowledged. */
+async function lostMs(primary: BenchMember, acknowledgedAt: readonly number[]): Promise<number> {
+  const agent = new Agent();
+  const has = (row: number): Promise<boolean> =>
+    isAcknowledged(agent, primary.masterUrl, { method: "GET", path: `/kv/small${row}`, body: "" });
+  let last = acknowledgedAt.length - 1;
+  while (last > 0 && !(await has(last))) last--;
+  return (acknowledgedAt.at(-1) ?? 0) - (acknowledgedAt[last] ?? 0);
 }

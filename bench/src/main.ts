@@ -25,7 +25,7 @@ import { DISTANT_MS, nearAndDistant } from "./distant-store.ts";
 import { durability } from "./durability.ts";
 import { failover } from "./failover.ts";
 import { history } from "./history.ts";
-import { hotStandby } from "./hot-standby.ts";
+import { hotStandby, lossInCheckpoint } from "./hot-standby.ts";
 import { journal } from "./journal.ts";
 import { largeManifest, manyTables } from "./large-manifest.ts";
 import { operatorMemory } from "./operator-memory.ts";
@@ -227,11 +227,24 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   collection: () =>
     withMinio((createBucket) => collection(createBucket, values.quick ? 100 : 12_000)),
   hot: () =>
-    hotStandby(
-      root,
-      values.quick
-        ? { loadSeconds: 0.5, detectionMs: 1500 }
-        : { loadSeconds: 60, detectionMs: 5000 },
+    withMinio(async (createBucket) =>
+      hotStandby(
+        root,
+        await createBucket(),
+        values.quick
+          ? { restoreSeconds: 1, detectionMs: 1500, losses: 1 }
+          : { restoreSeconds: 60, detectionMs: 5000, losses: 3 },
+      ),
+    ),
+  hotCheckpoint: () =>
+    withMinio((createBucket) =>
+      lossInCheckpoint(
+        root,
+        createBucket,
+        values.quick
+          ? { bytes: 8e6, bytesPerSecond: 8e6, losses: 1 }
+          : { bytes: 128e6, bytesPerSecond: 32e6, losses: 3 },
+      ),
     ),
   restore: () =>
     withMinio(async (createBucket) =>

@@ -156,7 +156,7 @@ test("the guide to reads on standbys shows the tested example", () => {
   const shown = fencesOf("docs/guides/reads-on-standbys.md").find(
     ({ language }) => language === "cpp",
   );
-  const example = textOf("examples/standby-reads/main.cc").replaceAll(/^ {2}/gm, "");
+  const example = textOf("examples/standby-reads/replicated.h").replaceAll(/^ {2}/gm, "");
   expect(example).toContain(shown?.text.trim());
 });
 

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { closeSync, openSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { put } from "../cli/key-value.ts";
+import { put, tryPut } from "../cli/key-value.ts";
 import type { MemberOptions, MemberProcess } from "../cli/member-process.ts";
 import type { TestCluster } from "../cli/test-cluster.ts";
 import { WatchdogContainer } from "../cli/watchdog-container.ts";
@@ -12,33 +12,54 @@ import { until } from "../tools/wait.ts";
 
 const RESTART_MS = 100;
 
-/** A member with `gate: RoleAware` whose master is the program in examples/standby-reads. */
+/** A C++ example that follows its role. It takes a directory, a scratch directory and a port. */
+export interface RoleAwareExample {
+  readonly program: string;
+  /** The example's first argument, relative to the data directory. */
+  readonly directory: string;
+  /** The settings that it needs, as YAML. */
+  readonly settings: string;
+}
+
+/** Describes examples/standby-reads, compiled to `program`. */
+export function standbyReads(program: string): RoleAwareExample {
+  return { program, directory: "meta", settings: "gate: RoleAware" };
+}
+
+/** Describes examples/hot-standby, compiled to `program`. */
+export function hotStandby(program: string): RoleAwareExample {
+  return { program, directory: ".", settings: "gate: RoleAware\nexclude: [state]" };
+}
+
+/** A member whose master is one of the examples that follow their role. */
 export class RoleAwareMember {
   readonly member: MemberProcess;
   /** The master's URL. */
   readonly url: string;
+  /** The flags for the master's next start, such as `--restore-seconds=600`. */
+  flags: readonly string[] = [];
   readonly #cluster: TestCluster;
   readonly #plainCommand: readonly [string, ...string[]];
   readonly #sidecar: string;
-  /** From the master's next start on it keeps its rows in memory, and loads them for so long. */
-  loadSeconds: number | undefined;
   #container: ChildProcess | undefined;
 
+  /** `options.more` is added to the example's settings. */
   static async create(
     cluster: TestCluster,
-    program: string,
+    example: RoleAwareExample,
     name: string,
-    store?: MemberOptions["store"],
+    options: Partial<MemberOptions> = {},
   ): Promise<RoleAwareMember> {
     // A container's environment can't change, so the sidecar keeps its port when it restarts.
     const address = `127.0.0.1:${await freePort()}`;
-    const member = cluster.member(name, { store, address, lease: "3s", more: "gate: RoleAware" });
-    return new RoleAwareMember(cluster, program, member, address, await freePort());
+    const more = `${options.more ?? ""}\n${example.settings}`;
+    const member = cluster.member(name, { lease: "3s", ...options, address, more });
+    return new RoleAwareMember(cluster, example, member, address, await freePort());
   }
 
   private constructor(
     cluster: TestCluster,
-    program: string,
+    { program, directory }: RoleAwareExample,
     member: MemberProcess,
     sidecar: string,
     port: number,
@@ -47,15 +68,13 @@ export class RoleAwareMember {
     this.member = member;
     this.#sidecar = sidecar;
     this.url = `http://127.0.0.1:${port}`;
-    const { database, directory } = this.member;
-    this.#plainCommand = [program, database, join(directory, "secondary"), String(port)];
+    const scratch = join(member.directory, "secondary");
+    this.#plainCommand = [program, join(member.data, directory), scratch, String(port)];
   }
 
-  get #command(): readonly [string, ...string[]] {
-    return [
-      ...this.#plainCommand,
-      ...(this.loadSeconds === undefined ? [] : [`${this.loadSeconds}`]),
-    ];
+  /** The master's command line. */
+  get command(): readonly [string, ...string[]] {
+    return [...this.#plainCommand, ...this.flags];
   }
 
   /** Undefined: it can take over. */
@@ -72,7 +91,7 @@ export class RoleAwareMember {
 
   /** `metamaster run` decides when the master runs. */
   run(): void {
-    this.member.start(...this.#command);
+    this.member.start(...this.command);
   }
 
   /** As in a pod, the master runs in every role, and restarts whenever it ends. */
@@ -114,11 +133,15 @@ export class RoleAwareMember {
     );
   }
 
-  /** Waits until the master has opened its database for writing. */
+  /** Waits until the master accepts a write. */
   async untilPrimary(): Promise<void> {
-    await until(`${this.member.name} is primary`, () => this.post("flush"), {
+    await until(`${this.member.name} is primary`, () => this.acceptsWrite(), {
       details: () => this.member.output,
     });
+  }
+
+  async acceptsWrite(): Promise<boolean> {
+    return (await tryPut(this.url, "probe", "")) === 200;
   }
 
   write(key: string, value: string): Promise<void> {
@@ -135,7 +158,7 @@ export class RoleAwareMember {
   async #keepRunning(signal: AbortSignal): Promise<void> {
     const env = { ...process.env, METAMASTER_URL: `http://${this.#sidecar}` };
     while (!signal.aborted) {
-      const [program, ...args] = this.#command;
+      const [program, ...args] = this.command;
       const log = openSync(this.member.log, "a");
       this.#container = spawn(program, args, { stdio: ["ignore", log, log], env });
       closeSync(log);

@@ -15,7 +15,7 @@ import { StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { slowTest } from "../tools/slow-test.ts";
 import { until } from "../tools/wait.ts";
-import { RoleAwareMember } from "./role-aware-member.ts";
+import { RoleAwareMember, standbyReads } from "./role-aware-member.ts";
 
 const tools = await requireRocksdbTools("reads on standbys");
 
@@ -33,7 +33,7 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
   }, 600_000);
 
   const create = (name: string, store?: MemberOptions["store"]): Promise<RoleAwareMember> =>
-    RoleAwareMember.create(cluster, program, name, store);
+    RoleAwareMember.create(cluster, standbyReads(program), name, { store });
 
   async function primaryAndPod(): Promise<[RoleAwareMember, RoleAwareMember]> {
     const primary = await create("alpha");
@@ -126,44 +126,6 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
       await pod.untilReads("row", 503);
     },
   );
-
-  test("with rows in memory takes over only once it has loaded them", async () => {
-    const old = await create("alpha");
-    const pod = await create("beta");
-    old.loadSeconds = 0;
-    pod.loadSeconds = 0.5;
-    old.run();
-    await old.untilPrimary();
-    await old.write("loaded", "first");
-    pod.runAsPod();
-    await pod.untilIneligible(undefined);
-    await old.write("followed", "second");
-    expect(await old.post("flush")).toBe(true);
-    await old.write("loaded", "third");
-    await pod.untilReads("loaded", "third");
-
-    // A sidecar that restarts learns that the master has loaded.
-    await pod.member.stop();
-    pod.member.startSidecar();
-    await pod.untilIneligible(undefined);
-
-    // A load that outlasts the test shows if a master is started again.
-    old.loadSeconds = pod.loadSeconds = 600;
-    await old.write("last", "fourth");
-    await old.member.end();
-    await pod.untilPrimary();
-    const keys = ["loaded", "followed", "last"];
-    expect(await Promise.all(keys.map((key) => pod.read(key)))).toEqual([
-      "third",
-      "second",
-      "fourth",
-    ]);
-
-    old.run();
-    await old.untilIneligible("MasterLoading");
-    await old.untilReads("last", 503);
-    expect(await old.member.status()).toMatchObject({ canTakeOver: false, problems: [] });
-  });
 
   describeStore("versitygw", "of an old primary", () => {
     test("never shows a row that did not become durable, before or after the rewind", async () => {

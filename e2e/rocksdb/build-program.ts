@@ -2,7 +2,7 @@ import { execFile } from "node:child_process";
 import { createHash, randomUUID } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdir, readFile, readdir, rename } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import type { RocksdbTools } from "./rocksdb-tools.ts";
@@ -32,26 +32,44 @@ export function buildStandbyReads(tools: RocksdbTools): Promise<string> {
   return buildProgram(tools, join(root, "examples/standby-reads"), "standby-reads");
 }
 
-/** Compiles a C++ program if its sources have changed. Returns the path of the binary. */
+/** Returns the path of the compiled example `hot-standby`. */
+export function buildHotStandby(tools: RocksdbTools): Promise<string> {
+  const headers = join(root, "examples/standby-reads");
+  return buildProgram(tools, join(root, "examples/hot-standby"), "hot-standby", LIBRARIES, headers);
+}
+
+/**
+ * Compiles a C++ program if its sources have changed. Returns the path of the binary. `headers` is
+ * another folder from which the sources include files.
+ */
 export async function buildProgram(
   tools: RocksdbTools,
   sources: string,
   program: string,
   libraries: readonly string[] = LIBRARIES,
+  headers?: string,
 ): Promise<string> {
-  const names = (await readdir(sources)).filter((name) => /\.(cc|h)$/.test(name)).toSorted();
+  const files = await sourcesIn(sources);
+  const included = headers === undefined ? [] : await sourcesIn(headers);
   const hash = createHash("sha256").update(JSON.stringify([tools.compiler, FLAGS, libraries]));
-  for (const name of names) hash.update(name).update(await readFile(join(sources, name)));
+  for (const file of [...files, ...included]) {
+    hash.update(basename(file)).update(await readFile(file));
+  }
   const cache = join(root, ".cache", program);
   const binary = join(cache, `${program}-${hash.digest("hex").slice(0, 16)}`);
   if (existsSync(binary)) return binary;
   await mkdir(cache, { recursive: true });
   // Two runs of the tests have the same pids, each in its own namespace.
   const temporary = `${binary}.${randomUUID()}`;
-  const inputs = names.filter((name) => name.endsWith(".cc")).map((name) => join(sources, name));
+  const inputs = files.filter((file) => file.endsWith(".cc"));
   await run(tools.compiler, [...FLAGS, "-o", temporary, ...inputs, ...libraries], {
     timeout: COMPILE_MS_MAX,
   });
   await rename(temporary, binary);
   return binary;
+}
+
+async function sourcesIn(directory: string): Promise<string[]> {
+  const names = (await readdir(directory)).filter((name) => /\.(cc|h)$/.test(name));
+  return names.toSorted().map((name) => join(directory, name));
 }

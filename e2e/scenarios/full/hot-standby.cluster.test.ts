@@ -4,17 +4,17 @@ import { join } from "node:path";
 import { expect } from "@jest/globals";
 import { whileDisconnected, type Cluster } from "../../cluster/cluster.ts";
 import { addLibraries, busyboxRoot, writeImages } from "../../cluster/image.ts";
-import { buildStandbyReads } from "../../rocksdb/build-program.ts";
+import { buildHotStandby } from "../../rocksdb/build-program.ts";
 import { rocksdbTools } from "../../rocksdb/rocksdb-tools.ts";
 import { eventually } from "../../tools/wait.ts";
 import { installOperator, MASTER_PORT, MetaCluster } from "../meta-cluster.ts";
 import { whileServing } from "../service-client.ts";
 import { setUpTestBed } from "../test-bed.ts";
 
-// examples/standby-reads with its rows in memory. No pause should depend on the load.
+// The master is examples/hot-standby. No pause should depend on the load.
 const NODES = 3;
 const LOAD_SECONDS = 60;
-const HOT_IMAGE = "kube.local/standby-reads:e2e";
+const HOT_IMAGE = "kube.local/hot-standby:e2e";
 const ROLLOUT_MS_MAX = 10 * 60_000;
 const CALL_MS = 5000;
 
@@ -27,8 +27,15 @@ const scenario = setUpTestBed(NODES, async (testBed) => {
   await loadHotImage();
   meta = await MetaCluster.create(cluster, testBed.store, "meta", {
     masterImage: HOT_IMAGE,
-    master: { args: ["/data/meta", "/tmp/secondary", `0.0.0.0:${MASTER_PORT}`, `${LOAD_SECONDS}`] },
-    spec: { gate: "RoleAware", failover: { restartGrace: "0s" } },
+    master: {
+      args: [
+        "/data",
+        "/tmp/secondary",
+        `0.0.0.0:${MASTER_PORT}`,
+        `--restore-seconds=${LOAD_SECONDS}`,
+      ],
+    },
+    spec: { gate: "RoleAware", exclude: ["state"], failover: { restartGrace: "0s" } },
   });
   await meta.apply();
   await untilAllLoaded();
@@ -37,7 +44,7 @@ const scenario = setUpTestBed(NODES, async (testBed) => {
 async function loadHotImage(): Promise<void> {
   const found = rocksdbTools();
   if ("missing" in found) throw new Error(found.missing);
-  const program = await buildStandbyReads(found.tools);
+  const program = await buildHotStandby(found.tools);
   const folder = await mkdtemp(join(tmpdir(), "metamaster-images-"));
   try {
     const root = join(folder, "root");
@@ -62,7 +69,7 @@ async function untilAllLoaded(): Promise<void> {
   await meta.untilStable(NODES);
 }
 
-/** The example can't list its rows, and answers from its memory. */
+/** The example can't list its rows. */
 async function missingRows(_meta: MetaCluster, keys: Iterable<string>): Promise<string[]> {
   const { address } = await meta.primaryAndNode();
   const missing: string[] = [];
