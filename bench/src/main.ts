@@ -36,6 +36,7 @@ import { rejoin } from "./rejoin.ts";
 import { requests } from "./requests.ts";
 import { restore } from "./restore.ts";
 import { table, type Row, timed } from "./rows.ts";
+import { slowStore } from "./slow-store.ts";
 import { smallFiles } from "./small-files.ts";
 import { successor } from "./successor.ts";
 import { switchover } from "./switchover.ts";
@@ -203,6 +204,10 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
           ? { rounds: 1, roundMs: 300, losses: 1, outageMs: 500 }
           : { rounds: 5, roundMs: 1500, losses: 30, outageMs: 8000 },
       ),
+    ),
+  slowStore: () =>
+    withMinio(async (createBucket) =>
+      slowStore(root, await createBucket(), values.quick ? 1000 : 30_000),
     ),
   durability: () =>
     withMinio((createBucket) =>

@@ -21,7 +21,6 @@ using Clock = std::chrono::steady_clock;
 
 // A long replay is cut into steps, so that the master keeps asking for its role.
 constexpr std::chrono::seconds kReplayStep{1};
-constexpr int kUploadSeconds = 3600;
 
 class Master {
  public:
@@ -107,11 +106,21 @@ class Master {
 
   // Creates a checkpoint, and waits until it is durable. It runs in a thread of its own.
   Status Checkpoint(uint64_t index) const {
-    const Status status = state_.CreateCheckpoint(index);
+    const Status status = state_.StageCheckpoint(index);
     if (!status.ok()) return status;
-    if (!Barrier(flags_.sidecar, kUploadSeconds)) return Status::Aborted("The barrier failed");
+    // Writes would wait for the upload if the checkpoint got its final name sooner.
+    if (!WaitForUpload()) return Status::Aborted("The barrier failed");
+    state_.PublishCheckpoint(index);
     state_.RemoveCheckpointsBefore(index);
     return status;
+  }
+
+  // Returns true once the staged checkpoint is durable, however long that takes.
+  bool WaitForUpload() const {
+    for (;;) {
+      const int status = http::Call(flags_.sidecar, "POST /v1/barrier?staged=true", 60).status;
+      if (status != 504) return status == 200;
+    }
   }
 
   // Deletes the entries that the checkpoint contains, except the newest, which a standby may still

@@ -71,7 +71,7 @@ class State {
     uint64_t newest = 0;
     if (!fs::exists(checkpoints_)) return newest;
     for (const auto& entry : fs::directory_iterator(checkpoints_)) {
-      // RocksDB builds a checkpoint under a name that ends with ".tmp".
+      // An unfinished checkpoint has a name that ends with ".tmp".
       if (entry.path().has_extension()) continue;
       newest = std::max<uint64_t>(newest, std::atoll(entry.path().filename().c_str()));
     }
@@ -79,12 +79,18 @@ class State {
   }
 
   // Creates a checkpoint, whose tables are hard links. It may run beside `Get` and `Apply`.
-  Status CreateCheckpoint(uint64_t index) const {
+  // Its name ends with ".tmp", so the sidecar uploads it in the background.
+  Status StageCheckpoint(uint64_t index) const {
     fs::create_directories(checkpoints_);
     rocksdb::Checkpoint* created = nullptr;
     const Status status = rocksdb::Checkpoint::Create(db_.get(), &created);
     const std::unique_ptr<rocksdb::Checkpoint> checkpoint(created);
-    return status.ok() ? checkpoint->CreateCheckpoint(checkpoints_ / NameOf(index)) : status;
+    return status.ok() ? checkpoint->CreateCheckpoint(StagedPath(index)) : status;
+  }
+
+  // Gives a staged checkpoint its final name.
+  void PublishCheckpoint(uint64_t index) const {
+    fs::rename(StagedPath(index), checkpoints_ / NameOf(index));
   }
 
   void RemoveCheckpointsBefore(uint64_t index) const {
@@ -94,6 +100,8 @@ class State {
   }
 
  private:
+  fs::path StagedPath(uint64_t index) const { return checkpoints_ / (NameOf(index) + ".tmp"); }
+
   // Links the tables, which RocksDB never changes, and copies the other files.
   void CopyCheckpoint(uint64_t index) const {
     for (const auto& file : fs::directory_iterator(checkpoints_ / NameOf(index))) {

@@ -15,8 +15,8 @@ constexpr std::chrono::milliseconds kFollowInterval{100};
 constexpr int kRoleSeconds = 2;
 
 // Returns true once all previous writes are durable, and false if the barrier fails.
-inline bool Barrier(const std::string& sidecar, int seconds = 30) {
-  return http::Call(sidecar, "POST /v1/barrier", seconds).status == 200;
+inline bool Barrier(const std::string& sidecar) {
+  return http::Call(sidecar, "POST /v1/barrier", 30).status == 200;
 }
 
 // Logs a repeated error only once, because the master retries ten times per second.

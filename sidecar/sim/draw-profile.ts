@@ -59,6 +59,7 @@ export function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("compaction family").chance(0.01)) return "Compaction";
   if (random.stream("shared outage family").chance(0.03)) return "SharedOutage";
   if (random.stream("databases family").chance(0.02)) return "Databases";
+  if (random.stream("slow store family").chance(0.01)) return "SlowStore";
   return random.stream("clone family").chance(0.02) ? "Clone" : "Cluster";
 }
 

@@ -6,6 +6,7 @@ import type { FileSystemTiming } from "./environment/sim-file-system.ts";
 import type { PeerFaults } from "./environment/sim-peer-network.ts";
 import type { OutageCell } from "./outage/outage-table.ts";
 import type { SharedOutageCell } from "./outage/shared-outage-table.ts";
+import type { SlowStoreCell } from "./slow-store/slow-store-table.ts";
 import type { MasterProfile } from "./master/model-profile.ts";
 
 export const dataDirectory = "/data";
@@ -176,6 +177,7 @@ export const scenarios = [
   "SharedOutage",
   "Compaction",
   "Databases",
+  "SlowStore",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -194,6 +196,8 @@ export interface Profile {
   readonly sharedOutage?: SharedOutageCell;
   /** Only in scenario `Compaction`. */
   readonly compaction?: CompactionCell;
+  /** Only in scenario `SlowStore`. */
+  readonly slowStore?: SlowStoreCell;
   /** Only in scenario `Databases`. */
   readonly databases?: DatabasesCell;
   /** Only in scenario `ApiOutage`. */
@@ -233,7 +237,7 @@ export interface Profile {
   readonly listingDelayMsMax: number;
   readonly network: NetworkFaults;
   /** Of each machine's link to the bucket, in each direction. Undefined: unlimited. */
-  readonly linkBytesPerSecond?: number;
+  readonly linkBytesPerSecond?: number | undefined;
   readonly files: FileSystemTiming;
   readonly master: MasterProfile;
   readonly ship: {

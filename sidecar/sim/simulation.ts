@@ -35,6 +35,8 @@ import { SeededRandom } from "./environment/seeded-random.ts";
 import { Scheduler } from "./environment/scheduler.ts";
 import { withSuccessor } from "./successor/successor-profile.ts";
 import { runSuccessorScenario } from "./successor/successor-scenario.ts";
+import { runSlowStoreScenario, withSlowStoreCell } from "./slow-store/slow-store-scenario.ts";
+import { slowStoreCellOf } from "./slow-store/slow-store-table.ts";
 import { Trace } from "./trace.ts";
 import { checkStream } from "./checks/stream-checker.ts";
 import { Violation } from "./checks/violation.ts";
@@ -49,7 +51,7 @@ export interface SimulationOptions {
   readonly successor?: boolean | undefined;
   /** Overrides whether the seed has limited links and large compactions, if its scenario may. */
   readonly largeCompactions?: boolean | undefined;
-  /** Values that the cell of scenario `Compaction` or `SharedOutage` must have. */
+  /** Values that the cell of scenario `Compaction`, `SharedOutage` or `SlowStore` must have. */
   readonly cell?: readonly string[] | undefined;
   /** Overrides where the databases are. */
   readonly layout?: DatabaseLayout | undefined;
@@ -148,6 +150,8 @@ class SimulationRun implements ScenarioContext {
         compactionCellOf(seed, options.cell ?? bug.compaction),
         choice,
       );
+    } else if (chosen === "SlowStore") {
+      paired = withSlowStoreCell(plain, slowStoreCellOf(seed, options.cell), choice);
     } else if (chosen === "Databases") {
       paired = withDatabasesCell(plain, seed);
     } else if (successor ?? isDrawn) {
@@ -159,7 +163,8 @@ class SimulationRun implements ScenarioContext {
       paired = withLargeCompactions(paired, large);
     }
     const keepsElection =
-      bug === noBug || ["Successor", "Outage", "SharedOutage", "Compaction"].includes(chosen);
+      bug === noBug ||
+      ["Successor", "Outage", "SharedOutage", "Compaction", "SlowStore"].includes(chosen);
     const places = layout ?? (bug === noBug ? drawLayout(random.stream("places")) : "Apart");
     const profile: Profile = {
       ...paired,
@@ -202,6 +207,7 @@ class SimulationRun implements ScenarioContext {
     if (scenario === "Outage") return await runOutageScenario(this);
     if (scenario === "SharedOutage") return await runSharedOutageScenario(this);
     if (scenario === "Compaction") return await runCompactionScenario(this);
+    if (scenario === "SlowStore") return await runSlowStoreScenario(this);
     const cluster = this.addCluster("", "m");
     cluster.start();
     cluster.faults.start();

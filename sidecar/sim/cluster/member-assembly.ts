@@ -275,6 +275,9 @@ function withDiskChecks(deps: AssemblyDeps, follower: Follower): Follower {
     get downloads() {
       return follower.downloads;
     },
+    get advancedMs() {
+      return follower.advancedMs;
+    },
     get generation() {
       return follower.generation;
     },

@@ -26,7 +26,7 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
   const { ship, retention, leaseMs } = profile;
   const { snapshots, windowMs, graceMs, intervalMs } = retention;
   const type = profile.adoption === undefined ? "New" : "Adopt";
-  const passMs = profile.scenario === "Compaction" ? 3_600_000 : 2 * leaseMs;
+  const passMs = ["Compaction", "SlowStore"].includes(profile.scenario) ? 3_600_000 : 2 * leaseMs;
   return {
     cluster: "simulated",
     member: memberConfigOf(deps),
@@ -49,10 +49,9 @@ export function simulatedConfig(deps: Simulated): LayerConfig {
     },
     put: putConfigOf(profile),
     // That store stays slow. With 16 KiB in each round trip, a standby may never catch up.
-    fetch:
-      profile.scenario === "SlowClaim" || profile.scenario === "Compaction"
-        ? fetchDefaults
-        : { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
+    fetch: ["SlowClaim", "Compaction", "SlowStore"].includes(profile.scenario)
+      ? fetchDefaults
+      : { rangeBytes: 4096, parallelRanges: 4, parallelFiles: 2 },
     // That scenario counts the entries that a member reads.
     segmentSlots: profile.scenario === "Rejoin" ? SEGMENT_SLOTS : SIMULATED_SEGMENT_SLOTS,
     farSlots: 16,
@@ -87,7 +86,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             pieces: { bodyBytesMax: successor.tailBytes },
           },
   };
-  if (profile.compaction !== undefined || profile.sharedOutage !== undefined) return common;
+  if (["Compaction", "SharedOutage", "SlowStore"].includes(profile.scenario)) return common;
   if (profile.outage !== undefined) {
     const { durability: mode, health } = profile.outage;
     return {
@@ -117,7 +116,7 @@ function slowestOf({ linkBytesPerSecond }: Profile, unlimited: number): number {
 }
 
 function putConfigOf(profile: Profile): PutConfig {
-  if (["Hanging", "Outage", "SharedOutage", "Compaction"].includes(profile.scenario)) {
+  if (["Hanging", "Outage", "SharedOutage", "Compaction", "SlowStore"].includes(profile.scenario)) {
     return putDefaults;
   }
   return {
@@ -131,7 +130,9 @@ function putConfigOf(profile: Profile): PutConfig {
 /** Undefined: the run tests the deadlines of production. */
 export function retryPolicyOf(profile: Profile): RetryPolicy | undefined {
   const { scenario, leaseMs } = profile;
-  if (["Hanging", "SlowClaim", "Outage", "SharedOutage"].includes(scenario)) return undefined;
+  if (["Hanging", "SlowClaim", "Outage", "SharedOutage", "SlowStore"].includes(scenario)) {
+    return undefined;
+  }
   const minBytesPerSecond = slowestOf(profile, 1_000_000);
   if (scenario === "Compaction") {
     return {

@@ -61,7 +61,8 @@ function* rewrite(workload: Workload, inputs: number, outputs: number): Step {
   yield* compact(workload, inputs, outputs);
 }
 
-const rewriteAll = (workload: Workload): Step => rewrite(workload, Infinity, TABLES);
+/** Flushes the master's rows, and compacts them into `TABLES` new tables. */
+export const rewriteAll = (workload: Workload): Step => rewrite(workload, Infinity, TABLES);
 
 class CompactionRun {
   readonly cell: CompactionCell;

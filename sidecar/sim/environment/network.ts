@@ -45,6 +45,9 @@ export const noFaults: NetworkFaults = {
   deadlineMs: 2000,
 };
 
+/** Returns the milliseconds that the store adds to a request, or `SlowDown` if it refuses it. */
+export type SlowStore = (request: "write" | "read") => number | "SlowDown";
+
 /** The network route from a machine to a server. */
 export interface Route {
   faults: NetworkFaults;
@@ -55,6 +58,8 @@ export interface Route {
   state: "open" | "cut" | "mute" | "refused" | "denied";
   /** The state for puts alone. `full`: only those with a body are refused. */
   puts?: "refused" | "denied" | "full" | undefined;
+  /** If set, it decides for each request to the bucket how the store holds it up. */
+  slowStore?: SlowStore | undefined;
   /** Undefined: the bandwidth is unlimited. */
   link?: Link | undefined;
   /** If set, the next large upload is lost. It is called then, and removed. */
@@ -78,6 +83,8 @@ export interface NetworkCall<T> {
   readonly signal?: AbortSignal | undefined;
   /** Has the delay of a list call. */
   readonly slow?: boolean;
+  /** What a slow store does with this call. */
+  readonly holdUp?: ReturnType<SlowStore> | undefined;
   /**
    * The effect on the server. It happens even if the caller crashed or was frozen in the meantime.
    */
@@ -87,7 +94,7 @@ export interface NetworkCall<T> {
 /** Makes one call over an unreliable network. */
 export function callOver<T>(end: NetworkEnd, call: NetworkCall<T>): Promise<T> {
   const { process, random, route, scheduler } = end;
-  const { effect } = call;
+  const { effect, holdUp = 0 } = call;
   if (!process.beginOperation()) return never();
   if (call.signal?.aborted === true) return Promise.reject(call.signal.reason);
   const response = new Response<T>(end, call);
@@ -103,7 +110,12 @@ export function callOver<T>(end: NetworkEnd, call: NetworkCall<T>): Promise<T> {
     response.later(delayMs, () => response.fail(error));
     return response.promise;
   }
-  const arriveMs = outcome === "late" ? random.float() * faults.lateMsMax : delayMs;
+  if (holdUp === "SlowDown") {
+    const error = new MetaMasterError("BucketUnavailable", `${call.what}: 503 SlowDown.`);
+    response.later(delayMs, () => response.fail(error));
+    return response.promise;
+  }
+  const arriveMs = holdUp + (outcome === "late" ? random.float() * faults.lateMsMax : delayMs);
   const returnMs = random.chance(0.3) ? random.float() * faults.delayMsMax : 0;
   scheduler.after(arriveMs, () => {
     if (outcome === "duplicated") effect().catch(() => undefined);

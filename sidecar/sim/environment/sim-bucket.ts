@@ -166,6 +166,7 @@ export class SimulatedBucket implements Bucket {
         await clock.sleep(turn.ms, signal);
         left -= turn.bytes;
         onProgress();
+        call.onReceived?.(turn.bytes);
       }
     };
     const ms = call.deadlineMs ?? transferMs(transferDefaults, bytes);
@@ -190,6 +191,7 @@ export class SimulatedBucket implements Bucket {
       signal,
       deadlineMs,
       slow,
+      holdUp: this.#deps.route.slowStore?.(what.startsWith("put") ? "write" : "read"),
       effect: () => effect(view),
     });
   }

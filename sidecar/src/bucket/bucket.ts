@@ -54,6 +54,8 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /** The time limit for the whole call, in milliseconds. */
   readonly deadlineMs?: number | undefined;
+  /** A `put` that fits into one part doesn't queue behind other uploads. The caller limits these. */
+  readonly isUrgent?: boolean | undefined;
   /**
    * Called before the request is sent again while the first one still runs. The first one may then
    * read the body even after the call has settled.

@@ -7,6 +7,8 @@ interface FileUpload {
   readonly size: number;
   /** Called with the offset up to which the upload has read the file. A retry starts over. */
   readonly onRead?: (end: number) => void;
+  /** Called with the size of each part before it is read and sent. The part waits for the result. */
+  readonly beforePart?: (bytes: number) => Promise<void>;
 }
 
 /**
@@ -15,11 +17,12 @@ interface FileUpload {
  */
 export async function putFile(
   { fs, bucket }: { readonly fs: FileSystem; readonly bucket: Pick<Bucket, "put"> },
-  { key, path, size, onRead }: FileUpload,
+  { key, path, size, onRead, beforePart }: FileUpload,
   signal: AbortSignal,
 ): Promise<void> {
   const file = await fs.open(path, "read");
   const read: ByteSource["read"] = async (offset, length, buffer) => {
+    await beforePart?.(length);
     const bytes = buffer?.subarray(0, length) ?? new Uint8Array(length);
     const got = await file.read(bytes, offset);
     onRead?.(offset + got);

@@ -295,6 +295,15 @@ export class Member {
   }
 
   /**
+   * Waits until the tables of the staged checkpoints that the last barrier has seen are uploaded.
+   * Rejects with `NotPrimary` on any other member, or with the reason if the term ends first.
+   */
+  async waitForStaged(signal: AbortSignal): Promise<void> {
+    const term = this.#writingTerm();
+    await term.shipper.waitForStaged(AbortSignal.any([signal, term.signal]));
+  }
+
+  /**
    * Makes a checkpoint, and returns its position in the log. Rejects with `NotPrimary` on any other
    * member, or with the reason if the term ends first.
    */

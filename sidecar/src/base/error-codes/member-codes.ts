@@ -91,9 +91,8 @@ export const memberErrorCodes = {
   LogUnread: {
     kind: "transient",
     meaning:
-      "The standby has not completed a read of the log for a while, so it would be slow to take over.",
-    remedy:
-      "If it is not downloading large tables, check its disk and its connection to the bucket.",
+      "The standby has made no progress in the log for a while, so it would be slow to take over.",
+    remedy: "Check its disk and its connection to the bucket.",
   },
   MasterFailed: {
     kind: "invalid",

@@ -89,7 +89,10 @@ test("parts of an upload are freed at once, except those that a failed request m
   expect(buffers.map(({ length }) => length)).toEqual([0, partBytes, 0]);
 });
 
-test("a small put doesn't wait for the parts of a large one", async () => {
+test.each([
+  { what: "a small put", bytes: 9, isUrgent: false },
+  { what: "an urgent put", bytes: 300_000, isUrgent: true },
+])("$what doesn't wait for the parts of a large one", async ({ bytes, isUrgent }) => {
   const sending = Promise.withResolvers<void>();
   const part = Promise.withResolvers<string>();
   const api: Partial<MultipartApi> = {
@@ -99,13 +102,16 @@ test("a small put doesn't wait for the parts of a large one", async () => {
     putObject: async () => undefined,
   };
   const inParts = new CloudBucket(
-    { ...transferDefaults, url: "s3://bucket/", prefix: "", partBytes: 1000, parallelParts: 1 },
+    { ...transferDefaults, url: "s3://bucket/", prefix: "", partBytes: 400_000, parallelParts: 1 },
     { clock: new SystemClock(), random: new SystemRandom(), onRetry: () => undefined },
     multipartStore(api as MultipartApi),
   );
-  const large = inParts.put("tables/a", bytesSource(new Uint8Array(2000)), {});
+  const large = inParts.put("tables/a", bytesSource(new Uint8Array(800_000)), {});
   await sending.promise;
-  const small = inParts.put("members/a", bytesSource(new Uint8Array(9)), { deadlineMs: 2000 });
+  const small = inParts.put("members/a", bytesSource(new Uint8Array(bytes)), {
+    deadlineMs: 2000,
+    isUrgent,
+  });
   await expect(small).resolves.toBeUndefined();
   part.resolve("etag");
   await large;

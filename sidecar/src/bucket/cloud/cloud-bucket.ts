@@ -136,7 +136,8 @@ export class CloudBucket implements Bucket {
         free();
       };
       // A small object, such as a member's status, must not wait behind the parts of tables.
-      return source.size <= SLICE_BYTES ? send() : this.#parts.use(signal, send);
+      const isUrgent = source.size <= SLICE_BYTES || call.isUrgent === true;
+      return isUrgent ? send() : this.#parts.use(signal, send);
     });
   }
 

@@ -40,7 +40,8 @@ export interface CandidateFacts {
   /** Set while this member backs off after a failure of its master. See `FailedTerms`. */
   readonly pause: Error | undefined;
   /**
-   * The time since the last successful poll of the log finished. One failed poll changes nothing.
+   * The time since this standby last made progress in the log: it finished a poll, read an entry,
+   * or downloaded bytes for one. One failed poll changes nothing.
    */
   readonly unreadMs: number;
   readonly leaseMs: number;

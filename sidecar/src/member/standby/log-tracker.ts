@@ -27,6 +27,8 @@ export interface LogTracker {
   readonly generation: number | undefined;
   /** The progress of the downloads. Undefined if the disk applies no entries. */
   readonly downloads?: Downloads;
+  /** When a poll last made progress (see `Follower`). Undefined if the disk applies no entries. */
+  readonly advancedMs?: number;
   /** Reads new entries and returns them in order. The list is empty if the log has not grown. */
   poll(signal: AbortSignal): Promise<readonly ReadEntry[]>;
   /** Saves what was applied, so that the next start need not apply it again. */
@@ -79,6 +81,11 @@ export class FollowingTracker implements LogTracker {
   /** Returns the progress of the follower's downloads. */
   get downloads(): Downloads {
     return this.#follower.downloads;
+  }
+
+  /** Returns the monotonic time at which a poll last made progress. */
+  get advancedMs(): number {
+    return this.#follower.advancedMs;
   }
 
   /** Reads new entries, applies them to the disk, and returns them in order. */

@@ -105,7 +105,7 @@ export class Standby {
   /** Collects the current facts that decide whether this standby could take over. */
   get facts(): CandidateFacts {
     const { config, deps, replication, terms, undos, memory, disk } = this.#deps;
-    const { reconciled, image, stale } = this.tracker;
+    const { reconciled, image, stale, advancedMs = -Infinity } = this.tracker;
     const nowMs = deps.clock.monotonicMs();
     return {
       reconciled,
@@ -119,7 +119,7 @@ export class Standby {
       hasJoined: this.#hasJoined && !stale,
       electionError: deps.election.ineligibleReason ?? this.#electionError,
       pause: terms.failed.pauseError(nowMs) ?? this.#pauseForUndo(),
-      unreadMs: nowMs - this.#readMs,
+      unreadMs: nowMs - Math.max(this.#readMs, advancedMs),
       leaseMs: config.leaseMs,
     };
   }

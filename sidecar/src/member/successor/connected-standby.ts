@@ -26,6 +26,10 @@ export class ConnectedStandby {
    * these numbers.
    */
   downloads = { slot: -1, receivedBytes: 0, changedMs: -Infinity };
+  /** A slot that the fastest standby had at `sinceMs`, and that this one has to reach. */
+  #goal = { slot: -1, sinceMs: -Infinity };
+  /** For how long this standby has lacked entries or tables that another standby has. */
+  behindMs = 0;
   /** Why the connection was closed, or undefined while it is open. */
   closedReason: string | undefined;
 
@@ -56,6 +60,13 @@ export class ConnectedStandby {
    */
   get unansweredSinceMs(): number {
     return Math.min(this.silentSinceMs, this.#pieces[0]?.sentMs ?? Infinity);
+  }
+
+  /** Updates `behindMs`. `newestSlot` is the highest `downloads.slot` of all standbys. */
+  compareProgress(newestSlot: number): void {
+    const nowMs = this.#clock.monotonicMs();
+    if (this.downloads.slot >= this.#goal.slot) this.#goal = { slot: newestSlot, sinceMs: nowMs };
+    this.behindMs = nowMs - this.#goal.sinceMs;
   }
 
   /** Sends a ping and remembers when, unless the connection is closed or the standby has left. */

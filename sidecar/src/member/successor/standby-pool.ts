@@ -99,7 +99,9 @@ export class StandbyPool {
       this.#readUntilMs = nowMs - lastMs < 2 * intervalMs ? nowMs : lastMs;
       lastMs = nowMs;
 
+      const newestSlot = Math.max(...this.standbys.map(({ downloads }) => downloads.slot));
       for (const standby of this.#standbys) {
+        standby.compareProgress(newestSlot);
         if (this.#readUntilMs - standby.silentSinceMs > 2 * detectionMs) {
           standby.close("it doesn't answer");
         }

@@ -17,6 +17,8 @@ const ANSWER_OF_DETECTION = 1 / 5;
  * The longest pause before a dropped standby is named again, as a multiple of `failover.detection`.
  */
 const PAUSE_MAX = 20;
+/** A standby that is further behind another one would be slow to take over. */
+const BEHIND_MS_MAX = 10_000;
 
 export interface SuccessionDeps extends Omit<StandbyPoolDeps, "onChange"> {
   /** The cluster's UID. */
@@ -265,7 +267,7 @@ export class Succession {
     const best = this.#bestStandby();
     if (best === undefined || this.#rankOf(best) <= this.#rankOf(standby)) return undefined;
     return {
-      reason: `${best.hello.member} is a better successor, because of its tail or its location`,
+      reason: `${best.hello.member} is a better successor, because of its tail, its location or its progress in the log`,
       isFailure: false,
     };
   }
@@ -305,10 +307,12 @@ export class Succession {
 
   /**
    * Scores a standby as a successor, where higher is better. Usable tails count most, then the
-   * distance from the primary.
+   * distance from the primary, and then whether it keeps up with the other standbys.
    */
   #rankOf(standby: ConnectedStandby): number {
-    return (this.#tailsWith(standby) === undefined ? 0 : 3) + this.#distanceTo(standby);
+    const tails = this.#tailsWith(standby) === undefined ? 0 : 6;
+    const progress = standby.behindMs > BEHIND_MS_MAX ? 0 : 1;
+    return tails + 2 * this.#distanceTo(standby) + progress;
   }
 
   /** Returns 0 if the standby is on this machine, 2 if it is in another zone, and otherwise 1. */

@@ -28,18 +28,23 @@ export class StandbyDownloads {
   readonly #deps: StandbyDownloadsDeps;
   /** The time waited so far. An aborted wait carries over, because a checkpoint may start again. */
   #waitedMs = 0;
-  isWaiting = false;
+  #waits = 0;
 
   constructor(stalledMs: number, deps: StandbyDownloadsDeps) {
     this.#stalledMs = stalledMs;
     this.#deps = deps;
   }
 
+  /** Whether a call of `until` is running. */
+  get isWaiting(): boolean {
+    return this.#waits > 0;
+  }
+
   /**
    * Waits until each standby has downloaded the tables up to `slot`, or has made no progress for
    * `stalledMs`. If members don't connect to each other, it waits until the time `expectedMs`
    * (monotonic) instead. The total wait is limited, and standbys that are still behind are logged.
-   * Rejects with the signal's reason. Calls must not overlap.
+   * Rejects with the signal's reason. Calls that overlap share the limit.
    */
   readonly until: UntilDownloaded = async ({ slot, expectedMs }, signal) => {
     const { clock, logger, standbys } = this.#deps;
@@ -51,14 +56,14 @@ export class StandbyDownloads {
     const isDownloading = (): boolean =>
       standbys === undefined ? clock.monotonicMs() < expectedMs : behind().some(advances);
 
-    this.isWaiting = true;
+    this.#waits++;
     try {
       while (isDownloading() && this.#waitedMs < WAIT_MAX * this.#stalledMs) {
         await clock.sleep(POLL_MS, signal);
         this.#waitedMs += POLL_MS;
       }
     } finally {
-      this.isWaiting = false;
+      this.#waits--;
     }
 
     this.#waitedMs = 0;

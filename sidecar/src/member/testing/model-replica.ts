@@ -69,6 +69,7 @@ export class ModelFollower implements Follower {
   readonly #disk: ModelDisk;
   readonly #reader: LogReader;
   readonly generation = 0;
+  readonly advancedMs = -Infinity;
   saves = 0;
 
   constructor(disk: ModelDisk, reader: LogReader) {
@@ -215,6 +216,10 @@ export class ModelShipper implements Shipper {
     this.checkpoints.push(reason);
     await this.#ship(signal, true);
     return this.writer.position;
+  }
+
+  async waitForStaged(): Promise<void> {
+    // The model has no extra files.
   }
 
   async catchUp(signal: AbortSignal): Promise<void> {

@@ -72,14 +72,19 @@ export class DiskImage {
   #hasDisplaced = false;
   #unsavedBytes = 0;
 
-  constructor(replica: ReplicaDeps, files: ReadonlyMap<ImagePath, ImageFile>) {
+  /** `onReceived` is called whenever a download has received bytes. */
+  constructor(
+    replica: ReplicaDeps,
+    files: ReadonlyMap<ImagePath, ImageFile>,
+    onReceived?: () => void,
+  ) {
     const { fs, layout, folders } = replica;
     this.#replica = replica;
     this.directories = new Directories(fs, [layout.layout.dataDirectory, folders.root]);
     this.access = new FileAccess(fs, replica.logger);
     this.staging = new Staging(fs, folders, this.access);
     this.appends = new AppendFiles(fs, this.directories, this.staging, this.access);
-    this.fetcher = new TableFetcher(replica, replica.fetch);
+    this.fetcher = new TableFetcher({ ...replica, onReceived }, replica.fetch);
     this.own = new OwnFiles(replica, localFilesOf(layout, { files }));
     for (const [path, file] of files) {
       if (file.kind === "table") this.#addTable(layout.toLocal(path), file.sha256);

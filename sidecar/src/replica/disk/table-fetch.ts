@@ -50,6 +50,8 @@ export interface FetchDeps {
   readonly bucket: Bucket;
   readonly folders: LocalFolders;
   readonly logger: Logger;
+  /** Called whenever a download has received bytes. */
+  readonly onReceived?: (() => void) | undefined;
 }
 
 const REREAD_BYTES = MIB;
@@ -297,7 +299,6 @@ export class TableFetcher {
         hash.update(bytes);
         await written;
         offset += bytes.length;
-        this.receivedBytes += bytes.length;
         onBytes(bytes.length);
         freeMemory(bytes);
         await ahead.shift();
@@ -312,6 +313,11 @@ export class TableFetcher {
         );
       }
     }
+  }
+
+  #countReceived(bytes: number): void {
+    this.receivedBytes += bytes;
+    this.#deps.onReceived?.();
   }
 
   /**
@@ -336,9 +342,7 @@ export class TableFetcher {
         maxBytes: requested,
         range: { offset, length: requested },
         // Count bytes as they arrive, because on a slow link all parallel ranges finish late.
-        onReceived: (count) => {
-          this.receivedBytes += count;
-        },
+        onReceived: (count) => this.#countReceived(count),
       });
       if (bytes === undefined) throw tableMissing(wanted);
       if (bytes.length !== length) {
@@ -347,6 +351,7 @@ export class TableFetcher {
           bytes.length > length ? "it is too long" : `it ends at ${offset + bytes.length}`,
         );
       }
+      this.#countReceived(bytes.length);
       return bytes;
     } catch (error) {
       this.#pool.release();

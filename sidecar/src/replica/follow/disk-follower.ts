@@ -63,6 +63,7 @@ function manifestsChangedBy({ entry }: EffectiveEntry): ImagePath[] {
  * does no harm.
  */
 export class DiskFollower implements Follower, VerifiedDisk {
+  advancedMs = -Infinity;
   readonly #deps: FollowerDeps;
   readonly #stream: EntryStream;
   readonly #builder: ImageBuilder;
@@ -89,6 +90,8 @@ export class DiskFollower implements Follower, VerifiedDisk {
   /** The last slot of the log when a poll last reached its end. Undefined before the first time. */
   #endSlot: number | undefined;
   #manifestChanges = 0;
+  /** Whether a poll is applying an entry, and so waits for that entry's downloads. */
+  #isApplying = false;
   /** Why this follower can't be used any more. */
   #broken: unknown;
 
@@ -97,7 +100,9 @@ export class DiskFollower implements Follower, VerifiedDisk {
     this.#deps = deps;
     this.#stream = new EntryStream(replica.reader, replica.clock, image.position);
     this.#builder = new ImageBuilder(replica, image);
-    this.#disk = new DiskImage(replica, image.files);
+    this.#disk = new DiskImage(replica, image.files, () => {
+      if (this.#isApplying) this.advancedMs = replica.clock.monotonicMs();
+    });
     this.#prefetcher = new Prefetcher(replica, this.#disk.fetcher, this.#builder.image);
     this.#identities = new Map(deps.identities);
     this.#image = image;
@@ -275,7 +280,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
       await this.#save();
       throw error;
     }
-    await this.#applyPending(signal);
+    await this.#whileApplying(() => this.#applyPending(signal));
 
     let bytes = 0;
     for (let count = 0; count < POLL_ENTRIES && bytes < POLL_BYTES; count++) {
@@ -283,10 +288,21 @@ export class DiskFollower implements Follower, VerifiedDisk {
       if (entry === undefined) return this.#handleEndOfLog();
       this.#unreported.push(entry);
       bytes += entry.size;
-      await this.#applyEntry(entry, signal);
+      this.advancedMs = this.#deps.replica.clock.monotonicMs();
+      await this.#whileApplying(() => this.#applyEntry(entry, signal));
       // The first new entry is often the only one, so stop after it. The caller polls until it gets
       // no entry, and the empty slot that follows would otherwise be read twice.
       if (entry.position.slot - 1 === this.#endSlot) return;
+    }
+  }
+
+  /** Runs `apply`, and counts the bytes that downloads receive in that time as progress. */
+  async #whileApplying(apply: () => Promise<void>): Promise<void> {
+    this.#isApplying = true;
+    try {
+      await apply();
+    } finally {
+      this.#isApplying = false;
     }
   }
 

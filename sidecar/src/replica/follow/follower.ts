@@ -29,6 +29,11 @@ export interface Follower {
   readonly generation: number | undefined;
   readonly downloads: Downloads;
   /**
+   * The monotonic time at which the follower last read an entry, or received bytes while an entry
+   * was waiting for a download. It shows progress during a long poll.
+   */
+  readonly advancedMs: number;
+  /**
    * Reads and applies a limited number of new entries. Returns them in order, including those of an
    * open group, or [] at the end of the log. If an entry was read but can't be applied, it is still
    * returned, and the next call tries to apply it again.

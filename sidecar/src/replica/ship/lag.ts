@@ -45,6 +45,11 @@ export class Lag {
     }
   }
 
+  /** The total of all bytes that have left the lag. */
+  get settledBytes(): number {
+    return this.#durable;
+  }
+
   /** The number of bytes that were seen on the disk and are not durable yet. */
   get bytes(): number {
     return this.#seen - this.#durable;

@@ -6,6 +6,8 @@ import { AppendQueue, type AppendQueueDeps } from "./append/append-queue.ts";
 import { EntryBatcher } from "./append/entry-batcher.ts";
 import type { ShipWalDeps } from "./append/ship-wal.ts";
 import { Checkpoints } from "./checkpoint/checkpoints.ts";
+import { ExtraTables } from "./checkpoint/extra-tables.ts";
+import { LogPriority } from "./log-priority.ts";
 import { NewTables } from "./checkpoint/new-tables.ts";
 import { RequiredCheckpoint } from "./checkpoint/required-checkpoint.ts";
 import { Snapshotter } from "./checkpoint/snapshotter.ts";
@@ -26,6 +28,7 @@ export interface ShipParts {
   readonly appendQueue: AppendQueue;
   readonly uploader: Uploader;
   readonly newTables: NewTables;
+  readonly extraTables: ExtraTables;
   readonly snapshotter: Snapshotter;
   readonly checkpoints: Checkpoints;
   readonly cuts: CutShipper;
@@ -59,6 +62,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     backlogBytesMax,
     master,
     partBytesMax: EntryBatcher.operationBytesMax(bodyBytesMax),
+    withoutStaged: (cut) => extraTables.withoutStaged(cut),
     requireCheckpoint: (cause) => required.require(cause),
     onSeen: (bytes) => lag.recordSeen(bytes, clock.monotonicMs()),
     onObsolete: (bytes) => lag.recordSettled(bytes),
@@ -76,8 +80,13 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     },
   };
 
-  const uploader = new Uploader({ ...config.transfer, backlogBytesMax }, { ...shared, signal });
-  const newTables = new NewTables(backlogBytesMax, { ...shared, uploader, databases });
+  const priority = new LogPriority(config, { clock, lag, appendQueue });
+  const uploader = new Uploader(
+    { ...config.transfer, backlogBytesMax },
+    { ...shared, priority, signal },
+  );
+  const extraTables: ExtraTables = new ExtraTables(layout, { ...shared, uploader });
+  const newTables = new NewTables(backlogBytesMax, { ...shared, uploader, extraTables, databases });
   const toLocal = (file: ImagePath): string | undefined => files.toLocal(file);
   const snapshotter = new Snapshotter(config, { ...deps, image: owner.image, toLocal });
   const { extraFiles } = files;
@@ -115,6 +124,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
     appendQueue,
     uploader,
     newTables,
+    extraTables,
     snapshotter,
     checkpoints,
     cuts,

@@ -102,6 +102,11 @@ export interface Shipper {
    */
   checkpoint(reason: CheckpointReason, signal: AbortSignal): Promise<Position>;
   /**
+   * Waits until the tables of the staged checkpoints that the last barrier has seen are uploaded.
+   * The next barrier then covers those checkpoints.
+   */
+  waitForStaged(signal: AbortSignal): Promise<void>;
+  /**
    * Makes all writes on the disk durable. Call it before the master first starts on a disk that is
    * ahead of the log.
    */

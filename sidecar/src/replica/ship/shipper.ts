@@ -70,6 +70,7 @@ export class PrimaryShipper implements Shipper {
   readonly #appendQueue: ShipParts["appendQueue"];
   readonly #uploader: ShipParts["uploader"];
   readonly #newTables: ShipParts["newTables"];
+  readonly #extraTables: ShipParts["extraTables"];
   readonly #snapshotter: ShipParts["snapshotter"];
   readonly #checkpoints: ShipParts["checkpoints"];
   readonly #barriers: SharedFlush<Shipped>;
@@ -140,6 +141,7 @@ export class PrimaryShipper implements Shipper {
       appendQueue: this.#appendQueue,
       uploader: this.#uploader,
       newTables: this.#newTables,
+      extraTables: this.#extraTables,
       snapshotter: this.#snapshotter,
       checkpoints: this.#checkpoints,
       cuts: this.#cuts,
@@ -301,6 +303,11 @@ export class PrimaryShipper implements Shipper {
     const served = this.#checkpoints.request(reason, signal);
     this.#pacer.wake();
     return (await served).value;
+  }
+
+  /** Waits until the tables of the staged checkpoints that the last barrier has seen are uploaded. */
+  waitForStaged(signal: AbortSignal): Promise<void> {
+    return this.#extraTables.waitForStaged(AbortSignal.any([signal, this.#life.signal]));
   }
 
   /**
@@ -560,7 +567,7 @@ export class PrimaryShipper implements Shipper {
     const walRetention = this.#walRetention.run(signal);
     walRetention.catch(() => undefined);
     const ended = new Scope(signal);
-    const newTables = this.#newTables.run(ended.signal);
+    const uploads = [this.#newTables, this.#extraTables].map((each) => each.run(ended.signal));
 
     try {
       while (!this.#isFinishing) {
@@ -572,7 +579,7 @@ export class PrimaryShipper implements Shipper {
     } finally {
       this.#pacer.stopWatching();
       ended.abort(new Error("the master has exited"));
-      await newTables;
+      await Promise.all(uploads);
     }
 
     this.#walRetention.stop();

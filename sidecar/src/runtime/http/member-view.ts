@@ -131,6 +131,7 @@ export class MemberView implements ServedMember {
    */
   readonly control = {
     barrier: unavailable,
+    waitForStaged: unavailable,
     checkpoint: unavailable,
     switchover: unavailable,
     undo: unavailable,

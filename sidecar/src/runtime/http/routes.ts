@@ -62,7 +62,12 @@ const RELEASE_SECONDS = 300;
 
 /** The endpoints of the HTTP API, by path (docs/reference/http.md). */
 export const routes: Readonly<Record<string, Route>> = {
-  "/v1/barrier": { method: "POST", needs: "SameMachine", parameters: TIMEOUT, handle: barrier },
+  "/v1/barrier": {
+    method: "POST",
+    needs: "SameMachine",
+    parameters: [...TIMEOUT, "staged"],
+    handle: barrier,
+  },
   "/v1/checkpoint": { method: "POST", needs: "Token", parameters: TIMEOUT, handle: checkpoint },
   "/v1/gate": { method: "GET", isProbe: true, parameters: ["waitSeconds"], handle: gate },
   "/v1/members": { method: "GET", needs: "SameMachine", parameters: [], handle: members },
@@ -103,11 +108,23 @@ export function json(status: number, body: object): Answer {
 
 /**
  * Handles `POST /v1/barrier`: waits until everything written so far is durable, and responds with
- * the log's position and the time waited.
+ * the log's position and the time waited. With `staged=true`, that includes the RocksDB checkpoints
+ * that are uploaded in the background.
  */
 async function barrier({ member, query, within }: RouteCall): Promise<Answer> {
   const seconds = secondsOf(query, "timeoutSeconds", BARRIER_SECONDS);
-  const { position, waitedMs } = await within(seconds, (signal) => member.control.barrier(signal));
+  const staged = query.get("staged") ?? "false";
+  if (staged !== "true" && staged !== "false") {
+    throw requestInvalid("`staged` must be true or false");
+  }
+
+  const { position, waitedMs } = await within(seconds, async (signal) => {
+    if (staged === "true") {
+      await member.control.barrier(signal);
+      await member.control.waitForStaged(signal);
+    }
+    return await member.control.barrier(signal);
+  });
   return json(200, { slot: position.slot, chain: position.chain, waitedMs });
 }
 

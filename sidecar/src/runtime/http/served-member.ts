@@ -30,7 +30,14 @@ export interface ServedMember {
   readonly refresh?: (signal: AbortSignal) => Promise<void>;
   readonly control: Pick<
     Member,
-    "barrier" | "checkpoint" | "switchover" | "undo" | "resume" | "planLoss" | "acceptLoss"
+    | "barrier"
+    | "waitForStaged"
+    | "checkpoint"
+    | "switchover"
+    | "undo"
+    | "resume"
+    | "planLoss"
+    | "acceptLoss"
   >;
   /**
    * Asks for these files to be compared with the log before all others. Only in the member's

@@ -24,6 +24,21 @@ describe("barrier", () => {
     });
   });
 
+  test("only staged=true waits for staged checkpoints, between two barriers", async () => {
+    const { member } = server;
+    member.barrierWork = async () => {
+      member.asked.push({ barrier: true });
+      return { position, waitedMs: 1 };
+    };
+    const statusOf = async (staged: string): Promise<number> =>
+      (await server.call(`/v1/barrier?staged=${staged}`, { method: "POST" })).status;
+
+    expect([await statusOf("yes"), await statusOf("false")]).toEqual([400, 200]);
+    expect(member.asked.splice(0)).toEqual([{ barrier: true }]);
+    expect(await statusOf("true")).toBe(200);
+    expect(member.asked).toEqual([{ barrier: true }, { staged: true }, { barrier: true }]);
+  });
+
   test("times are rounded to microseconds", async () => {
     server.member.barrierWork = () => Promise.resolve({ position, waitedMs: 3.1022000000230037 });
     expect((await server.call("/v1/barrier", { method: "POST" })).body["waitedMs"]).toBe(3.102);

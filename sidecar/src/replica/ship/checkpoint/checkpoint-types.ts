@@ -21,7 +21,7 @@ export type CheckpointReason =
   | "Stop";
 
 /** What standbys download before a checkpoint takes effect. */
-interface NamedUploads {
+export interface NamedUploads {
   /** The slot of the last `upload` entry that lists new objects. */
   readonly slot: number;
   /**

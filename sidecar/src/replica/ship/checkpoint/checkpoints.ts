@@ -7,7 +7,6 @@ import {
   type FlushOutcome,
   type Waiter,
 } from "../../../base/concurrency/shared-flush.ts";
-import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { errorWithContext, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/logger.ts";
 import type { Problems } from "../../../base/problems.ts";
@@ -403,10 +402,8 @@ export class Checkpoints {
 
       // Wait for the standbys now. Once the checkpoint is in the log, they can't take over without
       // its tables.
-      const { entries, progress } = this.#deps.uploader;
-      const slot = await untilAborted(entries.waitUntilWritten(), signal);
-      const uploads = { slot, expectedMs: progress.downloadedMs };
-      if (slot >= 0) await this.#deps.untilDownloaded?.(uploads, signal);
+      const uploads = await this.#deps.uploader.announcedUploads(signal);
+      if (uploads.slot >= 0) await this.#deps.untilDownloaded?.(uploads, signal);
       onEnd("uploaded");
     } catch (error) {
       onEnd({ error });

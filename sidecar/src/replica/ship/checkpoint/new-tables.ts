@@ -12,6 +12,7 @@ import { hasFooter } from "../../disk/table-damage.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 import type { UploadStatus } from "./checkpoint-types.ts";
+import type { ExtraTables } from "./extra-tables.ts";
 import type { Uploader } from "./uploader.ts";
 
 const CHECK_MS = 200;
@@ -24,6 +25,7 @@ export interface NewTablesDeps {
   readonly listings: Listings;
   readonly shipped: ShippedImage;
   readonly uploader: Uploader;
+  readonly extraTables: Pick<ExtraTables, "expected" | "stagedBytes">;
   readonly databases: () => readonly ShippedDatabase[];
 }
 
@@ -81,7 +83,8 @@ export class NewTables {
     const { running, progress } = this.#deps.uploader;
     const plannedBytes = running === undefined ? 0 : running.totalBytes - running.doneBytes;
     // A checkpoint that WAL waits for may have tables that no check has seen.
-    const tableLagBytes = Math.max(plannedBytes, this.#lagBytes);
+    const tableLagBytes =
+      Math.max(plannedBytes, this.#lagBytes) + this.#deps.extraTables.stagedBytes;
     const isFirst = this.#deps.shipped.files.size === 0 && plannedBytes > 0;
     return {
       tableLagBytes,
@@ -139,9 +142,9 @@ export class NewTables {
    * written.
    */
   async #scan(signal: AbortSignal): Promise<void> {
-    const { listings, databases, uploader } = this.#deps;
+    const { listings, databases, uploader, extraTables } = this.#deps;
     const present = databases().filter(({ isGone, replaced }) => !isGone && !replaced);
-    const seen: unknown[] = [];
+    const seen: unknown[] = [extraTables.expected.length];
     for (const { location, manifest, manifestCommits } of present) {
       seen.push(await listings.list(location.path), manifest.wholeEnd, manifestCommits);
     }
@@ -157,7 +160,7 @@ export class NewTables {
     this.#shipped = found.shipped;
 
     const needed = [...this.#tables.values()].filter(({ state }) => state !== "Obsolete");
-    uploader.keepOnly(needed.map(({ stat }) => stat));
+    uploader.keepOnly([...needed.map(({ stat }) => stat), ...extraTables.expected]);
     this.#seen = seen;
   }
 

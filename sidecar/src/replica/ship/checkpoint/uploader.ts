@@ -13,7 +13,7 @@ import type { Digest, ImagePath, Operation, StoredPart } from "../../../log/form
 import type { ImageState } from "../../../log/format/image-state.ts";
 import { identityOf, FileDigests } from "../../disk/file-digests.ts";
 import { AwaitedFiles } from "./awaited-files.ts";
-import type { TransferDeps } from "./checkpoint-types.ts";
+import type { NamedUploads, TransferDeps } from "./checkpoint-types.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 import { TableKeys, type StoredFile } from "./table-keys.ts";
 import { UploadEntries } from "./upload-entries.ts";
@@ -51,6 +51,8 @@ export interface UploaderDeps extends TransferDeps {
   readonly image: ImageState;
   readonly identities: Identities;
   readonly shipped: ShippedImage;
+  /** Decides when so many bytes of a table may be sent. */
+  readonly priority: { waitForTurn(bytes: number, signal: AbortSignal): Promise<void> };
   /** Aborts when the epoch ends. */
   readonly signal: AbortSignal;
 }
@@ -76,7 +78,7 @@ export class Uploader {
   lost = new Set<string>();
   /** Keys that no entry will ever refer to. They stay here until a trim lists them for deletion. */
   readonly abandoned = new Set<string>();
-  readonly #deps: TransferDeps;
+  readonly #deps: UploaderDeps;
   readonly #digests: FileDigests;
   /** The tables that this disk had at the claim, by `identityKey`. */
   readonly #atClaim: ReadonlyMap<string, Digest>;
@@ -112,7 +114,7 @@ export class Uploader {
     this.#digests = new FileDigests(deps.fs);
     this.#shipped = deps.shipped;
     this.parallel = parallel;
-    this.entries = new UploadEntries(deps.writer, backlogBytesMax, deps.signal);
+    this.entries = new UploadEntries(deps, backlogBytesMax);
     this.progress = new UploadProgress(deps.clock);
     this.awaited = new AwaitedFiles(deps.clock);
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
@@ -191,6 +193,12 @@ export class Uploader {
     this.#discard([...this.#twins.splice(0), ...[...this.#fresh.values()].filter(isUnused)]);
   }
 
+  /** Waits until the log has announced the uploads so far, and returns what standbys download. */
+  async announcedUploads(signal: AbortSignal): Promise<NamedUploads> {
+    const slot = await untilAborted(this.entries.waitUntilWritten(), signal);
+    return { slot, expectedMs: this.progress.downloadedMs };
+  }
+
   /** Removes the keys from `abandoned` that the trims among `operations` list for deletion. */
   forgetTrimmed(operations: readonly Operation[]): void {
     for (const operation of operations) {
@@ -253,7 +261,7 @@ export class Uploader {
     return this.#store(content, bytes.length, signal, async (key) => {
       await this.#retry(content, signal, () =>
         // Copy the bytes, because a request that was given up may still read them.
-        this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal }),
+        this.#deps.bucket.put(key, bytesSource(bytes.slice()), { signal, isUrgent: true }),
       );
       if (!this.lost.has(key)) this.#freshChunks.add(content.sha256);
     });
@@ -278,10 +286,12 @@ export class Uploader {
         : await this.#digests.digestOf(path, stat, signal);
 
     await this.#verifyInherited(upload, sha256, signal);
+    const beforePart = (bytes: number): Promise<void> =>
+      this.#deps.priority.waitForTurn(bytes, signal);
     return await this.#store({ ...upload, sha256 }, size, signal, async (key) => {
       await this.#retry(upload, signal, () =>
         this.progress.measure(sha256, (onRead) =>
-          putFile(this.#deps, { key, path, size, onRead }, signal),
+          putFile(this.#deps, { key, path, size, onRead, beforePart }, signal),
         ),
       );
       // If the file has changed, the object may differ from the digest.

@@ -45,6 +45,8 @@ export interface MasterFilesConfig {
 
 export interface MasterFilesDeps extends Omit<DatabaseSetDeps, "keepsDatabase"> {
   readonly identities: Identities;
+  /** Returns a cut without the files that are uploaded in the background first. */
+  readonly withoutStaged: (cut: Cut) => Cut;
 }
 
 /**
@@ -209,7 +211,7 @@ export class MasterFiles {
    */
   async takeCut(signal: AbortSignal): Promise<Cut> {
     await this.#databases.forgetRemoved();
-    const cut = await this.#takeShippableCut(signal);
+    const cut = this.#deps.withoutStaged(await this.#takeShippableCut(signal));
     this.extraFiles.recordCut(cut.extraFiles);
     this.#deps.listings.keepOnly(this.directories());
     await this.#databases.follow(cut, signal);

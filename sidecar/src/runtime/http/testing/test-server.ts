@@ -41,6 +41,10 @@ class StubMember implements ServedMember {
     return this.barrierWork(signal);
   }
 
+  async waitForStaged(): Promise<void> {
+    this.asked.push({ staged: true });
+  }
+
   checkpoint(): Promise<Position> {
     return Promise.resolve(position);
   }

@@ -1,0 +1,83 @@
+/**
+ * The rule: a slow store costs time only where the store is needed. While the link can carry the
+ * log, the primary keeps its master and its successor, and the log goes before all other transfers.
+ * Scenario `SlowStore` runs one cell for each seed.
+ */
+const dimensions = {
+  store: [
+    /** Each PUT request takes a second. */
+    "SlowPuts",
+    /** Each other request takes a second. */
+    "SlowReads",
+    /** Each request takes a second. */
+    "SlowRequests",
+    /** Each machine has a narrow link of its own. */
+    "NarrowLinks",
+    /** All machines share one narrow link. */
+    "SharedLink",
+    /** Only the successor has a narrow link. */
+    "SuccessorsLink",
+    /** The store refuses the requests above a rate, as S3 does with 503 and GCS with 429. */
+    "Throttled",
+  ],
+  load: [
+    "Idle",
+    /** The primary uploads the tables of a large compaction, and the standbys download them. */
+    "Compaction",
+    /** A backup copies all tables from the bucket to another prefix, on the primary's machine. */
+    "Backup",
+    /** The third member restores the database onto an empty disk. */
+    "Restore",
+    /** The standbys download the tables of a large extra file, and can't follow the log meanwhile. */
+    "Download",
+  ],
+  waitFor: ["Bucket", "Standby"],
+  election: ["Log", "Lease"],
+} as const;
+
+export type SlowStoreCell = {
+  readonly [Name in keyof typeof dimensions]: (typeof dimensions)[Name][number];
+};
+
+export const slowStoreCells: readonly SlowStoreCell[] = dimensions.election.flatMap((election) =>
+  dimensions.waitFor.flatMap((waitFor) =>
+    dimensions.load.flatMap((load) =>
+      dimensions.store.map((store) => ({ store, load, waitFor, election })),
+    ),
+  ),
+);
+
+/** Returns one of the cells that have all of `values`. Consecutive seeds get them all. */
+export function slowStoreCellOf(seed: number, values: readonly string[] = []): SlowStoreCell {
+  const cells = slowStoreCells.filter((cell) =>
+    values.every((value) => Object.values<string>(cell).includes(value)),
+  );
+  const cell = cells[seed % cells.length];
+  if (cell === undefined) {
+    throw new Error(`no cell has ${values.join(" and ")}; see slow-store-table.ts`);
+  }
+  return cell;
+}
+
+/** Returns whether the successor falls behind the other standby, which must then replace it. */
+export function replacesSuccessor({ store, load }: SlowStoreCell): boolean {
+  return store === "SuccessorsLink" && (load === "Compaction" || load === "Download");
+}
+
+/** The time that a slow store adds to a request. */
+export const SLOW_REQUEST_MS = 1000;
+/** What any request may take, with its turns on a narrow link or its retries. */
+const USUAL_REQUEST_MS = 200;
+
+/**
+ * Returns how far the log may fall behind in a cell. A write may wait for three PUT requests: those
+ * of earlier writes, of one entry without writes, and its own. With tails, it may also wait for
+ * `wal.maxDelay` and a second batch of earlier writes. If a request was repeated, the primary must
+ * also read the slot.
+ */
+export function lagLimitMs({ store, waitFor }: SlowStoreCell): number {
+  const putMs = store === "SlowPuts" || store === "SlowRequests" ? SLOW_REQUEST_MS : 0;
+  const readMs = store === "SlowReads" || store === "SlowRequests" ? SLOW_REQUEST_MS : 0;
+  const requestMs = putMs + USUAL_REQUEST_MS;
+  return 3 * requestMs + readMs + (waitFor === "Standby" ? 500 + requestMs : 0);
+}

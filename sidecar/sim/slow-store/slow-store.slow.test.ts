@@ -1,0 +1,16 @@
+import { test } from "@jest/globals";
+import { simulate } from "../simulation.ts";
+import { slowStoreCells } from "./slow-store-table.ts";
+
+const cells = slowStoreCells.map((cell, seed) => ({ ...cell, seed }));
+/** Every ninth cell covers each value of the table. Ordinary seeds draw the others, too. */
+const chosen = cells.filter(({ seed }) => seed % 9 === 4);
+
+test.each(chosen)(
+  "the master and the successor stay, and the log keeps up ($store, $load, $waitFor, $election)",
+  async ({ seed }) => {
+    const { violation, recent } = await simulate({ seed, scenario: "SlowStore" });
+    if (violation !== undefined) throw new Error(recent.join("\n"), { cause: violation });
+  },
+  120_000,
+);
