@@ -53,11 +53,13 @@ class Master {
     std::string value;
     const std::string key = path.substr(4);
     const Status status = is_write ? Append(key + " " + body) : state_.Get(key, &value);
-    if (journal_.IsWritable() && flags_.barrier && !Barrier(flags_.sidecar)) {
-      return {503, "The barrier failed. A write may or may not be durable.\n"};
-    }
     if (status.ok()) return {200, value};
     return {status.IsNotFound() ? 404 : 500, status.ToString() + "\n"};
+  }
+
+  // Returns whether the replies so far may be sent. On the primary, it waits for a barrier.
+  bool Confirm() const {
+    return !journal_.IsWritable() || !flags_.barrier || Barrier(flags_.sidecar);
   }
 
  private:
@@ -150,8 +152,9 @@ int main(int count, char** arguments) {
   const Flags flags = ParseFlags(count, arguments);
   Master master(flags);
   http::Server server(flags.listen);
+  const auto serve = [&](const auto& request) { return master.Serve(request); };
   for (;;) {
     master.Step();
-    server.ServeFor(kFollowInterval, [&](const auto& request) { return master.Serve(request); });
+    server.ServeFor(kFollowInterval, serve, [&] { return master.Confirm(); });
   }
 }

@@ -7,6 +7,7 @@
 
 #include <chrono>
 #include <cstring>
+#include <map>
 #include <sstream>
 #include <string>
 
@@ -91,27 +92,47 @@ class Server {
     }
   }
 
-  // Answers one request after the other until `time` has passed.
-  template <typename Handler>
-  void ServeFor(std::chrono::milliseconds time, Handler handle) {
+  // Answers requests until `time` has passed. It calls `handle` for each waiting request, and then
+  // `confirm` once, so that they share a barrier. If that returns false, all of them fail.
+  template <typename Handler, typename Confirm>
+  void ServeFor(std::chrono::milliseconds time, Handler handle, Confirm confirm) {
     using namespace std::chrono;
     const auto end = steady_clock::now() + time;
-    pollfd waiting{listener_, POLLIN, 0};
-    while (time.count() > 0 && poll(&waiting, 1, time.count()) > 0) {
-      const int connection = accept(listener_, nullptr, nullptr);
-      Request request;
-      std::string head;
-      if (Receive(connection, 1, head, request.body)) {
-        std::istringstream(head) >> request.method >> request.path;
-        const Response response = handle(request);
+    while (time.count() > 0 && HasWaiting(time)) {
+      std::map<int, Response> responses;
+      do {
+        const int connection = accept(listener_, nullptr, nullptr);
+        responses[connection] = Respond(connection, handle);
+      } while (responses.size() < kBatchMax && steady_clock::now() < end && HasWaiting({}));
+
+      const bool confirmed = confirm();
+      for (auto& [connection, response] : responses) {
+        if (!confirmed) response = {503, "A write may or may not be durable.\n"};
         Send(connection, "HTTP/1.1 " + std::to_string(response.status) + " ", response.body);
+        close(connection);
       }
-      close(connection);
       time = duration_cast<milliseconds>(end - steady_clock::now());
     }
   }
 
  private:
+  static constexpr size_t kBatchMax = 256;
+
+  // Waits up to `time` for a connection, and returns whether there is one.
+  bool HasWaiting(std::chrono::milliseconds time) const {
+    pollfd waiting{listener_, POLLIN, 0};
+    return poll(&waiting, 1, time.count()) > 0;
+  }
+
+  template <typename Handler>
+  static Response Respond(int connection, Handler handle) {
+    Request request;
+    std::string head;
+    if (!Receive(connection, 1, head, request.body)) return {400, "The request is incomplete.\n"};
+    std::istringstream(head) >> request.method >> request.path;
+    return handle(request);
+  }
+
   const int listener_;
 };
 

@@ -24,16 +24,10 @@ http::Response Run(rocksdb::DB& db, const http::Request& request) {
   return {status.IsNotFound() ? 404 : 500, status.ToString() + "\n"};
 }
 
-// Handles a client's request. On the primary, it waits for a barrier before it returns.
-http::Response Serve(const std::string& sidecar, Replicated& rows, const http::Request& request) {
+http::Response Serve(Replicated& rows, const http::Request& request) {
   if (!rows.db()) return {503, "The database is closed. Try another member.\n"};
   if (request.method != "GET" && !rows.IsWritable()) return {409, "This is not the primary.\n"};
-  const http::Response response = Run(*rows.db(), request);
-  // A read on the primary can see a row that is not durable yet, so it waits like a write.
-  if (rows.IsWritable() && !Barrier(sidecar)) {
-    return {503, "The barrier failed. A write may or may not be durable.\n"};
-  }
-  return response;
+  return Run(*rows.db(), request);
 }
 
 int main(int count, char** arguments) {
@@ -44,9 +38,11 @@ int main(int count, char** arguments) {
   }
   Replicated rows(sidecar, arguments[1], arguments[2]);
   http::Server server(arguments[3]);
+  const auto serve = [&](const auto& request) { return Serve(rows, request); };
+  // A read on the primary can see a row that is not durable yet, so it waits like a write.
+  const auto confirm = [&] { return !rows.IsWritable() || Barrier(sidecar); };
   for (;;) {
     rows.Follow();
-    server.ServeFor(kFollowInterval,
-                    [&](const auto& request) { return Serve(sidecar, rows, request); });
+    server.ServeFor(kFollowInterval, serve, confirm);
   }
 }
