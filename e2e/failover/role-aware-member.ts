@@ -1,10 +1,10 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { closeSync, openSync } from "node:fs";
+import { closeSync, openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { put, tryPut } from "../cli/key-value.ts";
-import type { MemberOptions, MemberProcess } from "../cli/member-process.ts";
+import type { CommandResult, MemberOptions, MemberProcess } from "../cli/member-process.ts";
 import type { TestCluster } from "../cli/test-cluster.ts";
 import { WatchdogContainer } from "../cli/watchdog-container.ts";
 import { freePort } from "../tools/free-port.ts";
@@ -75,6 +75,21 @@ export class RoleAwareMember {
   /** The master's command line. */
   get command(): readonly [string, ...string[]] {
     return [...this.#plainCommand, ...this.flags];
+  }
+
+  /** Replaces the example's settings for the member's next start. "" makes the master cold. */
+  configure(settings: string): void {
+    const lines = readFileSync(this.member.config, "utf8").split("\n");
+    const others = lines.filter((line) => !/^(gate|exclude):/.test(line));
+    writeFileSync(this.member.config, [...others, settings].join("\n"));
+  }
+
+  /** Runs a drill whose check prints a row. */
+  drill(key: string): Promise<CommandResult> {
+    const script = `fetch("${this.url}/kv/${key}").then((row) => row.text()).then(console.log)`;
+    const check = `${process.execPath} -e '${script}'`;
+    const options = ["--scratch", this.#cluster.root, "--check", check];
+    return this.member.cli("drill", ...options, "--", ...this.command);
   }
 
   /** Undefined: it can take over. */

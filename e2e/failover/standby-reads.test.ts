@@ -127,6 +127,15 @@ function walsOf({ member: { database } }: RoleAwareMember): string[] {
     },
   );
 
+  slowTest("is primary in a drill", async () => {
+    const primary = await create("alpha");
+    primary.run();
+    await primary.untilPrimary();
+    await primary.write("row", "from the copy");
+    const drill = await primary.drill("row");
+    expect(drill).toMatchObject({ code: 0, err: expect.stringContaining("from the copy") });
+  });
+
   describeStore("versitygw", "of an old primary", () => {
     test("never shows a row that did not become durable, before or after the rewind", async () => {
       const server = await StoreServer.start("versitygw");

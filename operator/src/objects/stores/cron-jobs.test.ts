@@ -152,14 +152,15 @@ test.each<[what: string, probes: object, kubelet: object, awaited: object | unde
   },
 );
 
-test("a drill can't write to shared volumes, takes no port of the node and knows no sidecar", () => {
+test("a drill can't write to shared volumes, takes no port of the node and knows no member", () => {
   const { spec } = templateOf("drill");
-  const [restore, isolation, ...others] = [
+  const [restore, stub, isolation, ...others] = [
     ...(spec?.initContainers ?? []),
     ...(spec?.containers ?? []),
   ];
-  expect([restore, isolation, ...others].map((each) => each?.name)).toEqual([
+  expect([restore, stub, isolation, ...others].map((each) => each?.name)).toEqual([
     "metamaster",
+    "metamaster-stub",
     "metamaster-isolate",
     "prepare",
     "master",
@@ -176,5 +177,5 @@ test("a drill can't write to shared volumes, takes no port of the node and knows
     ]);
   }
   expect(JSON.stringify(templateOf("drill"))).not.toMatch(/hostPort|s3:\/\/main/);
-  expect(others[1]?.env).toEqual([{ name: "METAMASTER_URL" }]);
+  expect(others[1]?.env).toEqual([{ name: "METAMASTER_URL", value: "http://127.0.0.1:8401" }]);
 });

@@ -6,7 +6,12 @@ import type {
   V1SecurityContext,
   V1Volume,
 } from "@kubernetes/client-node";
-import { dataVolume, SIDECAR_CONTAINER, type Spec } from "../../../../crds/src/index.ts";
+import {
+  dataVolume,
+  LOCAL_HTTP_PORT,
+  SIDECAR_CONTAINER,
+  type Spec,
+} from "../../../../crds/src/index.ts";
 import { metamasterContainer, sidecarMounts, sidecarVolumes } from "../metamaster-container.ts";
 import { sidecarSecurity } from "../security-context.ts";
 import { CONFIG_DIRECTORY, CONFIG_FILE } from "../sidecar-config.ts";
@@ -20,6 +25,10 @@ import type { Stores } from "./store-access.ts";
 export const CHECK_CONTAINER = `${SIDECAR_CONTAINER}-check`;
 /** The name of the drill's container that checks that the master uses the restored databases. */
 export const DATABASES_CONTAINER = `${SIDECAR_CONTAINER}-databases`;
+/** The name of the drill's container that stands in for the sidecar. */
+const STUB_CONTAINER = `${SIDECAR_CONTAINER}-stub`;
+const STUB_ADDRESS = `127.0.0.1:${LOCAL_HTTP_PORT}`;
+const STUB_URL: V1EnvVar = { name: "METAMASTER_URL", value: `http://${STUB_ADDRESS}` };
 const RESTORED_DIRECTORY = "/restored";
 /** The user of the sidecar's image. */
 const NONROOT = 65_532;
@@ -81,6 +90,7 @@ export function drillPod(spec: Spec, image: string, { check, network }: Drill): 
           { name: dataVolume(spec), mountPath: RESTORED_DIRECTORY },
         ],
       },
+      stubSidecar(spec, image),
       ...afterRestore,
     ],
     containers: [
@@ -103,8 +113,33 @@ export function drillPod(spec: Spec, image: string, { check, network }: Drill): 
 }
 
 /**
+ * Builds the container that tells the master that it is primary, and answers its barriers. It keeps
+ * running, and the next container starts once it listens.
+ */
+function stubSidecar(spec: Spec, image: string): V1Container {
+  const args = ["drill-sidecar", `--set=http.address=${STUB_ADDRESS}`];
+  // The kubelet's own probes can't reach loopback.
+  const command = [
+    "/bin/node",
+    "-e",
+    `net.connect(${LOCAL_HTTP_PORT}, "127.0.0.1").resume().end()`,
+  ];
+  return {
+    ...commandContainer(spec, image, {}, args),
+    name: STUB_CONTAINER,
+    restartPolicy: "Always",
+    startupProbe: {
+      exec: { command },
+      periodSeconds: 1,
+      timeoutSeconds: 10,
+      failureThreshold: NEVER,
+    },
+  };
+}
+
+/**
  * Builds the container that fails a drill if the master serves a new database instead of the
- * restored one. The user's check might pass on either.
+ * restored one. The user's check might pass on either. It also waits until the master has loaded.
  */
 function databasesCheck(spec: Spec, image: string): V1Container {
   const args = [
@@ -117,6 +152,7 @@ function databasesCheck(spec: Spec, image: string): V1Container {
   return {
     ...container,
     name: DATABASES_CONTAINER,
+    env: [...(container.env ?? []), STUB_URL],
     volumeMounts: [...(container.volumeMounts ?? []), data],
   };
 }
@@ -179,8 +215,8 @@ function withoutRoot(security: V1SecurityContext): V1SecurityContext {
  * Builds the master's container for a drill, as an init container that keeps running (a native
  * sidecar). Kubernetes then starts the check once the master's startup probe has passed, and stops
  * the master when the check exits. That probe is the master's readiness probe, or else its own
- * startup probe, or else a check of its first TCP port. `METAMASTER_URL` is set to be empty,
- * because a drill has no sidecar.
+ * startup probe, or else a check of its first TCP port. `METAMASTER_URL` leads to the drill's stub,
+ * so that the master can't reach a member.
  */
 function drillMaster(spec: Spec): V1Container {
   const container = isolatedContainer(
@@ -203,10 +239,7 @@ function drillMaster(spec: Spec): V1Container {
       successThreshold: 1,
       failureThreshold: NEVER,
     },
-    env: [
-      ...(env ?? []).filter(({ name }) => name !== "METAMASTER_URL"),
-      { name: "METAMASTER_URL" },
-    ],
+    env: [...(env ?? []).filter(({ name }) => name !== STUB_URL.name), STUB_URL],
     volumeMounts: isMounted
       ? volumeMounts
       : [...volumeMounts, { name: dataVolume(spec), mountPath: spec.dataDirectory }],

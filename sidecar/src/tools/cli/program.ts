@@ -52,6 +52,7 @@ const commands = {
   probe: () => import("./commands/probe-command.ts"),
   drill: () => import("./commands/drill-command.ts"),
   drillDatabases: () => import("./commands/drill-databases-command.ts"),
+  drillSidecar: () => import("./commands/drill-sidecar-command.ts"),
   acceptLoss: () => import("./commands/accept-loss-command.ts"),
   restore: () => import("./commands/restore-command.ts"),
   run: () => import("./commands/run-command.ts"),
@@ -470,7 +471,7 @@ function addVerify(program: Command, invoke: Invoke): void {
     );
 }
 
-/** Declares `metamaster drill`, and the hidden command `metamaster drill-databases`. */
+/** Declares `metamaster drill`, and the hidden commands for the pod of a drill. */
 function addDrill(program: Command, invoke: Invoke): void {
   program
     .command("drill")
@@ -499,6 +500,18 @@ function addDrill(program: Command, invoke: Invoke): void {
     .action((options: CommonOptions) =>
       invoke(options, async (context) =>
         (await commands.drillDatabases()).drillDatabasesCommand(context),
+      ),
+    );
+
+  program
+    .command("drill-sidecar", { hidden: true })
+    .summary("stand in for the sidecar in the pod of a drill")
+    .description(
+      "The operator runs this in the pod of a drill, beside the master. It tells the master that it is primary, and lets each barrier succeed at once.",
+    )
+    .action((options: CommonOptions) =>
+      invoke(options, async (context) =>
+        (await commands.drillSidecar()).drillSidecarCommand(context),
       ),
     );
 }

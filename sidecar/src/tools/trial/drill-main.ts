@@ -14,7 +14,7 @@ import type { Health } from "../../member/health.ts";
 import { openSystem } from "../../runtime/app/system.ts";
 import { lockHolders } from "../../runtime/proc/lock-holders.ts";
 import type { Master } from "../../member/master.ts";
-import { StartLimit } from "../../member/rules/start-limit.ts";
+import { PROGRESS_MS_MAX, StartLimit } from "../../member/rules/start-limit.ts";
 import { addToLoopback, PrivateRoot } from "./private-root.ts";
 import type { DrillAnswer, DrillRequest, DrillResult } from "./drill.ts";
 import { findLastingError } from "./copy-databases.ts";
@@ -38,7 +38,8 @@ type Outcome = Pick<DrillResult, "failure" | "checkFailure" | "opened" | "health
  * the progress. The outcome has a `failure` if the master exits, fails for good, takes too long to
  * start, or uses a new database instead.
  */
-async function untilServing(master: Master, request: DrillRequest): Promise<Outcome> {
+async function untilServing(trial: TrialMaster, request: DrillRequest): Promise<Outcome> {
+  const { master, sidecar } = trial;
   const { dataDirectory, databases, healthTimeoutMs, startupTimeoutMs } = request;
   const startMs = clock.monotonicMs();
   const limit = new StartLimit(() => master.usage(), startMs);
@@ -46,10 +47,7 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
   let notedMs = startMs;
 
   for (;;) {
-    const { ok, reason, isFinal } = await withDeadline(
-      { clock, ms: healthTimeoutMs, what: "the health check" },
-      (signal) => master.healthy(signal),
-    ).catch((error: unknown): Health => ({ ok: false, reason: messageOf(error) }));
+    const { ok, reason, isFinal } = await checkHealth(trial, healthTimeoutMs);
 
     // /proc/locks has only the locks of this PID namespace.
     const holders = lockHolders(databases.map((path) => join(dataDirectory, path)));
@@ -70,10 +68,8 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
     }
 
     if (servingMs === undefined) {
-      const lacks =
-        opened.length === 0
-          ? `it has opened no database in ${dataDirectory}`
-          : `its health check fails: ${reason}`;
+      const lacks = whyNotServing(seen, dataDirectory);
+      if (sidecar.isLoading) limit.excuse(Math.min(nowMs, startMs + PROGRESS_MS_MAX));
       const why = limit.checkTimeout(nowMs, startupTimeoutMs);
       if (why !== undefined) return { ...seen, failure: `it ${why}, and ${lacks}` };
       if (nowMs - notedMs >= NOTE_EVERY_MS) {
@@ -84,6 +80,21 @@ async function untilServing(master: Master, request: DrillRequest): Promise<Outc
 
     await clock.sleep(limit.pauseMs(nowMs, CHECK_MS_MAX));
   }
+}
+
+/** Returns the end of a sentence that says why the master doesn't serve yet. */
+function whyNotServing({ opened, health }: Outcome, dataDirectory: string): string {
+  return opened.length === 0
+    ? `it has opened no database in ${dataDirectory}`
+    : `its health check fails: ${health}`;
+}
+
+/** Runs the health check. As on a member, it fails while the master says that it is loading. */
+async function checkHealth({ master, sidecar }: TrialMaster, timeoutMs: number): Promise<Health> {
+  const health = await withDeadline({ clock, ms: timeoutMs, what: "the health check" }, (signal) =>
+    master.healthy(signal),
+  ).catch((error: unknown): Health => ({ ok: false, reason: messageOf(error) }));
+  return health.ok && sidecar.isLoading ? { ok: false, reason: "it is loading its state" } : health;
 }
 
 /** Returns the failure if the master uses a new database and ignores a restored one. */
@@ -137,7 +148,7 @@ async function performDrill(request: DrillRequest): Promise<DrillAnswer> {
   const trial = new TrialMaster(config, { clock, logger });
   const outcome = await trial
     .start()
-    .then(() => untilServing(trial.master, request))
+    .then(() => untilServing(trial, request))
     .then((serving) => runCheck(trial.master, request, serving))
     .catch((error: unknown) => ({ failure: messageOf(error), opened: [], health: "", seconds: 0 }));
 

@@ -1,15 +1,13 @@
-import { once } from "node:events";
-import type { Server } from "node:http";
 import { join } from "node:path";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/logger.ts";
 import { standardError, type Output } from "../../base/output.ts";
-import { http } from "../../base/system/node-http.ts";
 import { ChildMaster } from "../../runtime/master/child-master.ts";
 import { healthProbe } from "../../runtime/master/health-probes.ts";
 import type { HealthCheck } from "../../member/health.ts";
 import { lockDirectories as findLockDirectories } from "../../runtime/master/lock-directories.ts";
 import type { MasterExit } from "../../member/master.ts";
+import { StubSidecar } from "./stub-sidecar.ts";
 
 const KILL_MS = 10_000;
 
@@ -24,27 +22,17 @@ export interface TrialConfig {
   readonly output?: Output;
 }
 
-/**
- * A master that runs as under `metamaster run`, but is not replicated. Its barriers succeed at
- * once.
- */
+/** A master that runs as under `metamaster run` on a primary, but is not replicated. */
 export class TrialMaster {
   readonly master: ChildMaster;
-  /** How often the master has called the barrier. */
-  barriers = 0;
-  readonly #server: Server;
+  readonly sidecar: StubSidecar;
   readonly #output: Output;
 
   constructor({ command: [command, ...args], health, ...config }: TrialConfig, deps: TrialDeps) {
     this.#output = config.output ?? standardError;
-    this.#server = http.createServer((request, response) => {
-      const isBarrier = request.method === "POST" && request.url?.split("?")[0] === "/v1/barrier";
-      if (isBarrier) this.barriers++;
-      request.resume();
-      response.writeHead(isBarrier ? 200 : 404, { "content-type": "application/json" }).end("{}");
-    });
+    this.sidecar = new StubSidecar(config.member);
 
-    const url = (): string => this.#url;
+    const url = (): string => this.sidecar.url;
     const cwd = process.cwd();
     const find = findLockDirectories(config.dataDirectory, []);
     const lockDirectories = (): string[] => find().map((path) => join(config.dataDirectory, path));
@@ -54,27 +42,20 @@ export class TrialMaster {
     );
   }
 
-  /** Returns the URL of the stub server for barriers, which the master gets as METAMASTER_URL. */
-  get #url(): string {
-    const address = this.#server.address();
-    const port = typeof address === "object" ? address?.port : address;
-    return `http://127.0.0.1:${port}`;
-  }
-
-  /** Starts the stub server for barriers, awaits `prepare` with its URL, and starts the master. */
+  /** Starts the stub sidecar, awaits `prepare` with its URL, and starts the master. */
   async start(prepare?: (url: string) => Promise<void>): Promise<void> {
-    await once(this.#server.listen(0, "127.0.0.1").unref(), "listening");
-    await prepare?.(this.#url);
+    await this.sidecar.listen(0);
+    await prepare?.(this.sidecar.url);
     await this.master.start(1, Infinity);
   }
 
   /**
-   * Stops the master, closes the stub server, and flushes the output. The master is killed after
+   * Stops the master, closes the stub sidecar, and flushes the output. The master is killed after
    * `graceMs`, or as soon as `forceStop` aborts.
    */
   async stop(graceMs: number, forceStop: AbortSignal): Promise<void> {
     await this.master.stop({ graceMs, killWithinMs: KILL_MS, forceStop });
-    this.#server.close().closeAllConnections();
+    this.sidecar.close();
     await this.#output.flush();
   }
 }

@@ -287,7 +287,7 @@ class Watch {
         ...listing.skipped,
         ...tooLarge.map((path) => ({ path, reason: "TooLarge" }) as const),
       ],
-      barriers: this.#trial.barriers,
+      barriers: this.#trial.sidecar.barriers,
       databases,
       lateDatabases: this.#late.paths(databases).filter((path) => this.#isReplicated(path, true)),
       otherFiles: listing.extraFiles.flatMap(({ path, stat }) =>

@@ -159,8 +159,10 @@ async function restoreCopy(
     const { image } = await restoreForMaster(deps, target, signal).catch(
       recordDamageAndRethrow(history.store.retrying, signal),
     );
-    const found = replica.layout.databasesOf(image.files);
-    const databases = found.map(({ path }) => relative(directory, path) || ".");
+    const databases = replica.layout
+      .databasesOf(image.files)
+      .filter(({ path }) => !replica.layout.isExcluded(path))
+      .map(({ path }) => relative(directory, path) || ".");
     return { slot: image.position.slot, databases };
   } finally {
     progress.end();

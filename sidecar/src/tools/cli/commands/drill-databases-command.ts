@@ -1,12 +1,10 @@
 import { withDeadline } from "../../../base/concurrency/deadline.ts";
 import { messageOf } from "../../../base/errors.ts";
+import type { HealthCheck } from "../../../member/health.ts";
 import { layoutOf } from "../../../runtime/app/layer-config.ts";
-import {
-  checkOfProbe,
-  healthProbe,
-  type NetworkProbe,
-} from "../../../runtime/master/health-probes.ts";
+import { checkOfProbe, healthProbe } from "../../../runtime/master/health-probes.ts";
 import { findLastingError, inspectCopy } from "../../trial/copy-databases.ts";
+import { LOADED_PATH } from "../../trial/stub-sidecar.ts";
 import type { CommandContext } from "../command-context.ts";
 import { exitCodes } from "../exit-codes.ts";
 
@@ -24,14 +22,18 @@ const PROBE_MS_MAX = 10_000;
  * note if the master opens no database within 30 s.
  *
  * It first waits for the probes in the setting `probes`, which the kubelet can't send to an
- * isolated pod. The Job's deadline limits that wait.
+ * isolated pod. It also waits while the master tells the stub at METAMASTER_URL that it is loading
+ * its state. The Job's deadline limits both waits.
  */
 export async function drillDatabasesCommand(context: CommandContext): Promise<number> {
   const { system, signal, console } = context;
   const { config } = await context.config();
   const layout = layoutOf(config);
+  // Like the kubelet, it connects to the pod's address, which the operator passes.
+  const host = process.env["POD_IP"] ?? "127.0.0.1";
   for (const { port, ...probe } of config.probes) {
-    if (port !== undefined) await untilProbePasses(context, { ...probe, port });
+    if (port === undefined) continue;
+    await untilPasses(context, checkOfProbe({ ...probe, port }, host), "the master's probe");
   }
 
   for (let seconds = 0; !(await inspectCopy(system, layout)).hasOpenedAny; seconds++) {
@@ -44,21 +46,24 @@ export async function drillDatabasesCommand(context: CommandContext): Promise<nu
     await system.clock.sleep(1000, signal);
   }
 
+  const stub = process.env["METAMASTER_URL"];
+  if (stub !== undefined) {
+    const check = { type: "Http", url: `${stub}${LOADED_PATH}` } as const;
+    await untilPasses(context, check, "the check that the master has loaded its state");
+  }
+
   const error = await findLastingError(system, layout);
   if (error !== undefined) throw error;
   return exitCodes.ok.code;
 }
 
-/**
- * Repeats an HTTP or TCP probe of the master until it passes, and prints each new failure. Like the
- * kubelet it connects to the pod's address, which the operator passes in `POD_IP`.
- */
-async function untilProbePasses(
+/** Repeats a check until it passes, and prints each new failure. `what` names the check. */
+async function untilPasses(
   { system: { clock }, signal, console }: CommandContext,
-  probe: NetworkProbe,
+  check: HealthCheck,
+  what: string,
 ): Promise<void> {
-  const host = process.env["POD_IP"] ?? "127.0.0.1";
-  const runProbe = healthProbe(checkOfProbe(probe, host), { env: {}, cwd: undefined });
+  const runProbe = healthProbe(check, { env: {}, cwd: undefined });
   const deadline = { clock, signal, ms: PROBE_MS_MAX, what: "the probe" };
 
   for (let printed = ""; ; await clock.sleep(PROBE_EVERY_MS, signal)) {
@@ -66,7 +71,7 @@ async function untilProbePasses(
       (error: unknown) => ({ ok: false, reason: messageOf(error) }),
     );
     if (ok) return;
-    if (reason !== printed) console.note(`Waiting for the master's probe, which fails: ${reason}`);
+    if (reason !== printed) console.note(`Waiting for ${what}, which fails: ${reason}`);
     printed = reason;
   }
 }
