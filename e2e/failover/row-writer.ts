@@ -3,7 +3,7 @@ import { tryPut } from "../cli/key-value.ts";
 import { until } from "../tools/wait.ts";
 import type { RoleAwareMember } from "./role-aware-member.ts";
 
-const PACE_MS = 10;
+const PACE_MS = 50;
 
 /** A client that writes new rows to whichever member accepts them, until it is ended. */
 export class RowWriter {
@@ -29,7 +29,11 @@ export class RowWriter {
   async missingOn(primary: RoleAwareMember): Promise<string[]> {
     const missing: string[] = [];
     for (const key of this.#acknowledged.slice()) {
-      if ((await primary.read(key)) !== key) missing.push(key);
+      const found = await primary.read(key);
+      if (typeof found === "number" && found !== 404) {
+        throw new Error(`The read of ${key} failed with ${found}.\n${primary.member.output}`);
+      }
+      if (found !== key) missing.push(key);
     }
     return missing;
   }

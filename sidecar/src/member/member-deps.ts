@@ -89,6 +89,8 @@ export interface Replication {
    * `ForeignCluster` (invalid).
    */
   readonly checkNotDeleted: (signal: AbortSignal) => Promise<void>;
+  /** Returns why `exclude` keeps this member from taking over, or undefined if it doesn't. */
+  readonly findExcludeError: (image: ImageState) => Promise<Error | undefined>;
   readonly makeFollower: (image: ImageState) => Follower | Promise<Follower>;
   /**
    * Prepares a disk that is ahead of `image` for a master: breaks hard links to files that the

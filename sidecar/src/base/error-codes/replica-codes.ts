@@ -60,7 +60,7 @@ export const replicaErrorCodes = {
     kind: "invalid",
     meaning: "`exclude` matches a database that is already replicated, or its WAL directory.",
     remedy:
-      "To stop replicating a database, let the master remove it first. Otherwise correct `exclude`.",
+      "Correct `exclude`. You can exclude a replicated database only together with `gate: RoleAware`, and only if the master builds it on standbys from a database that stays replicated. A cluster with `bootstrap.from` must first start without that pattern.",
   },
   DatabaseIgnored: {
     kind: "invalid",

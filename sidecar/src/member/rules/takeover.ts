@@ -26,7 +26,7 @@ export interface CandidateFacts {
   readonly hasUndo: boolean;
   /** Why the master can't be started now. */
   readonly masterError: Error | undefined;
-  /** Set while the master of a hot standby has not loaded its state. */
+  /** Set while the master of a hot standby has not loaded its state, or built its databases. */
   readonly loadError: Error | undefined;
   /** Why the disk takes no writes (`DiskCheck.error`). */
   readonly diskError: Error | undefined;

@@ -70,6 +70,8 @@ export class Standby {
    * joined again, which it does at once.
    */
   #electionError: Error | undefined;
+  /** Set while this member excludes a database of the log that its master has not built. */
+  #excludeError: Error | undefined;
 
   constructor(deps: StandbyDeps, tracker: LogTracker, hasRebooted = false) {
     this.#deps = deps;
@@ -114,7 +116,7 @@ export class Standby {
       steppedDown: memory.steppedDown,
       hasUndo: undos.waiting !== undefined,
       masterError: memory.wrongDatabase ?? deps.master.ineligibleReason,
-      loadError: this.roleAware.loadError,
+      loadError: this.roleAware.loadError ?? this.#excludeError,
       diskError: disk.error,
       hasJoined: this.#hasJoined && !stale,
       electionError: deps.election.ineligibleReason ?? this.#electionError,
@@ -172,6 +174,7 @@ export class Standby {
       compareSettings(config, deps.logger, last);
     }
 
+    this.#excludeError = await replication.findExcludeError(tracker.image);
     const atMs = deps.clock.monotonicMs();
     const ownEpoch = isOwnEpoch(this.facts);
     deps.election.startStandby({
@@ -223,7 +226,7 @@ export class Standby {
    * `DuplicateIdentity`.
    */
   async poll(): Promise<boolean> {
-    const { config, deps, identity, stop } = this.#deps;
+    const { config, deps, replication, identity, stop } = this.#deps;
     const { clock, election } = deps;
     const sentMs = clock.monotonicMs();
     const entries = await this.tracker.poll(stop);
@@ -235,6 +238,7 @@ export class Standby {
       this.#recordEntry(entry);
       if (entry.header.kind === "claim") compareSettings(config, deps.logger, entry);
     }
+    this.#excludeError = await replication.findExcludeError(this.tracker.image);
     await this.answers.answer(entries);
 
     if (entries.length === 0) {

@@ -157,6 +157,7 @@ export class Machine {
       },
       discardUndo: async () => undefined,
       prepareUndo: () => Promise.reject(new Error("This model has no undo.")),
+      findExcludeError: async () => undefined,
       checkBeforeRestart: async () => undefined,
       suspectDamage: (reason) => void this.disk.suspicions.push(reason),
       damage: new KnownDamage(logger),

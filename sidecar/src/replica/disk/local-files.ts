@@ -142,14 +142,15 @@ export function isCopyOf(
 
 /**
  * Logs a warning if this member's `exclude` matches files that the log has. Throws
- * `DatabaseExcluded` if it matches a database or its WAL directory.
+ * `DatabaseExcluded` if it matches a database that no master could rebuild.
  */
 export function checkExcluded(
   { layout, logger }: Pick<ReplicaDeps, "layout" | "logger">,
   { files }: Files,
 ): void {
   if (layout.layout.exclude.length === 0) return;
-  layout.checkExclude(files);
+  const lost = layout.findLostDatabase(files);
+  if (lost !== undefined) throw lost;
   const topmost = layout.excludedOf(files);
   if (topmost.length === 0) return;
   const names = topmost.slice(0, 20);
@@ -163,7 +164,7 @@ export function checkExcluded(
  * Lists the file names in a database's directory, and those in its archive as `archive/<name>`.
  * Returns an empty list if the directory is missing.
  */
-async function listDatabaseFileNames(
+export async function listDatabaseFileNames(
   { fs }: Pick<ReplicaDeps, "fs">,
   directory: string,
 ): Promise<string[]> {
@@ -304,19 +305,16 @@ export async function removeIfUnused(
   }
 }
 
-/**
- * Deletes MetaMaster's copies in `.metamaster/excluded/`, once the image no longer has any file
- * that this member excludes.
- */
+/** Deletes MetaMaster's copies in `.metamaster/excluded/` that the image doesn't have. */
 export async function removeExcluded(
   { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
   own: OwnFiles,
   { files }: Files,
 ): Promise<void> {
   if ((await fs.stat(folders.excluded)) === undefined) return;
-  if ([...files.keys()].some((path) => layout.isExcluded(layout.toLocal(path)))) return;
   const names = await own.names();
-  await removeOwn(fs, folders.excluded, (path) => names.has(path));
+  const needed = new Set([...files.keys()].map((path) => layout.toLocal(path)));
+  await removeOwn(fs, folders.excluded, (path) => names.has(path) && !needed.has(path), needed);
 }
 
 /** Returns whether the file at `local` has exactly these bytes and permissions. */

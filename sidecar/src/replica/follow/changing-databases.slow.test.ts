@@ -237,12 +237,6 @@ test("a new `exclude` reaches the standby first, and the log when that is primar
   expect(existsSync(`${standby.directory}/.metamaster/excluded`)).toBe(false);
 });
 
-test("a member that excludes one of two databases refuses to follow", async () => {
-  await shard("cache");
-  standby = world.member("b", { exclude: ["cache"] });
-  await expect(standby.follow()).rejects.toMatchObject({ code: "DatabaseExcluded" });
-});
-
 test("the data directory has the primary's permissions", async () => {
   await chmod(primary.directory, 0o700);
   await primary.barrier();

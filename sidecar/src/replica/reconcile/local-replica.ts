@@ -2,6 +2,7 @@ import {
   readCoveredManifests,
   type ManifestPositions,
 } from "../disk/database/covered-manifests.ts";
+import { findUnbuiltDatabase } from "../disk/database/excluded-databases.ts";
 import { hasCode } from "../../base/errors.ts";
 import { FullDisk, isTooSmall, wouldRestoreHelp } from "./full-disk.ts";
 import { identitiesIn, type Identities } from "../disk/local-state.ts";
@@ -163,6 +164,11 @@ export class LocalReplica {
       },
     });
     return this.#follower;
+  }
+
+  /** Returns why `exclude` keeps this member from taking over, or undefined if it doesn't. */
+  findExcludeError(image: ImageState): Promise<Error | undefined> {
+    return findUnbuiltDatabase(this.#deps.replica, image);
   }
 
   /** Stops the downloads of the last follower, closes its files, and frees its memory. */

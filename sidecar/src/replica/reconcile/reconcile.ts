@@ -31,6 +31,7 @@ import { imageAt } from "../restore/image-at.ts";
 import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
+import { quarantineExcluded, relocateDatabases } from "../disk/database/excluded-databases.ts";
 import { identitiesIn, RUNS_MAX, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 
 export interface ReconcileConfig {
@@ -140,10 +141,11 @@ export class Reconciler {
         ? await this.#reconcileUnknown(data, signal)
         : await this.#restore("Restored", signal);
     }
-    if (state.role === "restoring") return await this.#restore("Restored", signal);
     if (state.role === "primary" && state.claim !== undefined) {
       return await this.#reconcilePrimary({ ...state, claim: state.claim }, signal);
     }
+    await relocateDatabases(replica, state.image, false);
+    if (state.role === "restoring") return await this.#restore("Restored", signal);
     return await this.#reconcileFollower(state, snapshotRequired, signal);
   }
 
@@ -271,6 +273,10 @@ export class Reconciler {
     // This needs no `untilConformant`, because the other member checked the bucket before its
     // claim.
     if (fork !== undefined) return await this.#reconcileDiverged(state, fork, image, signal);
+    // Otherwise the check for damage would miss the excluded files, and restore the disk.
+    const lost = replica.layout.findLostDatabase(image.files);
+    if (lost !== undefined) throw lost;
+    await relocateDatabases(replica, image, true);
 
     // If the bucket has no files yet or has lost entries, even a copy may be the only one.
     const hasBucketAll = image.files.size > 0 && state.image.position.slot <= image.position.slot;
@@ -354,6 +360,7 @@ export class Reconciler {
     // A claim changes no file, so the image at the claim has the same files as that at the fork.
     const isAtClaim = newer.position.slot === forkedAt.slot + 1;
     const shared = isAtClaim ? newer : await this.#imageAt(forkedAt.slot, state, signal);
+    await relocateDatabases(this.#deps.replica, shared ?? state.image, true);
     // The log has none of the adopted files, so the disk is compared with the other member's.
     if (shared?.files.size === 0 && this.#config.beginning.mayPredate) {
       const end = await imageAt(this.#deps, END, signal);
@@ -460,6 +467,7 @@ export class Reconciler {
     // wrong.
     if (!isCopyOf(replica.layout, data, image)) throw foreignFiles(data);
     await this.#checkSameDatabase(image);
+    await quarantineExcluded(replica, image);
 
     replica.logger.warn(
       { slot: image.position.slot },

@@ -180,6 +180,7 @@ export class PrimaryShipper implements Shipper {
    */
   async startFromImage(): Promise<void> {
     await this.#files.startFromImage(this.#deps.image, this.#life.signal);
+    if (this.#files.hasExcludedDatabase) return;
     this.#required.satisfy(this.#required.version);
     this.#startsWithImage = true;
   }

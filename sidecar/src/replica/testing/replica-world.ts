@@ -174,6 +174,7 @@ export interface MemberOptions {
   readonly continuesImage?: boolean;
   readonly separateWal?: boolean;
   readonly exclude?: readonly string[];
+  readonly isRoleAware?: boolean;
   readonly databases?: readonly string[];
   readonly config?: Partial<ReconcileConfig>;
   readonly directory?: string;
@@ -221,6 +222,7 @@ export class Member {
       dataDirectory: this.directory,
       databases: options.databases ?? [],
       exclude: options.exclude ?? [],
+      isRoleAware: options.isRoleAware ?? false,
     };
     this.fs = options.fs ?? new NodeFileSystem();
     this.#manifests = new ParsedManifests(this.fs);

@@ -128,9 +128,15 @@ export function lockDirectoriesOf({ dataDirectory, exclude }: Layout): () => str
 }
 
 /** Picks the settings that say where the data is, and which files are replicated. */
-export function layoutOf({ dataDirectory, databases, exclude }: Config): Layout {
+export function layoutOf({ dataDirectory, databases, exclude, gate }: Config): Layout {
   const paths = databases.filter((entry) => !isGlob(entry));
-  return { dataDirectory, exclude, databases: paths, databasePatterns: databases.filter(isGlob) };
+  return {
+    dataDirectory,
+    exclude,
+    databases: paths,
+    databasePatterns: databases.filter(isGlob),
+    isRoleAware: gate === "RoleAware",
+  };
 }
 
 /**

@@ -201,6 +201,7 @@ export class WiredReplica {
       readLastEntry: (signal) => readLastEntry(history.reader, history.snapshots, signal),
       checkNotDeleted: (signal) => checkNotDeletedOrEnded(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
+      findExcludeError: (image) => local.findExcludeError(image),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       suspectDamage: (reason) => this.verifier.verifyAfterMasterFailure(reason),
       makeShipper: (input) => this.#makeShipper(input, local),

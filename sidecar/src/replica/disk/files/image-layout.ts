@@ -134,20 +134,36 @@ export class ImageLayout {
   }
 
   /**
-   * Throws `DatabaseExcluded` (invalid) if this member's `exclude` matches a database of the image
-   * or its WAL directory, because the master would start without those rows.
+   * Returns `DatabaseExcluded` (invalid) if this member's `exclude` matches a database of the image
+   * or its WAL directory, and no master could rebuild it. Only a master that runs on standbys can,
+   * and only a whole database, while another one stays replicated (see excluded-databases.ts).
    */
-  checkExclude(files: Files): void {
-    const lost = directoriesOf(this.databasesOf(files)).find((directory) =>
-      this.isExcluded(directory),
+  findLostDatabase(
+    files: Files,
+    runsOnStandbys = this.layout.isRoleAware === true,
+  ): MetaMasterError | undefined {
+    const databases = this.databasesOf(files);
+    const mayRebuild = runsOnStandbys && databases.some(({ path }) => !this.isExcluded(path));
+    const needed = databases.filter(
+      (each) => !mayRebuild || !directoriesOf([each]).every((local) => this.isExcluded(local)),
     );
-    if (lost === undefined) return;
+    const lost = directoriesOf(needed).find((directory) => this.isExcluded(directory));
+    if (lost === undefined) return undefined;
     const path = relativeTo(this.#excluded, lost);
-    throw new MetaMasterError(
+    return new MetaMasterError(
       "DatabaseExcluded",
       `This member's \`exclude\` matches ${path}, so its master would start without the rows in the log.`,
       { details: { path } },
     );
+  }
+
+  /**
+   * Throws `DatabaseExcluded` (invalid) if this member's `exclude` matches any database of the
+   * image or its WAL directory. Call it for an image that the master gets without being a standby.
+   */
+  checkExclude(files: Files): void {
+    const lost = this.findLostDatabase(files, false);
+    if (lost !== undefined) throw lost;
   }
 
   /**

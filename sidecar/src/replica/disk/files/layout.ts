@@ -23,6 +23,8 @@ export interface Layout {
   readonly databases: readonly string[];
   /** Globs for the paths at which the master may create and delete databases at any time. */
   readonly databasePatterns?: readonly string[];
+  /** The master also runs on standbys, where it may build databases that `exclude` matches. */
+  readonly isRoleAware?: boolean;
 }
 
 /** Joins `directory` and a relative path. For "", it returns `directory` itself. */

@@ -10,12 +10,14 @@ import { LocalFolders } from "./local-folders.ts";
 
 /**
  * Recursively removes the files below `directory` that `isOwn` selects, and all directories that
- * are then empty, including `directory` itself. Skips directories that it may not read.
+ * are then empty, including `directory` itself, unless they are in `kept`. Skips directories that
+ * it may not read.
  */
 export async function removeOwn(
   fs: FileSystem,
   directory: string,
   isOwn: (path: string) => boolean,
+  kept?: ReadonlySet<string>,
 ): Promise<void> {
   if ((await fs.stat(directory))?.kind !== "directory") return;
   const entries = await fs.list(directory).catch((error: unknown) => {
@@ -27,9 +29,10 @@ export async function removeOwn(
 
   for (const { name, kind } of entries) {
     const path = `${directory}/${name}`;
-    if (kind === "directory") await removeOwn(fs, path, isOwn);
+    if (kind === "directory") await removeOwn(fs, path, isOwn, kept);
     else if (kind === "file" && isOwn(path)) await fs.unlink(path);
   }
+  if (kept?.has(directory) === true) return;
   if ((await fs.list(directory)).length === 0) await fs.removeTree(directory);
 }
 

@@ -174,7 +174,15 @@ export class MasterFiles {
         return false;
       }
     }
-    return this.databases.length > 0;
+    return this.databases.length > 0 && !this.hasExcludedDatabase;
+  }
+
+  /**
+   * Whether the log still has a database that this member excludes. A checkpoint must remove it
+   * before any WAL is shipped, or another member's master could take that stale copy for current.
+   */
+  get hasExcludedDatabase(): boolean {
+    return this.#deps.shipped.databases.some((name) => this.#databases.get(name) === undefined);
   }
 
   /**

@@ -8,7 +8,7 @@ import type { ImagePath, ReadEntry } from "../../../log/format/entry.ts";
 import type { ImageFile, ImageState } from "../../../log/format/image-state.ts";
 import { findDamage, isShipped } from "../../../replica/disk/damage.ts";
 import type { Damage } from "../../../replica/disk/known-damage.ts";
-import { checkExcluded, localFilesOf } from "../../../replica/disk/local-files.ts";
+import { localFilesOf } from "../../../replica/disk/local-files.ts";
 import { identitiesIn, sameContent, type LocalState } from "../../../replica/disk/local-state.ts";
 import { OwnFiles } from "../../../replica/disk/own-files.ts";
 import { findSequenceGap } from "../../../replica/reconcile/sequence-gap.ts";
@@ -33,7 +33,7 @@ interface MemberDisk extends Pick<RestoreDeps, "replica" | "run"> {
 export async function checkPrimaryIntact(disk: MemberDisk, signal: AbortSignal): Promise<void> {
   // An adoption that has uploaded nothing leaves nothing to compare the files with.
   if (disk.image.files.size === 0) return;
-  checkExcluded(disk.replica, disk.image);
+  disk.replica.layout.checkExclude(disk.image.files);
 
   const damage = await findFirstDamage(disk, signal);
   if (damage === undefined) return;
