@@ -108,6 +108,21 @@ export class AppendFiles {
     await file?.close();
   }
 
+  /**
+   * Renames a file that was written here, so that the next `sync` covers it under its new name. A
+   * file at `to` is replaced, and must not be open.
+   */
+  async rename(from: string, to: string): Promise<void> {
+    await this.#directories.ensure(dirname(to));
+    await this.#fs.rename(from, to);
+    this.#directories.markChanged(dirname(to));
+
+    const file = this.#open.get(from);
+    this.#open.delete(from);
+    if (file !== undefined) this.#open.set(to, file);
+    if (this.#unsynced.delete(from)) this.#unsynced.add(to);
+  }
+
   /** Makes all writes so far durable. */
   async sync(): Promise<void> {
     for (const path of this.#unsynced) {

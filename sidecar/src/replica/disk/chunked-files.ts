@@ -65,7 +65,7 @@ export async function holdsChunks(
 }
 
 /**
- * Resizes the files on the disk, writes the given chunks into them, and returns the number of bytes
+ * Writes the given chunks into the files on the disk, resizes them, and returns the number of bytes
  * written. Downloads only chunks that differ and writes only blocks that differ, so holes stay
  * holes. Throws `ImageIncomplete` if the log's bytes for a chunk don't match its digest.
  */
@@ -77,11 +77,13 @@ export async function placeChunks(
   let written = 0;
   for (let first = 0; first < files.length; first += FILES_AT_ONCE) {
     const batch = files.slice(first, first + FILES_AT_ONCE);
-    for (const { local, size } of batch) await deps.appends.resize(local, size);
+    for (const { local, size } of batch) await deps.appends.truncate(local, size);
     await eachParallel(chunksOf(batch), PARALLEL_CHUNKS, signal, async (chunk, inner) => {
       const bytes = await placeChunk(deps, chunk, inner);
       written += bytes;
     });
+    // A file is extended last, so that a reader finds no zeros at its end in place of new bytes.
+    for (const { local, size } of batch) await deps.appends.resize(local, size);
   }
   return written;
 }

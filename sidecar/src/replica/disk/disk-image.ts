@@ -42,8 +42,8 @@ export function fileIdentity({ inode, size, modifiedNs }: FileStat): FileIdentit
  * After a crash the member continues from the last saved `state.json`, so no file that this state
  * lists may be lost before the next state is saved. Files are therefore removed only afterwards. A
  * file that takes over a name gets a new inode, and the old inode is kept aside, so that its number
- * is not used again. Chunked files are the exception: they change in place, and after a crash their
- * digests show which chunks to repair.
+ * is not used again. Existing chunked files are the exception: they change in place, and after a
+ * crash their digests show which chunks to repair.
  */
 export class DiskImage {
   readonly directories: Directories;
@@ -69,6 +69,11 @@ export class DiskImage {
   readonly #removed = new Set<ImagePath>();
   /** Files that were patched since the last call of `updateIdentities`. */
   readonly #patched = new Map<ImagePath, PatchedFile>();
+  /**
+   * Where in the staging folder the new chunked files are while `apply` writes them. After a
+   * failure they stay there, so that the next call downloads only the missing chunks.
+   */
+  readonly #staged = new Map<ImagePath, string>();
   #hasDisplaced = false;
   #unsavedBytes = 0;
 
@@ -161,14 +166,7 @@ export class DiskImage {
       if (operation.type === "directory") await this.#placeDirectory(operation);
     }
 
-    // A patch builds on the earlier patches of its file, so those are applied first, one by one.
-    const patches = operations.filter((operation) => operation.type === "patch");
-    for (const patch of patches) {
-      if (!isFinal(patch) && last.get(patch.file)?.type === "patch") {
-        await this.#applyPatches([patch], signal);
-      }
-    }
-    await this.#applyPatches(patches.filter(isFinal), signal);
+    await this.#applyAllPatches(patchesInEffect(operations), signal);
 
     const currents: WriteOperation[] = [];
     for (const operation of finalOperations) {
@@ -341,15 +339,44 @@ export class DiskImage {
     this.#addTable(local, sha256);
   }
 
-  /** Calls `#writePatches`, and records the identities of the files before and after. */
+  /**
+   * Applies the patches in their order. A file that they create is written in the staging folder,
+   * and gets its name only when it is whole, because a standby's master may read it at any time.
+   */
+  async #applyAllPatches(patches: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
+    for (const { file, creates } of patches) {
+      if (creates && !this.#staged.has(file)) this.#staged.set(file, await this.staging.nextPath());
+    }
+
+    // A patch builds on the earlier patches of its file, so those are applied first, one by one.
+    const last = lastOperationByFile(patches);
+    const isLast = (patch: PatchOperation): boolean => last.get(patch.file) === patch;
+    for (const patch of patches) if (!isLast(patch)) await this.#applyPatches([patch], signal);
+    await this.#applyPatches(patches.filter(isLast), signal);
+
+    const { fs } = this.#replica;
+    for (const [file, staged] of this.#staged) {
+      const local = await this.#clearPath(file);
+      // The saved state may list an earlier file of this name, whose inode the rename frees.
+      this.#hasDisplaced ||= (await fs.stat(local)) !== undefined;
+      await this.appends.rename(staged, local);
+      this.#staged.delete(file);
+      this.#patched.set(file, { before: "created", after: await fs.stat(local) });
+    }
+  }
+
+  /**
+   * Calls `#writePatches`, and records the identities before and after of the files that change in
+   * place.
+   */
   async #applyPatches(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
     const { fs, layout } = this.#replica;
     const before = new Map<ImagePath, PatchedFile["before"]>();
-    for (const { file, creates } of operations) {
+    for (const { file } of operations) {
+      if (this.#staged.has(file)) continue;
       const stat = await fs.stat(layout.toLocal(file));
       const earlier = this.#patched.get(file) ?? { before: stat, after: stat };
-      if (creates) before.set(file, "created");
-      else before.set(file, hasIdentity(stat, earlier.after) ? earlier.before : undefined);
+      before.set(file, hasIdentity(stat, earlier.after) ? earlier.before : undefined);
     }
 
     try {
@@ -366,18 +393,16 @@ export class DiskImage {
    * must be for a different file, because their chunks are downloaded in parallel.
    */
   async #writePatches(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
-    for (const { file, creates } of operations) if (creates) await this.#vacatePath(file);
-
-    // First write the chunks that are replaced as a whole.
     const files = operations.map((operation) => ({
       ...operation,
-      local: this.#replica.layout.toLocal(operation.file),
+      local: this.#staged.get(operation.file) ?? this.#replica.layout.toLocal(operation.file),
       chunks: operation.changes.filter((it) => it.replaces).map((it) => [it.index, it] as const),
     }));
-    let written = await placeChunks(this, files, signal);
 
-    // Then write the patches of the other chunks over their old bytes.
-    for (const { file, local, chunkBytes, changes, ...access } of files) {
+    // First write the patches over their old bytes. A file that grows so gets its new bytes before
+    // `placeChunks` sets its new size.
+    let written = 0;
+    for (const { local, chunkBytes, changes } of files) {
       for (const { index, replaces, patches } of changes) {
         if (replaces) continue;
         for (const { offset, bytes } of patches) {
@@ -385,6 +410,11 @@ export class DiskImage {
           written += bytes.length;
         }
       }
+    }
+
+    // Then write the chunks that are replaced as a whole.
+    written += await placeChunks(this, files, signal);
+    for (const { file, local, ...access } of files) {
       await this.access.apply(local, access);
       this.#touched.add(file);
     }
@@ -507,6 +537,23 @@ function lastOperationByFile(operations: readonly Operation[]): Map<ImagePath, O
     if ("file" in operation) last.set(operation.file, operation);
   }
   return last;
+}
+
+/**
+ * Returns the patches that shape the files after these operations, in order. A patch has no effect
+ * if a later operation removes, replaces or creates its file.
+ */
+function patchesInEffect(operations: readonly Operation[]): PatchOperation[] {
+  const byFile = new Map<ImagePath, PatchOperation[]>();
+  for (const operation of operations) {
+    if (!("file" in operation)) continue;
+    if (operation.type !== "patch" || operation.creates) byFile.delete(operation.file);
+    if (operation.type !== "patch") continue;
+    const earlier = byFile.get(operation.file) ?? [];
+    earlier.push(operation);
+    byFile.set(operation.file, earlier);
+  }
+  return [...byFile.values()].flat();
 }
 
 /** Returns whether the operation removes the CURRENT file of a database. */
