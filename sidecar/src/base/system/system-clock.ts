@@ -6,7 +6,8 @@ import { uptimeHundredths } from "./uptime.ts";
 /** Node's own clock and timers, which stand still while the machine is suspended. */
 const runningClock: RunningClock = {
   monotonicMs: () => performance.now(),
-  wallMs: () => new Date().getTime(),
+  // oxlint-disable-next-line no-restricted-properties -- this is the clock that is passed in
+  wallMs: () => Date.now(),
   after: (ms, action) => {
     const timeout = setTimeout(action, ms);
     return { cancel: () => clearTimeout(timeout) };

@@ -46,6 +46,8 @@ export interface Head {
 export interface RingEnd {
   readonly head: Head;
   readonly rest: Uint8Array;
+  /** The result of `keyOf(head)`, if it is known. */
+  readonly key?: bigint;
 }
 
 /** A part of the newest write is missing in both copies, so its sync never finished. */
@@ -132,7 +134,7 @@ export class TailRing {
       syncedEnd,
     };
 
-    const key = keyOf(head);
+    const key = (continues ? before.key : undefined) ?? keyOf(head);
     const sectorsOf = (from: number, to: number): Sector[] =>
       Array.from({ length: to - from }, (_, index) => {
         const at = (from + index - first) * PAYLOAD_BYTES;
@@ -150,7 +152,7 @@ export class TailRing {
 
     const incomplete = sectorsOf(full, Math.ceil(head.end / PAYLOAD_BYTES));
     await this.sectors.write(slotOf(head), [headSector(head), ...incomplete]);
-    return { head, rest: Buffer.from(bytes.subarray((full - first) * PAYLOAD_BYTES)) };
+    return { head, key, rest: Buffer.from(bytes.subarray((full - first) * PAYLOAD_BYTES)) };
   }
 
   /**

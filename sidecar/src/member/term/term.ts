@@ -458,11 +458,7 @@ export class Term implements Primary, Holds {
    */
   async findUnprotected(caller: BarrierCaller, signal: AbortSignal): Promise<Error | undefined> {
     const { hooks, master } = this.#context.deps;
-    const found = await hooks?.findUnprotected?.(
-      caller,
-      this.shipper.status.unprotectedFiles,
-      signal,
-    );
+    const found = await hooks?.findUnprotected?.(caller, this.shipper.unprotectedFiles, signal);
     // Some evidence disappears with the master's process, but the writes are still unprotected.
     const error = master.running ? found : (found ?? this.#refusals.get(caller));
     this.#refusals.set(caller, error);

@@ -251,6 +251,8 @@ export class ModelShipper implements Shipper {
 
   recordOtherEntry(_draft: Draft, _appended: Appended): void {}
 
+  readonly unprotectedFiles = [];
+
   get status(): ShipStatus {
     return {
       durable: this.writer.position,

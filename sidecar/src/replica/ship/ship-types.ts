@@ -145,5 +145,7 @@ export interface Shipper {
   /** Set while rounds keep failing for a reason on this machine, such as an unreadable file. */
   readonly localFailure: LocalFailure | undefined;
   readonly status: ShipStatus;
+  /** The part of `status` that each barrier needs. */
+  readonly unprotectedFiles: ShipStatus["unprotectedFiles"];
   readonly writer: LogWriter;
 }

@@ -423,6 +423,11 @@ export class PrimaryShipper implements Shipper {
     };
   }
 
+  /** The files for which a barrier guarantees less than usual. */
+  get unprotectedFiles(): ShipStatus["unprotectedFiles"] {
+    return this.#files.unprotected;
+  }
+
   /** Whether small writes currently go to the tails of the primary and the successor. */
   get #hasTails(): boolean {
     return this.writer.pieces?.hasTails === true;
