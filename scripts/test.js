@@ -44,7 +44,8 @@ const SEEDS = { sim: { total: 3000, parts: TURNS }, damage: { total: cells.lengt
 /** `make test` always runs the same few. */
 const BASIC_SEEDS = { from: 465, seeds: 16 };
 /** It has each group that a command in the documentation names. */
-const BENCH_SAMPLE = "failover,barrier,reply,encryption,requests,successor,durability,restore";
+const BENCH_SAMPLE =
+  "failover,barrier,reply,encryption,requests,successor,floor,durability,restore";
 const FAILURE_CHARACTERS_MAX = 1500;
 const SLOWEST_MAX = 8;
 const NEWEST_NODE_MODULES = ".ci/newest-node/node_modules";

@@ -25,6 +25,7 @@ export class BenchMember {
   readonly masterUrl: string;
   readonly sidecarUrl: string;
   readonly #masterPort: number;
+  #proxyUrl: string | undefined;
   #child: ChildProcess | undefined;
   #ended: Promise<void> = Promise.resolve();
   /** A command that executes the sidecar. */
@@ -76,6 +77,22 @@ export class BenchMember {
     return member;
   }
 
+  /** Where clients reach the master. */
+  get clientUrl(): string {
+    return this.#proxyUrl ?? this.masterUrl;
+  }
+
+  /** Changes the settings from `durability: Async` to `OnReply`. Call it before `start`. */
+  async useProxy(): Promise<void> {
+    const listen = `127.0.0.1:${await freePort()}`;
+    const proxy = `proxy: [{ listen: "${listen}", master: "127.0.0.1:${this.#masterPort}" }]`;
+    writeFileSync(
+      this.config,
+      readFileSync(this.config, "utf8").replace("durability: Async", proxy),
+    );
+    this.#proxyUrl = `http://${listen}`;
+  }
+
   start(...command: string[]): void {
     const log = openSync(join(this.directory, "log"), "a");
     const args = [METAMASTER, "run", "--config", this.config, "--", ...command];
@@ -99,7 +116,10 @@ export class BenchMember {
   }
 
   startKeyValueMaster(): void {
+    // Behind the proxy, the master doesn't call the barrier.
+    const environment = this.#proxyUrl === undefined ? [] : ["env", "-u", "METAMASTER_URL"];
     this.start(
+      ...environment,
       process.execPath,
       KV_MASTER,
       "--db",

@@ -24,6 +24,7 @@ import { collection } from "./collection.ts";
 import { DISTANT_MS, nearAndDistant } from "./distant-store.ts";
 import { durability } from "./durability.ts";
 import { failover } from "./failover.ts";
+import { floor } from "./floor.ts";
 import { history } from "./history.ts";
 import { hotStandby, lossInCheckpoint } from "./hot-standby.ts";
 import { journal } from "./journal.ts";
@@ -208,6 +209,14 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
   slowStore: () =>
     withMinio(async (createBucket) =>
       slowStore(root, await createBucket(), values.quick ? 1000 : 30_000),
+    ),
+  floor: () =>
+    withMinio(async (createBucket) =>
+      floor(
+        root,
+        await createBucket(),
+        values.quick ? { rounds: 1, roundMs: 100 } : { rounds: 5, roundMs: 1500 },
+      ),
     ),
   durability: () =>
     withMinio((createBucket) =>

@@ -21,7 +21,7 @@ export async function raft(
   const ours = await withMembers(
     root,
     bucket,
-    () => [`failover: { leaseDuration: ${LEASE_MS}ms }`],
+    { protection: "Barrier", settings: () => [`failover: { leaseDuration: ${LEASE_MS}ms }`] },
     use,
   );
   const etcd = await withEtcd(root, use);

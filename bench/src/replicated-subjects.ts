@@ -29,24 +29,32 @@ export interface Subject {
   readonly leader: () => Promise<Leader>;
 }
 
-/** Three members with `examples/kv-master`. `settings` returns lines of YAML. */
+/**
+ * Three members with `examples/kv-master`. `settings` returns lines of YAML. Writes are protected
+ * by the proxy of `durability: OnReply`, or by the master's own call of the barrier.
+ */
 export async function withMembers<T>(
   root: string,
   bucket: BucketConfig,
-  settings: (name: string) => readonly string[],
+  options: {
+    readonly protection: "OnReply" | "Barrier";
+    readonly settings: (name: string) => readonly string[];
+  },
   use: (subject: Subject) => Promise<T>,
 ): Promise<T> {
   const folder = mkdtempSync(join(root, "members-"));
   const members: BenchMember[] = [];
   for (const name of ["one", "two", "three"]) {
-    members.push(await BenchMember.create(name, folder, bucket, settings(name)));
+    const member = await BenchMember.create(name, folder, bucket, options.settings(name));
+    if (options.protection === "OnReply") await member.useProxy();
+    members.push(member);
   }
   const leader = async (): Promise<Leader> => {
     const primary = await until("a primary and two standbys", () => settledPrimary(members), {
       timeoutMs: 120_000,
     });
     return {
-      url: primary.masterUrl,
+      url: primary.clientUrl,
       signal: (signal) => primary.signalAll(signal),
       kill: () => primary.kill().then(() => async () => primary.startKeyValueMaster()),
     };
@@ -56,7 +64,7 @@ export async function withMembers<T>(
     await leader();
     let row = 0;
     return await use({
-      servers: members.map(({ masterUrl }) => masterUrl),
+      servers: members.map(({ clientUrl }) => clientUrl),
       next: () => ({ method: "PUT", path: `/kv/row-${row++}`, body: VALUE }),
       leader,
     });

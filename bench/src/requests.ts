@@ -39,7 +39,8 @@ export async function requests(
       `peer: { address: "127.0.0.1:0", node: ${name} }`,
     ];
     try {
-      const samples = await withMembers(root, link.bucket, settings, async (subject) => {
+      const members = { protection: "Barrier", settings } as const;
+      const samples = await withMembers(root, link.bucket, members, async (subject) => {
         const taken: Sample[] = [];
         for (const rate of sizes.rates) taken.push(await sample(subject, link, rate, sizes));
         return taken;

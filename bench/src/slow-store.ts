@@ -21,28 +21,33 @@ export async function slowStore(root: string, bucket: BucketConfig, ms: number):
   try {
     await proxy.set({ kind: "late", delayMs: () => delayMs });
     const slowed = { ...bucket, endpoint: proxy.endpoint };
-    return await withMembers(root, slowed, settings, async ({ leader, next }) => {
-      const { url } = await leader();
-      const load = (forMs: number): Promise<LoadResult> =>
-        loadWhile([url], 1, next, () => sleep(forMs));
-      // Until V8 has compiled the path of a write.
-      await load(ms / 3);
-      const usual = await load(ms / 3);
-      delayMs = SLOW_MS;
-      const slow = await load(ms);
+    return await withMembers(
+      root,
+      slowed,
+      { protection: "Barrier", settings },
+      async ({ leader, next }) => {
+        const { url } = await leader();
+        const load = (forMs: number): Promise<LoadResult> =>
+          loadWhile([url], 1, next, () => sleep(forMs));
+        // Until V8 has compiled the path of a write.
+        await load(ms / 3);
+        const usual = await load(ms / 3);
+        delayMs = SLOW_MS;
+        const slow = await load(ms);
 
-      const ratio = slow.perSecond / usual.perSecond;
-      return [
-        {
-          what: `durable rows a second with Standby, while each request takes ${SLOW_MS} ms for ${ms / 1000} s`,
-          against: `requests of ${DISTANT_MS} ms (${usual.perSecond.toFixed(0)})`,
-          measured: `${ratio.toFixed(2)} (${slow.perSecond.toFixed(0)}, longest pause ${slow.pauseMs.toFixed(0)} ms)`,
-          bound: `>= ${RATIO_MIN}`,
-          holds: ratio >= RATIO_MIN,
-          figures: { usual: usual.perSecond, slow: slow.perSecond, pauseMs: slow.pauseMs },
-        },
-      ];
-    });
+        const ratio = slow.perSecond / usual.perSecond;
+        return [
+          {
+            what: `durable rows a second with Standby, while each request takes ${SLOW_MS} ms for ${ms / 1000} s`,
+            against: `requests of ${DISTANT_MS} ms (${usual.perSecond.toFixed(0)})`,
+            measured: `${ratio.toFixed(2)} (${slow.perSecond.toFixed(0)}, longest pause ${slow.pauseMs.toFixed(0)} ms)`,
+            bound: `>= ${RATIO_MIN}`,
+            holds: ratio >= RATIO_MIN,
+            figures: { usual: usual.perSecond, slow: slow.perSecond, pauseMs: slow.pauseMs },
+          },
+        ];
+      },
+    );
   } finally {
     await proxy.stop();
   }

@@ -14,8 +14,8 @@ const DETECTION_MS = 1500;
 const PROBE_MS = 20;
 /** The least share of etcd's rows a second, by the number of clients. */
 const RATE_GOALS = new Map([
-  [1, 0.7],
-  [64, 1.5],
+  [1, 1],
+  [64, 2.5],
 ]);
 
 export interface SuccessorSizes {
@@ -55,13 +55,18 @@ export async function successor(
   };
   try {
     await connect();
-    return await withMembers(root, { ...bucket, endpoint: proxy.endpoint }, settings, (ours) =>
-      withEtcd(root, async (etcd) => [
-        ...(await rateRows(ours, etcd, sizes, () => puts)),
+    const distant = { ...bucket, endpoint: proxy.endpoint };
+    const another = { ...distant, url: `${bucket.url}/on-reply` };
+    return await withEtcd(root, async (etcd) => [
+      ...(await withMembers(root, another, { protection: "OnReply", settings }, (ours) =>
+        rateRows("the defaults", { ours, etcd }, sizes, () => puts),
+      )),
+      ...(await withMembers(root, distant, { protection: "Barrier", settings }, async (ours) => [
+        ...(await rateRows("calls of the barrier", { ours, etcd }, sizes, () => puts)),
         outageRow(await load(ours, 1, away), sizes),
         ...lossRows(await losses(ours, sizes.losses), await losses(etcd, sizes.losses / 2)),
-      ]),
-    );
+      ])),
+    ]);
   } finally {
     await proxy.stop();
   }
@@ -76,8 +81,8 @@ async function load(
 }
 
 async function rateRows(
-  ours: Subject,
-  etcd: Subject,
+  protection: string,
+  { ours, etcd }: Readonly<Record<"ours" | "etcd", Subject>>,
   { rounds, roundMs }: SuccessorSizes,
   puts: () => number,
 ): Promise<Row[]> {
@@ -102,7 +107,7 @@ async function rateRows(
     const putsPerSecond = (1000 * putsUnderLoad) / (rounds * roundMs);
     rows.push(
       {
-        what: `durable rows a second with Standby, ${clients} ${clients === 1 ? "client" : "clients"}`,
+        what: `durable rows a second with ${protection}, ${clients} ${clients === 1 ? "client" : "clients"}`,
         against: `etcd with three nodes (${median(their).toFixed(0)})`,
         measured: `${ratio.toFixed(2)} (${median(our).toFixed(0)})`,
         bound: `>= ${goal}`,

@@ -109,7 +109,11 @@ export async function startOwnReplicas(root: string, program: string): Promise<R
 }
 
 /** Repeats a command until it succeeds, and has the `expected` reply if that is given. */
-async function untilAnswered(port: number, words: string[], expected?: string): Promise<void> {
+export async function untilAnswered(
+  port: number,
+  words: string[],
+  expected?: string,
+): Promise<void> {
   async function ask(): Promise<boolean> {
     const connection = new RedisConnection(port);
     const reply = await connection.call(words).catch(() => undefined);
