@@ -642,7 +642,7 @@ spec:
                       type: string
                       maxLength: 10
                       pattern: ^[0-9]{1,8}(ms|s|m|h)$
-                      description: restartGrace is how long the sidecar keeps restarting a failed master in place. If the master still fails after this time, another member takes over. Defaults to "10s".
+                      description: restartGrace is how long the sidecar keeps restarting a failed master in place. If the master still fails after this time, another member takes over. A hot standby takes over without this wait. Defaults to "10s".
                       x-kubernetes-validations:
                         - rule: duration(self) >= duration('0s') && duration(self) <= duration('24h')
                           message: must be a duration such as 500ms, 15s, 5m or 1h, between 0s and 24h

@@ -1,5 +1,7 @@
 // Model of the old primary's head start (docs/protocol.md, rule 31): after an outage that both
-// members share, does the standby ever go before a primary that has survived?
+// members share, does the standby ever go before a primary that has survived? With -DPROTECTED,
+// the master acknowledges only durable writes. Its successor then may go first, and must not wait
+// for a lost primary. writes.cpp shows that this loses no write, because it has no head start.
 //   g++ -O2 -std=c++20 -DLEASE=15 -DGRANT=5 -DRETRY=10 outage.cpp -o outage && ./outage [rule]
 //
 // All times are ticks. An outage cuts the bucket, or also the connection to the successor. It may
@@ -15,6 +17,12 @@ static std::string broken;
 
 constexpr int stopAfter = LEASE * 2 / 3, heartbeatAfter = LEASE / 3;
 constexpr int gap = GRANT ? std::min(LEASE / 3, GRANT / 2) : LEASE / 3;
+
+#ifdef PROTECTED
+constexpr bool needsHeadStart = GRANT == 0;
+#else
+constexpr bool needsHeadStart = true;
+#endif
 
 enum Outage : u8 { none, bucket, network };
 enum Role : u8 { leads, stopped, lost };
@@ -35,7 +43,8 @@ static void poll(State& s) {
   s.wasVacant = s.quiet >= LEASE;
   const bool mayRelease = s.isNamed && s.silent == GRANT;
   if (mayRelease && BROKEN("successor-races")) s.hasTakenOver = 1;
-  if ((s.wasVacant || mayRelease) && !s.headStart) s.hasTakenOver = 1;
+  const bool yields = s.headStart && (needsHeadStart || BROKEN("successor-waits"));
+  if ((s.wasVacant || mayRelease) && !yields) s.hasTakenOver = 1;
 }
 
 static void passTime(State& s) {
@@ -85,14 +94,16 @@ static const char* fault(const State& s);
 #include "explore.h"
 
 static bool takesOverInTime(State s) {
-  for (int tick = 0; tick <= 2 * (RETRY + LEASE) && !s.hasTakenOver; tick++)
+  const int limit = needsHeadStart ? 2 * (RETRY + LEASE) : std::max(GRANT, RETRY);
+  for (int tick = 0; tick <= limit && !s.hasTakenOver; tick++)
     act(s, 0, "(time passes)");
   return s.hasTakenOver;
 }
 
 static const char* fault(const State& s) {
-  if (s.hasTakenOver && s.role != lost) return "THE STANDBY GOES BEFORE THE OLD PRIMARY";
-  if (s.role == lost && !s.outage && !takesOverInTime(s)) return "NO MEMBER TAKES OVER";
+  if (needsHeadStart && s.hasTakenOver && s.role != lost)
+    return "THE STANDBY GOES BEFORE THE OLD PRIMARY";
+  if (s.role == lost && !s.outage && !takesOverInTime(s)) return "NO MEMBER TAKES OVER IN TIME";
   return nullptr;
 }
 

@@ -5,9 +5,10 @@ import { FaultProxy, type Fault } from "../servers/fault-proxy.ts";
 import { StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { ALL_TESTS } from "../tools/all-tests.ts";
+import { freePort } from "../tools/free-port.ts";
 import { until } from "../tools/wait.ts";
-import { listKeys, tryPut } from "./key-value.ts";
-import { KV_MASTER, type MemberProcess } from "./member-process.ts";
+import { listKeys, put, tryPut } from "./key-value.ts";
+import { KV_MASTER, type MemberOptions, type MemberProcess } from "./member-process.ts";
 import { TestCluster } from "./test-cluster.ts";
 
 // The simulator has the whole table (scenario SharedOutage).
@@ -20,6 +21,8 @@ const cluster = new TestCluster();
 const LEASE_SECONDS = ALL_TESTS ? 15 : 6;
 /** The standby is back so much sooner, so that it would win a race. */
 const LEAD_MS = 2000;
+/** Long enough to count as an outage. */
+const STALL_MS = 3000;
 
 interface Machine {
   readonly member: MemberProcess;
@@ -55,15 +58,25 @@ const cells = Object.keys(outages).flatMap((cause) =>
   ["with", "without"].map((successor) => ({ cause, successor })),
 );
 
-async function twoMachines(hasSuccessor: boolean): Promise<readonly [Machine, Machine]> {
+/** Starts a store. Returns a function that creates a member with its own link to that store. */
+async function startStore(): Promise<
+  (name: string, options: Partial<MemberOptions>) => Promise<Machine>
+> {
   const server = await StoreServer.start("versitygw");
   cluster.endsWithTest({ end: () => server.stop() });
   const { url } = await newBucket(server);
-  const machine = async (name: string, role: string): Promise<Machine> => {
+  return async (name, options) => {
     const proxy = await FaultProxy.start(server.port);
     cluster.endsWithTest({ end: () => proxy.stop() });
-    const member = cluster.member(name, {
-      store: { url, endpoint: proxy.endpoint },
+    const store = { url, endpoint: proxy.endpoint };
+    return { member: cluster.member(name, { ...options, store }), proxy };
+  };
+}
+
+async function twoMachines(hasSuccessor: boolean): Promise<readonly [Machine, Machine]> {
+  const create = await startStore();
+  const machine = async (name: string, role: string): Promise<Machine> => {
+    const { member, proxy } = await create(name, {
       lease: `${LEASE_SECONDS}s`,
       more: hasSuccessor ? `peer: { address: "127.0.0.1:0", node: ${name} }` : "",
     });
@@ -114,6 +127,39 @@ describeStore("versitygw", "an outage that all members share", () => {
       expect(primary.name).toBe("alpha");
     },
   );
+
+  test("gives a lost primary no head start if its master is protected", async () => {
+    const create = await startStore();
+    const protect = async (name: string, role: string): Promise<Machine & { url: string }> => {
+      const listen = `127.0.0.1:${await freePort()}`;
+      const port = `${await freePort()}`;
+      const more = [
+        `proxy: [{ listen: "${listen}", master: "127.0.0.1:${port}" }]`,
+        `peer: { address: "127.0.0.1:0", node: ${name} }`,
+      ];
+      const { member, proxy } = await create(name, { lease: "15s", more: more.join("\n") });
+      member.start(...WITHOUT_BARRIER, "--db", member.database, "--port", port);
+      await member.untilRole(role);
+      return { member, proxy, url: `http://${listen}` };
+    };
+    const alpha = await protect("alpha", "Primary");
+    const beta = await protect("beta", "Standby");
+    await alpha.member.untilLogs("The successor is beta");
+    await put(alpha.url, "first", "1");
+    await alpha.member.untilStatusShows(/Acknowledged writes are/);
+    // The next ping tells the successor.
+    await sleep(1000);
+
+    await put(alpha.url, "last", "1");
+    for (const { proxy } of [alpha, beta]) await proxy.set({ kind: "reset" });
+    await alpha.member.end();
+    await sleep(STALL_MS);
+    await beta.proxy.set({ kind: "none" });
+
+    await beta.member.untilRole("Primary");
+    expect(beta.member.output).not.toContain("alpha may have writes that the log lacks");
+    expect(await listKeys(await beta.member.masterUrl())).toEqual(["first", "last"]);
+  });
 
   if (ALL_TESTS) {
     test("ends with a takeover if the primary doesn't return", async () => {

@@ -7,6 +7,7 @@ import { buildHotStandby } from "../rocksdb/build-program.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { podTest as test } from "../tools/pod-test.ts";
 import { slowTest } from "../tools/slow-test.ts";
+import { until } from "../tools/wait.ts";
 import { hotStandby, RoleAwareMember } from "./role-aware-member.ts";
 import { RowWriter } from "./row-writer.ts";
 
@@ -172,8 +173,11 @@ async function expectServes(writer: RowWriter, primary: RoleAwareMember): Promis
       each.configure(hotStandby(program).settings);
       each.run();
     }
-    const { name } = await cluster.laterPrimary();
-    const primary = members.find(({ member }) => member.name === name)!;
+    // The old primary gives way if another master loads sooner than its own.
+    const primary = await until("a member accepts a write", async () => {
+      for (const each of members) if (await each.acceptsWrite()) return each;
+      return undefined;
+    });
     await expectServes(writer, primary);
     for (const each of members) if (each !== primary) await each.untilIneligible(undefined);
   });
@@ -206,5 +210,35 @@ async function expectServes(writer: RowWriter, primary: RoleAwareMember): Promis
     const drill = await primary.drill("row");
     expect(drill).toMatchObject({ code: 0, err: expect.stringContaining("from the copy") });
     expect(drill.out).toContain("opened 1 of 1 databases");
+  });
+
+  test("ships its last writes after a crash of the sidecar, and hands over to the hot standby", async () => {
+    // The standby must not take over by itself before the old primary is back.
+    const patient = (name: string): Promise<RoleAwareMember> =>
+      RoleAwareMember.create(cluster, hotStandby(program), name, {
+        lease: "60s",
+        failover: { detection: "60s" },
+        more: `peer: { address: "127.0.0.1:0" }\nwal: { maxDelay: 10s }\nbarrier: { waitFor: Bucket }`,
+      });
+    const old = await patient("alpha");
+    const hot = await patient("beta");
+    old.flags = ["--no-barrier"];
+    old.run();
+    const writer = cluster.endsWithTest(new RowWriter([old, hot]));
+    await writer.untilMore(5);
+    await old.member.cli("checkpoint");
+    hot.run();
+    await old.member.untilLogs("The successor is beta");
+    await writer.untilMore(20);
+
+    await old.member.end();
+    const before = old.member.output.length;
+    old.flags = ENDLESS_RESTORE;
+    old.run();
+    await hot.untilPrimary();
+    expect(await writer.missingOn(hot)).toEqual([]);
+    await old.untilIneligible("MasterLoading");
+    expect(old.member.output.slice(before)).toContain("Handing over to a hot standby");
+    expect(old.member.output.slice(before)).not.toContain("the master may write");
   });
 });

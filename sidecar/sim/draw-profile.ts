@@ -60,6 +60,8 @@ export function randomScenario(random: SeededRandom): Scenario {
   if (random.stream("shared outage family").chance(0.03)) return "SharedOutage";
   if (random.stream("databases family").chance(0.02)) return "Databases";
   if (random.stream("slow store family").chance(0.01)) return "SlowStore";
+  if (random.stream("handover family").chance(0.02)) return "Handover";
+  if (random.stream("stalled store family").chance(0.01)) return "StalledStore";
   return random.stream("clone family").chance(0.02) ? "Clone" : "Cluster";
 }
 

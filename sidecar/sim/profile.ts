@@ -5,6 +5,8 @@ import type { NetworkFaults } from "./environment/network.ts";
 import type { FileSystemTiming } from "./environment/sim-file-system.ts";
 import type { PeerFaults } from "./environment/sim-peer-network.ts";
 import type { OutageCell } from "./outage/outage-table.ts";
+import type { HandoverCell } from "./takeover/handover-table.ts";
+import type { StallCell } from "./takeover/stall-table.ts";
 import type { SharedOutageCell } from "./outage/shared-outage-table.ts";
 import type { SlowStoreCell } from "./slow-store/slow-store-table.ts";
 import type { MasterProfile } from "./master/model-profile.ts";
@@ -178,6 +180,8 @@ export const scenarios = [
   "Compaction",
   "Databases",
   "SlowStore",
+  "Handover",
+  "StalledStore",
 ] as const;
 export type Scenario = (typeof scenarios)[number];
 
@@ -194,6 +198,14 @@ export interface Profile {
   readonly outage?: OutageCell;
   /** Only in scenario `SharedOutage`. */
   readonly sharedOutage?: SharedOutageCell;
+  /** Only in scenario `Handover`. */
+  readonly handover?: HandoverCell;
+  /** Only in scenario `StalledStore`. */
+  readonly stall?: StallCell;
+  /** If set, the gate is `RoleAware`, and the master loads its state for so long at each start. */
+  readonly roleAwareLoadMs?: number;
+  /** The sidecar knows that the master acknowledges only rows whose barrier has succeeded. */
+  readonly isProtected?: boolean;
   /** Only in scenario `Compaction`. */
   readonly compaction?: CompactionCell;
   /** Only in scenario `SlowStore`. */

@@ -27,7 +27,7 @@ import { drawLayout, withLayout, type DatabaseLayout } from "./master/database-l
 import { runOutageScenario, withOutage } from "./outage/outage-scenario.ts";
 import { outageCellOf } from "./outage/outage-table.ts";
 import { runSharedOutageScenario, withSharedOutage } from "./outage/shared-outage-scenario.ts";
-import { sharedOutageCellOf } from "./outage/shared-outage-table.ts";
+import { sharedOutageCells } from "./outage/shared-outage-table.ts";
 import { profileOf, randomScenario } from "./draw-profile.ts";
 import { dataDirectory, type Scenario, type Profile } from "./profile.ts";
 import { epochMs } from "./environment/sim-clock.ts";
@@ -37,6 +37,11 @@ import { withSuccessor } from "./successor/successor-profile.ts";
 import { runSuccessorScenario } from "./successor/successor-scenario.ts";
 import { runSlowStoreScenario, withSlowStoreCell } from "./slow-store/slow-store-scenario.ts";
 import { slowStoreCellOf } from "./slow-store/slow-store-table.ts";
+import { runHandoverScenario, withHandover } from "./takeover/handover-scenario.ts";
+import { handoverCells } from "./takeover/handover-table.ts";
+import { runStallScenario, withStall } from "./takeover/stall-scenario.ts";
+import { stallCells } from "./takeover/stall-table.ts";
+import { cellOf } from "./cells.ts";
 import { Trace } from "./trace.ts";
 import { checkStream } from "./checks/stream-checker.ts";
 import { Violation } from "./checks/violation.ts";
@@ -51,7 +56,7 @@ export interface SimulationOptions {
   readonly successor?: boolean | undefined;
   /** Overrides whether the seed has limited links and large compactions, if its scenario may. */
   readonly largeCompactions?: boolean | undefined;
-  /** Values that the cell of scenario `Compaction`, `SharedOutage` or `SlowStore` must have. */
+  /** Values that the cell must have, in a scenario with a table. */
   readonly cell?: readonly string[] | undefined;
   /** Overrides where the databases are. */
   readonly layout?: DatabaseLayout | undefined;
@@ -78,6 +83,16 @@ export interface Outcome {
 /** Of the seeds of other scenarios than `Successor`. */
 const SUCCESSOR_SHARE = 0.1;
 const LARGE_COMPACTIONS_SHARE = 0.15;
+/** The scenarios that choose the election themselves, even with a planted bug. */
+const CHOOSE_ELECTION: readonly Scenario[] = [
+  "Successor",
+  "Outage",
+  "SharedOutage",
+  "Compaction",
+  "SlowStore",
+  "Handover",
+  "StalledStore",
+];
 const stepsMax = 3_000_000;
 /** A prime that doesn't divide the number of cells. */
 const CELL_STEP = 331;
@@ -89,6 +104,32 @@ const CELL_STEP = 331;
 const recoveryLeases = 25;
 const recoveryMs = 60_000;
 const SAVE_MS = 500;
+
+const scripts: Readonly<
+  Record<Exclude<Scenario, "Cluster">, (context: ScenarioContext) => Promise<void>>
+> = {
+  Deletion: runDeletionScenario,
+  Bootstrap: runBootstrapScenario,
+  Loss: runLossScenario,
+  Retention: runRetentionScenario,
+  Suspension: runSuspensionScenario,
+  ControlPlanes: runControlPlanesScenario,
+  Clone: runCloneScenario,
+  Damage: runDamageScenario,
+  Rejoin: runRejoinScenario,
+  Undo: runUndoScenario,
+  ApiOutage: runApiOutageScenario,
+  SlowClaim: runSlowClaimScenario,
+  Databases: runDatabasesScenario,
+  Hanging: runHangingScenario,
+  Successor: runSuccessorScenario,
+  Outage: runOutageScenario,
+  SharedOutage: runSharedOutageScenario,
+  Compaction: runCompactionScenario,
+  SlowStore: runSlowStoreScenario,
+  Handover: runHandoverScenario,
+  StalledStore: runStallScenario,
+};
 
 /**
  * Runs one seed: a phase with faults, then one without. The checkers run after every event; at the
@@ -135,15 +176,16 @@ class SimulationRun implements ScenarioContext {
     const choice = random.stream("successor");
     const isDrawn = choice.chance(SUCCESSOR_SHARE) && bug === noBug;
     const chosen = scenario ?? bugScenario ?? randomScenario(random.stream("profile"));
+    const values = options.cell ?? bug.values;
     let paired = plain;
     if (chosen === "Outage") {
       paired = withOutage(plain, bug.outage?.(outageCellOf(seed)) ?? outageCellOf(seed), choice);
     } else if (chosen === "SharedOutage") {
-      paired = withSharedOutage(
-        plain,
-        sharedOutageCellOf(seed, options.cell ?? bug.shared),
-        choice,
-      );
+      paired = withSharedOutage(plain, cellOf(sharedOutageCells, seed, values), choice);
+    } else if (chosen === "Handover") {
+      paired = withHandover(plain, cellOf(handoverCells, seed, values), choice);
+    } else if (chosen === "StalledStore") {
+      paired = withStall(plain, cellOf(stallCells, seed, values), choice);
     } else if (chosen === "Compaction") {
       paired = withCompactionCell(
         plain,
@@ -162,9 +204,7 @@ class SimulationRun implements ScenarioContext {
     if ((options.largeCompactions ?? isLarge) && mayHaveLargeCompactions(paired)) {
       paired = withLargeCompactions(paired, large);
     }
-    const keepsElection =
-      bug === noBug ||
-      ["Successor", "Outage", "SharedOutage", "Compaction", "SlowStore"].includes(chosen);
+    const keepsElection = bug === noBug || CHOOSE_ELECTION.includes(chosen);
     const places = layout ?? (bug === noBug ? drawLayout(random.stream("places")) : "Apart");
     const profile: Profile = {
       ...paired,
@@ -189,25 +229,7 @@ class SimulationRun implements ScenarioContext {
 
   async run(): Promise<void> {
     const { scenario, chaosMs, foreignMember } = this.profile;
-    if (scenario === "Deletion") return await runDeletionScenario(this);
-    if (scenario === "Bootstrap") return await runBootstrapScenario(this);
-    if (scenario === "Loss") return await runLossScenario(this);
-    if (scenario === "Retention") return await runRetentionScenario(this);
-    if (scenario === "Suspension") return await runSuspensionScenario(this);
-    if (scenario === "ControlPlanes") return await runControlPlanesScenario(this);
-    if (scenario === "Clone") return await runCloneScenario(this);
-    if (scenario === "Damage") return await runDamageScenario(this);
-    if (scenario === "Rejoin") return await runRejoinScenario(this);
-    if (scenario === "Undo") return await runUndoScenario(this);
-    if (scenario === "ApiOutage") return await runApiOutageScenario(this);
-    if (scenario === "SlowClaim") return await runSlowClaimScenario(this);
-    if (scenario === "Databases") return await runDatabasesScenario(this);
-    if (scenario === "Hanging") return await runHangingScenario(this);
-    if (scenario === "Successor") return await runSuccessorScenario(this);
-    if (scenario === "Outage") return await runOutageScenario(this);
-    if (scenario === "SharedOutage") return await runSharedOutageScenario(this);
-    if (scenario === "Compaction") return await runCompactionScenario(this);
-    if (scenario === "SlowStore") return await runSlowStoreScenario(this);
+    if (scenario !== "Cluster") return await scripts[scenario](this);
     const cluster = this.addCluster("", "m");
     cluster.start();
     cluster.faults.start();

@@ -16,7 +16,7 @@ export const failover = section(
       "10m",
     ).default("15s"),
     restartGrace: duration(
-      "restartGrace is how long the sidecar keeps restarting a failed master in place. If the master still fails after this time, another member takes over.",
+      "restartGrace is how long the sidecar keeps restarting a failed master in place. If the master still fails after this time, another member takes over. A hot standby takes over without this wait.",
       "0s",
       "24h",
     ).default("10s"),

@@ -65,7 +65,7 @@ export function restartHeldMaster(): PlantedBug {
 export function raceOldPrimary(): PlantedBug {
   return {
     scenario: "SharedOutage",
-    shared: ["BucketRefuses", "Log", "Survives"],
+    values: ["BucketRefuses", "Log", "Survives", "Async"],
     install: () => patched(HeadStart.prototype, "leftMs", () => () => 0),
   };
 }
@@ -74,7 +74,7 @@ export function raceOldPrimary(): PlantedBug {
 export function overlookRefusedPuts(): PlantedBug {
   return {
     scenario: "SharedOutage",
-    shared: ["PutsDenied", "Log", "Survives"],
+    values: ["PutsDenied", "Log", "Survives", "Async"],
     install: () => patched(SharedOutage.prototype, "checkPuts", () => async () => undefined),
   };
 }

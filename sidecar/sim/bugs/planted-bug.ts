@@ -44,8 +44,8 @@ export interface PlantedBug {
   readonly outage?: (cell: OutageCell) => OutageCell;
   /** Values that the cell of scenario `Compaction` must have. */
   readonly compaction?: readonly string[];
-  /** Values that the cell of scenario `SharedOutage` must have. */
-  readonly shared?: readonly string[];
+  /** Values that the cell of scenario `SharedOutage`, `Handover` or `StalledStore` must have. */
+  readonly values?: readonly string[];
   /** Patches classes. Returns a function that undoes it. */
   readonly install?: () => () => void;
   readonly fs?: (fs: FileSystem) => FileSystem;
@@ -92,9 +92,9 @@ export const noBug: PlantedBug = {};
 
 /** The profile that shows the bug, without the bug itself. */
 export function withoutBug(bug: PlantedBug): PlantedBug {
-  const { adjust, scenario, cell, compaction, shared } = bug;
+  const { adjust, scenario, cell, compaction, values } = bug;
   return {
-    ...(shared === undefined ? {} : { shared }),
+    ...(values === undefined ? {} : { values }),
     ...(adjust === undefined ? {} : { adjust }),
     ...(cell === undefined ? {} : { cell }),
     ...(compaction === undefined ? {} : { compaction }),

@@ -103,6 +103,7 @@ import {
 import { streamFromEmptyState, streamWithoutGaps } from "./stream-bugs.ts";
 import { streamingBugs } from "./streaming-bugs.ts";
 import { successorBugs } from "./successor-bugs.ts";
+import { takeoverBugs } from "./takeover-bugs.ts";
 import { uploadBugs } from "./upload-bugs.ts";
 import { tailBugs } from "./tail-bugs.ts";
 import type { PlantedBug } from "./planted-bug.ts";
@@ -201,6 +202,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   raceOldPrimary,
   overlookRefusedPuts,
   ...successorBugs,
+  ...takeoverBugs,
   ...tailBugs,
   ...streamingBugs,
   ...uploadBugs,

@@ -19,7 +19,8 @@ import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
 import { PeerHost } from "../environment/sim-peer-network.ts";
 import { SimulatedProcess } from "../environment/sim-process.ts";
 
-import { ModelMaster } from "../master/model-master.ts";
+import { ModelMaster, type ModelMasterDeps } from "../master/model-master.ts";
+import { RoleAwareMaster } from "../master/role-aware-master.ts";
 import { MasterProcess } from "../master/master-process.ts";
 import { Workload } from "../master/workload.ts";
 
@@ -206,6 +207,12 @@ export class Machine {
     return this.#master?.run.exit === undefined ? this.#master?.run : undefined;
   }
 
+  /** The master as the current sidecar sees it, if it is role-aware. */
+  get roleAwareMaster(): RoleAwareMaster | undefined {
+    const master = this.#sidecar?.master;
+    return master instanceof RoleAwareMaster ? master : undefined;
+  }
+
   /** The watchdog may not have killed the master yet. */
   get justThawed(): boolean {
     const { scheduler, profile } = this.#deps;
@@ -219,14 +226,19 @@ export class Machine {
     const process = new SimulatedProcess(scheduler, `${this.name}.${++this.#runs}`);
     if (this.#frozen) process.freeze();
     const random = this.#random.stream(`run ${this.#runs}`);
-    const master: ModelMaster = new ModelMaster({
+    const deps: ModelMasterDeps = {
       sidecar: process,
       machine: this.clock,
       random: random.stream("master"),
       watchdog: this.#watchdog,
       cell: this.#deps.profile.outage,
       spawn: (epoch, onExit) => this.#spawn(process, epoch, onExit),
-    });
+    };
+    const loadMs = this.#deps.profile.roleAwareLoadMs;
+    const master =
+      loadMs === undefined
+        ? new ModelMaster(deps)
+        : new RoleAwareMaster({ ...deps, loadMs, member: () => this.member });
     const sidecar: Sidecar = {
       process,
       master,

@@ -123,7 +123,7 @@ export class SimulatedMember {
       peers: deps.peers && (bug.peers?.(deps.peers, this.#bugDeps) ?? deps.peers),
       progress: { report: () => undefined },
       metrics: noMetrics,
-      hooks: {},
+      hooks: { protectsWrites: () => profile.isProtected === true },
       master: bug.master?.(deps.master, this.#bugDeps) ?? deps.master,
       bootId: deps.bootId,
       openStore: (url) => storeOf(storeConfig, { system, logger, problems }, () => open(url)),
@@ -203,7 +203,8 @@ export class SimulatedMember {
     const { clock, profile } = this.#deps;
     const random = this.#deps.random.stream("proof");
     // Those scenarios compare the times of two starts.
-    const isSlow = random.chance(0.3) && !["Compaction", "SharedOutage"].includes(profile.scenario);
+    const timed = ["Compaction", "SharedOutage", "Handover", "StalledStore"];
+    const isSlow = random.chance(0.3) && !timed.includes(profile.scenario);
     const ms = isSlow ? 2 * profile.leaseMs * random.float() : 0;
     return async (signal) => {
       await clock.sleep(ms, signal);

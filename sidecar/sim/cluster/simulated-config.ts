@@ -11,6 +11,14 @@ import { topologyOf } from "../successor/successor-profile.ts";
 import { writeListsIn } from "../master/model-ring.ts";
 
 export const SIMULATED_SEGMENT_SLOTS = 8;
+const WITH_PRODUCTION_DEADLINES = [
+  "Hanging",
+  "Outage",
+  "SharedOutage",
+  "SlowStore",
+  "Handover",
+  "StalledStore",
+];
 
 interface Simulated {
   readonly name: string;
@@ -75,6 +83,7 @@ function memberConfigOf(deps: Simulated): MemberConfig {
     profile.adoption !== undefined || deps.bootstrapFrom !== undefined ? "OnSync" : "Async";
   const common: MemberConfig = {
     ...defaults,
+    gate: profile.roleAwareLoadMs === undefined ? defaults.gate : "RoleAware",
     settings: { ...defaults.settings, election: profile.election, durability },
     successor:
       successor === undefined
@@ -86,7 +95,8 @@ function memberConfigOf(deps: Simulated): MemberConfig {
             pieces: { bodyBytesMax: successor.tailBytes },
           },
   };
-  if (["Compaction", "SharedOutage", "SlowStore"].includes(profile.scenario)) return common;
+  const timed = ["Compaction", "SharedOutage", "SlowStore", "Handover", "StalledStore"];
+  if (timed.includes(profile.scenario)) return common;
   if (profile.outage !== undefined) {
     const { durability: mode, health } = profile.outage;
     return {
@@ -116,7 +126,7 @@ function slowestOf({ linkBytesPerSecond }: Profile, unlimited: number): number {
 }
 
 function putConfigOf(profile: Profile): PutConfig {
-  if (["Hanging", "Outage", "SharedOutage", "Compaction", "SlowStore"].includes(profile.scenario)) {
+  if ([...WITH_PRODUCTION_DEADLINES, "Compaction"].includes(profile.scenario)) {
     return putDefaults;
   }
   return {
@@ -130,9 +140,7 @@ function putConfigOf(profile: Profile): PutConfig {
 /** Undefined: the run tests the deadlines of production. */
 export function retryPolicyOf(profile: Profile): RetryPolicy | undefined {
   const { scenario, leaseMs } = profile;
-  if (["Hanging", "SlowClaim", "Outage", "SharedOutage", "SlowStore"].includes(scenario)) {
-    return undefined;
-  }
+  if ([...WITH_PRODUCTION_DEADLINES, "SlowClaim"].includes(scenario)) return undefined;
   const minBytesPerSecond = slowestOf(profile, 1_000_000);
   if (scenario === "Compaction") {
     return {

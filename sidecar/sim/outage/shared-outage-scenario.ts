@@ -35,6 +35,7 @@ export function withSharedOutage(
     ...(cell.successor === "None" || successor === undefined ? {} : { successor }),
     scenario: "SharedOutage",
     sharedOutage: cell,
+    isProtected: cell.master === "Protected",
     election: cell.election,
     members: random.pick([2, 3]),
     leaseMs: random.pick([15_000, 15_000, 120_000]),
@@ -96,7 +97,7 @@ class SharedOutage {
   readonly #cluster: Cluster;
   readonly #cell: SharedOutageCell;
   readonly #random: SeededRandom;
-  readonly #primary: Machine;
+  #primary: Machine;
 
   constructor(context: ScenarioContext, cluster: Cluster) {
     this.#context = context;
@@ -110,6 +111,7 @@ class SharedOutage {
     const { cause, primary } = this.#cell;
     const isLost = primary === "Lost";
     const [first, ...rest] = stepsOf[cause];
+    this.#primary = this.#cluster.primaries[0] as Machine;
     const standbys = this.#cluster.machines.filter((each) => each !== this.#primary);
     await this.#wait(5000 * this.#random.float());
     if (this.#cell.standbys === "Joining") await this.#restartUntilOneJoins(standbys);
@@ -126,7 +128,7 @@ class SharedOutage {
       if (cause === "Power") await this.#wait(BOOT_SKEW_MS * this.#random.float());
       step(this.#primary);
     }
-    const mayStayAway = isLost || this.#replacesDatabase;
+    const mayStayAway = !this.#keepsAllRows;
     const { leaseMs } = this.#context.profile;
     await this.#writesReturn(leaseMs + (mayStayAway ? TAKEOVER_MS : RETURN_MS));
     if (!mayStayAway && this.#cluster.primaries[0] !== this.#primary) {
@@ -172,6 +174,13 @@ class SharedOutage {
     return this.#context.profile.master.workload.shards;
   }
 
+  /** Whether the old primary must continue, even with the rows that had no barrier. */
+  get #keepsAllRows(): boolean {
+    const { primary, master, successor } = this.#cell;
+    const needsHeadStart = master === "Async" || successor === "None";
+    return primary === "Survives" && needsHeadStart && !this.#replacesDatabase;
+  }
+
   /** Before or after the shipper has begun to wait for the bucket. */
   async #replaceDatabase(): Promise<void> {
     if (!this.#replacesDatabase) return;
@@ -196,8 +205,7 @@ class SharedOutage {
       await this.#context.until("the next tick", Math.min(leftMs, TICK_MS), () => false, true);
       const { master, member } = this.#primary;
       const { epoch, role } = member?.roles.state ?? {};
-      const keepsAllRows = this.#cell.primary === "Survives" && !this.#replacesDatabase;
-      if (keepsAllRows && role === "Primary" && master?.healthy === true) {
+      if (this.#keepsAllRows && role === "Primary" && master?.healthy === true) {
         rowChecker.acknowledges(name, epoch ?? 0, master.written);
       }
     }

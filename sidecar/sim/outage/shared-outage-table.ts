@@ -1,3 +1,5 @@
+import { cellsOf, type CellOf } from "../cells.ts";
+
 /**
  * The rule: after an outage that all members share, the old primary continues with every row that
  * it wrote. If it doesn't return, a standby takes over. Scenario `SharedOutage` runs one cell for
@@ -28,31 +30,10 @@ const dimensions = {
   primary: ["Survives", "Lost"],
   /** `Joining`: they restart, and the outage begins as soon as one of them could take over. */
   standbys: ["Following", "Joining"],
+  /** The successor of a protected master may go first, and only the rows with a barrier must stay. */
+  master: ["Async", "Protected"],
 } as const;
 
-export type SharedOutageCell = {
-  readonly [Name in keyof typeof dimensions]: (typeof dimensions)[Name][number];
-};
+export type SharedOutageCell = CellOf<typeof dimensions>;
 
-const cells: readonly SharedOutageCell[] = dimensions.standbys.flatMap((standbys) =>
-  dimensions.primary.flatMap((primary) =>
-    dimensions.successor.flatMap((successor) =>
-      dimensions.election.flatMap((election) =>
-        dimensions.cause.map((cause) => ({ cause, election, successor, primary, standbys })),
-      ),
-    ),
-  ),
-);
-
-/** A prime that doesn't divide the number of cells, so that consecutive seeds run them all. */
-const STEP = 47;
-
-/** `values`: only cells that have all of them. */
-export function sharedOutageCellOf(seed: number, values: readonly string[] = []): SharedOutageCell {
-  const chosen = cells.filter((cell) =>
-    values.every((value) => Object.values<string>(cell).includes(value)),
-  );
-  const cell = chosen[(seed * STEP) % chosen.length];
-  if (cell === undefined) throw new Error(`no cell has the values ${values.join(", ")}`);
-  return cell;
-}
+export const sharedOutageCells: readonly SharedOutageCell[] = cellsOf(dimensions);

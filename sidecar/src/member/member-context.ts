@@ -57,6 +57,8 @@ export interface MemberMemory {
   halt?: Halt | undefined;
   /** This process has given up leadership, so it lets other members claim first. */
   steppedDown: boolean;
+  /** In its last term, this process tried to hand over to a hot standby. See `ColdPrimary`. */
+  hasGivenWay?: boolean;
   /**
    * Set if the master has ignored the replicated data. It would do so again, so this process makes
    * no further claim.

@@ -172,6 +172,8 @@ export interface MemberHooks {
    * that the master wrote earlier in this term.
    */
   readonly masterStarting?: (isShipped: boolean) => void;
+  /** Returns whether the primary's master is known to acknowledge only durable writes. */
+  readonly protectsWrites?: () => boolean;
   /** Returns whether the master leaves its clients waiting, whatever its health check says. */
   readonly isMasterHung?: () => boolean;
   /**

@@ -20,6 +20,7 @@ import { pause, Scope } from "../../base/concurrency/scope.ts";
 import type { Failure } from "../../../../api/src/failure-causes.ts";
 import type { DiskFault } from "../failures/disk-check.ts";
 import type { Resync } from "../failures/repeated-failures.ts";
+import { ColdPrimary } from "../switchover/cold-primary.ts";
 import { handOverIfCutOff } from "../switchover/cut-off-primary.ts";
 import {
   diskFailure,
@@ -45,11 +46,14 @@ type Event =
   | { readonly kind: "Failed"; readonly failure: Failure }
   | { readonly kind: "Stop" }
   | { readonly kind: "Undo" }
+  /** The master is still loading its state, and a hot standby is ready. */
+  | { readonly kind: "Overtaken"; readonly cold: ColdPrimary }
   | { readonly kind: "Switchover"; readonly pending: PendingSwitchover };
 
 /**
  * Runs the role Primary: starts and supervises the master until a failure, a stop, a switchover, an
- * undo or the loss of leadership ends the term. Returns the next state, which is Fencing.
+ * undo, a hot standby that is ready sooner, or the loss of leadership ends the term. Returns the
+ * next state, which is Fencing.
  */
 export async function runPrimary(context: MemberContext, term: Term): Promise<Next> {
   // This member may have claimed only for an undo, because the master fails at every start.
@@ -58,13 +62,17 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
     if (next !== undefined) return next;
   }
 
+  const cold = new ColdPrimary(context, term);
+  if (await cold.findHotStandby()) return await giveWay(context, term, cold);
+
   const supervision = new Scope(term.signal);
   const { supervisor, replication, memory } = context;
   const onServing = (): void => {
     memory.steppedDown = false;
   };
+  const hasHotStandby = (): boolean => cold.hasHotStandby;
   const supervised = term.track(
-    supervisor.run({ term, replication, onServing }, supervision.signal),
+    supervisor.run({ term, replication, onServing, hasHotStandby }, supervision.signal),
   );
   if (context.config.settings.election === "Lease") {
     void term.track(handOverIfCutOff(context, supervision.signal));
@@ -73,9 +81,10 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
 
   try {
     for (;;) {
-      const event = await nextEvent(context, term, supervised);
+      const event = await nextEvent(context, term, supervised, cold);
       const next = await handleEvent(context, term, event, async () => {
-        if (event.kind !== "Failed" && !supervision.signal.aborted) {
+        const mayServe = event.kind !== "Failed" && event.kind !== "Overtaken";
+        if (mayServe && !supervision.signal.aborted) {
           await supervisor.checkBeforeStop(term);
         }
         supervision.abort(new MetaMasterError("TermEnded", "the term is ending"));
@@ -96,6 +105,7 @@ async function nextEvent(
   context: MemberContext,
   term: Term,
   supervised: Promise<void>,
+  cold: ColdPrimary,
 ): Promise<Event> {
   const scope = new Scope();
   const { signal } = scope;
@@ -104,6 +114,7 @@ async function nextEvent(
       onAbort(term.signal, signal).then((): Event => ({ kind: "Lost" })),
       onAbort(context.stop, signal).then((): Event => ({ kind: "Stop" })),
       term.failed.then((failure): Event => ({ kind: "Failed", failure })),
+      cold.untilOvertaken(signal).then((): Event => ({ kind: "Overtaken", cold })),
       // Only an error of the supervisor matters here. It resolves only after one of the events
       // above.
       supervised.then(() => Promise.withResolvers<never>().promise),
@@ -146,6 +157,9 @@ async function handleEvent(
       return await stop(context, term, endSupervision);
     case "Undo":
       return await undo(context, term, endSupervision);
+    case "Overtaken":
+      await endSupervision();
+      return await giveWay(context, term, event.cold);
     case "Switchover":
       break;
   }
@@ -169,6 +183,18 @@ function abortTerm({ config }: MemberContext, term: Term, resync: Resync, isPlan
   term.abort(reason);
   const after: Next = { ...resync, to: "Syncing", pauseMs: config.retry.minMs, isPlanned };
   return { to: "Fencing", reason, after };
+}
+
+/** Ends the term so that a hot standby takes over, and returns the state Fencing. */
+async function giveWay(context: MemberContext, term: Term, cold: ColdPrimary): Promise<Next> {
+  try {
+    const isReleased = await cold.giveWay();
+    if (isReleased) context.memory.steppedDown = true;
+    const reason = isReleased ? "handed over to a hot standby" : "the handover failed";
+    return abortTerm(context, term, { reason, kind: "SwitchoverFailed" }, isReleased);
+  } catch (error) {
+    return abortTermAfterError(context, term, error);
+  }
 }
 
 /**

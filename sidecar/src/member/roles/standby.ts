@@ -12,6 +12,9 @@ import { watchTakeover } from "../standby/takeover-problem.ts";
 import { HandoverRequest } from "../switchover/cut-off-primary.ts";
 import { afterPollError, afterStale, afterTrim, stopped, type Next } from "./next-role.ts";
 
+/** The longest pause between two polls of the log after the primary's pings have stopped. */
+const SILENT_POLL_MS = 250;
+
 /**
  * Runs the role Standby: follows the log, and acts as successor if it is named. Returns the next
  * state once this member may claim, must compare its disk with the log again, halts or stops.
@@ -117,7 +120,8 @@ async function follow(
  * wait, because a takeover may be due then.
  */
 function pollDelayMs({ deps }: MemberContext, standby: Standby): number {
-  const usualMs = deps.election.pollDelayMs(deps.clock.monotonicMs());
+  const maxMs = standby.outage.arePingsMissing ? SILENT_POLL_MS : Infinity;
+  const usualMs = Math.min(maxMs, deps.election.pollDelayMs(deps.clock.monotonicMs()));
   // While the Lease is unreachable, the head start stands still, and the wait would stay short.
   const leftMs = standby.canTakeOver ? standby.outage.headStartLeftMs : 0;
   return Math.max(1, leftMs > 0 ? Math.min(usualMs, leftMs) : usualMs);

@@ -21,6 +21,8 @@ export interface Release {
   readonly unlogged: Draft | undefined;
   /** The member that may claim first. If it is empty, any standby may claim. */
   readonly to: string;
+  /** For how long only `to` may claim, if that differs from a switchover. */
+  readonly reservedMs?: number | undefined;
   /** Set if a person has given up the writes in the tails. */
   readonly acceptedLoss?: AcceptedLoss | undefined;
 }
@@ -34,10 +36,11 @@ export interface Release {
  */
 export async function appendRelease(
   { config, deps, replication }: ReleaseDeps,
-  { last, end, unlogged, to, acceptedLoss }: Release,
+  { last, end, unlogged, to, reservedMs, acceptedLoss }: Release,
   signal: AbortSignal,
 ): Promise<number | undefined> {
-  const release = { ...handoverDraft("release", to, config.switchover.reservedMs), acceptedLoss };
+  const draft = handoverDraft("release", to, reservedMs ?? config.switchover.reservedMs);
+  const release = { ...draft, acceptedLoss };
   try {
     const writer = await replication.recoveryWriter(last, end, signal);
     const { position } = await whileWriting(deps.problems, writer, async () => {

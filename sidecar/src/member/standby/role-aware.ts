@@ -12,6 +12,13 @@ import type { LogTracker } from "./log-tracker.ts";
  */
 export const SILENT_MS_MAX = 10_000;
 
+/**
+ * How long other members wait for a hot standby to answer or to claim. It is short, because that
+ * standby's master may have to load its state again at any moment. With the default lease, an idle
+ * log is polled within this time.
+ */
+export const HOT_STANDBY_MS = 3000;
+
 /** A master's attempt to load its state. */
 interface Load {
   readonly sinceMs: number;

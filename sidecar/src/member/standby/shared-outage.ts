@@ -3,6 +3,7 @@ import { hasCode } from "../../base/errors.ts";
 import type { EntryHeader } from "../../log/format/entry.ts";
 import type { MemberConfig } from "../member-config.ts";
 import type { MemberDeps, Replication } from "../member-deps.ts";
+import type { ReceivedPing } from "../successor/connected-primary.ts";
 import { HeadStart } from "./head-start.ts";
 
 /**
@@ -22,7 +23,8 @@ interface SharedOutageDeps {
 
 /**
  * Detects outages that this standby may share with the primary. It tells `HeadStart` whether the
- * standby can reach the bucket and the Lease.
+ * standby can reach the bucket and the Lease, and decides whether the old primary needs its head
+ * start.
  */
 export class SharedOutage {
   readonly headStart: HeadStart;
@@ -32,8 +34,9 @@ export class SharedOutage {
   /** The result of this standby's test PUT request since that entry. */
   #puts: "Unknown" | "Work" | "Fail" = "Unknown";
   #isReported = false;
-  /** When the primary's last ping arrived. */
-  #pingedMs: number | undefined;
+  /** The primary's last ping, and when it arrived. */
+  #ping: (ReceivedPing & { readonly atMs: number }) | undefined;
+  /** Set while the next ping is awaited, and is not overdue yet. */
   #overdue: Timer | undefined;
 
   /** Subscribes to the bucket's answers. With `hasRebooted`, a head start begins at once. */
@@ -59,19 +62,37 @@ export class SharedOutage {
     this.#puts = "Unknown";
   }
 
-  /**
-   * Records a ping of the primary, and restarts a timer that causes a poll of the log if the pings
-   * stop. Without that poll, an outage could go unnoticed between two polls of an idle log.
-   */
-  recordPing(detectionMs: number): void {
-    const { clock, election } = this.#deps.deps;
-    const pingedMs = clock.monotonicMs();
-    this.#pingedMs = pingedMs;
+  /** Records a ping of the primary, and restarts the timer that notices when the pings stop. */
+  recordPing(ping: ReceivedPing): void {
+    const { clock } = this.#deps.deps;
+    this.#ping = { ...ping, atMs: clock.monotonicMs() };
     this.#overdue?.cancel();
-    this.#overdue = clock.after(detectionMs * OVERDUE_OF_DETECTION, () => {
-      this.headStart.markDueSince(pingedMs);
-      election.changed.notify();
-    });
+    this.#overdue = clock.after(ping.detectionMs * OVERDUE_OF_DETECTION, () =>
+      this.recordMissingPings(),
+    );
+  }
+
+  /**
+   * Records that the pings have stopped, and causes a poll of the log. An outage counts from the
+   * last ping on, because it may be what has stopped them. So call this as early as possible: the
+   * time until the poll's answer looks like an outage.
+   */
+  recordMissingPings(): void {
+    if (this.#ping === undefined || this.#overdue === undefined) return;
+    this.#overdue.cancel();
+    this.#overdue = undefined;
+    this.headStart.markDueSince(this.#ping.atMs);
+    this.#deps.deps.election.changed.notify();
+  }
+
+  /**
+   * Returns whether the primary's pings have stopped within the last `failover.detection`. The log
+   * should then be polled often, so that neither an outage nor the primary's return goes
+   * unnoticed.
+   */
+  get arePingsMissing(): boolean {
+    if (this.#ping === undefined || this.#overdue !== undefined) return false;
+    return this.#deps.deps.clock.monotonicMs() < this.#ping.atMs + this.#ping.detectionMs;
   }
 
   /** Cancels the timer that waits for the next ping. */
@@ -108,8 +129,18 @@ export class SharedOutage {
 
   /** Returns for how many milliseconds this standby must still let the old primary go first, or 0. */
   get headStartLeftMs(): number {
-    if (this.#last === undefined) return 0;
-    return this.headStart.leftMs(this.#deps.deps.clock.monotonicMs(), this.#pingedMs);
+    if (this.#last === undefined || this.hasAcknowledgedWrites) return 0;
+    return this.headStart.leftMs(this.#deps.deps.clock.monotonicMs(), this.#ping?.atMs);
+  }
+
+  /**
+   * Returns whether every write that the primary's master has acknowledged is known to be in the
+   * log or in this member's tail. That holds for the successor of a protected master. A head start
+   * would then save no write that a client relies on.
+   */
+  get hasAcknowledgedWrites(): boolean {
+    const named = this.#last?.header.successor?.connection;
+    return this.#ping?.isProtected === true && this.#ping.connection === named;
   }
 
   /**

@@ -15,6 +15,7 @@ import { disabledSuccessorStatus } from "../term/make-succession.ts";
 import { quarantineLostTail } from "./accept-loss.ts";
 import { appendRelease } from "./append-release.ts";
 import type { LogTracker } from "./log-tracker.ts";
+import { HOT_STANDBY_MS } from "./role-aware.ts";
 import type { Standby } from "./standby-state.ts";
 
 /** For how many leases a tail counts as damaged after an error of the disk. */
@@ -372,10 +373,14 @@ export class StandbyDuties {
     }
 
     const to = this.#standby.canTakeOver ? config.member : "";
+    // The last writes may make a hot standby's master load again, and it then doesn't claim.
+    const isHot = config.gate === "RoleAware" && this.#tracker.reconciled !== "Ahead";
+    const reservedMs = isHot ? HOT_STANDBY_MS : undefined;
     const { connection, tails } = last.successor ?? {};
     const acceptedLoss = isOwner ? undefined : tails && { connection, logged: tails.logged };
     if (await this.#checkTrimmed()) return undefined;
-    return await appendRelease(this.#context, { last, end, unlogged, to, acceptedLoss }, stop);
+    const release = { last, end, unlogged, to, reservedMs, acceptedLoss };
+    return await appendRelease(this.#context, release, stop);
   }
 
   /**
@@ -406,7 +411,8 @@ export class StandbyDuties {
       downloads: () =>
         this.#tracker.downloads ?? { slot: this.#tracker.end.slot, receivedBytes: 0 },
       onSilent: () => election.changed.notify(),
-      onPing: (detectionMs) => this.#standby.outage.recordPing(detectionMs),
+      onPing: (ping) => this.#standby.outage.recordPing(ping),
+      onHangUp: () => this.#standby.outage.recordMissingPings(),
     });
   }
 }

@@ -33,6 +33,7 @@ function world() {
     ...deps,
     onSilent: () => undefined,
     onPing: () => undefined,
+    onHangUp: () => undefined,
   });
   const arrive = (message: PeerMessage): void => state.receiver?.message(encodeMessage(message));
   const ping = (): void => arrive({ type: "Ping", detectionMs: named.detectionMs });

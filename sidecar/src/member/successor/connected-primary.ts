@@ -13,6 +13,14 @@ import type { Piece, Tail } from "./tail.ts";
  */
 const FIRST_PING_MAX = 4;
 
+/** A ping of the primary, and the ID of the connection on which it came. */
+export interface ReceivedPing {
+  readonly connection: string;
+  readonly detectionMs: number;
+  /** The primary's master acknowledges only durable writes. */
+  readonly isProtected: boolean;
+}
+
 export interface ConnectedPrimaryDeps {
   readonly clock: Clock;
   readonly logger: Logger;
@@ -23,7 +31,9 @@ export interface ConnectedPrimaryDeps {
   /** Called when `silentSinceMs` is set. */
   readonly onSilent: () => void;
   /** Called for each ping. */
-  readonly onPing: (detectionMs: number) => void;
+  readonly onPing: (ping: ReceivedPing) => void;
+  /** Called if the connection ends although this member has not closed it. */
+  readonly onHangUp: () => void;
 }
 
 /**
@@ -53,7 +63,10 @@ export class ConnectedPrimary {
     this.#timer = this.#startSilenceTimer(FIRST_PING_MAX * detectionMs);
     connection.receive({
       message: (bytes) => this.#handleMessage(decodeMessage(bytes)),
-      closed: (reason) => this.#close(reason),
+      closed: (reason) => {
+        if (this.closedReason === undefined) deps.onHangUp();
+        this.#close(reason);
+      },
     });
   }
 
@@ -96,7 +109,7 @@ export class ConnectedPrimary {
 
   /** Answers a ping or starts storing a piece. Any other message closes the connection. */
   #handleMessage(message: PeerMessage | undefined): void {
-    if (message?.type === "Ping") this.#answerPing(message.detectionMs);
+    if (message?.type === "Ping") this.#answerPing(message);
     else if (message?.type === "Piece") void this.#store(message.piece, message.logged);
     else this.#close("the primary has sent an invalid message");
   }
@@ -105,11 +118,11 @@ export class ConnectedPrimary {
    * Records a ping and restarts the silence timer. Answers with a grant if this standby could take
    * over, and otherwise gives up the successor's role.
    */
-  #answerPing(detectionMs: number): void {
+  #answerPing({ detectionMs, isProtected = false }: Extract<PeerMessage, { type: "Ping" }>): void {
     this.pingedMs = this.#deps.clock.monotonicMs();
     this.#timer.cancel();
     this.#timer = this.#startSilenceTimer(detectionMs);
-    this.#deps.onPing(detectionMs);
+    this.#deps.onPing({ connection: this.#connection.id, detectionMs, isProtected });
     if (this.#deps.isReady()) this.#send({ type: "Grant", ...this.#deps.downloads() });
     else this.leave();
   }

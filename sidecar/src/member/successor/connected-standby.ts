@@ -70,10 +70,10 @@ export class ConnectedStandby {
   }
 
   /** Sends a ping and remembers when, unless the connection is closed or the standby has left. */
-  ping(detectionMs: number): void {
+  ping(detectionMs: number, isProtected = false): void {
     if (this.closedReason !== undefined || this.hasLeft) return;
     this.#pings.push(this.#clock.monotonicMs());
-    this.#connection.send(encodeMessage({ type: "Ping", detectionMs }));
+    this.#connection.send(encodeMessage({ type: "Ping", detectionMs, isProtected }));
   }
 
   /**

@@ -36,7 +36,11 @@ export type PeerMessage =
   /** The standby will never use this connection as a right to release the primary's epoch. */
   | { readonly type: "Leave" }
   // From the primary.
-  | { readonly type: "Ping"; readonly detectionMs: number }
+  /**
+   * With `isProtected`, the master acknowledges only durable writes. Older primaries never say so,
+   * and older standbys ignore it.
+   */
+  | { readonly type: "Ping"; readonly detectionMs: number; readonly isProtected?: boolean }
   | { readonly type: "Piece"; readonly piece: Piece; readonly logged: number };
 
 const TYPES = ["Hello", "Grant", "Synced", "Leave", "Ping", "Piece"] as const;
@@ -65,7 +69,7 @@ function fieldsOf(message: PeerMessage): readonly [number?, number?, Uint8Array?
     return [message.slot + 1, message.receivedBytes % 2 ** (8 * NUMBER_BYTES)];
   }
   if (message.type === "Synced") return [message.number];
-  if (message.type === "Ping") return [message.detectionMs];
+  if (message.type === "Ping") return [message.detectionMs, message.isProtected ? 1 : 0];
   if (message.type === "Piece") return [message.piece.number, message.logged, message.piece.bytes];
   return [];
 }
@@ -95,7 +99,7 @@ export function decodeMessage(message: Uint8Array): PeerMessage | undefined {
   if (type === "Grant") return { type, slot: number - 1, receivedBytes: second };
   if (type === "Hello") return number === FORMAT_VERSIONS.peer ? helloIn(body) : undefined;
   if (type === "Synced") return { type, number };
-  if (type === "Ping") return { type, detectionMs: number };
+  if (type === "Ping") return { type, detectionMs: number, isProtected: second === 1 };
   if (type === "Piece") return { type, piece: { number, bytes: body }, logged: second };
   return type === undefined ? undefined : { type };
 }

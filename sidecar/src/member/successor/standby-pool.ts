@@ -29,6 +29,8 @@ export interface StandbyPoolDeps {
    * Returns whether the bucket has this connection's ID, which proves that the caller is a member.
    */
   readonly isOfMember: (connection: string, signal: AbortSignal) => Promise<boolean>;
+  /** Returns whether the master acknowledges only durable writes, which each ping reports. */
+  readonly isProtected: () => boolean;
   /** Called after each answer to a ping, each round of pings, and each closed connection. */
   readonly onChange: (standby?: ConnectedStandby) => void;
 }
@@ -100,12 +102,13 @@ export class StandbyPool {
       lastMs = nowMs;
 
       const newestSlot = Math.max(...this.standbys.map(({ downloads }) => downloads.slot));
+      const isProtected = this.#standbys.size > 0 && this.#deps.isProtected();
       for (const standby of this.#standbys) {
         standby.compareProgress(newestSlot);
         if (this.#readUntilMs - standby.silentSinceMs > 2 * detectionMs) {
           standby.close("it doesn't answer");
         }
-        if (standby.closedReason === undefined) standby.ping(detectionMs);
+        if (standby.closedReason === undefined) standby.ping(detectionMs, isProtected);
         else this.#standbys.delete(standby);
       }
       onChange();

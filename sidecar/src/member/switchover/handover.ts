@@ -41,6 +41,8 @@ export interface Handover {
   readonly failed?: readonly FailedMember[] | undefined;
   /** The master gets at most this long to stop, even if `stop.grace` is longer. */
   readonly graceMsMax?: number | undefined;
+  /** A short time that replaces the usual waits for a standby's answer and for its claim. */
+  readonly waitMs?: number;
   /** The members that must not be chosen for `ANY_STANDBY`. */
   readonly except?: readonly string[] | undefined;
   /** Returns whether tables may take longer than `stop.shipTimeout`. See `mayWaitForTables`. */
@@ -53,7 +55,7 @@ export interface Handover {
   readonly lap: (step: "prepareMs" | "stopMs" | "shipMs") => void;
 }
 
-type Release = Pick<Handover, "term" | "to" | "failed">;
+type Release = Pick<Handover, "term" | "to" | "failed" | "waitMs">;
 
 /**
  * Appends an entry that tells the standbys that this primary will stop, and ships a checkpoint
@@ -71,13 +73,15 @@ export async function announce(context: HandoverDeps, handover: Handover): Promi
   const { term, to, except } = handover;
   const { clock } = deps;
   const { graceMs, shipTimeoutMs: ms } = config.stop;
-  const { answerMs } = config.switchover;
+  const answerMs = handover.waitMs ?? config.switchover.answerMs;
+  // The standbys poll the log often for this long.
+  const forMs = handover.waitMs ?? graceMs + 2 * ms;
   const scope = new Scope(term.signal, context.forceStop);
   const { signal } = scope;
   const ask = async (member: string): Promise<number> => {
     const { position } = await withDeadline(
       { clock, ms, signal, what: "the announcement of the handover" },
-      (inner) => term.track(term.writer.announce(member, graceMs + 2 * ms, inner)),
+      (inner) => term.track(term.writer.announce(member, forMs, inner)),
     );
     return position.slot;
   };
@@ -228,7 +232,7 @@ export async function shipAndRelease(
     await withShipTimeout({ ...context, forceStop: hurry }, term, finish, hasProgressed);
     if (handover.beforeRelease !== undefined) await handover.beforeRelease();
     await withShipTimeout(context, term, (signal) =>
-      term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed)),
+      term.track(term.writer.release(to, reservedMs(context, handover), signal, failed)),
     );
     deps.election.giveUpLease();
     return true;
@@ -248,12 +252,9 @@ export async function shipAndRelease(
  * Returns for how long a release reserves the next claim. The standbys poll the log often during
  * that time, so it is 0 if the release has no target and a member has failed repeatedly.
  */
-function reservedMs(
-  { config }: HandoverDeps,
-  to: string,
-  failed: readonly FailedMember[] = [],
-): number {
-  return to === "" && failed.some(({ terms }) => terms > 1) ? 0 : config.switchover.reservedMs;
+function reservedMs({ config }: HandoverDeps, { to, failed = [], waitMs }: Release): number {
+  if (to === "" && failed.some(({ terms }) => terms > 1)) return 0;
+  return waitMs ?? config.switchover.reservedMs;
 }
 
 /**
@@ -272,9 +273,10 @@ export function releaseFailed(context: HandoverDeps, handover: Release): Promise
  */
 export async function releaseUnshipped(
   context: HandoverDeps,
-  { term, to, failed }: Release,
+  handover: Release,
   kill?: () => Promise<void>,
 ): Promise<boolean> {
+  const { term, to, failed } = handover;
   const { deps, config } = context;
   const { clock, logger } = deps;
   const ms = Math.min(config.stop.shipTimeoutMs, config.leaseMs);
@@ -286,7 +288,7 @@ export async function releaseUnshipped(
       // Don't wait for this. Shipping ends at once, but closing its files takes forever if the disk
       // hangs.
       void term.track(term.endShipping());
-      await term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed));
+      await term.track(term.writer.release(to, reservedMs(context, handover), signal, failed));
     });
   } catch (error) {
     logger.warn(

@@ -33,6 +33,7 @@ export function makeSuccession(
     mayName,
     isOfMember: (connection, signal) =>
       replication.standbyAnswers.takeProof(claim.slot, connection, signal),
+    isProtected: () => deps.hooks?.protectsWrites?.() === true,
     onGrant: () => election.updateDeadlines(),
   });
 }

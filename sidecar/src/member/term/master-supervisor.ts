@@ -72,6 +72,8 @@ interface Supervised {
   readonly replication: Pick<Replication, "checkBeforeRestart" | "suspectDamage">;
   /** Called each time that the master has become healthy. */
   readonly onServing: () => void;
+  /** Returns whether a hot standby could take over now. */
+  readonly hasHotStandby: () => boolean;
 }
 
 /** How one run of the master has ended. */
@@ -101,7 +103,7 @@ interface FailedRuns {
 }
 
 /** The facts for `afterMasterFailure` that follow from this term's failed runs. */
-type RunFacts = Omit<FailureFacts, "isOnProbation" | "hasFailedElsewhere">;
+type RunFacts = Omit<FailureFacts, "isOnProbation" | "hasFailedElsewhere" | "hasHotStandby">;
 
 /** The health checks that a serving master has failed in a row. */
 interface FailedChecks {
@@ -168,7 +170,7 @@ export class MasterSupervisor {
       hasServed ||= run.healthyForMs > 0;
 
       const { failure, facts } = this.#recordFailedRun(failedRuns, run);
-      const stepDownFailure = this.#failureToStepDownWith(term, failure, facts);
+      const stepDownFailure = this.#failureToStepDownWith(supervised, failure, facts);
       if (stepDownFailure !== undefined) return term.fail(stepDownFailure);
 
       term.enter("Restarting");
@@ -266,11 +268,19 @@ export class MasterSupervisor {
   }
 
   /** Returns the failure with which the primary must step down, or undefined to restart in place. */
-  #failureToStepDownWith(term: Term, failure: Failure, facts: RunFacts): Failure | undefined {
+  #failureToStepDownWith(
+    supervised: Supervised,
+    failure: Failure,
+    facts: RunFacts,
+  ): Failure | undefined {
+    const { term } = supervised;
     const { fallback, isRollout } = term.probation ?? {};
     const isOnProbation = fallback !== undefined;
     const hasFailedElsewhere = this.#deps.failedTerms.hasFailedElsewhere(failure);
-    const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere });
+    // The master of a deleted pod has not failed, and the stop that follows hands over as quickly.
+    const isEvicted = this.#deps.deps.hooks?.isMasterEvicted?.() === true;
+    const hasHotStandby = !isEvicted && supervised.hasHotStandby();
+    const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere, hasHotStandby });
     if (next === "StepDown") return { ...failure, isRollout };
 
     const { violation } = term.shipper.inherited;

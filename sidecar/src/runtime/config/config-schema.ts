@@ -448,7 +448,7 @@ export const configSchema = z.strictObject({
       ).prefault("5s"),
       restartGrace: advanced(
         duration(
-          "How long the primary keeps restarting a failed master in place. After that, another member takes over.",
+          "How long the primary keeps restarting a failed master in place. After that, another member takes over. A hot standby takes over without this wait.",
           { min: 0, max: DAY },
         ).prefault("10s"),
       ),

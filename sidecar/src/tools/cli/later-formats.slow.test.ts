@@ -413,6 +413,7 @@ test("a primary closes the connections of a later standby, and says why once", a
     logger,
     network,
     isOfMember: async () => true,
+    isProtected: () => false,
     onChange: () => undefined,
   };
   const running = new StandbyPool({ cluster: "", epoch: 1, detectionMs: 1000 }, deps).run(

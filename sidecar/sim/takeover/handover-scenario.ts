@@ -1,0 +1,97 @@
+import { Violation } from "../checks/violation.ts";
+import type { Machine } from "../cluster/machine.ts";
+import type { SeededRandom } from "../environment/seeded-random.ts";
+import type { Profile } from "../profile.ts";
+import type { ScenarioContext } from "../scenario.ts";
+import { downtimeMsMax, LATE_MS, LOAD_MS, OUTAGE_MS, type HandoverCell } from "./handover-table.ts";
+import { Stage, withSettings } from "./stage.ts";
+
+const RESTART_MS = 500;
+
+/** Returns the profile for a cell of the scenario `Handover`. */
+export function withHandover(
+  plain: Profile,
+  handover: HandoverCell,
+  random: SeededRandom,
+): Profile {
+  const gate = handover.standbys === "NotRoleAware" ? {} : { roleAwareLoadMs: LOAD_MS };
+  return { ...withSettings(plain, handover, random), ...gate, scenario: "Handover", handover };
+}
+
+/** Makes the primary's master cold, and checks who serves next, and how soon. */
+export async function runHandoverScenario(context: ScenarioContext): Promise<void> {
+  const cell = context.profile.handover as HandoverCell;
+  const stage = await Stage.set(context);
+  const { primary } = stage;
+  const before = primary.roleAwareMaster;
+  const startsBefore = before?.coldStarts ?? 0;
+
+  const fail = (): void => {
+    failures[cell.failure](stage);
+    for (const standby of stage.standbys) troubles[cell.standbys]?.(stage, standby);
+  };
+  await stage.measure(downtimeMsMax(cell), fail, watcherOf(stage, cell));
+
+  const after = primary.roleAwareMaster;
+  const hasStartedCold = (after?.coldStarts ?? 0) > (after === before ? startsBefore : 0);
+  // Without connections, the primary learns of a hot standby only after it has restarted its master.
+  const isInPlace = cell.failure === "MasterCrash" && cell.successor === "None";
+  if (cell.standbys === "Hot" && hasStartedCold && !isInPlace) {
+    throw new Violation("NoColdStartBesideHotStandby", `${primary.name} has started its master`);
+  }
+  await stage.finish();
+}
+
+function restart(stage: Stage, machine: Machine): void {
+  machine.crashSidecar();
+  stage.after(RESTART_MS, () => machine.start());
+}
+
+const failures: Readonly<Record<HandoverCell["failure"], (stage: Stage) => void>> = {
+  SidecarCrash: (stage) => restart(stage, stage.primary),
+  MasterCrash: ({ primary }) => primary.killMaster(),
+  // The cluster restarts a sidecar that has exited.
+  Restart: ({ primary }) => primary.stopGracefully(),
+  Outage: (stage) => {
+    for (const { route, apiRoute } of stage.cluster.machines) {
+      route.state = apiRoute.state = "refused";
+      stage.after(OUTAGE_MS, () => void (route.state = apiRoute.state = "open"));
+    }
+  },
+  ReloadAtRelease: (stage) => stage.lose(stage.primary),
+  ReloadAtPromotion: (stage) => stage.lose(stage.primary),
+};
+
+type Trouble = (stage: Stage, standby: Machine) => void;
+
+const troubles: Readonly<Partial<Record<HandoverCell["standbys"], Trouble>>> = {
+  Loading: (_, standby) => standby.roleAwareMaster?.reload(LATE_MS),
+  Behind: (stage, { route }) => {
+    route.state = "refused";
+    stage.after(LATE_MS, () => void (route.state = "open"));
+  },
+  Restarting: restart,
+  Gone: (stage, standby) => stage.lose(standby),
+};
+
+/** Returns a function that causes the cell's second fault, once its moment has come. */
+function watcherOf(stage: Stage, { failure, standbys }: HandoverCell): () => void {
+  const { cluster } = stage;
+  const firstSlot = cluster.logChecker.lastSlot;
+  let hasStruck = false;
+  return () => {
+    if (hasStruck) return;
+    const { lastSlot } = cluster.logChecker;
+    const last = lastSlot > firstSlot ? cluster.logChecker.slot(lastSlot)?.entry.header : undefined;
+    if (failure === "ReloadAtRelease" || failure === "ReloadAtPromotion") {
+      const kind = failure === "ReloadAtRelease" ? "release" : "claim";
+      const name = last?.kind === kind ? (last.by?.member ?? last.writer.member) : undefined;
+      hasStruck = name !== undefined;
+      cluster.machines.find((each) => each.name === name)?.roleAwareMaster?.reload(LOAD_MS);
+    } else if (last?.kind === "release" && last.by === undefined) {
+      hasStruck = true;
+      const count = standbys === "BothDie" ? 2 : Number(standbys === "OneDies");
+      for (const standby of stage.standbys.slice(0, count)) stage.lose(standby);
+    }
+  };
+}

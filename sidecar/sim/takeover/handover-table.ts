@@ -1,0 +1,99 @@
+/**
+ * The rule: the member that can serve soonest without losing a write becomes primary. So clients
+ * wait for a master's load only if no other master has loaded. Scenario `Handover` runs one cell
+ * for each seed.
+ */
+import { HOT_STANDBY_MS } from "../../src/member/standby/role-aware.ts";
+import { cellsOf, type CellOf } from "../cells.ts";
+
+const dimensions = {
+  failure: [
+    /** The primary's sidecar is killed, and restarts after half a second. */
+    "SidecarCrash",
+    "MasterCrash",
+    /** The primary's sidecar is stopped gracefully, and restarts. */
+    "Restart",
+    /** All members lose the bucket and the API server for longer than a lease. */
+    "Outage",
+    /** The primary is lost, and the first standby that moves must load its state again. */
+    "ReloadAtRelease",
+    "ReloadAtPromotion",
+  ],
+  standbys: [
+    "Hot",
+    /** They have begun to load again, and finish sooner than a master that starts now. */
+    "Loading",
+    /** They can't read the log for a while. */
+    "Behind",
+    /** They restart at the same moment as the failure. */
+    "Restarting",
+    "Gone",
+    /** Right after the old primary has released its epoch, one or both are lost. */
+    "OneDies",
+    "BothDie",
+    /** The gate is not `RoleAware`, and no master has anything to load. */
+    "NotRoleAware",
+  ],
+  election: ["Log", "Lease"],
+  successor: ["None", "Standby"],
+} as const;
+
+export type HandoverCell = CellOf<typeof dimensions>;
+
+/** Returns whether a combination tests anything that the others don't. */
+function isUseful({ failure, standbys }: HandoverCell): boolean {
+  if (failure === "ReloadAtRelease" || failure === "ReloadAtPromotion") return standbys === "Hot";
+  return standbys !== "Behind" || failure === "SidecarCrash";
+}
+
+export const handoverCells: readonly HandoverCell[] = cellsOf(dimensions).filter(isUseful);
+
+export const LOAD_MS = 60_000;
+export const OUTAGE_MS = 20_000;
+/** When the standbys of the cells `Loading` and `Behind` are ready. */
+export const LATE_MS = 30_000;
+
+/** The time for a handover and the opening of the databases, or for asking in vain. */
+const HANDOVER_MS = 3500;
+/** The longest pause before a failed request to the bucket is repeated. */
+const RETRY_MS = 5000;
+/** Without connections, a loading primary asks its standbys only so often. */
+const ASK_EVERY_MS = 6500;
+const IDLE_POLL_MS = 2500;
+const LEASE_MS = 15_000;
+
+/** Returns the longest write downtime that a cell may have. */
+export function downtimeMsMax({ failure, standbys, successor }: HandoverCell): number {
+  const hasPeers = successor !== "None";
+  const detectionMs = hasPeers ? 5000 : LEASE_MS + 1000;
+  // This is the earliest time at which any member could claim, or know that it should.
+  const failureMs = {
+    SidecarCrash: 1000,
+    MasterCrash: 0,
+    Restart: 2000,
+    Outage: OUTAGE_MS + RETRY_MS,
+    ReloadAtRelease: detectionMs + HOT_STANDBY_MS,
+    ReloadAtPromotion: detectionMs + 1000,
+  }[failure];
+
+  const asksLater = (failure === "MasterCrash" && !hasPeers) || failure === "ReloadAtPromotion";
+  const askMs = hasPeers ? IDLE_POLL_MS : ASK_EVERY_MS;
+  switch (standbys) {
+    case "NotRoleAware":
+      return failureMs + 1500;
+    case "Hot":
+    case "OneDies":
+      return failureMs + HANDOVER_MS + (asksLater ? askMs : 0);
+    case "Loading":
+      return LATE_MS + HANDOVER_MS + askMs;
+    case "Behind":
+      return LATE_MS + RETRY_MS + HANDOVER_MS + askMs;
+    case "Restarting":
+    case "Gone":
+    case "BothDie":
+      break;
+  }
+  // A member that steps down because its master has failed pauses for a lease (rule 18).
+  const pauseMs = failure === "MasterCrash" && hasPeers ? LEASE_MS : 0;
+  return failureMs + pauseMs + 2 * HANDOVER_MS + LOAD_MS;
+}

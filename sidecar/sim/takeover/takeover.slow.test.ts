@@ -1,0 +1,29 @@
+import { test } from "@jest/globals";
+import { simulate, type SimulationOptions } from "../simulation.ts";
+
+// `make sim` covers the other cells of both tables.
+
+async function run(options: SimulationOptions): Promise<void> {
+  const { violation, recent } = await simulate(options);
+  if (violation !== undefined) throw new Error(recent.join("\n"), { cause: violation });
+}
+
+test.each([
+  "SidecarCrash,Hot,Log,None",
+  "SidecarCrash,BothDie,Lease,Standby",
+  "SidecarCrash,Behind,Log,None",
+  "MasterCrash,Hot,Lease,Standby",
+  "Outage,Hot,Log,Standby",
+  "ReloadAtRelease,Log,Standby",
+  "ReloadAtPromotion,Lease,Standby",
+])("the member that can serve soonest becomes primary (%s)", (cell) =>
+  run({ seed: 1, scenario: "Handover", cell: cell.split(",") }),
+);
+
+test.each(["Protected,Standby,During,Machine,Log", "Protected,Bucket,After,Crash,Lease"])(
+  "a successor with all acknowledged writes doesn't wait after a stall (%s)",
+  (cell) => run({ seed: 1, scenario: "StalledStore", cell: cell.split(",") }),
+);
+
+test("a request that hangs as the primary crashes is no outage", () =>
+  run({ seed: 13, scenario: "Hanging" }));

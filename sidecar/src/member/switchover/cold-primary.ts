@@ -1,0 +1,133 @@
+/**
+ * Moves the role from a primary whose master would have to load its state to a hot standby, whose
+ * master has loaded it (rule 32 in docs/protocol.md). This only applies with `gate: RoleAware`.
+ *
+ * The release names no target. So any hot standby may claim, and if none does, this member claims
+ * again after a short wait and serves after all.
+ */
+import { pause } from "../../base/concurrency/scope.ts";
+import { hasCode, messageOf } from "../../base/errors.ts";
+import type { MemberMemory } from "../member-context.ts";
+import type { FailedTerms } from "../rules/failed-terms.ts";
+import { FAILED_GRACE_MS } from "../rules/decisions.ts";
+import { HOT_STANDBY_MS } from "../standby/role-aware.ts";
+import type { Term } from "../term/term.ts";
+import { announce, stopAndRelease, type HandoverDeps } from "./handover.ts";
+import { ANY_STANDBY } from "./switchover-answers.ts";
+
+const CHECK_MS = 100;
+/** A shorter load is over before a handover would be. */
+const LOADING_MS_MIN = 1000;
+
+interface ColdPrimaryDeps extends HandoverDeps {
+  readonly memory: Pick<MemberMemory, "standby" | "hasGivenWay">;
+  readonly terms: { readonly failed: FailedTerms };
+}
+
+/** Finds out whether a hot standby could serve sooner than this primary, and hands over to it. */
+export class ColdPrimary {
+  readonly #context: ColdPrimaryDeps;
+  readonly #term: Term;
+  /** A member never gives way in two terms in a row, so the role can't go back and forth. */
+  readonly #hadGivenWay: boolean;
+
+  constructor(context: ColdPrimaryDeps, term: Term) {
+    this.#context = context;
+    this.#term = term;
+    this.#hadGivenWay = context.memory.hasGivenWay === true;
+    context.memory.hasGivenWay = false;
+  }
+
+  /**
+   * Returns whether a hot standby is connected to this primary, and may get its role. Only a
+   * standby that could take over stays connected.
+   */
+  get hasHotStandby(): boolean {
+    const { failed } = this.#context.terms;
+    const standbys = this.#term.succession?.standbys ?? [];
+    const isHot = standbys.some(({ hello }) => !failed.includes(hello.member));
+    return isHot && this.#mayHaveHotStandbys;
+  }
+
+  /**
+   * Returns whether a hot standby should take over before this term's master first starts. It asks
+   * the standbys only if this member has claimed in order to ship its own last writes, because its
+   * master is then known to be cold. Rejects only if an assertion fails.
+   */
+  async findHotStandby(): Promise<boolean> {
+    const { tracker, last } = this.#context.memory.standby ?? {};
+    // A hot standby would have claimed after this member's own release.
+    const hadReleased = last?.kind === "release" && last.by === undefined;
+    if (tracker?.reconciled !== "Ahead" || hadReleased || this.#hadGivenWay) return false;
+    return await this.#askStandbys();
+  }
+
+  /**
+   * Resolves once this primary's master has been loading for a second, and a hot standby is ready.
+   * Never resolves after `signal` has aborted, or if this term must not give way.
+   */
+  async untilOvertaken(signal: AbortSignal): Promise<void> {
+    const { config, deps, status } = this.#context;
+    const { clock } = deps;
+    if (config.gate === "RoleAware" && !this.#hadGivenWay) {
+      const isLoading = (): boolean =>
+        clock.monotonicMs() - (status.loadingSinceMs(clock.monotonicMs()) ?? Infinity) >=
+        LOADING_MS_MIN;
+
+      while (await pause(clock, CHECK_MS, signal)) {
+        // Without `peer.address`, only the question shows whether there is a hot standby.
+        const isWorthAsking = this.#term.succession === undefined || this.hasHotStandby;
+        if (!isLoading() || !isWorthAsking) continue;
+
+        // A connected standby may be far behind, and a handover in vain would restart the load.
+        if ((await this.#askStandbys()) && isLoading() && !signal.aborted) return;
+        await pause(clock, HOT_STANDBY_MS, signal);
+      }
+    }
+    await Promise.withResolvers<never>().promise;
+  }
+
+  /**
+   * Stops the master if it runs, ships its last writes, and releases the epoch to any hot standby.
+   * Returns whether the epoch was released.
+   */
+  giveWay(): Promise<boolean> {
+    const { deps, memory } = this.#context;
+    const term = this.#term;
+    deps.logger.info(
+      { epoch: term.epoch },
+      "Handing over to a hot standby, because this member's master has not loaded its state",
+    );
+    memory.hasGivenWay = true;
+    const limits = { waitMs: HOT_STANDBY_MS, graceMsMax: FAILED_GRACE_MS };
+    return stopAndRelease(this.#context, { ...limits, to: "", term, lap: () => {} });
+  }
+
+  /** Asks through the log whether a hot standby can take over, and waits briefly for a yes. */
+  async #askStandbys(): Promise<boolean> {
+    const { deps, terms } = this.#context;
+    if (!this.#mayHaveHotStandbys) return false;
+
+    const except = terms.failed.members.map(({ member }) => member);
+    const question = { to: ANY_STANDBY, except, waitMs: HOT_STANDBY_MS, skipsCheckpoint: true };
+    try {
+      await announce(this.#context, { ...question, term: this.#term, lap: () => {} });
+      return true;
+    } catch (error) {
+      if (hasCode(error, "AssertionFailed")) throw error;
+      deps.logger.debug({ err: error }, `No hot standby is ready: ${messageOf(error)}`);
+      return false;
+    }
+  }
+
+  /**
+   * Returns whether a standby that can take over is hot, and may get this primary's role. While the
+   * log has no files, no standby has anything to load. A master on probation stays, because a
+   * switchover or a rollout waits to see whether it works.
+   */
+  get #mayHaveHotStandbys(): boolean {
+    const { probation, shipper } = this.#term;
+    const isRoleAware = this.#context.config.gate === "RoleAware";
+    return isRoleAware && shipper.image.files.size > 0 && probation === undefined;
+  }
+}
