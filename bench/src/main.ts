@@ -39,6 +39,7 @@ import { restore } from "./restore.ts";
 import { table, type Row, timed } from "./rows.ts";
 import { slowStore } from "./slow-store.ts";
 import { smallFiles } from "./small-files.ts";
+import { stalledFailover } from "./stalled-failover.ts";
 import { successor } from "./successor.ts";
 import { switchover } from "./switchover.ts";
 import { followingMemory, lagAndMemory, writeRate } from "./write-rate.ts";
@@ -217,6 +218,10 @@ const groups: Readonly<Record<string, () => Promise<Row[]>>> = {
         await createBucket(),
         values.quick ? { rounds: 1, roundMs: 100 } : { rounds: 5, roundMs: 1500 },
       ),
+    ),
+  stalledFailover: () =>
+    withMinio(async (createBucket) =>
+      stalledFailover(root, await createBucket(), values.quick ? 1 : 5),
     ),
   durability: () =>
     withMinio((createBucket) =>
