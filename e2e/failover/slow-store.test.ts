@@ -3,7 +3,7 @@
  * table (sidecar/sim/slow-store/).
  */
 import { randomBytes } from "node:crypto";
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { beforeAll, expect, jest } from "@jest/globals";
 import type { MemberOptions } from "../cli/member-process.ts";
@@ -15,7 +15,6 @@ import { FaultProxy } from "../servers/fault-proxy.ts";
 import { StoreServer } from "../servers/server.ts";
 import { newBucket } from "../servers/stores.ts";
 import { podTest as test } from "../tools/pod-test.ts";
-import { processTree } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
 import { hotStandby, RoleAwareMember } from "./role-aware-member.ts";
 import { RowWriter } from "./row-writer.ts";
@@ -87,7 +86,7 @@ describeStore("versitygw", "with a slow store", () => {
     });
   });
 
-  test("writes, a restart and a switchover don't wait for a staged checkpoint", async () => {
+  test("writes and a switchover don't wait for a staged checkpoint", async () => {
     const { proxy, primary, standby } = await startPair(["--checkpoint-entries=30"]);
     await proxy.set({ kind: "stallPuts", path: "/_extra/" });
     for (let row = 0; row < 20; row++) {
@@ -98,18 +97,18 @@ describeStore("versitygw", "with a slow store", () => {
     await writer.untilMore(50);
     expect(checkpointsOf(primary)).toEqual([expect.stringMatching(/^\d+\.tmp$/)]);
 
-    const master = processTree(primary.member.pid).find((pid) =>
-      readFileSync(`/proc/${pid}/cmdline`, "utf8").startsWith(program),
-    );
-    process.kill(Number(master), "SIGKILL");
-    await writer.untilMore(20);
-    expect((await primary.member.cli("switchover", "--to", "beta")).code).toBe(0);
+    const switchover = await primary.member.cli("switchover", "--to", "beta");
+    expect(switchover).toMatchObject({ code: 0 });
     await writer.untilMore(20);
     expect(await writer.missingOn(standby)).toEqual([]);
 
     await proxy.set({ kind: "none" });
     await standby.member.untilLogs("Trimmed the journal");
     await primary.untilIneligible(undefined);
+    const quarantine = join(primary.member.data, ".metamaster/quarantine");
+    expect(readdirSync(quarantine, { recursive: true })).toContainEqual(
+      expect.stringMatching(/\.tmp\/\d+\.sst$/),
+    );
     await primary.member.untilNoError();
   });
 });

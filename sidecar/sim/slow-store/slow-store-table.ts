@@ -66,8 +66,10 @@ export function replacesSuccessor({ store, load }: SlowStoreCell): boolean {
 
 /** The time that a slow store adds to a request. */
 export const SLOW_REQUEST_MS = 1000;
-/** What any request may take, with its turns on a narrow link or its retries. */
+/** What any request may take, with its turns on a narrow link. */
 const USUAL_REQUEST_MS = 200;
+/** A throttling store refuses entries like tables, so an entry may need the longest pause twice. */
+const REFUSED_MS = 4000;
 
 /**
  * Returns how far the log may fall behind in a cell. A write may wait for three PUT requests: those
@@ -79,5 +81,6 @@ export function lagLimitMs({ store, waitFor }: SlowStoreCell): number {
   const putMs = store === "SlowPuts" || store === "SlowRequests" ? SLOW_REQUEST_MS : 0;
   const readMs = store === "SlowReads" || store === "SlowRequests" ? SLOW_REQUEST_MS : 0;
   const requestMs = putMs + USUAL_REQUEST_MS;
-  return 3 * requestMs + readMs + (waitFor === "Standby" ? 500 + requestMs : 0);
+  const refusedMs = store === "Throttled" ? REFUSED_MS : 0;
+  return 3 * requestMs + readMs + refusedMs + (waitFor === "Standby" ? 500 + requestMs : 0);
 }
