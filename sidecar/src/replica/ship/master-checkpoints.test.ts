@@ -3,6 +3,7 @@
  * on that table, and the table is not uploaded yet.
  */
 import { linkSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { writeTable } from "../../rocksdb/testing/table-writer.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
@@ -63,6 +64,15 @@ async function checkIfWriteWaits(): Promise<boolean> {
   if (waits) bucket.open();
   await barrier;
   return waits;
+}
+
+/** Writes rows for so long that a round may skip the listing of the directories. */
+async function writeUntilSettled(): Promise<void> {
+  for (let round = 0; round < 8; round++) {
+    await journal.put(1);
+    await bench.barrier();
+    await sleep(60);
+  }
 }
 
 const cases: readonly { what: string; waits: boolean; act: () => void }[] = [
@@ -126,6 +136,7 @@ test("a staged checkpoint joins the log once it is uploaded, and its rename uplo
     .waitForStaged(AbortSignal.timeout(20_000))
     .then(() => (isUploaded = true));
   await bench.checkpoint();
+  await writeUntilSettled();
   expect(isUploaded).toBe(false);
   expect(bench.shipper.status.tableLagBytes).toBeGreaterThan(600_000);
 
@@ -154,6 +165,7 @@ test("after one checkpoint of an excluded database, its tables are uploaded befo
   flush(1);
   makeCheckpoint("first", [1]);
   await bench.barrier();
+  await writeUntilSettled();
   const before = bench.shipper.status.uploadedBytes;
 
   // The master makes no checkpoints of this database, so it must stay out of the bucket.

@@ -81,9 +81,7 @@ export class ExtraTables {
       (file) => !isStaged(file) && file.stat.links > 1 && !uploader.has(file.stat),
     );
     if (awaited.length > 0) this.#awaited = awaited;
-    if (this.#staged.length + awaited.length > 0 || !this.#originals.isEmpty) {
-      this.#hasWork.notify();
-    }
+    if (this.#staged.length + awaited.length > 0) this.#hasWork.notify();
     if (this.#staged.length === 0) {
       this.#stagedDone.notify();
       return cut;
@@ -100,13 +98,14 @@ export class ExtraTables {
     while (this.#staged.length > 0) await this.#stagedDone.wait(signal);
   }
 
-  /** Uploads tables whenever a cut has found some, until `signal` aborts. Never rejects. */
+  /** Uploads the tables that it finds, until `signal` aborts. Never rejects. */
   async run(signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#deps;
     let since = 0;
     do {
       try {
-        await this.#hasWork.wait(signal, since);
+        // No cut sees the changes of an excluded database.
+        if (this.#originals.isEmpty) await this.#hasWork.wait(signal, since);
         since = this.#hasWork.count;
         if (this.#staged.length > 0) await this.#uploadStaged(signal);
         await this.#uploadOriginals(signal);

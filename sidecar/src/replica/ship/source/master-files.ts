@@ -70,6 +70,8 @@ export class MasterFiles {
     | { readonly listing: ExtraFileListing; readonly files: readonly ChangingFile[] }
     | undefined;
   #isPrepared = false;
+  /** The last cut has left out a staged checkpoint, which a later cut must add. */
+  #hasStaged = false;
 
   constructor(config: MasterFilesConfig, deps: MasterFilesDeps) {
     const { layout, chunkBytes, writeListDirectory, onlyClientsWait = false } = config;
@@ -223,7 +225,9 @@ export class MasterFiles {
    */
   async takeCut(signal: AbortSignal): Promise<Cut> {
     await this.#databases.forgetRemoved();
-    const cut = this.#deps.withoutStaged(await this.#takeShippableCut(signal));
+    const measured = await this.#takeShippableCut(signal);
+    const cut = this.#deps.withoutStaged(measured);
+    this.#hasStaged = cut !== measured;
     this.extraFiles.recordCut(cut.extraFiles);
     this.#deps.listings.keepOnly(this.directories());
     await this.#databases.follow(cut, signal);
@@ -253,6 +257,7 @@ export class MasterFiles {
   get isSettled(): boolean {
     return (
       this.#cuts.isResting &&
+      !this.#hasStaged &&
       this.#crashDumps.length === 0 &&
       this.inherited.areAllOpened &&
       this.inherited.violation === undefined &&
@@ -289,6 +294,7 @@ export class MasterFiles {
    */
   changingFiles(cut: Cut | undefined): readonly ChangingFile[] {
     if (cut === undefined || !this.extraFiles.isCurrent(cut.extraFiles)) return [];
+    if (this.#hasStaged) return [];
     // The cuts of common rounds share their listing, and differ only in the size of a WAL.
     if (this.#changing?.listing !== cut.extraFiles) {
       this.#changing = { listing: cut.extraFiles, files: this.#listChangingFiles(cut) };
