@@ -131,7 +131,7 @@ export async function lossInCheckpoint(
 async function writeIntoCheckpoint(primary: BenchMember, ms: number): Promise<number[]> {
   const checkpoints = join(primary.directory, "data/checkpoints");
   const hasCheckpoint = (): boolean =>
-    existsSync(checkpoints) && readdirSync(checkpoints).some((name) => !name.endsWith(".tmp.tmp"));
+    existsSync(checkpoints) && readdirSync(checkpoints).some((name) => !name.endsWith(".tmp"));
 
   const acknowledgedAt: number[] = [];
   let endMs = Infinity;

@@ -95,7 +95,7 @@ describeStore("versitygw", "with a slow store", () => {
     const writer = cluster.endsWithTest(new RowWriter([primary, standby]));
     await until("the checkpoint's upload stalls", () => proxy.hits > 0);
     await writer.untilMore(50);
-    expect(checkpointsOf(primary)).toEqual([expect.stringMatching(/^\d+\.tmp$/)]);
+    expect(checkpointsOf(primary)).toEqual([expect.stringMatching(/^\d+\.metamaster-staged$/)]);
 
     const switchover = await primary.member.cli("switchover", "--to", "beta");
     expect(switchover).toMatchObject({ code: 0 });
@@ -107,7 +107,7 @@ describeStore("versitygw", "with a slow store", () => {
     await primary.untilIneligible(undefined);
     const quarantine = join(primary.member.data, ".metamaster/quarantine");
     expect(readdirSync(quarantine, { recursive: true })).toContainEqual(
-      expect.stringMatching(/\.tmp\/\d+\.sst$/),
+      expect.stringMatching(/\.metamaster-staged\/\d+\.sst$/),
     );
     await primary.member.untilNoError();
   });

@@ -71,7 +71,7 @@ class State {
     uint64_t newest = 0;
     if (!fs::exists(checkpoints_)) return newest;
     for (const auto& entry : fs::directory_iterator(checkpoints_)) {
-      // An unfinished checkpoint has a name that ends with ".tmp".
+      // An unfinished checkpoint has a suffix.
       if (entry.path().has_extension()) continue;
       newest = std::max<uint64_t>(newest, std::atoll(entry.path().filename().c_str()));
     }
@@ -79,7 +79,7 @@ class State {
   }
 
   // Creates a checkpoint, whose tables are hard links. It may run beside `Get` and `Apply`.
-  // Its name ends with ".tmp", so the sidecar uploads it in the background.
+  // The suffix of its name tells the sidecar to upload it in the background.
   Status StageCheckpoint(uint64_t index) const {
     fs::create_directories(checkpoints_);
     rocksdb::Checkpoint* created = nullptr;
@@ -100,7 +100,9 @@ class State {
   }
 
  private:
-  fs::path StagedPath(uint64_t index) const { return checkpoints_ / (NameOf(index) + ".tmp"); }
+  fs::path StagedPath(uint64_t index) const {
+    return checkpoints_ / (NameOf(index) + ".metamaster-staged");
+  }
 
   // Links the tables, which RocksDB never changes, and copies the other files.
   void CopyCheckpoint(uint64_t index) const {

@@ -10,6 +10,8 @@ import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
 import type { ModelDatabase } from "./testing/model-database.ts";
 
+const STAGED = "new.metamaster-staged";
+
 let bucket: GatedBucket;
 let bench: Bench;
 let journal: ModelDatabase;
@@ -76,13 +78,17 @@ async function writeUntilSettled(): Promise<void> {
 }
 
 const cases: readonly { what: string; waits: boolean; act: () => void }[] = [
-  { what: "a staged checkpoint", waits: false, act: () => makeCheckpoint("new.tmp", [1, 2]) },
-  { what: "the first links of a checkpoint", waits: false, act: () => linkTables("new.tmp", [2]) },
+  { what: "a staged checkpoint", waits: false, act: () => makeCheckpoint(STAGED, [1, 2]) },
+  {
+    what: "the first links of a checkpoint",
+    waits: false,
+    act: () => linkTables(`${STAGED}.tmp`, [2]),
+  },
   {
     what: "a staged checkpoint whose originals are gone",
     waits: false,
     act: () => {
-      makeCheckpoint("new.tmp", [2]);
+      makeCheckpoint(STAGED, [2]);
       rmSync(at(`derived/state/${nameOf(2)}`));
     },
   },
@@ -91,26 +97,19 @@ const cases: readonly { what: string; waits: boolean; act: () => void }[] = [
     what: "a staged checkpoint once an older one is removed",
     waits: true,
     act: () => {
-      makeCheckpoint("new.tmp", [2]);
+      makeCheckpoint(STAGED, [2]);
       rmSync(at("old"), { recursive: true });
     },
   },
   {
-    what: "a .tmp directory that also has other files",
+    what: "a staged directory that also has other files",
     waits: true,
     act: () => {
-      makeCheckpoint("new.tmp", [2]);
-      writeFileSync(at("new.tmp/journal"), "x");
+      makeCheckpoint(STAGED, [2]);
+      writeFileSync(at(`${STAGED}/journal`), "x");
     },
   },
-  {
-    what: "a table in a .tmp directory that is no checkpoint",
-    waits: true,
-    act: () => {
-      mkdirSync(at("ingest.tmp"));
-      renameSync(at(`derived/state/${nameOf(2)}`), at(`ingest.tmp/${nameOf(2)}`));
-    },
-  },
+  { what: "a checkpoint named *.tmp", waits: true, act: () => makeCheckpoint("new.tmp", [2]) },
 ];
 
 test.each(cases)("writes wait for $what: $waits", async ({ act, waits }) => {
@@ -129,7 +128,7 @@ test.each(cases)("writes wait for $what: $waits", async ({ act, waits }) => {
 test("a staged checkpoint joins the log once it is uploaded, and its rename uploads nothing", async () => {
   bucket.shut();
   for (const number of [1, 2]) flush(number);
-  makeCheckpoint("new.tmp", [1, 2]);
+  makeCheckpoint(STAGED, [1, 2]);
   await bench.barrier();
   let isUploaded = false;
   const uploaded = bench.shipper
@@ -144,8 +143,8 @@ test("a staged checkpoint joins the log once it is uploaded, and its rename uplo
   await uploaded;
   bucket.shut();
   await bench.barrier();
-  expect(loggedTables()).toEqual(["new.tmp/000001.sst", "new.tmp/000002.sst"]);
-  renameSync(at("new.tmp"), at("new"));
+  expect(loggedTables()).toEqual([`${STAGED}/000001.sst`, `${STAGED}/000002.sst`]);
+  renameSync(at(STAGED), at("new"));
   await bench.barrier();
   expect(loggedTables()).toEqual(["new/000001.sst", "new/000002.sst"]);
 });
@@ -153,10 +152,10 @@ test("a staged checkpoint joins the log once it is uploaded, and its rename uplo
 test("the upload of a staged checkpoint that the master removes is given up", async () => {
   bucket.shut();
   flush(1);
-  makeCheckpoint("new.tmp", [1]);
+  makeCheckpoint(STAGED, [1]);
   await bench.barrier();
   await bench.until(() => bucket.waiting > 0);
-  rmSync(at("new.tmp"), { recursive: true });
+  rmSync(at(STAGED), { recursive: true });
   await bench.shipper.waitForStaged(AbortSignal.timeout(20_000));
   expect(loggedTables()).toEqual([]);
 });

@@ -1,8 +1,11 @@
 /**
  * A RocksDB checkpoint consists of extra files, and later writes may refer to it or delete what it
- * replaces. So those writes must wait for its upload. But RocksDB builds a checkpoint in a
- * directory whose name ends with `.tmp`, and nothing relies on it until it has its final name. Such
- * a checkpoint is "staged". It stays out of the cuts until its tables are uploaded.
+ * replaces. So those writes must wait for its upload. A master can avoid that by "staging" the
+ * checkpoint: it gives the directory a reserved name, which says that nothing relies on it yet. A
+ * staged checkpoint stays out of the cuts until its tables are uploaded.
+ *
+ * A name such as `42.tmp` is not enough. A master may commit a record that refers to such a
+ * directory, and rename it afterward.
  */
 import { basename, dirname } from "node:path/posix";
 import { SMALL_FILE_BYTES_MAX, type ImagePath } from "../../../log/format/entry.ts";
@@ -15,7 +18,8 @@ import {
 import type { Cut } from "../source/cut.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 
-const STAGED_SUFFIX = ".tmp";
+/** RocksDB adds `.tmp` to the name while it builds the checkpoint. */
+const STAGED_NAME = /\.metamaster-staged(\.tmp)?$/;
 
 /** Returns whether the file is a table or a blob file that is too large to be shipped inline. */
 export function isLargeTable({ path, stat }: ExtraFile): boolean {
@@ -34,21 +38,14 @@ export function isInLog({ path }: ExtraFile, shipped: ShippedImage): boolean {
 export function stagedDirectories(cut: Cut, shipped: ShippedImage): ReadonlySet<string> {
   const candidates = cut.extraFiles.filter(({ path }) => isInStagedDirectory(path));
   const directories = [...Map.groupBy(candidates, ({ path }) => dirname(path))]
-    .filter(([, files]) => looksLikeCheckpoint(files))
+    .filter(([, files]) => files.every(isRocksDbFile))
     .map(([directory]) => directory);
   return new Set(directories.length === 0 || hasRemovedData(cut, shipped) ? [] : directories);
 }
 
-/** Returns whether these files of one directory are a RocksDB checkpoint, or the beginning of one. */
-function looksLikeCheckpoint(files: ExtraFileListing): boolean {
-  const types = files.map(({ path, stat }) =>
-    stat.kind === "file" ? parseFileName(basename(path))?.type : undefined,
-  );
-  if (types.includes(undefined) || types.includes("identity")) return false;
-  // RocksDB links the tables before it writes CURRENT.
-  return (
-    types.includes("current") || files.filter(isLargeTable).every(({ stat }) => stat.links > 1)
-  );
+/** Returns whether a file has a name that RocksDB gives to the files of a checkpoint. */
+function isRocksDbFile({ path, stat }: ExtraFile): boolean {
+  return stat.kind === "file" && parseFileName(basename(path)) !== undefined;
 }
 
 /** Returns whether the cut lacks a database or a table of a finished checkpoint that the log has. */
@@ -61,7 +58,7 @@ function hasRemovedData({ databases, extraFiles }: Cut, shipped: ShippedImage): 
 }
 
 function isInStagedDirectory(path: string): boolean {
-  return dirname(path).endsWith(STAGED_SUFFIX);
+  return STAGED_NAME.test(dirname(path));
 }
 
 function hasTableName(path: string): boolean {
