@@ -4,6 +4,7 @@ import { until } from "../tools/wait.ts";
 import type { RoleAwareMember } from "./role-aware-member.ts";
 
 const PACE_MS = 50;
+const READS_AT_ONCE = 50;
 
 /** A client that writes new rows to whichever member accepts them, until it is ended. */
 export class RowWriter {
@@ -27,15 +28,17 @@ export class RowWriter {
 
   /** Returns the rows that were acknowledged so far, but that `primary` lacks. */
   async missingOn(primary: RoleAwareMember): Promise<string[]> {
-    const missing: string[] = [];
-    for (const key of this.#acknowledged.slice()) {
-      const found = await primary.read(key);
-      if (typeof found === "number" && found !== 404) {
-        throw new Error(`The read of ${key} failed with ${found}.\n${primary.member.output}`);
-      }
-      if (found !== key) missing.push(key);
+    const keys = this.#acknowledged.slice();
+    const found: (string | number)[] = [];
+    // Each read waits for a barrier, which concurrent reads share.
+    while (found.length < keys.length) {
+      const batch = keys.slice(found.length, found.length + READS_AT_ONCE);
+      found.push(...(await Promise.all(batch.map((key) => primary.read(key)))));
     }
-    return missing;
+
+    const failure = found.find((each) => typeof each === "number" && each !== 404);
+    if (failure === undefined) return keys.filter((key, index) => found[index] !== key);
+    throw new Error(`A read failed with the status ${failure}.\n${primary.member.output}`);
   }
 
   async end(): Promise<void> {
