@@ -87,8 +87,9 @@ class Replicated {
     options.create_if_missing = role_.writable;
     // A secondary instance must keep all tables open, because compactions delete them.
     options.max_open_files = -1;
-    // Each open replays the WAL, so a small memtable keeps a takeover short.
+    // Each open replays the WAL, so a takeover is shorter with a small memtable and no flush.
     options.write_buffer_size = 8 << 20;
+    options.avoid_flush_during_recovery = true;
     rocksdb::DB* db = nullptr;
     const Status status = role_.writable
                               ? rocksdb::DB::Open(options, path_, &db)

@@ -36,7 +36,7 @@ export interface Bucket {
    */
   get(key: string, call: GetOptions): Promise<Uint8Array | undefined>;
   /** Returns the object's size in bytes, or undefined if there is no object. */
-  head(key: string, call: CallOptions): Promise<number | undefined>;
+  head(key: string, call: HeadOptions): Promise<number | undefined>;
   /**
    * Returns the first `limit` objects whose keys start with `prefix` and sort after `startAfter`,
    * in byte order. Skipping deleted keys may take many requests, so the deadline applies to each
@@ -47,6 +47,12 @@ export interface Bucket {
   delete(key: string, call: CallOptions): Promise<void>;
   /** Closes the connections to the store. Later calls throw `BucketClosed`. */
   close(): Promise<void>;
+}
+
+/** The options of `Bucket.head`. */
+export interface HeadOptions extends CallOptions {
+  /** The object is probably missing. Some stores can then answer with one request instead of two. */
+  readonly isLikelyMissing?: boolean;
 }
 
 /** The options that every call of a `Bucket` accepts. */

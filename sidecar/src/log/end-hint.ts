@@ -65,7 +65,7 @@ export async function updateEndHint(
 }
 
 /**
- * Looks for log objects after an empty slot with HEAD requests instead of a listing. It tries the
+ * Looks for log objects after an empty slot by their keys instead of with a listing. It tries the
  * next `HINT_SLOTS` slots, and as many from the end hint on if the hint is further ahead. Returns
  * the objects that exist, with NaN as their time.
  */
@@ -76,7 +76,8 @@ export async function probeLaterSlots(
 ): Promise<ListedObject[]> {
   const probe = async (from: number): Promise<ListedObject[]> => {
     const keys = Array.from({ length: HINT_SLOTS }, (_, index) => logKey(from + index));
-    const sizes = await Promise.all(keys.map((key) => bucket.head(key, { signal })));
+    const call = { signal, isLikelyMissing: true };
+    const sizes = await Promise.all(keys.map((key) => bucket.head(key, call)));
     return keys.flatMap((key, index) => {
       const size = sizes[index];
       return size === undefined ? [] : { key, size, modifiedMs: NaN };

@@ -116,3 +116,16 @@ test.each([
   part.resolve("etag");
   await large;
 });
+
+test("an object that is likely to be missing costs one request, and a missing bucket is noticed", async () => {
+  let requests = 0;
+  answer = () => {
+    requests++;
+    return "NoSuchKey";
+  };
+  const call = { isLikelyMissing: true };
+  expect([await bucket.head("log/7", call), requests]).toEqual([undefined, 1]);
+
+  answer = () => "NoSuchBucket";
+  await expect(bucket.head("log/7", call)).rejects.toMatchObject({ code: "BucketNotFound" });
+});

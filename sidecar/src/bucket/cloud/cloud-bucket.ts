@@ -6,6 +6,7 @@ import type {
   ByteSource,
   CallOptions,
   GetOptions,
+  HeadOptions,
   ListedObject,
   ListOptions,
   ListPage,
@@ -179,10 +180,13 @@ export class CloudBucket implements Bucket {
   }
 
   /** Returns the object's size in bytes, or undefined if it doesn't exist. */
-  async head(key: string, call: CallOptions): Promise<number | undefined> {
+  async head(key: string, call: HeadOptions): Promise<number | undefined> {
     const full = this.#fullKey(key);
     const context: ErrorContext = { url: this.url, operation: "head", key };
     return this.#run(context, call, this.#config.callMs, async (signal) => {
+      if (this.#store.hasBareHeadErrors && call.isLikelyMissing === true) {
+        return await this.#sizeByGet(context, full, signal);
+      }
       try {
         return await this.#request(context, () => this.#api.headObject(full, signal));
       } catch (error) {

@@ -106,6 +106,8 @@ export function bucketContract(
         await bucket.put(`now/${i}`, bytesSource(bytes), call);
         expect((await body(`now/${i}`, subject.other)).equals(bytes)).toBe(true);
         expect(await subject.other.head(`now/${i}`, call)).toBe(bytes.length);
+        const doubting = { ...call, isLikelyMissing: true };
+        expect(await subject.other.head(`now/${i}`, doubting)).toBe(bytes.length);
         expect(await allKeys(subject.other, `now/${i}`, {})).toEqual([`now/${i}`]);
         await subject.other.delete(`now/${i}`, call);
         expect(await bucket.get(`now/${i}`, { maxBytes: 1 << 20 })).toBeUndefined();
