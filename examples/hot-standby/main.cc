@@ -100,10 +100,17 @@ class Master {
     if (checkpoint_.valid()) {
       if (checkpoint_.wait_for(std::chrono::seconds(0)) != std::future_status::ready) return;
       if (check_(checkpoint_.get())) Trim();
-    } else if (state_.applied() >= checkpointed_ + flags_.checkpoint_entries) {
+    } else if (IsCheckpointDue()) {
       checkpointed_ = state_.applied();
       checkpoint_ = std::async(std::launch::async, &Master::Checkpoint, this, checkpointed_);
     }
+  }
+
+  // Returns whether enough entries follow the newest checkpoint, which may be another primary's.
+  bool IsCheckpointDue() {
+    if (state_.applied() < checkpointed_ + flags_.checkpoint_entries) return false;
+    checkpointed_ = std::max(checkpointed_, state_.NewestCheckpoint());
+    return state_.applied() >= checkpointed_ + flags_.checkpoint_entries;
   }
 
   // Creates a checkpoint, and waits until it is durable. It runs in a thread of its own.

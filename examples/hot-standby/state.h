@@ -51,7 +51,7 @@ class State {
     const uint64_t newest = NewestCheckpoint();
     if (newest > 0) CopyCheckpoint(newest);
 
-    // On a standby, the checkpoint's files arrive one by one. Until the last is there, this fails.
+    // On a standby, a checkpoint's CURRENT file arrives last. Until it is there, this fails.
     rocksdb::Options options;
     options.create_if_missing = newest == 0;
     rocksdb::DB* db = nullptr;

@@ -184,3 +184,19 @@ test("after one checkpoint of an excluded database, its tables are uploaded befo
   const { objects } = await bucket.list("tables/", {});
   expect(objects.filter(({ size }) => size > 300_000)).toHaveLength(3);
 });
+
+test("an excluded database stays out of the bucket again once its only copy is removed", async () => {
+  flush(1);
+  makeCheckpoint("copy", [1]);
+  await bench.barrier();
+  const before = bench.shipper.status.uploadedBytes;
+  flush(2);
+  await bench.until(() => bench.shipper.status.uploadedBytes >= before + 300_000);
+
+  rmSync(at("copy"), { recursive: true });
+  await bench.barrier();
+  flush(3);
+  await writeUntilSettled();
+
+  expect(bench.shipper.status.uploadedBytes).toBeLessThan(before + 600_000);
+});

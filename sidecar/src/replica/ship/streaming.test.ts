@@ -34,12 +34,15 @@ test("one slow round doesn't delay the next", () => {
   expect(intervalAfter(streaming, 10, { endedMs: 300 })).toBe(20);
 });
 
-test("streaming survives a write that needs the bucket, but only once in ten wal.maxDelay", () => {
+test("streaming survives a burst of writes that need the bucket, and then one in ten wal.maxDelay", () => {
   const streaming = new Streaming({ maxDelayMs: 500 });
   const large = { hasBypassedTails: true };
   expect(intervalAfter(streaming, 0)).toBe(20);
-  expect(intervalAfter(streaming, 6000, large)).toBe(20);
-  expect(intervalAfter(streaming, 7000, large)).toBe(500);
-  expect(intervalAfter(streaming, 10_500)).toBe(500);
-  expect(intervalAfter(streaming, 11_000)).toBe(20);
+  for (let count = 0; count <= 10; count++) {
+    expect(intervalAfter(streaming, 600_000, large)).toBe(20);
+  }
+  expect(intervalAfter(streaming, 601_000, large)).toBe(500);
+  expect(intervalAfter(streaming, 604_500)).toBe(500);
+  expect(intervalAfter(streaming, 605_000)).toBe(20);
+  expect(intervalAfter(streaming, 606_000, large)).toBe(500);
 });

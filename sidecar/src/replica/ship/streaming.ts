@@ -31,10 +31,15 @@ const EXTRA_BYTES_PER_MS = 256;
  */
 const ROUNDS_PER_DELAY_MIN = 4;
 /**
- * Streaming starts at most once in this many `wal.maxDelay`. Each start can cost one extra PUT
- * request, so writes that the tails never accept cause a tenth more requests at most.
+ * On average, streaming starts at most once in this many `wal.maxDelay`. Each start can cost one
+ * extra PUT request, so writes that the tails never accept cause a tenth more requests at most.
  */
 const DELAYS_PER_START = 10;
+/**
+ * How many unused starts can be saved up. Changes that need the bucket come in bursts, as when the
+ * master creates, renames and removes the directories of a checkpoint.
+ */
+const SAVED_STARTS_MAX = 10;
 
 /** A successful round. The times are monotonic. */
 export interface StreamingRound extends AppendedWrites {
@@ -48,7 +53,8 @@ export interface StreamingRound extends AppendedWrites {
 export class Streaming {
   readonly #wal: { readonly maxDelayMs: number };
   #isOn = false;
-  #startedMs = -Infinity;
+  /** The monotonic time from which streaming may start again. */
+  #nextStartMs = -Infinity;
   /** How long the last two rounds took. */
   #durationsMs: readonly [number, number] = [0, 0];
   #extraFileBytes = 0;
@@ -72,7 +78,7 @@ export class Streaming {
 
   /**
    * Stops streaming if the round's writes needed the bucket, and starts it if it is possible and
-   * hasn't started recently. After a rare large write both happen at once, so there is no pause.
+   * hasn't started too often. After a rare large write both happen at once, so there is no pause.
    */
   recordRound(round: StreamingRound): void {
     const { startedMs, endedMs, hasTails, hasBypassedTails } = round;
@@ -82,13 +88,12 @@ export class Streaming {
 
     if (!hasTails) {
       this.#isOn = false;
-      this.#startedMs = -Infinity;
-    } else if (
-      !this.#isOn &&
-      endedMs >= this.#startedMs + DELAYS_PER_START * this.#wal.maxDelayMs
-    ) {
+      this.#nextStartMs = -Infinity;
+    } else if (!this.#isOn && endedMs >= this.#nextStartMs) {
+      const periodMs = DELAYS_PER_START * this.#wal.maxDelayMs;
+      const earliestMs = endedMs - SAVED_STARTS_MAX * periodMs;
       this.#isOn = true;
-      this.#startedMs = endedMs;
+      this.#nextStartMs = Math.max(this.#nextStartMs, earliestMs) + periodMs;
     }
   }
 }

@@ -66,6 +66,13 @@ export class ExcludedOriginals {
     }
   }
 
+  /** Forgets all databases, so that none of their later tables is uploaded. */
+  forget(): void {
+    this.#databases.clear();
+    this.tables = [];
+    this.#scanned = [];
+  }
+
   /** Updates `tables` from the directories of the databases. */
   async scan(): Promise<void> {
     const { fs } = this.#deps;

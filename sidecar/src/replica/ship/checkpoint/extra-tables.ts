@@ -73,6 +73,8 @@ export class ExtraTables {
   withoutStaged(cut: Cut): Cut {
     const { shipped, uploader } = this.#deps;
     this.#new = cut.extraFiles.filter((file) => isLargeTable(file) && !isInLog(file, shipped));
+    // Without a checkpoint, nothing shows that the master will make another one.
+    if (!cut.extraFiles.some(isLargeTable)) this.#originals.forget();
     const directories = this.#new.length > 0 ? stagedDirectories(cut, shipped) : undefined;
     const isStaged = ({ path }: ExtraFile): boolean => directories?.has(dirname(path)) === true;
     this.#staged = this.#new.filter((file) => isStaged(file) && !this.#isReady(file));
