@@ -106,6 +106,35 @@ async function untilFollows(member: MemberProcess): Promise<void> {
   await until(`${member.name} follows the log`, follows, { details: () => member.output });
 }
 
+/** Starts a primary and its successor, with the default `OnReply`. */
+async function twoWithProxies(): Promise<readonly [Machine & { url: string }, Machine]> {
+  const create = await startStore();
+  const protect = async (name: string, role: string): Promise<Machine & { url: string }> => {
+    const listen = `127.0.0.1:${await freePort()}`;
+    const port = `${await freePort()}`;
+    const more = [
+      `proxy: [{ listen: "${listen}", master: "127.0.0.1:${port}" }]`,
+      `peer: { address: "127.0.0.1:0", node: ${name} }`,
+    ];
+    const { member, proxy } = await create(name, { lease: "15s", more: more.join("\n") });
+    member.start(...WITHOUT_BARRIER, "--db", member.database, "--port", port);
+    await member.untilRole(role);
+    return { member, proxy, url: `http://${listen}` };
+  };
+  const alpha = await protect("alpha", "Primary");
+  const beta = await protect("beta", "Standby");
+  await alpha.member.untilLogs("The successor is beta");
+  return [alpha, beta];
+}
+
+/** Ends the primary while the store is unavailable for a moment. */
+async function loseDuringStall(alpha: Machine, beta: Machine): Promise<void> {
+  for (const { proxy } of [alpha, beta]) await proxy.set({ kind: "reset" });
+  await alpha.member.end();
+  await sleep(STALL_MS);
+  await beta.proxy.set({ kind: "none" });
+}
+
 describeStore("versitygw", "an outage that all members share", () => {
   test.each(ALL_TESTS ? cells : cells.slice(0, 1))(
     "of $cause loses no row of Async, $successor a successor",
@@ -128,33 +157,30 @@ describeStore("versitygw", "an outage that all members share", () => {
     },
   );
 
-  test("gives a lost primary no head start if its master is protected", async () => {
-    const create = await startStore();
-    const protect = async (name: string, role: string): Promise<Machine & { url: string }> => {
-      const listen = `127.0.0.1:${await freePort()}`;
-      const port = `${await freePort()}`;
-      const more = [
-        `proxy: [{ listen: "${listen}", master: "127.0.0.1:${port}" }]`,
-        `peer: { address: "127.0.0.1:0", node: ${name} }`,
-      ];
-      const { member, proxy } = await create(name, { lease: "15s", more: more.join("\n") });
-      member.start(...WITHOUT_BARRIER, "--db", member.database, "--port", port);
-      await member.untilRole(role);
-      return { member, proxy, url: `http://${listen}` };
+  test("gives a lost primary a head start if nothing has shown that it is protected", async () => {
+    const [alpha, beta] = await twoWithProxies();
+    const isIdle = async (): Promise<boolean> => {
+      const writes: { state?: string } =
+        (await alpha.member.status())?.["acknowledgedWrites"] ?? {};
+      return writes.state === "Idle";
     };
-    const alpha = await protect("alpha", "Primary");
-    const beta = await protect("beta", "Standby");
-    await alpha.member.untilLogs("The successor is beta");
+    await until("the master is idle", isIdle);
+    // The next ping tells the successor.
+    await sleep(1000);
+
+    await loseDuringStall(alpha, beta);
+    await beta.member.untilLogs("alpha may have writes that the log lacks");
+  });
+
+  test("gives a lost primary no head start if its master is protected", async () => {
+    const [alpha, beta] = await twoWithProxies();
     await put(alpha.url, "first", "1");
     await alpha.member.untilStatusShows(/Acknowledged writes are/);
     // The next ping tells the successor.
     await sleep(1000);
 
     await put(alpha.url, "last", "1");
-    for (const { proxy } of [alpha, beta]) await proxy.set({ kind: "reset" });
-    await alpha.member.end();
-    await sleep(STALL_MS);
-    await beta.proxy.set({ kind: "none" });
+    await loseDuringStall(alpha, beta);
 
     await beta.member.untilRole("Primary");
     expect(beta.member.output).not.toContain("alpha may have writes that the log lacks");

@@ -85,7 +85,8 @@ const piece = encodePiece({
   operations: [{ type: "append", file: "db/1.log", offset: 7, bytes: Buffer.alloc(5000, "wal") }],
   sequences: [{ database: "db", first: "1", last: "2" }],
 });
-const hello: Required<Hello> = {
+// `isHot` is a hint that needs no new version, because a reader ignores fields that it doesn't know.
+const hello: Required<Omit<Hello, "isHot">> = {
   cluster: "c",
   epoch: 1,
   member: "m",

@@ -204,6 +204,8 @@ export interface Profile {
   readonly stall?: StallCell;
   /** If set, the gate is `RoleAware`, and the master loads its state for so long at each start. */
   readonly roleAwareLoadMs?: number;
+  /** The members that have the default gate in spite of `roleAwareLoadMs`. The scenario adds them. */
+  readonly coldMembers?: Set<string>;
   /** The sidecar knows that the master acknowledges only rows whose barrier has succeeded. */
   readonly isProtected?: boolean;
   /** Only in scenario `Compaction`. */

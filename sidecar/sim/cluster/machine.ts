@@ -236,7 +236,7 @@ export class Machine {
     };
     const loadMs = this.#deps.profile.roleAwareLoadMs;
     const master =
-      loadMs === undefined
+      loadMs === undefined || this.#deps.profile.coldMembers?.has(this.name) === true
         ? new ModelMaster(deps)
         : new RoleAwareMaster({ ...deps, loadMs, member: () => this.member });
     const sidecar: Sidecar = {

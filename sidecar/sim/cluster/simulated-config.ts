@@ -81,9 +81,10 @@ function memberConfigOf(deps: Simulated): MemberConfig {
   // Only a master that waits for barriers makes the primary track its adoption.
   const durability =
     profile.adoption !== undefined || deps.bootstrapFrom !== undefined ? "OnSync" : "Async";
+  const isCold = profile.roleAwareLoadMs === undefined || profile.coldMembers?.has(name) === true;
   const common: MemberConfig = {
     ...defaults,
-    gate: profile.roleAwareLoadMs === undefined ? defaults.gate : "RoleAware",
+    gate: isCold ? defaults.gate : "RoleAware",
     settings: { ...defaults.settings, election: profile.election, durability },
     successor:
       successor === undefined

@@ -4,6 +4,7 @@
  * for each seed.
  */
 import { HOT_STANDBY_MS } from "../../src/member/standby/role-aware.ts";
+import { CATCH_UP_MS } from "../../src/member/switchover/cold-primary.ts";
 import { cellsOf, type CellOf } from "../cells.ts";
 
 const dimensions = {
@@ -11,6 +12,8 @@ const dimensions = {
     /** The primary's sidecar is killed, and restarts after half a second. */
     "SidecarCrash",
     "MasterCrash",
+    /** The primary's PUT requests fail for a while, in which its master writes and then crashes. */
+    "CrashUnshipped",
     /** The primary's sidecar is stopped gracefully, and restarts. */
     "Restart",
     /** All members lose the bucket and the API server for longer than a lease. */
@@ -18,6 +21,10 @@ const dimensions = {
     /** The primary is lost, and the first standby that moves must load its state again. */
     "ReloadAtRelease",
     "ReloadAtPromotion",
+    /** The primary is lost, and every promoted master says for a while that it is loading. */
+    "ShortCatchUp",
+    /** The same for longer, after the primary has given way because its master has crashed. */
+    "LongCatchUp",
   ],
   standbys: [
     "Hot",
@@ -25,12 +32,17 @@ const dimensions = {
     "Loading",
     /** They can't read the log for a while. */
     "Behind",
+    /** They are hot, but each of their requests to the bucket takes a second longer. */
+    "Slow",
     /** They restart at the same moment as the failure. */
     "Restarting",
     "Gone",
     /** Right after the old primary has released its epoch, one or both are lost. */
     "OneDies",
     "BothDie",
+    /** One or both have the default gate, as in a rollout between cold and hot. */
+    "OneCold",
+    "BothCold",
     /** The gate is not `RoleAware`, and no master has anything to load. */
     "NotRoleAware",
   ],
@@ -41,14 +53,20 @@ const dimensions = {
 export type HandoverCell = CellOf<typeof dimensions>;
 
 /** Returns whether a combination tests anything that the others don't. */
-function isUseful({ failure, standbys }: HandoverCell): boolean {
-  if (failure === "ReloadAtRelease" || failure === "ReloadAtPromotion") return standbys === "Hot";
-  return standbys !== "Behind" || failure === "SidecarCrash";
+function isUseful({ failure, standbys, election }: HandoverCell): boolean {
+  if (/^Reload|CatchUp$/.test(failure)) return standbys === "Hot";
+  // Without a Lease, a primary whose PUT requests fail loses its role anyway.
+  if (failure === "CrashUnshipped") return standbys === "Hot" && election === "Lease";
+  if (standbys.endsWith("Cold")) return failure === "SidecarCrash" || failure === "MasterCrash";
+  return (standbys !== "Behind" && standbys !== "Slow") || failure === "SidecarCrash";
 }
 
 export const handoverCells: readonly HandoverCell[] = cellsOf(dimensions).filter(isUseful);
 
 export const LOAD_MS = 60_000;
+export const catchUpMs = { ShortCatchUp: 3000, LongCatchUp: 20_000 } as const;
+/** For how long the PUT requests of `CrashUnshipped` still fail after the crash. */
+export const UNSHIPPED_MS = 45_000;
 export const OUTAGE_MS = 20_000;
 /** When the standbys of the cells `Loading` and `Behind` are ready. */
 export const LATE_MS = 30_000;
@@ -73,27 +91,38 @@ export function downtimeMsMax({ failure, standbys, successor }: HandoverCell): n
     Restart: 2000,
     Outage: OUTAGE_MS + RETRY_MS,
     ReloadAtRelease: detectionMs + HOT_STANDBY_MS,
-    ReloadAtPromotion: detectionMs + 1000,
+    ReloadAtPromotion: detectionMs + CATCH_UP_MS,
+    CrashUnshipped: UNSHIPPED_MS + RETRY_MS,
+    ShortCatchUp: detectionMs + catchUpMs.ShortCatchUp,
+    LongCatchUp: catchUpMs.LongCatchUp,
   }[failure];
 
-  const asksLater = (failure === "MasterCrash" && !hasPeers) || failure === "ReloadAtPromotion";
+  const asksLater =
+    (failure === "MasterCrash" && !hasPeers) ||
+    ["ReloadAtPromotion", "LongCatchUp", "CrashUnshipped"].includes(failure);
   const askMs = hasPeers ? IDLE_POLL_MS : ASK_EVERY_MS;
   switch (standbys) {
     case "NotRoleAware":
       return failureMs + 1500;
     case "Hot":
     case "OneDies":
+    case "OneCold":
       return failureMs + HANDOVER_MS + (asksLater ? askMs : 0);
     case "Loading":
       return LATE_MS + HANDOVER_MS + askMs;
+    case "Slow":
+      // This only shows that clients don't wait for a load.
+      return LOAD_MS;
     case "Behind":
       return LATE_MS + RETRY_MS + HANDOVER_MS + askMs;
     case "Restarting":
     case "Gone":
     case "BothDie":
+    case "BothCold":
       break;
   }
-  // A member that steps down because its master has failed pauses for a lease (rule 18).
-  const pauseMs = failure === "MasterCrash" && hasPeers ? LEASE_MS : 0;
+  // A member that has released its epoch leaves the claim to the others for a lease.
+  const hasReleased = standbys === "BothDie" || (failure === "MasterCrash" && hasPeers);
+  const pauseMs = hasReleased ? LEASE_MS : 0;
   return failureMs + pauseMs + 2 * HANDOVER_MS + LOAD_MS;
 }

@@ -16,6 +16,13 @@ test.each([
   "Outage,Hot,Log,Standby",
   "ReloadAtRelease,Log,Standby",
   "ReloadAtPromotion,Lease,Standby",
+  "SidecarCrash,Slow,Lease,Standby",
+  "CrashUnshipped,Standby",
+  "MasterCrash,BothCold,Lease,Standby",
+  "SidecarCrash,BothCold,Log,None",
+  "SidecarCrash,OneCold,Log,None",
+  "ShortCatchUp,Log,Standby",
+  "LongCatchUp,Lease,Standby",
 ])("the member that can serve soonest becomes primary (%s)", (cell) =>
   run({ seed: 1, scenario: "Handover", cell: cell.split(",") }),
 );

@@ -30,7 +30,7 @@ import {
   stopAndReleaseUnlessDiskHangs,
 } from "../switchover/failing-disk.ts";
 import { mayWaitForTables } from "../switchover/handover-progress.ts";
-import { ANY_STANDBY } from "../switchover/switchover-answers.ts";
+import { ANY_HOT_STANDBY, ANY_STANDBY } from "../switchover/switchover-answers.ts";
 import { switchoverFailed, type PendingSwitchover } from "../switchover/switchover.ts";
 import { FAILED_GRACE_MS } from "../rules/decisions.ts";
 import type { Term } from "../term/term.ts";
@@ -47,7 +47,7 @@ type Event =
   | { readonly kind: "Stop" }
   | { readonly kind: "Undo" }
   /** The master is still loading its state, and a hot standby is ready. */
-  | { readonly kind: "Overtaken"; readonly cold: ColdPrimary }
+  | { readonly kind: "Overtaken" }
   | { readonly kind: "Switchover"; readonly pending: PendingSwitchover };
 
 /**
@@ -82,7 +82,7 @@ export async function runPrimary(context: MemberContext, term: Term): Promise<Ne
   try {
     for (;;) {
       const event = await nextEvent(context, term, supervised, cold);
-      const next = await handleEvent(context, term, event, async () => {
+      const next = await handleEvent(context, term, cold, event, async () => {
         const mayServe = event.kind !== "Failed" && event.kind !== "Overtaken";
         if (mayServe && !supervision.signal.aborted) {
           await supervisor.checkBeforeStop(term);
@@ -114,7 +114,7 @@ async function nextEvent(
       onAbort(term.signal, signal).then((): Event => ({ kind: "Lost" })),
       onAbort(context.stop, signal).then((): Event => ({ kind: "Stop" })),
       term.failed.then((failure): Event => ({ kind: "Failed", failure })),
-      cold.untilOvertaken(signal).then((): Event => ({ kind: "Overtaken", cold })),
+      cold.untilOvertaken(signal).then((): Event => ({ kind: "Overtaken" })),
       // Only an error of the supervisor matters here. It resolves only after one of the events
       // above.
       supervised.then(() => Promise.withResolvers<never>().promise),
@@ -144,6 +144,7 @@ function onAbort(watched: AbortSignal, until: AbortSignal): Promise<unknown> {
 async function handleEvent(
   context: MemberContext,
   term: Term,
+  cold: ColdPrimary,
   event: Event,
   endSupervision: () => Promise<void>,
 ): Promise<Next | undefined> {
@@ -152,14 +153,14 @@ async function handleEvent(
       return abortTermAfterError(context, term, term.signal.reason);
     case "Failed":
       await endSupervision();
-      return await stepDown(context, term, event.failure);
+      return await stepDown(context, term, cold, event.failure);
     case "Stop":
       return await stop(context, term, endSupervision);
     case "Undo":
       return await undo(context, term, endSupervision);
     case "Overtaken":
       await endSupervision();
-      return await giveWay(context, term, event.cold);
+      return await giveWay(context, term, cold);
     case "Switchover":
       break;
   }
@@ -205,7 +206,12 @@ async function giveWay(context: MemberContext, term: Term, cold: ColdPrimary): P
  * Until its master serves again, this process lets other members claim first. If its master was
  * stopped for ignoring the replicated data, it makes no further claim.
  */
-async function stepDown(context: MemberContext, term: Term, failure: Failure): Promise<Next> {
+async function stepDown(
+  context: MemberContext,
+  term: Term,
+  cold: ColdPrimary,
+  failure: Failure,
+): Promise<Next> {
   const { memory, deps, terms } = context;
   const { cause, isRollout = false } = failure;
   const reason = `the master could not be kept running: ${failure.reason}`;
@@ -217,7 +223,7 @@ async function stepDown(context: MemberContext, term: Term, failure: Failure): P
   memory.wrongDatabase = term.databaseCheck.rejection;
 
   const handover: Handover = {
-    to: term.probation?.fallback ?? "",
+    to: term.probation?.fallback ?? (cold.hasHotStandby ? ANY_HOT_STANDBY : ""),
     term,
     failed: terms.failed.recordOwnFailure(failure),
     graceMsMax: isRollout ? ROLLOUT_GRACE_MS : FAILED_GRACE_MS,

@@ -86,7 +86,6 @@ test.each([
   [{ nowMs: 31_000 }, "StepDown"],
   [{ restartGraceMs: 0 }, "StepDown"],
   [{ isOnProbation: true }, "StepDown"],
-  [{ hasHotStandby: true }, "StepDown"],
   [{ nowMs: 31_000, isOfDisk: true }, "Restart"],
   [{ failedStarts: 3 }, "Restart"],
   [{ failedStarts: 2, hasFailedElsewhere: true }, "Restart"],
@@ -94,9 +93,7 @@ test.each([
 ] as const)("a master that fails since 1 s, with 30 s of grace and %o: %s", (facts, expected) => {
   const times = { nowMs: 1000, failingSinceMs: 1000, restartGraceMs: 30_000 };
   const usual = { ...times, isOnProbation: false, failedStarts: 0, hasFailedElsewhere: false };
-  expect(afterMasterFailure({ ...usual, isOfDisk: false, hasHotStandby: false, ...facts })).toBe(
-    expected,
-  );
+  expect(afterMasterFailure({ ...usual, isOfDisk: false, ...facts })).toBe(expected);
 });
 
 test.each([

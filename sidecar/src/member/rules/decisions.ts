@@ -81,8 +81,6 @@ export interface FailureFacts {
   readonly failedStarts: number;
   /** The last term of another member has failed in the same way. */
   readonly hasFailedElsewhere: boolean;
-  /** A hot standby could serve at once, whereas this master would have to load its state. */
-  readonly hasHotStandby: boolean;
   /** The cause is a disk fault that is over, but may have left RocksDB read-only. */
   readonly isOfDisk: boolean;
 }
@@ -117,7 +115,7 @@ export function afterMasterFailure(facts: FailureFacts): "Restart" | "StepDown" 
   // The master is not at fault, and the disks of the standbys may be no better.
   if (facts.isOfDisk) return "Restart";
   const isHopeless = facts.failedStarts >= HOPELESS_STARTS && facts.hasFailedElsewhere;
-  if (facts.isOnProbation || isHopeless || facts.hasHotStandby) return "StepDown";
+  if (facts.isOnProbation || isHopeless) return "StepDown";
   return facts.nowMs - facts.failingSinceMs < facts.restartGraceMs ? "Restart" : "StepDown";
 }
 

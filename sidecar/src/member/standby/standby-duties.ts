@@ -399,13 +399,14 @@ export class StandbyDuties {
     if (isOver || last.writer.member === config.member) return;
 
     const { member, nonce } = config;
+    const isHot = config.gate === "RoleAware";
     const claim = this.#tracker.image.claims[last.epoch - 1];
     if (claim === undefined) return;
     this.#dialer ??= new PrimaryDialer(config.successor, {
       ...deps,
       network,
       to,
-      self: { cluster: last.cluster, epoch: last.epoch, member, nonce },
+      self: { cluster: last.cluster, epoch: last.epoch, member, nonce, isHot },
       prove: (connection, signal) => replication.standbyAnswers.prove(claim, connection, signal),
       isReady: () => config.successor.isLeaving !== true && this.#standby.canTakeOver,
       downloads: () =>

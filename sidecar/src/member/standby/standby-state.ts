@@ -9,7 +9,7 @@ import { isOwnEpoch, whyNotCandidate, type CandidateFacts } from "../rules/takeo
 import { tailOwners } from "../successor/named-tails.ts";
 import type { SuccessorStatus } from "../successor/successor-status.ts";
 import type { DiskCheck } from "../failures/disk-check.ts";
-import { HandoverAnswers } from "../switchover/switchover-answers.ts";
+import { ANY_HOT_STANDBY, HandoverAnswers } from "../switchover/switchover-answers.ts";
 import type { Switchovers } from "../switchover/switchover.ts";
 import type { UndoRequests } from "../undo/undo-requests.ts";
 import { BusyLog } from "./busy-log.ts";
@@ -179,7 +179,7 @@ export class Standby {
     const ownEpoch = isOwnEpoch(this.facts);
     deps.election.startStandby({
       slot,
-      last,
+      last: last && this.#forElection(last),
       claim,
       ownEpoch,
       mayBeClone: tracker.mayBeClone,
@@ -234,7 +234,7 @@ export class Standby {
 
     for (const entry of entries) {
       this.#observeIdentity(entry);
-      election.recordEntry(entry, this.#readMs);
+      election.recordEntry(this.#forElection(entry), this.#readMs);
       this.#recordEntry(entry);
       if (entry.header.kind === "claim") compareSettings(config, deps.logger, entry);
     }
@@ -303,6 +303,15 @@ export class Standby {
       if (await busy.checkCaughtUp(this.tracker.end.slot, stop)) return entries;
       read = entries;
     }
+  }
+
+  /** Returns the entry as the election must see it: a release to hot standbys is open to this one. */
+  #forElection(entry: ReadEntry): ReadEntry {
+    if (entry.header.kind !== "release" || this.#deps.config.gate !== "RoleAware") return entry;
+    const operations = entry.operations.map((each) =>
+      each.type === "handover" && each.to === ANY_HOT_STANDBY ? { ...each, to: "" } : each,
+    );
+    return { ...entry, operations };
   }
 
   /**

@@ -15,6 +15,8 @@ const helloSchema = z.object({
   nonce: name,
   node: name,
   zone: name.optional(),
+  /** The standby has `gate: RoleAware`. Older versions neither send nor read this. */
+  isHot: z.boolean().optional(),
   /** The ID of the standby's tail, with `barrier.waitFor: Standby`. */
   tail: z
     .string()

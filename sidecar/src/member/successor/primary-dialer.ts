@@ -29,7 +29,7 @@ export interface PrimaryDialerDeps extends ConnectedPrimaryDeps {
   readonly random: Random;
   readonly network: PeerNetwork;
   readonly to: PeerEndpoint;
-  readonly self: Pick<Hello, "cluster" | "epoch" | "member" | "nonce">;
+  readonly self: Pick<Hello, "cluster" | "epoch" | "member" | "nonce" | "isHot">;
   /** Stores the ID of the connection in the bucket, which only a member can do. */
   readonly prove: (connection: string, signal: AbortSignal) => Promise<void>;
 }

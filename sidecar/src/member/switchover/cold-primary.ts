@@ -2,9 +2,10 @@
  * Moves the role from a primary whose master would have to load its state to a hot standby, whose
  * master has loaded it (rule 32 in docs/protocol.md). This only applies with `gate: RoleAware`.
  *
- * The release names no target. So any hot standby may claim, and if none does, this member claims
- * again after a short wait and serves after all.
+ * The release names no member. So any hot standby may claim, and if none does, this member or a
+ * cold standby claims once the reservation has expired.
  */
+import { withDeadline } from "../../base/concurrency/deadline.ts";
 import { pause } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
 import type { MemberMemory } from "../member-context.ts";
@@ -13,11 +14,17 @@ import { FAILED_GRACE_MS } from "../rules/decisions.ts";
 import { HOT_STANDBY_MS } from "../standby/role-aware.ts";
 import type { Term } from "../term/term.ts";
 import { announce, stopAndRelease, type HandoverDeps } from "./handover.ts";
-import { ANY_STANDBY } from "./switchover-answers.ts";
+import { ANY_HOT_STANDBY } from "./switchover-answers.ts";
 
 const CHECK_MS = 100;
 /** A shorter load is over before a handover would be. */
 const LOADING_MS_MIN = 1000;
+/**
+ * The same for a master that had loaded as a standby. It may only be applying the rest of its
+ * journal, as the next one would have to, and a handover would cost it its loaded state.
+ */
+export const CATCH_UP_MS = 5000;
+const ASK_PAUSE_MS = 1000;
 
 interface ColdPrimaryDeps extends HandoverDeps {
   readonly memory: Pick<MemberMemory, "standby" | "hasGivenWay">;
@@ -30,12 +37,22 @@ export class ColdPrimary {
   readonly #term: Term;
   /** A member never gives way in two terms in a row, so the role can't go back and forth. */
   readonly #hadGivenWay: boolean;
+  /** Set if the master has run on this member as a standby. `restarts` is the count at that time. */
+  readonly #promotion: { readonly restarts: number; readonly loadingMsMin: number } | undefined;
 
   constructor(context: ColdPrimaryDeps, term: Term) {
     this.#context = context;
     this.#term = term;
     this.#hadGivenWay = context.memory.hasGivenWay === true;
     context.memory.hasGivenWay = false;
+
+    const { tracker, answers } = context.memory.standby ?? {};
+    const hasFollowed = tracker?.reconciled !== "Ahead" && (tracker?.image.files.size ?? 0) > 0;
+    if (context.deps.master.running && hasFollowed) {
+      // Otherwise one failover could stop the masters of all hot standbys, one after the other.
+      const loadingMsMin = answers?.followsGivingWay === true ? Infinity : CATCH_UP_MS;
+      this.#promotion = { restarts: context.status.restarts, loadingMsMin };
+    }
   }
 
   /**
@@ -45,7 +62,9 @@ export class ColdPrimary {
   get hasHotStandby(): boolean {
     const { failed } = this.#context.terms;
     const standbys = this.#term.succession?.standbys ?? [];
-    const isHot = standbys.some(({ hello }) => !failed.includes(hello.member));
+    const isHot = standbys.some(
+      ({ hello }) => hello.isHot === true && !failed.includes(hello.member),
+    );
     return isHot && this.#mayHaveHotStandbys;
   }
 
@@ -59,11 +78,18 @@ export class ColdPrimary {
     // A hot standby would have claimed after this member's own release.
     const hadReleased = last?.kind === "release" && last.by === undefined;
     if (tracker?.reconciled !== "Ahead" || hadReleased || this.#hadGivenWay) return false;
-    return await this.#askStandbys();
+    if (!this.#mayHaveHotStandbys) return false;
+
+    if (await this.#askStandbys(HOT_STANDBY_MS)) return true;
+    this.#context.deps.logger.info(
+      { epoch: this.#term.epoch },
+      "No hot standby has answered in time, so this member starts its master",
+    );
+    return false;
   }
 
   /**
-   * Resolves once this primary's master has been loading for a second, and a hot standby is ready.
+   * Resolves once this primary's master has been loading for too long, and a hot standby is ready.
    * Never resolves after `signal` has aborted, or if this term must not give way.
    */
   async untilOvertaken(signal: AbortSignal): Promise<void> {
@@ -72,7 +98,7 @@ export class ColdPrimary {
     if (config.gate === "RoleAware" && !this.#hadGivenWay) {
       const isLoading = (): boolean =>
         clock.monotonicMs() - (status.loadingSinceMs(clock.monotonicMs()) ?? Infinity) >=
-        LOADING_MS_MIN;
+        this.#loadingMsMin;
 
       while (await pause(clock, CHECK_MS, signal)) {
         // Without `peer.address`, only the question shows whether there is a hot standby.
@@ -80,8 +106,10 @@ export class ColdPrimary {
         if (!isLoading() || !isWorthAsking) continue;
 
         // A connected standby may be far behind, and a handover in vain would restart the load.
-        if ((await this.#askStandbys()) && isLoading() && !signal.aborted) return;
-        await pause(clock, HOT_STANDBY_MS, signal);
+        // The master loads in the meantime, so a slow answer gets as long as in a switchover.
+        const isReady = await this.#askStandbys(config.switchover.answerMs);
+        if (isReady && isLoading() && !signal.aborted) return;
+        await pause(clock, ASK_PAUSE_MS, signal);
       }
     }
     await Promise.withResolvers<never>().promise;
@@ -99,19 +127,34 @@ export class ColdPrimary {
       "Handing over to a hot standby, because this member's master has not loaded its state",
     );
     memory.hasGivenWay = true;
-    const limits = { waitMs: HOT_STANDBY_MS, graceMsMax: FAILED_GRACE_MS };
-    return stopAndRelease(this.#context, { ...limits, to: "", term, lap: () => {} });
+    const handover = { to: ANY_HOT_STANDBY, graceMsMax: FAILED_GRACE_MS, term, lap: () => {} };
+    return stopAndRelease(this.#context, handover);
   }
 
-  /** Asks through the log whether a hot standby can take over, and waits briefly for a yes. */
-  async #askStandbys(): Promise<boolean> {
+  /** Returns for how long the current run of the master must load before this primary gives way. */
+  get #loadingMsMin(): number {
+    const promotion = this.#promotion;
+    const isPromoted = promotion?.restarts === this.#context.status.restarts;
+    return isPromoted ? promotion.loadingMsMin : LOADING_MS_MIN;
+  }
+
+  /**
+   * Makes all writes on this disk durable, and then asks through the log whether a hot standby can
+   * take over. Returns false if either takes longer than `waitMs`, or if the bucket lacks something
+   * that only this disk has.
+   */
+  async #askStandbys(waitMs: number): Promise<boolean> {
     const { deps, terms } = this.#context;
+    const term = this.#term;
     if (!this.#mayHaveHotStandbys) return false;
 
     const except = terms.failed.members.map(({ member }) => member);
-    const question = { to: ANY_STANDBY, except, waitMs: HOT_STANDBY_MS, skipsCheckpoint: true };
+    const question = { to: ANY_HOT_STANDBY, except, waitMs, skipsCheckpoint: true };
+    const limit = { clock: deps.clock, ms: waitMs, signal: term.signal, what: "shipping" };
     try {
-      await announce(this.#context, { ...question, term: this.#term, lap: () => {} });
+      await withDeadline(limit, (signal) => term.ship(signal));
+      if (term.facts.bucketProblem !== undefined) return false;
+      await announce(this.#context, { ...question, term, lap: () => {} });
       return true;
     } catch (error) {
       if (hasCode(error, "AssertionFailed")) throw error;

@@ -14,7 +14,12 @@ import type { DiskCheck } from "../failures/disk-check.ts";
 import type { FailedMember } from "../rules/failed-terms.ts";
 import type { MemberDeps } from "../member-deps.ts";
 import type { StatusRecord } from "../status/status-record.ts";
-import { confirmAnswer, waitForAnswer, type AnswersDeps } from "./switchover-answers.ts";
+import {
+  confirmAnswer,
+  isAnyStandby,
+  waitForAnswer,
+  type AnswersDeps,
+} from "./switchover-answers.ts";
 import { withDeadline, withGrace } from "../../base/concurrency/deadline.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { FAILED_GRACE_MS } from "../rules/decisions.ts";
@@ -41,7 +46,7 @@ export interface Handover {
   readonly failed?: readonly FailedMember[] | undefined;
   /** The master gets at most this long to stop, even if `stop.grace` is longer. */
   readonly graceMsMax?: number | undefined;
-  /** A short time that replaces the usual waits for a standby's answer and for its claim. */
+  /** A short time that replaces the usual wait for a standby's answer. */
   readonly waitMs?: number;
   /** The members that must not be chosen for `ANY_STANDBY`. */
   readonly except?: readonly string[] | undefined;
@@ -55,7 +60,7 @@ export interface Handover {
   readonly lap: (step: "prepareMs" | "stopMs" | "shipMs") => void;
 }
 
-type Release = Pick<Handover, "term" | "to" | "failed" | "waitMs">;
+type Release = Pick<Handover, "term" | "to" | "failed">;
 
 /**
  * Appends an entry that tells the standbys that this primary will stop, and ships a checkpoint
@@ -182,7 +187,7 @@ export async function stopMaster(
   const { deps, config, forceStop, status } = context;
   const { term, to, failed } = handover;
   term.enter("Stopping");
-  if (to !== "" && failed === undefined) status.handedOverEpoch = term.epoch;
+  if (to !== "" && !isAnyStandby(to) && failed === undefined) status.handedOverEpoch = term.epoch;
 
   const isHung = term.isMasterFailing || deps.hooks?.isMasterHung?.() === true;
   const hungGraceMs = isHung ? FAILED_GRACE_MS : Infinity;
@@ -252,9 +257,9 @@ export async function shipAndRelease(
  * Returns for how long a release reserves the next claim. The standbys poll the log often during
  * that time, so it is 0 if the release has no target and a member has failed repeatedly.
  */
-function reservedMs({ config }: HandoverDeps, { to, failed = [], waitMs }: Release): number {
+function reservedMs({ config }: HandoverDeps, { to, failed = [] }: Release): number {
   if (to === "" && failed.some(({ terms }) => terms > 1)) return 0;
-  return waitMs ?? config.switchover.reservedMs;
+  return config.switchover.reservedMs;
 }
 
 /**

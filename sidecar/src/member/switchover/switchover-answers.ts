@@ -20,6 +20,16 @@ import { switchedOverBy } from "./switchover.ts";
 
 /** The target of a `handover` entry that lets the first standby that answers take over. */
 export const ANY_STANDBY = "*";
+/**
+ * The target of a `handover` entry or a release that is meant only for hot standbys. To all others,
+ * including older versions, such a release looks like one that is reserved for another member.
+ */
+export const ANY_HOT_STANDBY = "*hot";
+
+/** Returns whether the target of a handover leaves open which standby takes over. */
+export function isAnyStandby(to: string): boolean {
+  return to === ANY_STANDBY || to === ANY_HOT_STANDBY;
+}
 
 /** The parts of a member that it needs to write or read answers. */
 export interface AnswersDeps {
@@ -71,6 +81,8 @@ export class HandoverAnswers {
    * Undefined if the last release was not announced.
    */
   stopMs: number | undefined;
+  /** The log's last entry is a release with which a primary has given way to hot standbys. */
+  followsGivingWay = false;
   /** The log's last entry, if it is the release of a switchover to another member. */
   #reserved:
     | { readonly release: ReadEntry; readonly to: string; readonly untilMs: number; dueMs: number }
@@ -99,8 +111,10 @@ export class HandoverAnswers {
       this.stopMs = this.#announced?.to === to ? nowMs - this.#announced.atMs : undefined;
       this.#announced = undefined;
     }
+    this.followsGivingWay = entry.header.kind === "release" && to === ANY_HOT_STANDBY;
 
-    const isReserved = to !== "" && to !== config.member && switchedOverBy(entry, to) !== undefined;
+    const isToOther = to !== "" && to !== config.member && !isAnyStandby(to);
+    const isReserved = isToOther && switchedOverBy(entry, to) !== undefined;
     // The old primary checks at once, because it must report to the caller of the switchover.
     const dueMs = nowMs + (entry.header.writer.member === config.member ? 0 : refusalPollMs);
     this.#reserved = isReserved
@@ -110,19 +124,19 @@ export class HandoverAnswers {
 
   /**
    * Answers the last `handover` entry among `entries` by writing a yes or a refusal to the bucket.
-   * Does nothing if the entry is this member's own or has no target, or if the election has an
-   * error.
+   * Does nothing if the entry is this member's own, has no target or is not meant for a cold
+   * standby like this one, or if the election has an error.
    */
   async answer(entries: readonly ReadEntry[]): Promise<void> {
     const last = entries.findLast(({ header }) => header.kind === "handover");
     if (last === undefined || last.header.writer.member === this.#context.config.member) return;
     const to = last.operations.find((operation) => operation.type === "handover")?.to ?? "";
-    if (to === "") return;
+    if (to === "" || (to === ANY_HOT_STANDBY && this.#context.config.gate !== "RoleAware")) return;
     // This may be a copy of the cluster, whose members have the same names.
     if (this.#facts().electionError !== undefined) return;
 
     // A slow or nearly full disk is better than no primary, but not better than the present one.
-    const doubt = to === ANY_STANDBY ? this.#context.disk.doubt : undefined;
+    const doubt = isAnyStandby(to) ? this.#context.disk.doubt : undefined;
     await this.#send(last.header.slot, this.#whyNot ?? doubt);
   }
 
@@ -244,14 +258,14 @@ export async function waitForAnswer(
   const { clock } = context.deps;
   const { standbyAnswers } = context.replication;
   const untilMs = clock.monotonicMs() + ms;
-  const what = to === ANY_STANDBY ? "the answer of a standby" : `the answer of ${to}`;
+  const what = isAnyStandby(to) ? "the answer of a standby" : `the answer of ${to}`;
 
   return await withDeadline({ clock, ms: 2 * ms, signal, what }, async (inner) => {
     await standbyAnswers.clearBefore(slot, inner);
     for (;;) {
       const present = await standbyAnswers.present(slot, inner);
       const target = present.find((member) =>
-        to === ANY_STANDBY ? !except.includes(member) : member === to,
+        isAnyStandby(to) ? !except.includes(member) : member === to,
       );
       if (target !== undefined) return target;
       if (clock.monotonicMs() >= untilMs) {
@@ -273,11 +287,11 @@ function noSuchStandby(
   refusals: readonly Refusal[],
 ): MetaMasterError {
   const why = refusals
-    .filter(({ member }) => to === ANY_STANDBY || member === to)
+    .filter(({ member }) => isAnyStandby(to) || member === to)
     .map((refusal) => ` ${refusalText(refusal)}`)
     .join("");
 
-  if (to !== ANY_STANDBY && why !== "") {
+  if (!isAnyStandby(to) && why !== "") {
     const others =
       present.length === 0 ? "" : ` These standbys could take over: ${present.join(", ")}.`;
     return new MetaMasterError("SwitchoverRefused", `${why.trim()}${others}`, {
@@ -286,7 +300,7 @@ function noSuchStandby(
     });
   }
 
-  if (to === ANY_STANDBY) {
+  if (isAnyStandby(to)) {
     return new MetaMasterError(
       "SwitchoverRefused",
       `No standby answers that it can take over.${why}`,

@@ -103,7 +103,7 @@ interface FailedRuns {
 }
 
 /** The facts for `afterMasterFailure` that follow from this term's failed runs. */
-type RunFacts = Omit<FailureFacts, "isOnProbation" | "hasFailedElsewhere" | "hasHotStandby">;
+type RunFacts = Omit<FailureFacts, "isOnProbation" | "hasFailedElsewhere">;
 
 /** The health checks that a serving master has failed in a row. */
 interface FailedChecks {
@@ -170,11 +170,14 @@ export class MasterSupervisor {
       hasServed ||= run.healthyForMs > 0;
 
       const { failure, facts } = this.#recordFailedRun(failedRuns, run);
-      const stepDownFailure = this.#failureToStepDownWith(supervised, failure, facts);
+      const stepDownFailure = this.#failureToStepDownWith(term, failure, facts);
       if (stepDownFailure !== undefined) return term.fail(stepDownFailure);
 
       term.enter("Restarting");
       await this.#stopBeforeRestart(term, signal);
+      if (signal.aborted) return;
+      if (!facts.isOfDisk && this.#mayGiveWay(supervised)) return term.fail(failure);
+
       const pauseMs = Math.min(backoff.nextMs(), facts.restartGraceMs / 4);
       if (!(await pause(clock, pauseMs, signal))) return;
 
@@ -267,20 +270,22 @@ export class MasterSupervisor {
     return { failure, facts: { nowMs, failingSinceMs, restartGraceMs, failedStarts, isOfDisk } };
   }
 
+  /**
+   * Returns whether a hot standby should take over from a master that was stopped for its restart.
+   * That must cost no write that the restart would keep (rule 32 in docs/protocol.md).
+   */
+  #mayGiveWay({ term, hasHotStandby }: Supervised): boolean {
+    // The master of a deleted pod has not failed, and the stop that follows hands over as quickly.
+    const isEvicted = this.#deps.deps.hooks?.isMasterEvicted?.() === true;
+    return term.isShipped && !isEvicted && hasHotStandby();
+  }
+
   /** Returns the failure with which the primary must step down, or undefined to restart in place. */
-  #failureToStepDownWith(
-    supervised: Supervised,
-    failure: Failure,
-    facts: RunFacts,
-  ): Failure | undefined {
-    const { term } = supervised;
+  #failureToStepDownWith(term: Term, failure: Failure, facts: RunFacts): Failure | undefined {
     const { fallback, isRollout } = term.probation ?? {};
     const isOnProbation = fallback !== undefined;
     const hasFailedElsewhere = this.#deps.failedTerms.hasFailedElsewhere(failure);
-    // The master of a deleted pod has not failed, and the stop that follows hands over as quickly.
-    const isEvicted = this.#deps.deps.hooks?.isMasterEvicted?.() === true;
-    const hasHotStandby = !isEvicted && supervised.hasHotStandby();
-    const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere, hasHotStandby });
+    const next = afterMasterFailure({ ...facts, isOnProbation, hasFailedElsewhere });
     if (next === "StepDown") return { ...failure, isRollout };
 
     const { violation } = term.shipper.inherited;

@@ -186,10 +186,7 @@ async function runWithHttpApi(deps: RunDeps): Promise<MemberEnd> {
       successorDropped: () => metrics.recordSuccessorDrop(),
       quarantined: () => metrics.recordQuarantine(),
       masterStarting: (isShipped) => served.resetWriteEvidence(isShipped),
-      protectsWrites: () => {
-        const state = served.acknowledgedWrites?.state;
-        return state === "Protected" || state === "Idle";
-      },
+      protectsWrites: () => served.acknowledgedWrites?.state === "Protected",
       isMasterHung: () => {
         const { hungPorts = [], usedPorts = [] } = served.servingCheck?.serving ?? {};
         return hungPorts.some((port) => usedPorts.includes(port));

@@ -171,6 +171,29 @@ test("a primary that excludes the journal by mistake keeps its last writes", asy
   expect(rowCount(await world.files())).toBe(35n);
 });
 
+test.each([1, 2, 3])("a primary keeps its last writes if it dies at move %i back", async (nth) => {
+  await primary.die();
+  await journal.put(5);
+  const wrong = await reconfigure(primary, { ...HOT, exclude: ["db"] });
+  await wrong.reconcile();
+
+  let moves = 0;
+  class DyingFileSystem extends NodeFileSystem {
+    override async rename(from: string, to: string): Promise<void> {
+      if (from.includes("/excluded/") && moves++ === nth) throw new Error("died");
+      await super.rename(from, to);
+    }
+  }
+  const dying = await reconfigure(wrong, { ...COLD, fs: new DyingFileSystem() });
+  await expect(dying.reconcile()).rejects.toThrow("died");
+
+  const corrected = await reconfigure(dying, COLD);
+  await corrected.lead();
+  await corrected.barrier();
+  expect(rowCount(await world.files())).toBe(35n);
+  expect(has(corrected, ".metamaster/quarantine")).toBe(false);
+});
+
 test("a standby that becomes cold gets the log's database, and quarantines its own", async () => {
   const hot = await follower(HOT);
   const built = await build(hot);

@@ -126,6 +126,7 @@ async function moveAside(
 /**
  * Moves the log's copy of a database back to its usual place. A database that the master has built
  * there goes to quarantine, except on a primary's disk, where it is newer than the log's copy.
+ * `places` begins with the database's own directory.
  */
 async function moveBack(
   replica: ReplicaDeps,
@@ -133,9 +134,13 @@ async function moveBack(
   places: readonly Places[],
   isPrimary: boolean,
 ): Promise<void> {
+  // CURRENT moves first. Once it is gone, the files at the usual place belong to the log's copy.
+  const isResumed =
+    isPrimary && (await replica.fs.stat(`${places[0]?.aside}/CURRENT`)) === undefined;
   for (const { usual, aside } of places) {
-    const built = await filesIn(replica, usual);
-    if ((await filesIn(replica, aside)).length === 0 || (isPrimary && built.length > 0)) continue;
+    const built = isResumed ? [] : await filesIn(replica, usual);
+    if ((await filesIn(replica, aside)).length === 0) continue;
+    if (isPrimary && built.length > 0) return;
     await own.quarantine(
       built,
       "`exclude` no longer matches this database, and the log has another copy of it",
@@ -144,16 +149,20 @@ async function moveBack(
   }
 }
 
-/** Durably moves RocksDB's files from one directory to another. */
+const isCurrent = (file: string): boolean => basename(file) === "CURRENT";
+
+/** Durably moves RocksDB's files from one directory to another, beginning with CURRENT. */
 async function moveFiles(replica: ReplicaDeps, from: string, to: string): Promise<void> {
   const { fs, layout } = replica;
   const directories = new Directories(fs, [layout.layout.dataDirectory]);
-  for (const file of await filesIn(replica, from)) {
+  const files = await filesIn(replica, from);
+  for (const file of [...files.filter(isCurrent), ...files.filter((each) => !isCurrent(each))]) {
     const target = below(to, relativeTo(from, file));
     await directories.ensure(dirname(target));
     await fs.rename(file, target);
     directories.markChanged(dirname(target));
     directories.markChanged(dirname(file));
+    if (isCurrent(file)) await directories.sync();
   }
   await directories.sync();
 }

@@ -221,7 +221,8 @@ function operationText(operation: Operation): string {
     case "discard":
       return `discard   ${operation.key}`;
     case "handover": {
-      const target = ["", "*"].includes(operation.to) ? "any member" : operation.to;
+      const named = operation.to === "*hot" ? "any hot standby" : operation.to;
+      const target = ["", "*"].includes(operation.to) ? "any member" : named;
       return `handover  to ${target}, for ${operation.untilMs} ms`;
     }
     case "undo":
