@@ -47,13 +47,15 @@ const dimensions = {
     "NotRoleAware",
   ],
   election: ["Log", "Lease"],
-  successor: ["None", "Standby"],
+  successor: ["None", "Standby", "Bucket"],
 } as const;
 
 export type HandoverCell = CellOf<typeof dimensions>;
 
 /** Returns whether a combination tests anything that the others don't. */
-function isUseful({ failure, standbys, election }: HandoverCell): boolean {
+function isUseful({ failure, standbys, election, successor }: HandoverCell): boolean {
+  // A successor without a tail only makes a difference for writes that the log lacks.
+  if (successor === "Bucket" && failure !== "CrashUnshipped") return false;
   if (/^Reload|CatchUp$/.test(failure)) return standbys === "Hot";
   // Without a Lease, a primary whose PUT requests fail loses its role anyway.
   if (failure === "CrashUnshipped") return standbys === "Hot" && election === "Lease";
@@ -66,7 +68,7 @@ export const handoverCells: readonly HandoverCell[] = cellsOf(dimensions).filter
 export const LOAD_MS = 60_000;
 export const catchUpMs = { ShortCatchUp: 3000, LongCatchUp: 20_000 } as const;
 /** For how long the PUT requests of `CrashUnshipped` still fail after the crash. */
-export const UNSHIPPED_MS = 45_000;
+export const UNSHIPPED_MS = 100_000;
 export const OUTAGE_MS = 20_000;
 /** When the standbys of the cells `Loading` and `Behind` are ready. */
 export const LATE_MS = 30_000;
