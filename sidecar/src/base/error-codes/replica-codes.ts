@@ -75,6 +75,13 @@ export const replicaErrorCodes = {
     remedy:
       "If the master writes elsewhere, correct `dataDirectory` or `databases`. Otherwise the database appears once the master has created it. Barriers fail until then, so the master must create it when it starts.",
   },
+  DatabaseOpenOnStandby: {
+    kind: "invalid",
+    meaning:
+      "With `gate: RoleAware`, a standby's master has opened a replicated database for writing.",
+    remedy:
+      "If the master builds that database itself, add it to `exclude`. Otherwise let the master open it as a secondary instance until it may write. Then restart the member.",
+  },
   DatabasePathTooLong: {
     kind: "invalid",
     meaning: "The path of a database below the data directory has more than 200 bytes.",

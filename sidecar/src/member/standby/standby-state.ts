@@ -70,7 +70,7 @@ export class Standby {
    * joined again, which it does at once.
    */
   #electionError: Error | undefined;
-  /** Set while this member excludes a database of the log that its master has not built. */
+  /** Set while this member's `exclude` doesn't match the databases that its master builds. */
   #excludeError: Error | undefined;
 
   constructor(deps: StandbyDeps, tracker: LogTracker, hasRebooted = false) {

@@ -22,6 +22,7 @@ import { OwnFiles } from "../../replica/disk/own-files.ts";
 import { PrimaryState } from "../../replica/disk/primary-state.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import type { Follower } from "../../replica/follow/follower.ts";
+import { findOpenedDatabase } from "../../replica/disk/database/excluded-databases.ts";
 import { LocalReplica } from "../../replica/reconcile/local-replica.ts";
 import { PrimaryShipper } from "../../replica/ship/shipper.ts";
 import { discardUndo, prepareUndo } from "../../replica/undo/prepared-undo.ts";
@@ -155,7 +156,7 @@ export class WiredReplica {
    * following, claiming, uploading and undoing.
    */
   #makeReplication(): Replication {
-    const { config, bootId } = this.#wiring;
+    const { config, bootId, isLocked } = this.#wiring;
     const { history, conformance, beginning } = this.bucket;
     const { member, nonce } = config.member;
     const replica = this.#replica;
@@ -201,7 +202,11 @@ export class WiredReplica {
       readLastEntry: (signal) => readLastEntry(history.reader, history.snapshots, signal),
       checkNotDeleted: (signal) => checkNotDeletedOrEnded(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
-      findExcludeError: (image) => local.findExcludeError(image),
+      findExcludeError: async (image) =>
+        (await local.findExcludeError(image)) ??
+        (config.member.gate === "RoleAware"
+          ? findOpenedDatabase(replica, image, isLocked)
+          : undefined),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       suspectDamage: (reason) => this.verifier.verifyAfterMasterFailure(reason),
       makeShipper: (input) => this.#makeShipper(input, local),

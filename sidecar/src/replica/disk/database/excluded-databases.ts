@@ -57,6 +57,28 @@ export async function findUnbuiltDatabase(
 }
 
 /**
+ * Returns `DatabaseOpenOnStandby` if a process has opened a database of the image for writing, which
+ * a standby's master may do only with an excluded one. Returns undefined otherwise.
+ */
+export function findOpenedDatabase(
+  { layout }: Pick<ReplicaDeps, "layout">,
+  { files }: Files,
+  isLocked: (path: string) => boolean,
+): MetaMasterError | undefined {
+  const opened = layout
+    .databasesOf(files)
+    .find(({ path }) => !layout.isExcluded(path) && isLocked(`${path}/LOCK`));
+  if (opened === undefined) return undefined;
+
+  const { path } = opened;
+  return new MetaMasterError(
+    "DatabaseOpenOnStandby",
+    `The master of this standby has opened the replicated database ${path} for writing.`,
+    { details: { path } },
+  );
+}
+
+/**
  * Moves the databases of `image` to where they belong now, if `exclude` has changed since they were
  * written. `image` is what the disk has in common with the log, and `isPrimary` says that a primary
  * has last used the disk. It only renames files, and can be repeated after a crash.
