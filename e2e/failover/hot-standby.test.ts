@@ -54,8 +54,8 @@ async function expectServes(writer: RowWriter, primary: RoleAwareMember): Promis
     if (tools !== undefined) program = await buildHotStandby(tools);
   }, 600_000);
 
-  const create = (name: string, lease = "3s"): Promise<RoleAwareMember> =>
-    RoleAwareMember.create(cluster, hotStandby(program), name, { lease });
+  const create = (name: string, lease = "3s", more = ""): Promise<RoleAwareMember> =>
+    RoleAwareMember.create(cluster, hotStandby(program), name, { lease, more });
 
   test("loads a checkpoint on a standby, and takes over with every row and no restore", async () => {
     const old = await create("alpha");
@@ -88,11 +88,11 @@ async function expectServes(writer: RowWriter, primary: RoleAwareMember): Promis
   });
 
   /** Starts three cold members and a client. The first member is primary, and has a checkpoint. */
-  async function startCold(lease?: string): Promise<[RowWriter, ...Three]> {
+  async function startCold(lease?: string, more?: string): Promise<[RowWriter, ...Three]> {
     const members: Three = [
-      await create("alpha", lease),
-      await create("beta", lease),
-      await create("gamma", lease),
+      await create("alpha", lease, more),
+      await create("beta", lease, more),
+      await create("gamma", lease, more),
     ];
     const writer = cluster.endsWithTest(new RowWriter(members));
     for (const each of members) {
@@ -134,6 +134,31 @@ async function expectServes(writer: RowWriter, primary: RoleAwareMember): Promis
       await switchOver(writer, alpha, gamma);
       expect(await isStateReplicated(gamma)).toBe(true);
       for (const { member } of [alpha, beta, gamma]) await member.untilNoError();
+    },
+    MANY_RESTARTS_MS,
+  );
+
+  test(
+    "makes the only hot standby the successor, unless its `exclude` is mistyped",
+    async () => {
+      const peer = `peer: { address: "127.0.0.1:0" }\nbarrier: { waitFor: Bucket }`;
+      const [, alpha, beta, gamma] = await startCold("15s", peer);
+      const { settings: hot } = hotStandby(program);
+      const successor = async () =>
+        ((await alpha.member.status())?.["successor"] as { member?: string } | undefined)?.member;
+      const other = (await until("there is a successor", successor)) === "beta" ? gamma : beta;
+
+      await roll(other, hot);
+      await until(
+        "the hot standby is the successor",
+        async () => (await successor()) === other.member.name,
+      );
+
+      await other.member.stop();
+      other.configure(hot.replace("[state]", "[stat]"));
+      other.run();
+      await other.untilIneligible("DatabaseOpenOnStandby");
+      expect(await other.member.status()).toMatchObject({ canTakeOver: false });
     },
     MANY_RESTARTS_MS,
   );

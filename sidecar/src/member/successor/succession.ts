@@ -267,7 +267,7 @@ export class Succession {
     const best = this.#bestStandby();
     if (best === undefined || this.#rankOf(best) <= this.#rankOf(standby)) return undefined;
     return {
-      reason: `${best.hello.member} is a better successor, because of its tail, its location or its progress in the log`,
+      reason: `${best.hello.member} is a better successor, because of its tail, its master, its location or its progress in the log`,
       isFailure: false,
     };
   }
@@ -306,13 +306,15 @@ export class Succession {
   }
 
   /**
-   * Scores a standby as a successor, where higher is better. Usable tails count most, then the
-   * distance from the primary, and then whether it keeps up with the other standbys.
+   * Scores a standby as a successor, where higher is better. Usable tails count most, then whether
+   * it is hot, then the distance from the primary, and then whether it keeps up with the other
+   * standbys.
    */
   #rankOf(standby: ConnectedStandby): number {
-    const tails = this.#tailsWith(standby) === undefined ? 0 : 6;
+    const tails = this.#tailsWith(standby) === undefined ? 0 : 12;
+    const hot = standby.hello.isHot === true ? 6 : 0;
     const progress = standby.behindMs > BEHIND_MS_MAX ? 0 : 1;
-    return tails + 2 * this.#distanceTo(standby) + progress;
+    return tails + hot + 2 * this.#distanceTo(standby) + progress;
   }
 
   /** Returns 0 if the standby is on this machine, 2 if it is in another zone, and otherwise 1. */

@@ -57,8 +57,8 @@ export async function findUnbuiltDatabase(
 }
 
 /**
- * Returns `DatabaseOpenOnStandby` if a process has opened a database of the image for writing, which
- * a standby's master may do only with an excluded one. Returns undefined otherwise.
+ * Returns `DatabaseOpenOnStandby` if a process has opened a database of the image for writing,
+ * which a standby's master may do only with an excluded one. Returns undefined otherwise.
  */
 export function findOpenedDatabase(
   { layout }: Pick<ReplicaDeps, "layout">,

@@ -10,11 +10,7 @@
 import { basename, dirname } from "node:path/posix";
 import { SMALL_FILE_BYTES_MAX, type ImagePath } from "../../../log/format/entry.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
-import {
-  EXTRA_FILES,
-  type ExtraFile,
-  type ExtraFileListing,
-} from "../../disk/files/extra-files.ts";
+import { EXTRA_FILES, type ExtraFile } from "../../disk/files/extra-files.ts";
 import type { Cut } from "../source/cut.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
 
