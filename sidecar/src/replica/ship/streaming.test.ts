@@ -34,11 +34,11 @@ test("one slow round doesn't delay the next", () => {
   expect(intervalAfter(streaming, 10, { endedMs: 300 })).toBe(20);
 });
 
-test("streaming survives a burst of writes that need the bucket, and then one in ten wal.maxDelay", () => {
+test("streaming survives three writes that need the bucket, and then one in ten wal.maxDelay", () => {
   const streaming = new Streaming({ maxDelayMs: 500 });
   const large = { hasBypassedTails: true };
   expect(intervalAfter(streaming, 0)).toBe(20);
-  for (let count = 0; count <= 10; count++) {
+  for (let count = 0; count < 3; count++) {
     expect(intervalAfter(streaming, 600_000, large)).toBe(20);
   }
   expect(intervalAfter(streaming, 601_000, large)).toBe(500);

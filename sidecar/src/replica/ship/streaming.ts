@@ -39,7 +39,7 @@ const DELAYS_PER_START = 10;
  * How many unused starts can be saved up. Changes that need the bucket come in bursts, as when the
  * master creates, renames and removes the directories of a checkpoint.
  */
-const SAVED_STARTS_MAX = 10;
+const SAVED_STARTS_MAX = 2;
 
 /** A successful round. The times are monotonic. */
 export interface StreamingRound extends AppendedWrites {
