@@ -62,7 +62,7 @@ export async function successor(
         rateRows("the defaults", { ours, etcd }, sizes, () => puts),
       )),
       ...(await withMembers(root, distant, { protection: "Barrier", settings }, async (ours) => [
-        ...(await rateRows("calls of the barrier", { ours, etcd }, sizes, () => puts)),
+        ...(await rateRows("Standby", { ours, etcd }, sizes, () => puts)),
         outageRow(await load(ours, 1, away), sizes),
         ...lossRows(await losses(ours, sizes.losses), await losses(etcd, sizes.losses / 2)),
       ])),
