@@ -17,7 +17,7 @@ const ANSWER_OF_DETECTION = 1 / 5;
  * The longest pause before a dropped standby is named again, as a multiple of `failover.detection`.
  */
 const PAUSE_MAX = 20;
-/** A standby that is further behind another one would be slow to take over. */
+/** A standby that lags behind another one for longer than this would be slow to take over. */
 const BEHIND_MS_MAX = 10_000;
 
 export interface SuccessionDeps extends Omit<StandbyPoolDeps, "onChange"> {

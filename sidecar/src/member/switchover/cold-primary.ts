@@ -17,11 +17,12 @@ import { announce, stopAndRelease, type HandoverDeps } from "./handover.ts";
 import { ANY_HOT_STANDBY } from "./switchover-answers.ts";
 
 const CHECK_MS = 100;
-/** A shorter load is over before a handover would be. */
+/** How long a master may load before its member gives way. A handover would be no faster. */
 const LOADING_MS_MIN = 1000;
 /**
- * The same for a master that had loaded as a standby. It may only be applying the rest of its
- * journal, as the next one would have to, and a handover would cost it its loaded state.
+ * The limit for a master that had already loaded as a standby. Such a master may only be applying
+ * the rest of its journal. The next primary's master would have to do the same, and a handover
+ * would discard the state that this one has loaded.
  */
 export const CATCH_UP_MS = 5000;
 const ASK_PAUSE_MS = 1000;

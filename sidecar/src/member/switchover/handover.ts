@@ -237,7 +237,7 @@ export async function shipAndRelease(
     await withShipTimeout({ ...context, forceStop: hurry }, term, finish, hasProgressed);
     if (handover.beforeRelease !== undefined) await handover.beforeRelease();
     await withShipTimeout(context, term, (signal) =>
-      term.track(term.writer.release(to, reservedMs(context, handover), signal, failed)),
+      term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed)),
     );
     deps.election.giveUpLease();
     return true;
@@ -257,9 +257,12 @@ export async function shipAndRelease(
  * Returns for how long a release reserves the next claim. The standbys poll the log often during
  * that time, so it is 0 if the release has no target and a member has failed repeatedly.
  */
-function reservedMs({ config }: HandoverDeps, { to, failed = [] }: Release): number {
-  if (to === "" && failed.some(({ terms }) => terms > 1)) return 0;
-  return config.switchover.reservedMs;
+function reservedMs(
+  { config }: HandoverDeps,
+  to: string,
+  failed: readonly FailedMember[] = [],
+): number {
+  return to === "" && failed.some(({ terms }) => terms > 1) ? 0 : config.switchover.reservedMs;
 }
 
 /**
@@ -278,10 +281,9 @@ export function releaseFailed(context: HandoverDeps, handover: Release): Promise
  */
 export async function releaseUnshipped(
   context: HandoverDeps,
-  handover: Release,
+  { term, to, failed }: Release,
   kill?: () => Promise<void>,
 ): Promise<boolean> {
-  const { term, to, failed } = handover;
   const { deps, config } = context;
   const { clock, logger } = deps;
   const ms = Math.min(config.stop.shipTimeoutMs, config.leaseMs);
@@ -293,7 +295,7 @@ export async function releaseUnshipped(
       // Don't wait for this. Shipping ends at once, but closing its files takes forever if the disk
       // hangs.
       void term.track(term.endShipping());
-      await term.track(term.writer.release(to, reservedMs(context, handover), signal, failed));
+      await term.track(term.writer.release(to, reservedMs(context, to, failed), signal, failed));
     });
   } catch (error) {
     logger.warn(

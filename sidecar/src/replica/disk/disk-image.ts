@@ -399,8 +399,8 @@ export class DiskImage {
       chunks: operation.changes.filter((it) => it.replaces).map((it) => [it.index, it] as const),
     }));
 
-    // First write the patches over their old bytes. A file that grows so gets its new bytes before
-    // `placeChunks` sets its new size.
+    // First write the patches over their old bytes. That way, a growing file has its new bytes
+    // before `placeChunks` extends it.
     let written = 0;
     for (const { local, chunkBytes, changes } of files) {
       for (const { index, replaces, patches } of changes) {

@@ -430,7 +430,7 @@ async function openExtraFile({ local, stat }: ExtraFile, fs: FileSystem): Promis
 }
 
 /** Returns an extra file's path in the image, given its path relative to the data directory. */
-function imagePath(path: string): ImagePath {
+export function imagePath(path: string): ImagePath {
   return `${EXTRA_FILES}/${path}`;
 }
 

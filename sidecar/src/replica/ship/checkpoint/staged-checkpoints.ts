@@ -8,11 +8,12 @@
  * directory, and rename it afterward.
  */
 import { basename, dirname } from "node:path/posix";
-import { SMALL_FILE_BYTES_MAX, type ImagePath } from "../../../log/format/entry.ts";
+import { SMALL_FILE_BYTES_MAX } from "../../../log/format/entry.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
-import { EXTRA_FILES, type ExtraFile } from "../../disk/files/extra-files.ts";
+import type { ExtraFile } from "../../disk/files/extra-files.ts";
 import type { Cut } from "../source/cut.ts";
 import type { ShippedImage } from "../source/shipped-image.ts";
+import { imagePath } from "./extra-file-plan.ts";
 
 /** RocksDB adds `.tmp` to the name while it builds the checkpoint. */
 const STAGED_NAME = /\.metamaster-staged(\.tmp)?$/;
@@ -24,7 +25,7 @@ export function isLargeTable({ path, stat }: ExtraFile): boolean {
 
 /** Returns whether the log has an extra file or a directory at this file's path. */
 export function isInLog({ path }: ExtraFile, shipped: ShippedImage): boolean {
-  return shipped.files.has(imagePathOf(path));
+  return shipped.files.has(imagePath(path));
 }
 
 /**
@@ -47,7 +48,7 @@ function isRocksDbFile({ path, stat }: ExtraFile): boolean {
 /** Returns whether the cut lacks a database or a table of a finished checkpoint that the log has. */
 function hasRemovedData({ databases, extraFiles }: Cut, shipped: ShippedImage): boolean {
   if (shipped.databases.some((name) => databases.get(name)?.manifest === undefined)) return true;
-  const present = new Set(extraFiles.map(({ path }) => imagePathOf(path)));
+  const present = new Set(extraFiles.map(({ path }) => imagePath(path)));
   return shipped
     .filesOf("")
     .some((file) => !present.has(file) && hasTableName(file) && !isInStagedDirectory(file));
@@ -60,8 +61,4 @@ function isInStagedDirectory(path: string): boolean {
 function hasTableName(path: string): boolean {
   const type = parseFileName(basename(path))?.type;
   return type === "table" || type === "blob";
-}
-
-function imagePathOf(path: string): ImagePath {
-  return `${EXTRA_FILES}/${path}`;
 }
