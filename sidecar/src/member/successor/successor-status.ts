@@ -5,7 +5,7 @@ export const SUCCESSOR_PROBLEMS = {
   NoPeerAddress: "`peer.address` is not set, so a failover takes a whole lease.",
   MasterStarting: "A successor is named once the master serves.",
   NoStandbyConnected:
-    "No standby is connected, so a failover takes a whole lease. Check that a standby runs and can reach the primary's `peer.address`.",
+    "No standby is connected, so a failover takes a whole lease. A standby connects only while it can take over, so check its status. Also check that it can reach the primary's `peer.address`.",
   Changing: "A standby is connected, and is not named yet.",
   // Why barriers wait for the bucket, although `barrier.waitFor` is `Standby`.
   SameNode:

@@ -1,6 +1,4 @@
 import type { Clock } from "../../base/clock.ts";
-import type { FileSystem } from "../../base/file-system.ts";
-import { CommonCuts } from "./common-cut.ts";
 import { DamageFound } from "./source/damage-found.ts";
 import { checkpointUnsettled } from "./ship-errors.ts";
 import { type Cut, CutOutdated } from "./source/cut.ts";
@@ -18,7 +16,6 @@ const CUTS_MAX = 20;
 const REMOVAL_PAUSE_MS = 10;
 
 export interface CutShipperDeps extends ShipWalDeps {
-  readonly fs: FileSystem;
   readonly clock: Clock;
   readonly files: MasterFiles;
   readonly checkpoints: Checkpoints;
@@ -35,11 +32,9 @@ export interface CutShipperDeps extends ShipWalDeps {
  */
 export class CutShipper {
   readonly #deps: CutShipperDeps;
-  readonly #cuts: CommonCuts;
 
   constructor(deps: CutShipperDeps) {
     this.#deps = deps;
-    this.#cuts = new CommonCuts(deps);
   }
 
   /**
@@ -57,7 +52,6 @@ export class CutShipper {
         const followed = await this.takeCut();
         return (await this.#shipCut(followed)) ? followed.cut : undefined;
       } catch (error) {
-        this.#cuts.forget();
         if (error instanceof DamageFound && !error.isCertain && cuts < CUTS_MAX) {
           await this.#deps.clock.sleep(REMOVAL_PAUSE_MS, this.#deps.signal);
         } else if (!(error instanceof CutOutdated)) {
@@ -123,9 +117,7 @@ export class CutShipper {
     for (let cuts = 1; cuts <= CUTS_MAX; cuts++) {
       const requirement = required.version;
       checkpoints.beginCut();
-      const needsFullCut = required.cause !== undefined || this.#deps.isFinishing();
-      if (needsFullCut) this.#cuts.forget();
-      const cut = await this.#cuts.take(signal);
+      const cut = await files.takeCut(signal);
       // Nothing can be left out of a group once it has begun, so look for gaps and read errors in
       // the WAL first.
       if (required.cause !== undefined || files.dependentChanges(cut) !== undefined) {

@@ -103,7 +103,6 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
 
   const cuts = new CutShipper({
     ...shipWalDeps,
-    fs: deps.fs,
     clock,
     files,
     checkpoints,

@@ -69,7 +69,8 @@ const WAITING: Readonly<Record<string, string>> = {
   AdoptionPending:
     "for the first upload of the cluster's data. If you initialized the cluster with `metamaster init` or `metamaster bootstrap`, let that command finish, and then start `metamaster run` on the same machine.",
   LogUnread: "for the log. This member has not completed a read of it for a while.",
-  MasterLoading: "for the master to load its state. Until then this member can't take over.",
+  MasterLoading:
+    "for the master to load its state. Until then this member can't take over. If the load doesn't end, check the master's output, and that `exclude` matches nothing that the master loads from.",
 };
 
 const NO_STANDBY: Row = [

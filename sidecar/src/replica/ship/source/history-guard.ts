@@ -96,11 +96,6 @@ export class HistoryGuard {
     }
   }
 
-  /** Returns true if the first batch of this run of the master has passed all checks. */
-  get isSettled(): boolean {
-    return !this.#isStarting && !this.#awaitsBatch && !this.#isInstanceOld;
-  }
-
   /** Records that the master is starting, and has not opened the database yet. */
   recordMasterStart(): void {
     this.#isStarting = true;

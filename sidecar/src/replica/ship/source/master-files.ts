@@ -65,10 +65,6 @@ export class MasterFiles {
   readonly #cuts: CutTaker;
   /** The listing of the data directory at the last cut. */
   #listing: DataListing | undefined;
-  /** The last result of `changingFiles`, and the extra files of its cut. */
-  #changing:
-    | { readonly listing: ExtraFileListing; readonly files: readonly ChangingFile[] }
-    | undefined;
   #isPrepared = false;
   /** The last cut has left out a staged checkpoint, which a later cut must add. */
   #hasStaged = false;
@@ -251,21 +247,6 @@ export class MasterFiles {
   }
 
   /**
-   * Returns true if the last cut has left nothing open, and any later change of the files will show
-   * in the metadata of those that it has measured.
-   */
-  get isSettled(): boolean {
-    return (
-      this.#cuts.isResting &&
-      !this.#hasStaged &&
-      this.#crashDumps.length === 0 &&
-      this.inherited.areAllOpened &&
-      this.inherited.violation === undefined &&
-      this.databases.every(({ isSettled }) => isSettled)
-    );
-  }
-
-  /**
    * Returns true if the disk holds exactly what this cut has measured. It compares only file
    * metadata, which takes microseconds, and returns false if it can't be certain or if there are
    * too many files. Databases only grow, but extra files may have changed and changed back. If it
@@ -295,14 +276,6 @@ export class MasterFiles {
   changingFiles(cut: Cut | undefined): readonly ChangingFile[] {
     if (cut === undefined || !this.extraFiles.isCurrent(cut.extraFiles)) return [];
     if (this.#hasStaged) return [];
-    // The cuts of common rounds share their listing, and differ only in the size of a WAL.
-    if (this.#changing?.listing !== cut.extraFiles) {
-      this.#changing = { listing: cut.extraFiles, files: this.#listChangingFiles(cut) };
-    }
-    return this.#changing.files;
-  }
-
-  #listChangingFiles(cut: Cut): readonly ChangingFile[] {
     const files = this.databases.map((each) => each.changingFiles(cut.databases.get(each.name)));
     if (files.length === 0 || files.some(({ length }) => length === 0)) return [];
 

@@ -199,15 +199,6 @@ export class ShippedDatabase implements CutDatabase {
     return sizes;
   }
 
-  /**
-   * Returns true if `follow` would find nothing new as long as no file changes, and the size of
-   * each WAL shows its new records.
-   */
-  get isSettled(): boolean {
-    if (this.replaced || this.isGone || this.hasNewOptions || this.wals.isRecycled) return false;
-    return this.manifest.name === this.shippedManifest();
-  }
-
   /** Returns true if the WALs and the MANIFEST are certain to be as the cut has measured them. */
   async isUnchanged({ wals, manifest }: DatabaseCut): Promise<boolean> {
     if (this.isKeptInLog) return false;

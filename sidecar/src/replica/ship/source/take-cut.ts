@@ -69,11 +69,6 @@ export class CutTaker {
   #sameSinceMs = 0;
   /** The files and databases that the last cut couldn't measure at one instant. Usually empty. */
   unordered: readonly string[] = [];
-  /**
-   * The last cut was exact, and its directories had been unchanged for so long that any later
-   * change must show in a modification time.
-   */
-  isResting = false;
 
   constructor(deps: CutDeps) {
     this.#deps = deps;
@@ -95,12 +90,9 @@ export class CutTaker {
     const exactTries = this.unordered.length > 0 ? EXACT_TRIES_AGAIN : EXACT_TRIES;
     for (let tries = 1; ; tries++) {
       const busy = this.#busyDatabases.size + this.#busyFiles.size;
-      const wasResting = this.#last?.isResting === true;
       const attempt = await this.#tryCut(tries >= EXACT_TRIES);
       if (typeof attempt !== "string" && (attempt.changed.length === 0 || tries >= exactTries)) {
         this.unordered = attempt.changed;
-        const isExact = attempt.changed.length === 0;
-        this.isResting = isExact && wasResting && this.#last?.isResting === true;
         return attempt.cut;
       }
       if (typeof attempt === "string" && tries >= TRIES_MAX) throw unsettled(attempt);

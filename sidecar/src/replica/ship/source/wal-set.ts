@@ -170,29 +170,11 @@ export class WalSet {
   }
 
   /**
-   * Measures one WAL without looking for others, and returns its size. Returns undefined if it was
-   * replaced, or must still be retained.
-   */
-  measureAgain(number: number): Promise<number | undefined> {
-    return this.#mutex.runExclusive(async () => {
-      const file = this.#files.get(number);
-      if (file === undefined || file.final || !this.#linked.has(number)) return undefined;
-      await this.#measure(file);
-      return this.replaced === undefined ? file.seen : undefined;
-    });
-  }
-
-  /** Returns true if the master recycles a WAL, whose size then doesn't show new records. */
-  get isRecycled(): boolean {
-    return this.#copies.size > 0;
-  }
-
-  /**
    * Returns true if the directory still has exactly these WALs, with these sizes. Retains and reads
    * nothing. Always returns false with a recycled WAL, whose size doesn't show new records.
    */
   async areUnchanged(sizes: WalSizes): Promise<boolean> {
-    if (this.isRecycled) return false;
+    if (this.#copies.size > 0) return false;
     const present = (await this.#list()).filter(({ number }) => number >= this.#floor);
     if (present.length !== sizes.length) return false;
     // Begin with the newest WAL, to which the master writes.
@@ -208,7 +190,7 @@ export class WalSet {
    * undefined with a recycled WAL, whose size doesn't show new records.
    */
   changingFiles(sizes: WalSizes): readonly ChangingFile[] | undefined {
-    if (this.isRecycled) return undefined;
+    if (this.#copies.size > 0) return undefined;
     const { directory } = this;
     const wals = sizes.map(({ number }) => `${directory}/${walFileName(number)}`);
     return [

@@ -34,7 +34,6 @@ export interface BenchOptions {
   readonly model?: Omit<ModelOptions, "path">;
   readonly separateWal?: boolean;
   readonly fs?: FileSystem;
-  readonly clock?: ShipDeps["clock"];
   readonly bucket?: Bucket;
   readonly logger?: Logger;
   readonly state?: ShipDeps["state"];
@@ -226,7 +225,7 @@ export class Bench {
       onDiffers: (file) => void this.differing.push(file),
       isLocked: (path) => (path.includes("/.metamaster/") ? this.isLocked : !this.closed.has(path)),
       fs: this.fs,
-      clock: this.#options.clock ?? new SystemClock(),
+      clock: new SystemClock(),
       random: new SystemRandom(),
       bucket: this.bucket,
       writer: this.writer,
