@@ -50,7 +50,8 @@ export async function runHandoverScenario(context: ScenarioContext): Promise<voi
   const hasStartedCold = (after?.coldStarts ?? 0) > (after === before ? startsBefore : 0);
   // Without connections, the primary learns of a hot standby only after it has restarted its master.
   const isInPlace =
-    (["MasterCrash", "LongCatchUp"].includes(cell.failure) && cell.successor === "None") ||
+    (["MasterCrash", "LongCatchUp", "ReloadAfterCrash"].includes(cell.failure) &&
+      cell.successor === "None") ||
     cell.failure === "CrashUnshipped";
   if (cell.standbys === "Hot" && hasStartedCold && !isInPlace) {
     throw new Violation("NoColdStartBesideHotStandby", `${primary.name} has started its master`);
@@ -119,6 +120,7 @@ const failures: Readonly<Record<HandoverCell["failure"], (stage: Stage) => void>
   ReloadAtPromotion: (stage) => stage.lose(stage.primary),
   ShortCatchUp: (stage) => stage.lose(stage.primary),
   LongCatchUp: ({ primary }) => primary.killMaster(),
+  ReloadAfterCrash: ({ primary }) => primary.killMaster(),
 };
 
 type Trouble = (stage: Stage, standby: Machine) => void;
@@ -134,12 +136,13 @@ const troubles: Readonly<Partial<Record<HandoverCell["standbys"], Trouble>>> = {
   Gone: (stage, standby) => stage.lose(standby),
 };
 
-/** Returns a function that makes each standby's master load for `ms` once it is promoted. */
-function catchUpAtPromotion({ standbys }: Stage, ms: number): () => void {
+/** Returns a function that makes the first `count` promoted masters load for `ms`. */
+function catchUpAtPromotion({ standbys }: Stage, ms: number, count = Infinity): () => void {
   const waiting = new Set(standbys);
   return () => {
     for (const machine of waiting) {
       if (machine.member?.roles.state.role !== "Primary") continue;
+      if (standbys.length - waiting.size >= count) return;
       waiting.delete(machine);
       machine.roleAwareMaster?.reload(ms);
     }
@@ -153,6 +156,7 @@ function watcherOf(stage: Stage, { failure, standbys }: HandoverCell): () => voi
   if (failure === "ShortCatchUp" || failure === "LongCatchUp") {
     return catchUpAtPromotion(stage, catchUpMs[failure]);
   }
+  if (failure === "ReloadAfterCrash") return catchUpAtPromotion(stage, LOAD_MS, 1);
 
   let hasStruck = false;
   return () => {

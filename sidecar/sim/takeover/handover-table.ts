@@ -4,7 +4,7 @@
  * for each seed.
  */
 import { HOT_STANDBY_MS } from "../../src/member/standby/role-aware.ts";
-import { CATCH_UP_MS } from "../../src/member/switchover/cold-primary.ts";
+import { CATCH_UP_MS, SECOND_CATCH_UP_MS } from "../../src/member/switchover/cold-primary.ts";
 import { cellsOf, type CellOf } from "../cells.ts";
 
 const dimensions = {
@@ -25,6 +25,8 @@ const dimensions = {
     "ShortCatchUp",
     /** The same for longer, after the primary has given way because its master has crashed. */
     "LongCatchUp",
+    /** The primary's master crashes, and the first master that is promoted must load again. */
+    "ReloadAfterCrash",
   ],
   standbys: [
     "Hot",
@@ -97,11 +99,12 @@ export function downtimeMsMax({ failure, standbys, successor }: HandoverCell): n
     CrashUnshipped: UNSHIPPED_MS + RETRY_MS,
     ShortCatchUp: detectionMs + catchUpMs.ShortCatchUp,
     LongCatchUp: catchUpMs.LongCatchUp,
+    ReloadAfterCrash: HANDOVER_MS + (hasPeers ? 0 : ASK_EVERY_MS) + SECOND_CATCH_UP_MS,
   }[failure];
 
   const asksLater =
     (failure === "MasterCrash" && !hasPeers) ||
-    ["ReloadAtPromotion", "LongCatchUp", "CrashUnshipped"].includes(failure);
+    ["ReloadAtPromotion", "ReloadAfterCrash", "LongCatchUp", "CrashUnshipped"].includes(failure);
   const askMs = hasPeers ? IDLE_POLL_MS : ASK_EVERY_MS;
   switch (standbys) {
     case "NotRoleAware":
@@ -124,7 +127,8 @@ export function downtimeMsMax({ failure, standbys, successor }: HandoverCell): n
       break;
   }
   // A member that has released its epoch leaves the claim to the others for a lease.
-  const hasReleased = standbys === "BothDie" || (failure === "MasterCrash" && hasPeers);
+  const seemsHot = failure === "MasterCrash" && hasPeers && standbys !== "BothCold";
+  const hasReleased = standbys === "BothDie" || seemsHot;
   const pauseMs = hasReleased ? LEASE_MS : 0;
   return failureMs + pauseMs + 2 * HANDOVER_MS + LOAD_MS;
 }

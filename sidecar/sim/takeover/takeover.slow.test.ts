@@ -23,6 +23,7 @@ test.each([
   "SidecarCrash,OneCold,Log,None",
   "ShortCatchUp,Log,Standby",
   "LongCatchUp,Lease,Standby",
+  "ReloadAfterCrash,Lease,Standby",
 ])("the member that can serve soonest becomes primary (%s)", (cell) =>
   run({ seed: 1, scenario: "Handover", cell: cell.split(",") }),
 );

@@ -65,7 +65,7 @@ export class RoleAwareRunner {
    * has had no primary for a lease.
    */
   get loadError(): Error | undefined {
-    if (!this.#runsOnStandby || this.#isLoaded) return undefined;
+    if (!this.#runsOnStandby || this.isLoaded) return undefined;
     const failure = this.#load?.failure;
     if (failure === undefined) {
       return new MetaMasterError("MasterLoading", "Its master is still loading its state.");
@@ -80,7 +80,7 @@ export class RoleAwareRunner {
    * not loading or the load has failed.
    */
   get loadingSinceMs(): number | undefined {
-    const isLoading = this.#runsOnStandby && !this.#isLoaded && this.#load?.failure === undefined;
+    const isLoading = this.#runsOnStandby && !this.isLoaded && this.#load?.failure === undefined;
     return isLoading ? this.#load?.sinceMs : undefined;
   }
 
@@ -90,10 +90,10 @@ export class RoleAwareRunner {
    * ended.
    */
   recordRoleRequest(isLoading: boolean): () => void {
-    const wasLoaded = this.#isLoaded;
+    const wasLoaded = this.isLoaded;
     this.#request = { isLoading };
     const request = this.#request;
-    if (this.#runsOnStandby && this.#isLoaded && !wasLoaded) {
+    if (this.#runsOnStandby && this.isLoaded && !wasLoaded) {
       this.#load = undefined;
       this.#deps.election.changed.notify();
     }
@@ -110,7 +110,7 @@ export class RoleAwareRunner {
   async keepRunning(problems: Problems): Promise<void> {
     const { master, clock } = this.#deps;
     if (!this.#runsOnStandby) return;
-    if (!this.#isLoaded) this.#watchLoad();
+    if (!this.isLoaded) this.#watchLoad();
     if (master.running || clock.monotonicMs() < this.#notBeforeMs) return;
 
     this.#notBeforeMs = clock.monotonicMs() + this.#backoff.nextMs();
@@ -151,7 +151,7 @@ export class RoleAwareRunner {
   }
 
   /** Returns whether the master keeps asking for its role, and last said that it is not loading. */
-  get #isLoaded(): boolean {
+  get isLoaded(): boolean {
     return this.#isAsking && this.#request?.isLoading === false;
   }
 

@@ -3,6 +3,9 @@ import type { PeerConnection } from "../../base/peer-network.ts";
 import { encodeMessage, type Hello, type PeerMessage } from "./peer-messages.ts";
 import type { Piece } from "./tail.ts";
 
+/** A standby that lags behind another one for longer than this would be slow to take over. */
+const BEHIND_MS_MAX = 10_000;
+
 /** A piece that was sent, and that the standby has not confirmed yet. */
 interface Unconfirmed {
   readonly number: number;
@@ -28,8 +31,8 @@ export class ConnectedStandby {
   downloads = { slot: -1, receivedBytes: 0, changedMs: -Infinity };
   /** A slot that the fastest standby had at `sinceMs`, and that this one has to reach. */
   #goal = { slot: -1, sinceMs: -Infinity };
-  /** For how long this standby has lacked entries or tables that another standby has. */
-  behindMs = 0;
+  /** This standby has long lacked entries or tables that another standby has. */
+  isBehind = false;
   /** Why the connection was closed, or undefined while it is open. */
   closedReason: string | undefined;
 
@@ -62,11 +65,11 @@ export class ConnectedStandby {
     return Math.min(this.silentSinceMs, this.#pieces[0]?.sentMs ?? Infinity);
   }
 
-  /** Updates `behindMs`. `newestSlot` is the highest `downloads.slot` of all standbys. */
+  /** Updates `isBehind`. `newestSlot` is the highest `downloads.slot` of all standbys. */
   compareProgress(newestSlot: number): void {
     const nowMs = this.#clock.monotonicMs();
     if (this.downloads.slot >= this.#goal.slot) this.#goal = { slot: newestSlot, sinceMs: nowMs };
-    this.behindMs = nowMs - this.#goal.sinceMs;
+    this.isBehind = nowMs - this.#goal.sinceMs > BEHIND_MS_MAX;
   }
 
   /** Sends a ping and remembers when, unless the connection is closed or the standby has left. */

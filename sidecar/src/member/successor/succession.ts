@@ -17,8 +17,6 @@ const ANSWER_OF_DETECTION = 1 / 5;
  * The longest pause before a dropped standby is named again, as a multiple of `failover.detection`.
  */
 const PAUSE_MAX = 20;
-/** A standby that lags behind another one for longer than this would be slow to take over. */
-const BEHIND_MS_MAX = 10_000;
 
 export interface SuccessionDeps extends Omit<StandbyPoolDeps, "onChange"> {
   /** The cluster's UID. */
@@ -265,7 +263,7 @@ export class Succession {
     }
 
     const best = this.#bestStandby();
-    if (best === undefined || this.#rankOf(best) <= this.#rankOf(standby)) return undefined;
+    if (best === undefined || this.#compare(best, standby) <= 0) return undefined;
     return {
       reason: `${best.hello.member} is a better successor, because of its tail, its master, its location or its progress in the log`,
       isFailure: false,
@@ -302,19 +300,23 @@ export class Succession {
         ({ grantedMs }) => nowMs - grantedMs <= this.#config.detectionMs * ANSWER_OF_DETECTION,
       )
       .filter(({ hello }) => nowMs >= (this.#pauses.get(hello.nonce)?.untilMs ?? -Infinity))
-      .toSorted((one, other) => this.#rankOf(other) - this.#rankOf(one))[0];
+      .toSorted((one, other) => this.#compare(other, one))[0];
   }
 
-  /**
-   * Scores a standby as a successor, where higher is better. Usable tails count most, then whether
-   * it is hot, then the distance from the primary, and then whether it keeps up with the other
-   * standbys.
-   */
-  #rankOf(standby: ConnectedStandby): number {
-    const tails = this.#tailsWith(standby) === undefined ? 0 : 12;
-    const hot = standby.hello.isHot === true ? 6 : 0;
-    const progress = standby.behindMs > BEHIND_MS_MAX ? 0 : 1;
-    return tails + hot + 2 * this.#distanceTo(standby) + progress;
+  /** Returns a positive number if `one` is the better successor, and 0 if they are equally good. */
+  #compare(one: ConnectedStandby, other: ConnectedStandby): number {
+    const others = this.#meritsOf(other);
+    const leads = this.#meritsOf(one).map((merit, index) => merit - (others[index] ?? 0));
+    return leads.find((lead) => lead !== 0) ?? 0;
+  }
+
+  /** Returns what makes a standby a good successor, the most important first. Higher is better. */
+  #meritsOf(standby: ConnectedStandby): number[] {
+    const distance = this.#distanceTo(standby);
+    const hasTails = this.#tailsWith(standby) !== undefined;
+    // A hot standby on the primary's machine would be lost together with it.
+    const isHotElsewhere = standby.hello.isHot === true && distance > 0;
+    return [hasTails, isHotElsewhere, distance, !standby.isBehind].map(Number);
   }
 
   /** Returns 0 if the standby is on this machine, 2 if it is in another zone, and otherwise 1. */

@@ -25,6 +25,11 @@ const LOADING_MS_MIN = 1000;
  * would discard the state that this one has loaded.
  */
 export const CATCH_UP_MS = 5000;
+/**
+ * The same limit after another primary has just given way. It is longer, so that one slow catch-up
+ * doesn't stop the masters of all hot standbys, one after the other.
+ */
+export const SECOND_CATCH_UP_MS = 30_000;
 const ASK_PAUSE_MS = 1000;
 
 interface ColdPrimaryDeps extends HandoverDeps {
@@ -38,8 +43,8 @@ export class ColdPrimary {
   readonly #term: Term;
   /** A member never gives way in two terms in a row, so the role can't go back and forth. */
   readonly #hadGivenWay: boolean;
-  /** Set if the master has run on this member as a standby. `restarts` is the count at that time. */
-  readonly #promotion: { readonly restarts: number; readonly loadingMsMin: number } | undefined;
+  /** Set if the master had loaded on this member as a standby. `restarts` is the count at that time. */
+  readonly #promotion: { readonly restarts: number; readonly allowedLoadingMs: number } | undefined;
 
   constructor(context: ColdPrimaryDeps, term: Term) {
     this.#context = context;
@@ -47,24 +52,22 @@ export class ColdPrimary {
     this.#hadGivenWay = context.memory.hasGivenWay === true;
     context.memory.hasGivenWay = false;
 
-    const { tracker, answers } = context.memory.standby ?? {};
-    const hasFollowed = tracker?.reconciled !== "Ahead" && (tracker?.image.files.size ?? 0) > 0;
-    if (context.deps.master.running && hasFollowed) {
-      // Otherwise one failover could stop the masters of all hot standbys, one after the other.
-      const loadingMsMin = answers?.followsGivingWay === true ? Infinity : CATCH_UP_MS;
-      this.#promotion = { restarts: context.status.restarts, loadingMsMin };
+    const { standby } = context.memory;
+    if (standby?.roleAware.isLoaded === true) {
+      const allowedLoadingMs = standby.answers.followsGivingWay ? SECOND_CATCH_UP_MS : CATCH_UP_MS;
+      this.#promotion = { restarts: context.status.restarts, allowedLoadingMs };
     }
   }
 
   /**
-   * Returns whether a hot standby is connected to this primary, and may get its role. Only a
-   * standby that could take over stays connected.
+   * Returns whether a hot standby is connected to this primary, keeps up with the other standbys,
+   * and may get its role. Only a standby that could take over stays connected.
    */
   get hasHotStandby(): boolean {
     const { failed } = this.#context.terms;
     const standbys = this.#term.succession?.standbys ?? [];
     const isHot = standbys.some(
-      ({ hello }) => hello.isHot === true && !failed.includes(hello.member),
+      ({ hello, isBehind }) => hello.isHot === true && !isBehind && !failed.includes(hello.member),
     );
     return isHot && this.#mayHaveHotStandbys;
   }
@@ -81,7 +84,7 @@ export class ColdPrimary {
     if (tracker?.reconciled !== "Ahead" || hadReleased || this.#hadGivenWay) return false;
     if (!this.#mayHaveHotStandbys) return false;
 
-    if (await this.#askStandbys(HOT_STANDBY_MS)) return true;
+    if (await this.#askStandbys(HOT_STANDBY_MS, this.#term.signal)) return true;
     this.#context.deps.logger.info(
       { epoch: this.#term.epoch },
       "No hot standby has answered in time, so this member starts its master",
@@ -99,7 +102,7 @@ export class ColdPrimary {
     if (config.gate === "RoleAware" && !this.#hadGivenWay) {
       const isLoading = (): boolean =>
         clock.monotonicMs() - (status.loadingSinceMs(clock.monotonicMs()) ?? Infinity) >=
-        this.#loadingMsMin;
+        this.#allowedLoadingMs;
 
       while (await pause(clock, CHECK_MS, signal)) {
         // Without `peer.address`, only the question shows whether there is a hot standby.
@@ -108,7 +111,7 @@ export class ColdPrimary {
 
         // A connected standby may be far behind, and a handover in vain would restart the load.
         // The master loads in the meantime, so a slow answer gets as long as in a switchover.
-        const isReady = await this.#askStandbys(config.switchover.answerMs);
+        const isReady = await this.#askStandbys(config.switchover.answerMs, signal);
         if (isReady && isLoading() && !signal.aborted) return;
         await pause(clock, ASK_PAUSE_MS, signal);
       }
@@ -133,18 +136,18 @@ export class ColdPrimary {
   }
 
   /** Returns for how long the current run of the master must load before this primary gives way. */
-  get #loadingMsMin(): number {
+  get #allowedLoadingMs(): number {
     const promotion = this.#promotion;
     const isPromoted = promotion?.restarts === this.#context.status.restarts;
-    return isPromoted ? promotion.loadingMsMin : LOADING_MS_MIN;
+    return isPromoted ? promotion.allowedLoadingMs : LOADING_MS_MIN;
   }
 
   /**
    * Makes all writes on this disk durable, and then asks through the log whether a hot standby can
-   * take over. Returns false if either takes longer than `waitMs`, or if the bucket lacks something
-   * that only this disk has.
+   * take over. Returns false if either takes longer than `waitMs`, if `signal` aborts before the
+   * question, or if the bucket lacks something that only this disk has.
    */
-  async #askStandbys(waitMs: number): Promise<boolean> {
+  async #askStandbys(waitMs: number, signal: AbortSignal): Promise<boolean> {
     const { deps, terms } = this.#context;
     const term = this.#term;
     if (!this.#mayHaveHotStandbys) return false;
@@ -153,8 +156,9 @@ export class ColdPrimary {
     const question = { to: ANY_HOT_STANDBY, except, waitMs, skipsCheckpoint: true };
     const limit = { clock: deps.clock, ms: waitMs, signal: term.signal, what: "shipping" };
     try {
-      await withDeadline(limit, (signal) => term.ship(signal));
-      if (term.facts.bucketProblem !== undefined) return false;
+      await withDeadline(limit, (inner) => term.ship(inner));
+      // A switchover may have begun, whose answers another question would delete.
+      if (signal.aborted || term.facts.bucketProblem !== undefined) return false;
       await announce(this.#context, { ...question, term, lap: () => {} });
       return true;
     } catch (error) {
@@ -165,8 +169,8 @@ export class ColdPrimary {
   }
 
   /**
-   * Returns whether a standby that can take over is hot, and may get this primary's role. While the
-   * log has no files, no standby has anything to load. A master on probation stays, because a
+   * Returns whether this cluster can have hot standbys to which this primary may give way. While
+   * the log has no files, no standby has anything to load. A master on probation stays, because a
    * switchover or a rollout waits to see whether it works.
    */
   get #mayHaveHotStandbys(): boolean {

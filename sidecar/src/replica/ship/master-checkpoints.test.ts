@@ -5,6 +5,7 @@
 import { linkSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
+import { SystemClock } from "../../base/system/system-clock.ts";
 import { writeTable } from "../../rocksdb/testing/table-writer.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
 import { Bench } from "./testing/harness.ts";
@@ -15,10 +16,18 @@ const STAGED = "new.metamaster-staged";
 let bucket: GatedBucket;
 let bench: Bench;
 let journal: ModelDatabase;
+let skippedMs: number;
+
+class SkippingClock extends SystemClock {
+  override monotonicMs(): number {
+    return super.monotonicMs() + skippedMs;
+  }
+}
 
 beforeEach(async () => {
   bucket = new GatedBucket();
-  bench = await Bench.open({ bucket, exclude: ["derived"] });
+  skippedMs = 0;
+  bench = await Bench.open({ bucket, clock: new SkippingClock(), exclude: ["derived"] });
   journal = await bench.create();
   for (const name of ["state", "cache"]) {
     mkdirSync(at(`derived/${name}`), { recursive: true });
@@ -185,7 +194,7 @@ test("after one checkpoint of an excluded database, its tables are uploaded befo
   expect(objects.filter(({ size }) => size > 300_000)).toHaveLength(3);
 });
 
-test("an excluded database stays out of the bucket again once its only copy is removed", async () => {
+test("an excluded database stays out of the bucket again ten minutes after its only copy is removed", async () => {
   flush(1);
   makeCheckpoint("copy", [1]);
   await bench.barrier();
@@ -195,8 +204,14 @@ test("an excluded database stays out of the bucket again once its only copy is r
 
   rmSync(at("copy"), { recursive: true });
   await bench.barrier();
+  // The master may have deleted its checkpoint only to make the next one.
   flush(3);
+  await bench.until(() => bench.shipper.status.uploadedBytes >= before + 600_000);
+
+  skippedMs = 601_000;
+  await writeUntilSettled();
+  flush(4);
   await writeUntilSettled();
 
-  expect(bench.shipper.status.uploadedBytes).toBeLessThan(before + 600_000);
+  expect(bench.shipper.status.uploadedBytes).toBeLessThan(before + 900_000);
 });

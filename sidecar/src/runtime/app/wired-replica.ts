@@ -25,6 +25,7 @@ import type { Follower } from "../../replica/follow/follower.ts";
 import { findOpenedDatabase } from "../../replica/disk/database/excluded-databases.ts";
 import { LocalReplica } from "../../replica/reconcile/local-replica.ts";
 import { PrimaryShipper } from "../../replica/ship/shipper.ts";
+import type { ImageState } from "../../log/format/image-state.ts";
 import { discardUndo, prepareUndo } from "../../replica/undo/prepared-undo.ts";
 import { readStaged } from "../../replica/undo/staged-backup.ts";
 import type { UndoTarget } from "../../replica/undo/undo-plan.ts";
@@ -37,6 +38,8 @@ import { wrapped, type ConnectedBucket, type Wiring } from "./wiring.ts";
 
 /** A primary tests the store's fence once in four leases, and at least once per minute. */
 const FENCE_TEST = { leases: 4, intervalMsMax: 60_000 };
+/** A read of /proc/locks blocks for milliseconds, in which a successor confirms no write. */
+const LOCKS_EVERY_MS = 2000;
 
 /**
  * Builds and connects the parts that replicate between this member's disk and its cluster in the
@@ -57,6 +60,7 @@ export class WiredReplica {
   readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
   /** This member has been primary since it last compared its disk with the log. */
   #wasPrimary = false;
+  #opened: { readonly atMs: number; readonly error?: Error | undefined } = { atMs: -Infinity };
   #follower: Follower | undefined;
   #collector: Collector | undefined;
 
@@ -156,7 +160,7 @@ export class WiredReplica {
    * following, claiming, uploading and undoing.
    */
   #makeReplication(): Replication {
-    const { config, bootId, isLocked } = this.#wiring;
+    const { config, bootId } = this.#wiring;
     const { history, conformance, beginning } = this.bucket;
     const { member, nonce } = config.member;
     const replica = this.#replica;
@@ -203,10 +207,7 @@ export class WiredReplica {
       checkNotDeleted: (signal) => checkNotDeletedOrEnded(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
       findExcludeError: async (image) =>
-        (await local.findExcludeError(image)) ??
-        (config.member.gate === "RoleAware"
-          ? findOpenedDatabase(replica, image, isLocked)
-          : undefined),
+        (await local.findExcludeError(image)) ?? this.#findOpenedDatabase(image),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       suspectDamage: (reason) => this.verifier.verifyAfterMasterFailure(reason),
       makeShipper: (input) => this.#makeShipper(input, local),
@@ -218,6 +219,19 @@ export class WiredReplica {
           signal,
         ),
     };
+  }
+
+  /**
+   * Returns the error of a hot standby whose master has opened a replicated database for writing.
+   * The result may be `LOCKS_EVERY_MS` old.
+   */
+  #findOpenedDatabase(image: ImageState): Error | undefined {
+    const { config, system, isLocked } = this.#wiring;
+    const nowMs = system.clock.monotonicMs();
+    if (config.member.gate === "RoleAware" && nowMs - this.#opened.atMs >= LOCKS_EVERY_MS) {
+      this.#opened = { atMs: nowMs, error: findOpenedDatabase(this.#replica, image, isLocked) };
+    }
+    return this.#opened.error;
   }
 
   /**

@@ -97,6 +97,8 @@ export class ExcludedOriginals {
         else isGrowing = true;
       }
     }
+    // `forget` may have been called in the meantime.
+    if (this.isEmpty) return;
     this.tables = tables.filter(isLargeTable);
     this.#scanned = isGrowing ? [] : listed.map(({ entries }) => entries);
   }

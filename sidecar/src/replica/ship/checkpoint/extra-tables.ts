@@ -18,6 +18,11 @@ import { isInLog, isLargeTable, stagedDirectories } from "./staged-checkpoints.t
 import type { Uploader } from "./uploader.ts";
 
 const CHECK_MS = 200;
+/**
+ * A master that has had no RocksDB checkpoint for this long is not expected to make another one. It
+ * may well delete one shortly before it makes the next.
+ */
+const WITHOUT_CHECKPOINT_MS_MAX = 600_000;
 
 export interface ExtraTablesDeps {
   readonly fs: FileSystem;
@@ -49,6 +54,8 @@ export class ExtraTables {
   #ready = new Set<string>();
   /** The identities of the excluded tables whose one upload was tried. */
   #tried = new Set<string>();
+  /** The monotonic time of the last cut with a large table among its extra files. */
+  #hadTablesMs = -Infinity;
 
   constructor(layout: Layout, deps: ExtraTablesDeps) {
     this.#deps = deps;
@@ -71,10 +78,12 @@ export class ExtraTables {
    * wakes `run` if there is anything to upload. Call it for every cut.
    */
   withoutStaged(cut: Cut): Cut {
-    const { shipped, uploader } = this.#deps;
+    const { shipped, uploader, clock } = this.#deps;
+    const nowMs = clock.monotonicMs();
+    if (cut.extraFiles.some(isLargeTable)) this.#hadTablesMs = nowMs;
+    if (nowMs - this.#hadTablesMs > WITHOUT_CHECKPOINT_MS_MAX) this.#originals.forget();
+
     this.#new = cut.extraFiles.filter((file) => isLargeTable(file) && !isInLog(file, shipped));
-    // Without a checkpoint, nothing shows that the master will make another one.
-    if (!cut.extraFiles.some(isLargeTable)) this.#originals.forget();
     const directories = this.#new.length > 0 ? stagedDirectories(cut, shipped) : undefined;
     const isStaged = ({ path }: ExtraFile): boolean => directories?.has(dirname(path)) === true;
     this.#staged = this.#new.filter((file) => isStaged(file) && !this.#isReady(file));

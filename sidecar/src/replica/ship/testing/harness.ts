@@ -34,6 +34,7 @@ export interface BenchOptions {
   readonly model?: Omit<ModelOptions, "path">;
   readonly separateWal?: boolean;
   readonly fs?: FileSystem;
+  readonly clock?: ShipDeps["clock"];
   readonly bucket?: Bucket;
   readonly logger?: Logger;
   readonly state?: ShipDeps["state"];
@@ -225,7 +226,7 @@ export class Bench {
       onDiffers: (file) => void this.differing.push(file),
       isLocked: (path) => (path.includes("/.metamaster/") ? this.isLocked : !this.closed.has(path)),
       fs: this.fs,
-      clock: new SystemClock(),
+      clock: this.#options.clock ?? new SystemClock(),
       random: new SystemRandom(),
       bucket: this.bucket,
       writer: this.writer,
