@@ -5,6 +5,7 @@ import type { Grant } from "../election/deadlines.ts";
 import type { Successor } from "../../log/format/entry.ts";
 import type { LogWriter } from "../../log/log-types.ts";
 import type { ConnectedStandby } from "./connected-standby.ts";
+import { compareMerits, type Merits } from "./merits.ts";
 import type { PieceQueue, SendPiece } from "./piece-queue.ts";
 import { StandbyPool, type StandbyPoolDeps } from "./standby-pool.ts";
 import { distanceOf, type SuccessorConfig } from "./successor-config.ts";
@@ -263,7 +264,8 @@ export class Succession {
     }
 
     const best = this.#bestStandby();
-    if (best === undefined || this.#compare(best, standby) <= 0) return undefined;
+    if (best === undefined) return undefined;
+    if (compareMerits(this.#meritsOf(best), this.#meritsOf(standby)) <= 0) return undefined;
     return {
       reason: `${best.hello.member} is a better successor, because of its tail, its master, its location or its progress in the log`,
       isFailure: false,
@@ -300,23 +302,16 @@ export class Succession {
         ({ grantedMs }) => nowMs - grantedMs <= this.#config.detectionMs * ANSWER_OF_DETECTION,
       )
       .filter(({ hello }) => nowMs >= (this.#pauses.get(hello.nonce)?.untilMs ?? -Infinity))
-      .toSorted((one, other) => this.#compare(other, one))[0];
+      .toSorted((one, other) => compareMerits(this.#meritsOf(other), this.#meritsOf(one)))[0];
   }
 
-  /** Returns a positive number if `one` is the better successor, and 0 if they are equally good. */
-  #compare(one: ConnectedStandby, other: ConnectedStandby): number {
-    const others = this.#meritsOf(other);
-    const leads = this.#meritsOf(one).map((merit, index) => merit - (others[index] ?? 0));
-    return leads.find((lead) => lead !== 0) ?? 0;
-  }
-
-  /** Returns what makes a standby a good successor, the most important first. Higher is better. */
-  #meritsOf(standby: ConnectedStandby): number[] {
-    const distance = this.#distanceTo(standby);
-    const hasTails = this.#tailsWith(standby) !== undefined;
-    // A hot standby on the primary's machine would be lost together with it.
-    const isHotElsewhere = standby.hello.isHot === true && distance > 0;
-    return [hasTails, isHotElsewhere, distance, !standby.isBehind].map(Number);
+  #meritsOf(standby: ConnectedStandby): Merits {
+    return {
+      hasTails: this.#tailsWith(standby) !== undefined,
+      isHot: standby.hello.isHot === true,
+      distance: this.#distanceTo(standby),
+      isBehind: standby.isBehind,
+    };
   }
 
   /** Returns 0 if the standby is on this machine, 2 if it is in another zone, and otherwise 1. */
