@@ -43,7 +43,7 @@ export class ColdPrimary {
   readonly #term: Term;
   /** A member never gives way in two terms in a row, so the role can't go back and forth. */
   readonly #hadGivenWay: boolean;
-  /** Set if the master had loaded on this member as a standby. `restarts` is the count at that time. */
+  /** Set if the master had loaded as a standby. `restarts` is the count at that time. */
   readonly #promotion: { readonly restarts: number; readonly allowedLoadingMs: number } | undefined;
 
   constructor(context: ColdPrimaryDeps, term: Term) {
