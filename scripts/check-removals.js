@@ -1,10 +1,10 @@
 /**
- * Checks that docs/reference/removals.md lists each call that removes or overwrites a file, an
- * object, a pod or a volume. `make lint` runs it in the project's root.
+ * Checks that scripts/removals.md lists each call that removes or overwrites a file, an object, a
+ * pod or a volume. `make lint` runs it in the project's root.
  */
 import { globSync, readFileSync } from "node:fs";
 
-const PAGE = "docs/reference/removals.md";
+const PAGE = "scripts/removals.md";
 const SOURCES = [
   "{api,sidecar,operator,kubectl}/src/**/*.ts",
   "sidecar/{bin,native}/*",

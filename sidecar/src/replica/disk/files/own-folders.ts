@@ -1,6 +1,6 @@
 /**
  * Cleans up the folders in `.metamaster/`. A person may put anything there, so only files with
- * names that MetaMaster uses are removed (docs/reference/removals.md).
+ * names that MetaMaster uses are removed (scripts/removals.md).
  */
 import { basename } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
