@@ -4,7 +4,7 @@ import type { Bucket } from "../../sidecar/src/bucket/bucket.ts";
 import { openBucket, type BucketConfig } from "../../sidecar/src/bucket/open.ts";
 import { Collector, collectorDefaults } from "../../sidecar/src/log/collector.ts";
 import { LOG_PREFIX, logKey, type ReadEntry } from "../../sidecar/src/log/format/entry.ts";
-import { EMPTY_IMAGE } from "../../sidecar/src/log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../sidecar/src/log/format/file-set.ts";
 import { openSystem } from "../../sidecar/src/runtime/app/system.ts";
 import { until } from "../../e2e/tools/wait.ts";
 import { DISTANT_MS } from "./distant-store.ts";
@@ -69,8 +69,8 @@ async function collect(bucket: Bucket, direct: Bucket, entries: number): Promise
   const logger = { debug: quiet, info: quiet, warn: loud, error: loud };
   const slot = entries;
   const throughSlot = entries - 1;
-  const image = {
-    ...EMPTY_IMAGE,
+  const fileSet = {
+    ...EMPTY_FILE_SET,
     position: { slot, chain: "" },
     trimmedThrough: throughSlot,
     trims: [{ slot, throughSlot, keys: [] }],
@@ -95,11 +95,11 @@ async function collect(bucket: Bucket, direct: Bucket, entries: number): Promise
       problems: new Problems({ clock, logger }),
       snapshots: {
         listTimes: async () => new Map([[slot, wallTimeMs]]),
-        read: async () => ({ ...image, cluster: "bench", wallTimeMs }),
+        read: async () => ({ ...fileSet, cluster: "bench", wallTimeMs }),
       },
       reader: { read: async () => entry },
       writer: { append: () => Promise.reject(new Error("There is nothing more to trim.")) },
-      image: () => image,
+      fileSet: () => fileSet,
       pinnedKeys: () => [],
     },
   );

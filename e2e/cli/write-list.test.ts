@@ -271,7 +271,7 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
   test("a write that the time doesn't show is shipped and named once its chunk is read", async () => {
     await start();
     for (const chunk of [100, 150]) await change("hidden", chunk * CHUNK, 10);
-    const file = bench.image().files.get("@extra/journal");
+    const file = bench.fileSet().files.get("@extra/journal");
     const key = file?.kind === "chunked" ? file.chunks.get(100)?.object?.key : undefined;
     // A sweep would take minutes to get there.
     bench.shipper.startOver(0, new Set([key ?? ""]));
@@ -336,7 +336,7 @@ const isListing = LISTING_FILE_SYSTEMS.includes(statfsSync(tmpdir()).type);
     utimesSync(journal, 1000, 1000);
     await bench.die();
     bench.restart();
-    await bench.shipper.startFromImage();
+    await bench.shipper.startFromFileSet();
     readBytes = 0;
     bench.start();
     await change("pwrite", 100 * CHUNK, 10);

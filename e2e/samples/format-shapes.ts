@@ -76,7 +76,7 @@ const fields = {
     "cluster wallTimeMs name continues position epoch files sequences garbage uploads claims trimmedThrough trims lastUndo",
   ),
   state: all<keyof LocalState>()(
-    "cluster member runs role epoch claim bootId image identities shippedThroughMs inode device",
+    "cluster member runs role epoch claim bootId fileSet identities shippedThroughMs inode device",
   ),
 };
 

@@ -4,7 +4,7 @@ import { LocalFolders } from "../src/replica/disk/files/local-folders.ts";
 import type { Cluster } from "./cluster/cluster.ts";
 import { Disk } from "./environment/disk.ts";
 import { localPath } from "./checks/disk-checker.ts";
-import { bytesOf, type ImageFiles } from "./checks/reference-image.ts";
+import { bytesOf, type ReplicatedFiles } from "./checks/reference-file-set.ts";
 import { RowChecker } from "./checks/row-checker.ts";
 import type { ClonedMachine } from "./cluster/machine-deps.ts";
 import type { Machine } from "./cluster/machine.ts";
@@ -253,7 +253,7 @@ class BootstrapRun {
   }
 
   /** The rows that a master reads from these files. */
-  #rowsOf(files: ImageFiles, { layout }: ClonedMachine): readonly string[] {
+  #rowsOf(files: ReplicatedFiles, { layout }: ClonedMachine): readonly string[] {
     const disk = new Disk(1n, () => 0);
     for (const [name, file] of files) {
       const path = localPath(layout, name);

@@ -63,7 +63,7 @@ test("an owner behind a hole in the log doesn't report its tail as damaged", asy
   }
 }, 120_000);
 
-test("WALs that wait to be recycled don't hold deleted ones in the image", async () => {
+test("WALs that wait to be recycled don't hold deleted ones in the file set", async () => {
   const { violation } = await simulate({ seed: 3104 });
   expect(violation).toBeUndefined();
 }, 120_000);

@@ -1,5 +1,5 @@
 import { hasCode } from "../../src/base/errors.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../src/log/format/image-state.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../src/log/format/file-set.ts";
 import type { LogReader } from "../../src/log/log-types.ts";
 import type { Replication } from "../../src/member/member-deps.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
@@ -16,21 +16,21 @@ export function adoptDespiteHistory(): PlantedBug {
           return await deps.reconcile(signal);
         } catch (error) {
           if (!hasCode(error, "ForeignDatabase") && !hasCode(error, "NotInHistory")) throw error;
-          return { state: "Adoptable", image: await endOf(deps.reader, signal) };
+          return { state: "Adoptable", fileSet: await endOf(deps.reader, signal) };
         }
       },
     }),
   };
 }
 
-async function endOf(reader: LogReader, signal: AbortSignal): Promise<ImageState> {
-  let image = EMPTY_IMAGE;
+async function endOf(reader: LogReader, signal: AbortSignal): Promise<FileSet> {
+  let fileSet = EMPTY_FILE_SET;
   for (;;) {
-    const entry = await reader.next(image.position, signal);
-    if (entry === undefined) return image;
+    const entry = await reader.next(fileSet.position, signal);
+    if (entry === undefined) return fileSet;
     const claims =
-      entry.header.kind === "claim" ? [...image.claims, entry.header.slot] : image.claims;
-    image = { ...image, position: entry.position, epoch: entry.header.epoch, claims };
+      entry.header.kind === "claim" ? [...fileSet.claims, entry.header.slot] : fileSet.claims;
+    fileSet = { ...fileSet, position: entry.position, epoch: entry.header.epoch, claims };
   }
 }
 

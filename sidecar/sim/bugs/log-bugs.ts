@@ -3,7 +3,7 @@ import { isKind } from "../../src/base/errors.ts";
 import { bytesSource } from "../../src/bucket/byte-source.ts";
 import { decodeEntry, decodeEntryHeader, encodeEntry } from "../../src/log/format/entry-codec.ts";
 import { LOG_PREFIX, type Operation, type ReadEntry } from "../../src/log/format/entry.ts";
-import { GroupAssembler } from "../../src/log/format/image.ts";
+import { GroupAssembler } from "../../src/log/format/mutable-file-set.ts";
 import { StoreClock } from "../../src/log/store-clock.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import { onlyFaults, type PlantedBug } from "./planted-bug.ts";
@@ -83,7 +83,7 @@ export function claimWithoutFollowing(): PlantedBug {
       for (;;) {
         const entry = await reader.next(end, signal);
         if (entry === undefined) return await claim(end, epoch, signal);
-        // Preparing the disk for a master already refuses an image that lacks a claim.
+        // Preparing the disk for a master already refuses a file set that lacks a claim.
         if (entry.header.kind === "claim") return { outcome: "lost" };
         end = entry.position;
       }
@@ -189,7 +189,7 @@ export function reuseBufferInFlight(): PlantedBug {
 
 /** The collector trims claims like other slots. */
 export function trimClaims(): PlantedBug {
-  return { adjust: longLived, collectorImage: (image) => ({ ...image, claims: [] }) };
+  return { adjust: longLived, collectorFileSet: (fileSet) => ({ ...fileSet, claims: [] }) };
 }
 
 /** The grace period before a deletion is measured with the wall clock. */

@@ -4,7 +4,7 @@ import type { FileSystem } from "../../src/base/file-system.ts";
 import type { PeerNetwork } from "../../src/base/peer-network.ts";
 import type { Tail } from "../../src/member/successor/tail.ts";
 import type { Bucket } from "../../src/bucket/bucket.ts";
-import type { ImageState } from "../../src/log/format/image-state.ts";
+import type { FileSet } from "../../src/log/format/file-set.ts";
 import type { LeaseStore } from "../../src/member/election/lease-store.ts";
 import type { Claim, ClusterIdentity, LogReader, LogWriter } from "../../src/log/log-types.ts";
 import type { DeletionCheck, DeletionCheckDeps } from "../../src/log/deletion-check.ts";
@@ -84,8 +84,8 @@ export interface PlantedBug {
   readonly deletionCheck?: (deps: DeletionCheckDeps) => DeletionCheck;
   /** Wraps the copy of another cluster's state. */
   readonly copyState?: (copyState: CopyState) => CopyState;
-  /** The image from which the collector derives garbage. */
-  readonly collectorImage?: (image: ImageState) => ImageState;
+  /** The file set from which the collector derives garbage. */
+  readonly collectorFileSet?: (fileSet: FileSet) => FileSet;
 }
 
 export const noBug: PlantedBug = {};

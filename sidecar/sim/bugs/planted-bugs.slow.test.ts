@@ -16,7 +16,7 @@ const startOf: Readonly<Record<string, number>> = {
   appendWithoutPutIfAbsent: 2,
   claimBeforeConformanceCheck: 4,
   assumeOwnPut: 170,
-  continueEveryImage: 1356,
+  continueEveryFileSet: 1356,
   measureDatabasesOnce: 348,
   measureBinlogOnce: 43,
   trimClaims: 2,

@@ -82,7 +82,7 @@ import { claimInEmptyLog, restoreDeletedIdentity } from "./deletion-bugs.ts";
 import {
   shipBeforeCheckpointAfterReopen,
   shipPastDependentEdits,
-  continueEveryImage,
+  continueEveryFileSet,
   shipPartialRecords,
   acknowledgeBeforeDurable,
   compareOnlyWals,
@@ -117,7 +117,7 @@ export const plantedBugs: Readonly<Record<string, () => PlantedBug>> = {
   claimWithoutFollowing,
   shipBeforeCheckpointAfterReopen,
   shipPastDependentEdits,
-  continueEveryImage,
+  continueEveryFileSet,
   staleExtraFileListing,
   shipExtraFilesLate,
   measureBinlogOnce,

@@ -60,10 +60,10 @@ export function shipPastDependentEdits(): PlantedBug {
 }
 
 /**
- * After a promotion all new WAL counts as a continuation of the image, whatever else the master
+ * After a promotion all new WAL counts as a continuation of the file set, whatever else the master
  * changed since.
  */
-export function continueEveryImage(): PlantedBug {
+export function continueEveryFileSet(): PlantedBug {
   return {
     adjust: (profile) => {
       const plain = seldomCheckpoints(onlyFaults(profile, { wipe: 3, switchover: 3 }));
@@ -75,7 +75,7 @@ export function continueEveryImage(): PlantedBug {
       };
     },
     install: () => {
-      const undoContinues = patchedGetter(ShippedDatabase.prototype, "continuesImage", (self) => {
+      const undoContinues = patchedGetter(ShippedDatabase.prototype, "continuesFileSet", (self) => {
         const shipped = self.shippedManifest();
         return !self.replaced && shipped !== undefined && shipped !== self.manifest.name;
       });

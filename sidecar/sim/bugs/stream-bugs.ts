@@ -1,5 +1,5 @@
 import { DatabaseChanges } from "../../src/tools/changes/database-changes.ts";
-import { ImageLoader } from "../../src/tools/changes/load-image.ts";
+import { FileSetLoader } from "../../src/tools/changes/load-file-set.ts";
 import { patched } from "./patching.ts";
 import type { PlantedBug } from "./planted-bug.ts";
 
@@ -21,5 +21,5 @@ export function streamWithoutGaps(): PlantedBug {
 
 /** A reader that starts at a cursor doesn't read the WALs and MANIFESTs before it. */
 export function streamFromEmptyState(): PlantedBug {
-  return { install: () => patched(ImageLoader.prototype, "run", () => async () => undefined) };
+  return { install: () => patched(FileSetLoader.prototype, "run", () => async () => undefined) };
 }

@@ -1,21 +1,21 @@
 import { parseFileName } from "../../src/rocksdb/file-names.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { Disk } from "../environment/disk.ts";
-import { bytesOf, type ImageFiles } from "./reference-image.ts";
+import { bytesOf, type ReplicatedFiles } from "./reference-file-set.ts";
 import { Violation } from "./violation.ts";
 
-/** Compares a member's disk with the reference image, byte by byte. */
+/** Compares a member's disk with the reference file set, byte by byte. */
 export interface DiskCheck {
   readonly disk: Disk;
   readonly layout: Layout;
   readonly who: string;
-  /** The reference image at `slot`. */
-  readonly files: ImageFiles;
+  /** The reference file set at `slot`. */
+  readonly files: ReplicatedFiles;
   readonly slot: number;
   /**
-   * `Exact`: the disk equals the image. `Followed`: files that later entries removed may still
+   * `Exact`: the disk equals the file set. `Followed`: files that later entries removed may still
    * exist until the follower saves its state. `Ahead`: a master has written since; files that only
-   * grow start with the image's content.
+   * grow start with the file set's content.
    */
   readonly how: "Exact" | "Followed" | "Ahead";
 }
@@ -30,7 +30,7 @@ export function localPath(layout: Layout, file: string): string {
   return rest === "" ? directory : `${directory}/${rest}`;
 }
 
-/** The master may put a new shard in the place of one that the image still has. */
+/** The master may put a new shard in the place of one that the file set still has. */
 function isOfReplacedShard({ disk, layout, files }: DiskCheck, file: string): boolean {
   const name = file.replace(/\/.*/, "/IDENTITY");
   const identity = files.get(name);
@@ -56,7 +56,7 @@ export function checkDisk(check: DiskCheck): void {
     const want = bytesOf(file);
     const growing = how === "Ahead" && file.kind === "bytes";
     if (growing ? have.length < want.length : have.length !== want.length) {
-      throw bad(`${path} has ${have.length} bytes, the image ${want.length}`);
+      throw bad(`${path} has ${have.length} bytes, the file set ${want.length}`);
     }
     if (Buffer.compare(have.subarray(0, want.length), want) === 0) continue;
     const at = want.findIndex((byte, index) => have[index] !== byte);
@@ -73,7 +73,7 @@ export function checkDisk(check: DiskCheck): void {
         continue;
       }
       if (kind === "directory") directories.push(path);
-      else if (!expected.has(path)) throw bad(`${path} is not in the image`);
+      else if (!expected.has(path)) throw bad(`${path} is not in the file set`);
     }
   }
 }

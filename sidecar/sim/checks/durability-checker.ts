@@ -9,7 +9,7 @@ import { SimulatedFileSystem } from "../environment/sim-file-system.ts";
 import { SimulatedProcess } from "../environment/sim-process.ts";
 import { dataDirectory } from "../profile.ts";
 import { Trace } from "../trace.ts";
-import { ReferenceImage, type ImageFiles } from "./reference-image.ts";
+import { ReferenceFileSet, type ReplicatedFiles } from "./reference-file-set.ts";
 import type { TailChecker } from "./tail-checker.ts";
 import { rowsOf, type UndoCheckerDeps } from "./undo-checker.ts";
 import { Violation } from "./violation.ts";
@@ -38,7 +38,7 @@ export async function checkDurable(
   if (!random.chance(deps.checkedShare) || logChecker.isDeleted) return;
   if (last?.entry.header.epoch !== epoch) return;
   const { header } = last.entry;
-  const check = (files: ImageFiles, where: string): void => {
+  const check = (files: ReplicatedFiles, where: string): void => {
     const { length } = rowsOf(files, deps);
     if (length >= row) return;
     const what = `row ${row} is acknowledged, and slot ${header.slot} ${where} has ${length} rows`;
@@ -54,7 +54,7 @@ export async function checkDurable(
       // and lacks those that came later.
       const tries = deps.disksOf(owner).map(async (disk) => {
         const rest = await syncedRest(deps, disk, owner, header);
-        check(ReferenceImage.after(last.files, rest?.operations ?? []), "with this tail");
+        check(ReferenceFileSet.after(last.files, rest?.operations ?? []), "with this tail");
       });
       await Promise.any(tries).catch(({ errors }: AggregateError) => {
         const what = `the synced tail of ${owner} is of no use: ${errors.map(messageOf).join(" ")}`;

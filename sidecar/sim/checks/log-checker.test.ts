@@ -3,7 +3,7 @@ import { sha256Hex } from "../../src/base/sha256.ts";
 import { encodeEntry } from "../../src/log/format/entry-codec.ts";
 import { logKey, type EntryHeader, type Operation } from "../../src/log/format/entry.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
-import { bytesOf } from "./reference-image.ts";
+import { bytesOf } from "./reference-file-set.ts";
 import { LogChecker } from "./log-checker.ts";
 import { ObjectStore, type StoreView } from "../environment/object-store.ts";
 import { Trace } from "../trace.ts";

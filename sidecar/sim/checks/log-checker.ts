@@ -14,11 +14,11 @@ import {
   type Position,
   TABLE_PREFIX,
 } from "../../src/log/format/entry.ts";
-import { objectsIn, partsOf } from "../../src/log/format/image.ts";
+import { objectsIn, partsOf } from "../../src/log/format/mutable-file-set.ts";
 import { decodeSnapshot, type Snapshot } from "../../src/log/format/snapshot.ts";
 import { inlineCompression } from "../environment/sim-compression.ts";
 import { checkNameHidesContent } from "./name-checker.ts";
-import { ReferenceImage, storedObjectsOf, type ImageFiles } from "./reference-image.ts";
+import { ReferenceFileSet, storedObjectsOf, type ReplicatedFiles } from "./reference-file-set.ts";
 import type { ObjectStore, StoreChange } from "../environment/object-store.ts";
 import type { Trace } from "../trace.ts";
 import type { Slot } from "./slot.ts";
@@ -52,7 +52,7 @@ export class LogChecker {
   readonly #report: (error: unknown) => void;
   readonly #nowMs: () => number;
   readonly #graceMs: number;
-  #image: ReferenceImage;
+  #fileSet: ReferenceFileSet;
   /** The prefix is being emptied, or was. No rule of the log applies to later changes. */
   isDeleted = false;
   onChangeAfterDeletion: (change: StoreChange) => void = () => undefined;
@@ -76,7 +76,7 @@ export class LogChecker {
     this.#report = report;
     this.#nowMs = nowMs;
     this.#graceMs = graceMs;
-    this.#image = this.#emptyImage();
+    this.#fileSet = this.#emptyFileSet();
     this.#window = new WindowChecker(windowMs, this.#slots);
   }
 
@@ -125,7 +125,7 @@ export class LogChecker {
     return this.#slots[slot];
   }
 
-  filesAt(slot: number): ImageFiles {
+  filesAt(slot: number): ReplicatedFiles {
     return this.#slots[slot]?.files ?? new Map();
   }
 
@@ -188,8 +188,8 @@ export class LogChecker {
     return !files.some((file) => partsOf(file).some((part) => part.key === key));
   }
 
-  #emptyImage(): ReferenceImage {
-    return new ReferenceImage((key) => this.#objects.get(key));
+  #emptyFileSet(): ReferenceFileSet {
+    return new ReferenceFileSet((key) => this.#objects.get(key));
   }
 
   /** The store has lost its newest entries, and this one takes the place of the first of them. */
@@ -204,8 +204,8 @@ export class LogChecker {
     this.#trace.line("store", `the log continues from slot ${slot}, and ends at ${this.lastSlot}`);
     for (let lost = slot; lost <= this.lastSlot; lost++) this.#objects.delete(logKey(lost));
     this.#slots.length = slot;
-    this.#image = this.#emptyImage();
-    for (const { entry } of this.#slots) this.#image.push(entry);
+    this.#fileSet = this.#emptyFileSet();
+    for (const { entry } of this.#slots) this.#fileSet.push(entry);
   }
 
   /**
@@ -262,12 +262,12 @@ export class LogChecker {
       }
     }
     this.onEntry(entry, before);
-    this.#image.push(entry);
+    this.#fileSet.push(entry);
     const chain = createHash("sha256").update(bytes).digest("hex");
     this.#slots.push({
       chain,
       entry,
-      files: this.#image.files,
+      files: this.#fileSet.files,
       atMs: this.#nowMs(),
     });
   }
@@ -276,7 +276,7 @@ export class LogChecker {
     for (let trimmed = fromSlot; trimmed <= throughSlot; trimmed++) {
       if (this.#slots[trimmed]?.entry.header.kind !== "claim") this.#recordTrim(logKey(trimmed));
     }
-    const objects = [...this.#image.files.values()].flatMap(storedObjectsOf);
+    const objects = [...this.#fileSet.files.values()].flatMap(storedObjectsOf);
     const used = new Set(objects.map(({ key }) => key));
     for (const key of keys) {
       if (used.has(key)) {

@@ -1,9 +1,9 @@
 import { sha256Hex } from "../../src/base/sha256.ts";
 import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX } from "../../src/log/format/entry.ts";
-import { oldestSlotNeeded, partsOf } from "../../src/log/format/image.ts";
+import { oldestSlotNeeded, partsOf } from "../../src/log/format/mutable-file-set.ts";
 import type { ObjectStore } from "../environment/object-store.ts";
 import type { LogChecker } from "./log-checker.ts";
-import { storedObjectsOf } from "./reference-image.ts";
+import { storedObjectsOf } from "./reference-file-set.ts";
 
 /**
  * What a restore of the newest state would miss in the bucket. Undefined: it gets everything that

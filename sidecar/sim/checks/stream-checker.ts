@@ -6,13 +6,13 @@ import type { Change } from "../../src/tools/changes/change.ts";
 import { jsonLines } from "../../src/tools/changes/change-lines.ts";
 import type { ChangesDeps, ChangeStart } from "../../src/tools/changes/change-start.ts";
 import { readChanges } from "../../src/tools/changes/read-changes.ts";
-import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../src/replica/disk/files/file-set-layout.ts";
 import { Disk } from "../environment/disk.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
 import { recover } from "../master/recovery.ts";
 import { localPath } from "./disk-checker.ts";
 import type { LogChecker } from "./log-checker.ts";
-import { bytesOf, type ImageFiles } from "./reference-image.ts";
+import { bytesOf, type ReplicatedFiles } from "./reference-file-set.ts";
 import { Violation } from "./violation.ts";
 
 export interface StreamCheck {
@@ -30,8 +30,8 @@ const SAMPLES = 2;
 
 /**
  * Reads the whole log as a change stream, including what was trimmed. At the last slot and at some
- * others a consumer must have the rows that RocksDB finds in the image. A second reader starts at a
- * cursor, from a snapshot, and must get the same rest.
+ * others a consumer must have the rows that RocksDB finds in the file set. A second reader starts
+ * at a cursor, from a snapshot, and must get the same rest.
  */
 export async function checkStream(check: StreamCheck): Promise<void> {
   const { log, random } = check;
@@ -69,8 +69,10 @@ function compare({ log, mayExpire }: StreamCheck, changes: readonly Change[], sl
     .filter((change) => change.op !== "resolved")
     .filter((each) => each.slot <= slot);
   const files = log.filesAt(slot);
-  const inImage = [...files.keys()].flatMap((file) => /^([^@/]+)\/CURRENT$/.exec(file)?.[1] ?? []);
-  const paths = inImage.map((name) => (name === "%2E" ? "." : name.replaceAll(":", "/")));
+  const inFileSet = [...files.keys()].flatMap(
+    (file) => /^([^@/]+)\/CURRENT$/.exec(file)?.[1] ?? [],
+  );
+  const paths = inFileSet.map((name) => (name === "%2E" ? "." : name.replaceAll(":", "/")));
   for (const database of new Set([...paths, ...shown.map((change) => change.database)])) {
     const own = shown.filter((change) => change.database === database);
     const gapAt = own.findLastIndex(({ op }) => op === "gap");
@@ -95,7 +97,7 @@ function compare({ log, mayExpire }: StreamCheck, changes: readonly Change[], sl
   }
 }
 
-function scan(files: ImageFiles, database: string): Rows {
+function scan(files: ReplicatedFiles, database: string): Rows {
   const name = database === "." ? "%2E" : database.replaceAll("/", ":");
   const rows: Rows = new Map();
   if (!files.has(`${name}/CURRENT`)) return rows;
@@ -150,7 +152,7 @@ function depsOf(log: LogChecker): ChangesDeps {
         get: async (key, { range }) =>
           log.objectAt(key)?.subarray(range?.offset, range && range.offset + range.length),
       },
-      layout: new ImageLayout(layout),
+      layout: new FileSetLayout(layout),
       clock: { monotonicMs: () => 0, sleep: async () => undefined },
       logger: {
         ...silent,

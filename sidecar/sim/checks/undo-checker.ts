@@ -6,7 +6,7 @@ import type { SeededRandom } from "../environment/seeded-random.ts";
 import { Workload, type WorkloadConfig } from "../master/workload.ts";
 import { localPath } from "./disk-checker.ts";
 import type { LogChecker } from "./log-checker.ts";
-import { bytesOf, type ImageFiles } from "./reference-image.ts";
+import { bytesOf, type ReplicatedFiles } from "./reference-file-set.ts";
 import type { RowChecker } from "./row-checker.ts";
 import { Violation } from "./violation.ts";
 
@@ -63,7 +63,7 @@ export class UndoChecker {
 
 /** The rows that a master would find in these files. */
 export function rowsOf(
-  files: ImageFiles,
+  files: ReplicatedFiles,
   { workload, random, rowChecker }: UndoCheckerDeps,
 ): readonly string[] {
   const disk = new Disk(0n, () => 0);

@@ -1,8 +1,8 @@
 import { logKey, snapshotKey } from "../../src/log/format/entry.ts";
-import { objectKeysOf, oldestSlotNeeded } from "../../src/log/format/image.ts";
+import { objectKeysOf, oldestSlotNeeded } from "../../src/log/format/mutable-file-set.ts";
 import type { Snapshot } from "../../src/log/format/snapshot.ts";
 import type { Slot } from "./slot.ts";
-import { storedObjectsOf } from "./reference-image.ts";
+import { storedObjectsOf } from "./reference-file-set.ts";
 import { Violation } from "./violation.ts";
 
 /** Largest error of the members' clocks, as a share of the time since the start. */

@@ -1,9 +1,9 @@
 import type { Machine } from "./machine.ts";
-import { objectsOf, oldestSlotNeeded } from "../../src/log/format/image.ts";
+import { objectsOf, oldestSlotNeeded } from "../../src/log/format/mutable-file-set.ts";
 import { SNAPSHOT_PREFIX, logKey } from "../../src/log/format/entry.ts";
 import { recover } from "../master/recovery.ts";
 import { localPath } from "../checks/disk-checker.ts";
-import { type ImageFiles, bytesOf } from "../checks/reference-image.ts";
+import { type ReplicatedFiles, bytesOf } from "../checks/reference-file-set.ts";
 import { writeWhole, names } from "../master/model-files.ts";
 import { SeededRandom } from "../environment/seeded-random.ts";
 import { Cluster } from "./cluster.ts";
@@ -68,7 +68,7 @@ export function damageFile(
 
 function targetsOf(
   { disk, layout, databases }: Machine,
-  image: ImageFiles,
+  fileSet: ReplicatedFiles,
   file: Cell["file"],
 ): readonly Target[] {
   if (file === "OwnState") {
@@ -76,7 +76,7 @@ function targetsOf(
     const paths = own.map((name) => `${layout.dataDirectory}/.metamaster/${name}`);
     return paths.filter((path) => disk.exists(path)).map((path) => ({ path }));
   }
-  const shipped = [...image]
+  const shipped = [...fileSet]
     .filter(([name, { kind }]) => kind !== "directory" && patterns[file].test(name))
     .map(([name, each]) => ({ path: localPath(layout, name), within: bytesOf(each).length }))
     .filter(({ path }) => disk.exists(path) && disk.file(path).data.size > 0);

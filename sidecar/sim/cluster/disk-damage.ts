@@ -2,7 +2,7 @@ import type { Member } from "../../src/member/member.ts";
 import { LogChecker } from "../checks/log-checker.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import { localPath, checkDisk } from "../checks/disk-checker.ts";
-import { bytesOf, type ImageFiles } from "../checks/reference-image.ts";
+import { bytesOf, type ReplicatedFiles } from "../checks/reference-file-set.ts";
 import type { Disk, FileNode } from "../environment/disk.ts";
 import { Violation } from "../checks/violation.ts";
 import type { SeededRandom } from "../environment/seeded-random.ts";
@@ -31,7 +31,7 @@ export class DiskDamage {
    * Flips a byte of a database's table that the bucket has intact. Returns its path. A primary
    * can't tell damage of an extra file from a change by its master.
    */
-  flip(files: ImageFiles, random: SeededRandom): string | undefined {
+  flip(files: ReplicatedFiles, random: SeededRandom): string | undefined {
     const tables = [...files].filter(
       ([name, file]) => file.kind === "object" && file.size > 0 && !name.startsWith("@extra/"),
     );

@@ -471,7 +471,7 @@ export class Machine {
     return this.damage.hidden(() => new Workload(profile.master.workload, parts).readRows().length);
   }
 
-  /** Compares the disk with the reference image of the log. */
+  /** Compares the disk with the reference file set of the log. */
   #check(slot: number, how: DiskCheck["how"]): void {
     const { logChecker, report } = this.#deps;
     try {

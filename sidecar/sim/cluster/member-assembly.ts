@@ -12,7 +12,7 @@ import type { LeaseStore } from "../../src/member/election/lease-store.ts";
 import { DeletionCheck } from "../../src/log/deletion-check.ts";
 import type { HolderCheck } from "../../src/member/election/lease-candidate.ts";
 import type { Master } from "../../src/member/master.ts";
-import { ImageLayout } from "../../src/replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../src/replica/disk/files/file-set-layout.ts";
 import type { Layout } from "../../src/replica/disk/files/layout.ts";
 import type { Follower } from "../../src/replica/follow/follower.ts";
 import { CloneFolders, type CloneSource } from "../../src/replica/restore/clone.ts";
@@ -60,11 +60,13 @@ export interface AssemblyDeps {
     | undefined;
   /** Called once the directory has the copied state. */
   readonly onCloned: () => void;
-  /** Called when the follower is at the end of the log: the disk equals the image at `position`. */
+  /**
+   * Called when the follower is at the end of the log: the disk equals the file set at `position`.
+   */
   readonly onIdle: (position: Position) => void;
   /**
-   * Called before a master opens the databases: the disk equals the image at `slot`, or `ahead` of
-   * it.
+   * Called before a master opens the databases: the disk equals the file set at `slot`, or `ahead`
+   * of it.
    */
   readonly onPrepared: (slot: number, ahead: boolean) => void;
   /** Called when the member reports damage of its disk. */
@@ -137,7 +139,7 @@ export class SimulatedMember {
   /** Paths of tables that it has found to be damaged. */
   get damagedTables(): readonly string[] {
     const damaged = this.made.replica()?.verification.damaged ?? [];
-    return damaged.map((path) => new ImageLayout(this.#deps.layout).toLocal(path));
+    return damaged.map((path) => new FileSetLayout(this.#deps.layout).toLocal(path));
   }
 
   /** Damaged tables that the member knew when it claimed, and has not repaired. */
@@ -189,7 +191,7 @@ export class SimulatedMember {
       collectorDeps: (deps) => ({
         ...deps,
         clock: bug.collectorClock?.(deps.clock) ?? deps.clock,
-        image: () => bug.collectorImage?.(deps.image()) ?? deps.image(),
+        fileSet: () => bug.collectorFileSet?.(deps.fileSet()) ?? deps.fileSet(),
       }),
       replication: (real) => {
         const watched = this.#watched(real);
@@ -238,12 +240,12 @@ export class SimulatedMember {
         if (result.outcome === "lost" || bug.writer === undefined) return result;
         return { ...result, writer: bug.writer(result.writer, this.#bugDeps) };
       },
-      makeFollower: async (image) => {
-        const follower = await real.makeFollower(image);
+      makeFollower: async (fileSet) => {
+        const follower = await real.makeFollower(fileSet);
         return withDiskChecks(deps, bug.follower?.(follower) ?? follower);
       },
-      prepareAhead: async (image, at, ...rest) => {
-        const prepared = await real.prepareAhead(image, at, ...rest);
+      prepareAhead: async (fileSet, at, ...rest) => {
+        const prepared = await real.prepareAhead(fileSet, at, ...rest);
         deps.onPrepared(at.slot, true);
         return prepared;
       },
@@ -264,11 +266,11 @@ function withoutTail(fs: FileSystem): FileSystem {
   return fs;
 }
 
-/** Reports the moments at which the follower's disk must equal its image. */
+/** Reports the moments at which the follower's disk must equal its file set. */
 function withDiskChecks(deps: AssemblyDeps, follower: Follower): Follower {
   return {
-    get image() {
-      return follower.image;
+    get fileSet() {
+      return follower.fileSet;
     },
     get seen() {
       return follower.seen;
@@ -284,14 +286,14 @@ function withDiskChecks(deps: AssemblyDeps, follower: Follower): Follower {
     },
     poll: async (signal) => {
       const entries = await follower.poll(signal);
-      if (entries.length === 0) deps.onIdle(follower.image.position);
+      if (entries.length === 0) deps.onIdle(follower.fileSet.position);
       return entries;
     },
     save: () => follower.save(),
     prepareForOpen: async (claim, ...rest) => {
-      const image = await follower.prepareForOpen(claim, ...rest);
+      const fileSet = await follower.prepareForOpen(claim, ...rest);
       deps.onPrepared(claim.slot, false);
-      return image;
+      return fileSet;
     },
   };
 }

@@ -1,6 +1,6 @@
 import { encodeEntry } from "../../src/log/format/entry-codec.ts";
 import { logKey, snapshotKey, standbyFolder } from "../../src/log/format/entry.ts";
-import { EMPTY_IMAGE } from "../../src/log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../src/log/format/file-set.ts";
 import { encodeSnapshot } from "../../src/log/format/snapshot.ts";
 import type { LogChecker } from "../checks/log-checker.ts";
 import type { ObjectStore } from "../environment/object-store.ts";
@@ -59,5 +59,5 @@ async function entryOf(cluster: string, slot: number): Promise<Uint8Array> {
 
 function snapshotOf(cluster: string, slot: number): Promise<Uint8Array> {
   const position = { slot, chain: "0".repeat(64) };
-  return encodeSnapshot({ ...EMPTY_IMAGE, position, cluster, wallTimeMs: 0 }, inlineCompression);
+  return encodeSnapshot({ ...EMPTY_FILE_SET, position, cluster, wallTimeMs: 0 }, inlineCompression);
 }

@@ -53,7 +53,7 @@ export function isAlone({ event }: CompactionCell): boolean {
 
 /** The known exceptions (docs/decisions/0060). They may wait for the backlog, but for no more. */
 export function waitsForBacklog({ event, moment }: CompactionCell): boolean {
-  // If the disk has lost WAL, the repair needs the image's tables.
+  // If the disk has lost WAL, the repair needs the file set's tables.
   if (event === "RebootAlone") return moment !== "Checkpointed";
   // An edit that WAL can't replace follows the compaction's in the MANIFEST.
   const isDependent = ["Ingestion", "FlushWithoutWal", "NewFamily"].includes(event);

@@ -292,8 +292,8 @@ export class Workload {
   }
 
   /**
-   * Prepares a transaction and leaves it open, also over restarts, or ends the one that is open. An
-   * image with the marker must have the transaction.
+   * Prepares a transaction and leaves it open, also over restarts, or ends the one that is open. A
+   * file set with the marker must have the transaction.
    */
   *#hold(): Step {
     const { random, who, epoch } = this.#deps;
@@ -361,7 +361,7 @@ export class Workload {
   }
 
   /**
-   * The file is written after the rows that it counts, and the marker after the file. An image
+   * The file is written after the rows that it counts, and the marker after the file. A file set
    * without this order is not a consistent cut.
    */
   *writeNote(): Step {

@@ -7,7 +7,7 @@ import type { Bucket } from "../bucket/bucket.ts";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { keyIdOf } from "../bucket/encryption/object-cipher.ts";
 import { CLUSTER_KEY, LOG_PREFIX, logKey, SNAPSHOT_PREFIX, type WriterId } from "./format/entry.ts";
-import { Check, parseJson } from "./format/image-json.ts";
+import { Check, parseJson } from "./format/file-set-json.ts";
 import { isSealed, sealJson } from "./format/sealed-json.ts";
 import { canonicalUrl, checkLocation, type ClusterLocation } from "./cluster-location.ts";
 import type { ClusterEnd, ClusterIdentity, Continuation, LogReader } from "./log-types.ts";

@@ -2,25 +2,25 @@ import { expect, test } from "@jest/globals";
 import { bytesSource } from "../bucket/byte-source.ts";
 import { makeRecoveryWriter } from "./claim.ts";
 import { logKey } from "./format/entry.ts";
-import { Image } from "./format/image.ts";
+import { MutableFileSet } from "./format/mutable-file-set.ts";
 import { Primary, graceMs, grow, keys, setUp } from "./testing/collector-harness.ts";
 import { CLUSTER, SmallRandom, compression, draft, never } from "./testing/log-harness.ts";
 
 /** Lets `next` append `count` entries to the epoch of `old`, as a successor does, and then claim. */
 async function takeOver(old: Primary, next: Primary, count: number): Promise<void> {
   const { bucket, reader } = next.side;
-  const image = new Image(old.image.state());
-  const last = await reader.read(image.position.slot, never);
+  const fileSet = new MutableFileSet(old.fileSet.state());
+  const last = await reader.read(fileSet.position.slot, never);
   const writer = await makeRecoveryWriter(
     { cluster: CLUSTER, writer: { member: "b", nonce: "b".repeat(32) } },
     { bucket, clock: next.clock, random: new SmallRandom(1), compression, onError: () => {} },
-  )(last!.header, image.position, never);
+  )(last!.header, fileSet.position, never);
 
   for (let left = count; left > 0; left--) {
     await writer.append(draft(left > 1 ? "heartbeat" : "release"), never);
-    image.push((await reader.next(image.position, never))!);
+    fileSet.push((await reader.next(fileSet.position, never))!);
   }
-  await next.claim(image.state());
+  await next.claim(fileSet.state());
 }
 
 const cells = [0, 1, 3].flatMap((entries) =>

@@ -2,8 +2,8 @@ import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../base/errors.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { logKey, snapshotKey } from "./format/entry.ts";
-import { objectKeysOf } from "./format/image.ts";
-import { EMPTY_IMAGE, type ImageFile } from "./format/image-state.ts";
+import { objectKeysOf } from "./format/mutable-file-set.ts";
+import { EMPTY_FILE_SET, type ReplicatedFile } from "./format/file-set.ts";
 import { STAGED_KEPT_MS, STAGED_PREFIX } from "./staged.ts";
 import { SmallRandom, draft, never, testMember, won } from "./testing/log-harness.ts";
 
@@ -48,11 +48,11 @@ describe("a round", () => {
     await collector.runRound(never);
     clock.spend(graceMs);
     await collector.runRound(never);
-    expect(primary.image.state().trims).toHaveLength(1);
+    expect(primary.fileSet.state().trims).toHaveLength(1);
     expect(await collector.runRound(never)).toEqual({ trimmed: false, deleted: 0 });
     await grow(primary, 2);
     await collector.runRound(never);
-    const { trims } = primary.image.state();
+    const { trims } = primary.fileSet.state();
     expect(trims).toHaveLength(1);
     expect(trims[0]?.slot).toBeGreaterThan(15);
   });
@@ -70,14 +70,14 @@ describe("a round", () => {
     let last = primary;
     for (let epoch = 2; epoch <= 6; epoch++) {
       await grow(last, 1);
-      last = await new Primary(store, clock, `m${epoch}`, epoch).claim(last.image.state());
+      last = await new Primary(store, clock, `m${epoch}`, epoch).claim(last.fileSet.state());
     }
     await grow(last, 3);
     const collector = last.collector();
     await collector.runRound(never);
     clock.spend(graceMs);
     await collector.runRound(never);
-    const { claims, trimmedThrough } = last.image.state();
+    const { claims, trimmedThrough } = last.fileSet.state();
     expect(claims).toHaveLength(6);
     expect(trimmedThrough).toBeGreaterThan(claims[5] ?? Infinity);
     expect(keys(store, "log/").slice(0, 6)).toEqual(claims.map(logKey));
@@ -90,7 +90,7 @@ describe("a round", () => {
     await grow(primary);
     await primary.collector().runRound(never);
     clock.spend(graceMs);
-    const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
+    const next = await new Primary(store, clock, "b", 2).claim(primary.fileSet.state());
     const collector = next.collector();
     expect((await collector.runRound(never)).deleted).toBe(0);
     clock.spend(graceMs);
@@ -117,7 +117,7 @@ describe("a round", () => {
     await expectWhole(store, primary, 2);
     await grow(primary, 1);
     await collector.runRound(never);
-    expect(primary.image.state().trims.at(-1)?.slot).toBe(primary.image.position.slot);
+    expect(primary.fileSet.state().trims.at(-1)?.slot).toBe(primary.fileSet.position.slot);
   });
 
   test("deletes the snapshots and tables of all trims before the entries of the first", async () => {
@@ -144,12 +144,12 @@ describe("a round", () => {
     await grow(primary);
     const collector = primary.collector();
     await collector.runRound(never);
-    const state = primary.image.state();
+    const state = primary.fileSet.state();
     const { trimmedThrough, position } = state;
     const wrong = { slot: position.slot + 1, throughSlot: 0, keys: [...objectKeysOf(state)] };
     const later = { slot: position.slot + 2, throughSlot: 0, keys: ["tables/1/later"] };
     store.poke("tables/1/later", Buffer.from("table"));
-    primary.image.state = () => ({ ...state, trims: [...state.trims, wrong, later] });
+    primary.fileSet.state = () => ({ ...state, trims: [...state.trims, wrong, later] });
     await collector.runRound(never);
     clock.spend(graceMs);
     await expect(collector.runRound(never)).rejects.toMatchObject({ code: "TrimRefused" });
@@ -169,10 +169,10 @@ describe("a round", () => {
     primary.side.bucket.fate = (call) => (call === "delete" ? "denied" : "right");
     await expect(collector.runRound(never)).rejects.toMatchObject({ code: "BucketAccessDenied" });
     primary.side.bucket.fate = () => "right";
-    const state = primary.image.state();
+    const state = primary.fileSet.state();
     const [first, second] = state.trims;
     const trims = [first!, { ...second!, keys: [...objectKeysOf(state)] }];
-    primary.image.state = () => ({ ...state, trims });
+    primary.fileSet.state = () => ({ ...state, trims });
     await expect(collector.runRound(never)).rejects.toMatchObject({ code: "TrimRefused" });
     expect(keys(store, "log/")[1]).toBe(logKey(first!.throughSlot + 1));
   });
@@ -210,7 +210,7 @@ describe("a round", () => {
     for (const slot of [3, 6]) expect(await primary.snapshots.read(slot, never)).toBeDefined();
     const oldest = await primary.snapshots.read(3, never);
     const present = keys(store, "");
-    for (const key of objectKeysOf(oldest ?? EMPTY_IMAGE)) expect(present).toContain(key);
+    for (const key of objectKeysOf(oldest ?? EMPTY_FILE_SET)) expect(present).toContain(key);
   });
 
   test("deletes nothing while a snapshot that the store refuses may be kept", async () => {
@@ -235,7 +235,10 @@ describe("a round", () => {
     const { store, clock, primary } = setUp();
     await primary.claim();
     await grow(primary, 3);
-    await primary.snapshots.put({ ...EMPTY_IMAGE, position: { slot: 99, chain: digest } }, never);
+    await primary.snapshots.put(
+      { ...EMPTY_FILE_SET, position: { slot: 99, chain: digest } },
+      never,
+    );
     const collector = primary.collector();
     await collector.runRound(never);
     clock.spend(graceMs);
@@ -247,7 +250,7 @@ describe("a round", () => {
     const { clock, primary, store } = setUp();
     await primary.claim();
     await primary.checkpoint(primary.wal());
-    const old = primary.image.state();
+    const old = primary.fileSet.state();
     await grow(primary, 4);
     const collector = primary.collector();
     await collector.runRound(never);
@@ -295,17 +298,17 @@ describe("a round", () => {
         for (let round = 0; round < count; round++) await which.runRound(never);
       };
       await run(collector, 20);
-      const longGone = logKey(primary.image.state().trimmedThrough);
+      const longGone = logKey(primary.fileSet.state().trimmedThrough);
       for (let trim = 0; trim < trims; trim++) {
         await grow(primary, 3);
         await collector.runRound(never);
       }
       await run(collector, rounds);
-      const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
+      const next = await new Primary(store, clock, "b", 2).claim(primary.fileSet.state());
       const calls: string[] = [];
       next.side.bucket.fate = (call, key) => (calls.push(`${call} ${key}`), "right");
       await run(next.collector(), 1);
-      const { trimmedThrough } = next.image.state();
+      const { trimmedThrough } = next.fileSet.state();
       expect(keys(store, "log/").slice(0, 2)).toEqual([logKey(0), logKey(trimmedThrough + 1)]);
       expect(calls).toContain("list snapshots/");
       for (const needless of ["list log/", "list segments/", `delete ${longGone}`]) {
@@ -320,11 +323,11 @@ describe("a round", () => {
     await primary.claim();
     await grow(primary, 1);
     await primary.checkpoint(primary.wal());
-    const state = primary.image.state();
+    const state = primary.fileSet.state();
     const key = "tables/1/db/base";
     store.poke(key, Buffer.from("0123456789"));
     const base = { size: 10, parts: [{ key, size: 10, sha256: digest }] };
-    const wal = { ...state.files.get("db/1.log"), base } as ImageFile;
+    const wal = { ...state.files.get("db/1.log"), base } as ReplicatedFile;
     const next = await new Primary(store, clock, "b", 2).claim(state);
     const collector = next.collector();
     await collector.runRound(never);
@@ -349,7 +352,7 @@ describe("a round", () => {
     await primary.claim();
     await primary.upload("orphan.sst");
     await grow(primary, 1);
-    const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
+    const next = await new Primary(store, clock, "b", 2).claim(primary.fileSet.state());
     await next.upload("fresh.sst");
     await grow(next, 3);
     const collector = next.collector();
@@ -371,7 +374,7 @@ describe("a round", () => {
     await stage("slow/a");
     clock.spend(STAGED_KEPT_MS + 1);
     await stage("slow/b");
-    const next = await new Primary(store, clock, "b", 2).claim(primary.image.state());
+    const next = await new Primary(store, clock, "b", 2).claim(primary.fileSet.state());
     await grow(next, 3);
     const collector = next.collector();
     await collector.runRound(never);
@@ -413,7 +416,7 @@ test("run retries after errors, and ends when aborted or fenced", async () => {
     return "failed";
   };
   const other = testMember(store, clock, "b", 5);
-  await won(other.claim, primary.image.position, 2);
+  await won(other.claim, primary.fileSet.position, 2);
   await expect(primary.collector().run(never)).rejects.toMatchObject({ code: "Fenced" });
   expect([listed[1], listed.at(-1)]).toEqual(["", "Retention BucketUnavailable"]);
   expect(primary.warnings).toEqual([expect.stringContaining("Can't delete old history, retrying")]);
@@ -438,14 +441,14 @@ test("with random writes and failovers kept snapshots stay complete, and only tr
     let present = new Set(keys(store, ""));
     for (let step = 0; step < 60; step++) {
       const dice = random.between(0, 11);
-      const tables = [...current.image.files].filter(([, file]) => file.kind === "table");
+      const tables = [...current.fileSet.files].filter(([, file]) => file.kind === "table");
       if (dice <= 2) {
         await current.append(draft("heartbeat"));
       } else if (dice <= 4) {
         await current.checkpoint(current.wal(), await current.upload(`${step}.sst`));
       } else if (dice === 5) {
         const [known] = tables;
-        const reuse = known?.[1] as Extract<ImageFile, { kind: "table" }> | undefined;
+        const reuse = known?.[1] as Extract<ReplicatedFile, { kind: "table" }> | undefined;
         if (reuse !== undefined) {
           await current.checkpoint({ ...reuse, type: "table", file: `@extra/${step}` });
         }
@@ -454,7 +457,7 @@ test("with random writes and failovers kept snapshots stay complete, and only tr
           type: "remove",
           file: tables[random.between(0, tables.length - 1)]?.[0] ?? "",
         });
-      } else if (dice === 7 && current.image.files.has("db/1.log")) {
+      } else if (dice === 7 && current.fileSet.files.has("db/1.log")) {
         await current.checkpoint({ type: "remove", file: "db/1.log" });
       } else if (dice <= 9) {
         await current.snapshot();
@@ -462,12 +465,12 @@ test("with random writes and failovers kept snapshots stay complete, and only tr
         clock.spend(random.between(0, graceMs));
       } else {
         current = await new Primary(store, clock, `m${step}`, seed * 100 + step).claim(
-          current.image.state(),
+          current.fileSet.state(),
         );
         collector = current.collector(changes);
       }
       await collector.runRound(never);
-      const { trims, trimmedThrough, claims } = current.image.state();
+      const { trims, trimmedThrough, claims } = current.fileSet.state();
       for (const trim of trims) for (const key of trim.keys) everTrimmed.add(key);
       const now = new Set(keys(store, ""));
       for (const key of present) {

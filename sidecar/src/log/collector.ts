@@ -7,8 +7,8 @@ import type { Problems } from "../base/problems.ts";
 import type { Bucket, ListedObject } from "../bucket/bucket.ts";
 import { listPages } from "../bucket/list-pages.ts";
 import { SNAPSHOT_PREFIX, TABLE_PREFIX, logKey, segmentKey, snapshotKey } from "./format/entry.ts";
-import { objectKeysOf, oldestSlotNeeded, partsOf } from "./format/image.ts";
-import type { ImageState, PendingTrim } from "./format/image-state.ts";
+import { objectKeysOf, oldestSlotNeeded, partsOf } from "./format/mutable-file-set.ts";
+import type { FileSet, PendingTrim } from "./format/file-set.ts";
 import type { LogReader, LogWriter } from "./log-types.ts";
 import { readUnlessDamaged } from "./log-positions.ts";
 import { SEGMENT_SLOTS } from "./segments.ts";
@@ -70,8 +70,8 @@ export interface CollectorDeps {
   readonly snapshots: Pick<Snapshots, "listTimes" | "read">;
   readonly reader: Pick<LogReader, "read">;
   readonly writer: Pick<LogWriter, "append">;
-  /** Returns the state of all files at the last durable entry. */
-  readonly image: () => ImageState;
+  /** Returns the file set at the last durable entry. */
+  readonly fileSet: () => FileSet;
   /** Uploaded objects that an entry will refer to soon. */
   readonly pinnedKeys: () => readonly string[];
   /** Uploaded objects of this epoch that no entry will ever refer to. */
@@ -159,7 +159,7 @@ export class Collector {
   /** Returns the oldest known snapshot that the retention settings keep. */
   #oldestKept(): SnapshotSummary | undefined {
     const { snapshots } = this.#snapshotLists();
-    const facts = { image: this.#deps.image(), snapshots, now: this.#now() };
+    const facts = { fileSet: this.#deps.fileSet(), snapshots, now: this.#now() };
     return keptSnapshots(facts, this.#config.retention)[0];
   }
 
@@ -204,7 +204,7 @@ export class Collector {
    * first seen, which starts its grace period.
    */
   #trackPendingTrims(): readonly PendingTrim[] {
-    const { trims } = this.#deps.image();
+    const { trims } = this.#deps.fileSet();
     const slots = new Set(trims.map(({ slot }) => slot));
     for (const slot of this.#seenMs.keys()) if (!slots.has(slot)) this.#seenMs.delete(slot);
     for (const slot of slots) {
@@ -264,15 +264,15 @@ export class Collector {
    * ones. It also passes the newest snapshot's timestamp to the estimate of the store's time.
    */
   async #readNewSnapshots(signal: AbortSignal): Promise<void> {
-    const { snapshots, image } = this.#deps;
-    const times = await snapshots.listTimes(signal, image().position.slot);
+    const { snapshots, fileSet } = this.#deps;
+    const times = await snapshots.listTimes(signal, fileSet().position.slot);
     this.#refused.clear();
     this.#storeClock.observe([...times.values()].at(-1) ?? -Infinity);
     for (const slot of this.#summaries.keys()) if (!times.has(slot)) this.#summaries.delete(slot);
 
     // Skip snapshots beyond the end of the log. This primary did not write them, but reading them
     // shows that only once the log has entries in their slots.
-    const end = image().position.slot;
+    const end = fileSet().position.slot;
     for (const [slot, storedMs] of times) {
       if (slot <= end && !this.#summaries.has(slot)) {
         await this.#readSnapshot(slot, storedMs, signal);
@@ -328,17 +328,17 @@ export class Collector {
    * or if an earlier trim is postponed.
    */
   async #appendTrim(signal: AbortSignal): Promise<boolean> {
-    const { writer, image, pinnedKeys, logger } = this.#deps;
+    const { writer, fileSet, pinnedKeys, logger } = this.#deps;
     // More trims would only pile up behind a postponed one.
     const waiting = this.#trackPendingTrims().filter(({ slot }) => slot > this.#executedThrough);
     if (waiting.some((trim) => this.#postponeIfRetained(trim))) return false;
     const listed = await this.#listOldUploads(signal);
 
-    // No await between reading the image and appending, so no entry in between can refer to a
+    // No await between reading the file set and appending, so no entry in between can refer to a
     // trimmed object.
     const facts = {
       ...this.#snapshotLists(),
-      image: image(),
+      fileSet: fileSet(),
       pinned: new Set(pinnedKeys()),
       abandoned: this.#deps.abandonedKeys?.() ?? [],
       listed,
@@ -372,7 +372,7 @@ export class Collector {
       return [];
     }
 
-    const { epoch } = this.#deps.image();
+    const { epoch } = this.#deps.fileSet();
     const keys: string[] = [];
     const staged: ListedObject[] = [];
     for await (const page of listPages(this.#deps.bucket, TABLE_PREFIX, signal)) {
@@ -463,10 +463,10 @@ export class Collector {
   } {
     if (due.length === 0) return { trims: due };
 
-    const now = this.#deps.image();
+    const now = this.#deps.fileSet();
     const known = this.#snapshotLists();
     const kept = keptSnapshots(
-      { image: now, snapshots: known.snapshots, now: this.#now() },
+      { fileSet: now, snapshots: known.snapshots, now: this.#now() },
       this.#config.retention,
     );
     const inUse = objectKeysOf(now);
@@ -533,7 +533,7 @@ export class Collector {
    * Both slots are Infinity if no claim follows. It reads the bucket only once for each claim.
    */
   async #findFence(slot: number, signal: AbortSignal): Promise<Fence> {
-    const claim = this.#deps.image().claims.find((each) => each >= slot);
+    const claim = this.#deps.fileSet().claims.find((each) => each >= slot);
     if (claim === undefined) return { first: Infinity, claim: Infinity };
     if (this.#fence?.claim === claim) return this.#fence;
 
@@ -558,9 +558,9 @@ export class Collector {
   }
 
   /**
-   * Reads the trim's entry to find the first slot that it deletes, which the image doesn't record.
-   * If the entry is gone or damaged, this returns the slot after the trim's range, because an
-   * earlier primary has then usually deleted that range too.
+   * Reads the trim's entry to find the first slot that it deletes, which the file set doesn't
+   * record. If the entry is gone or damaged, this returns the slot after the trim's range, because
+   * an earlier primary has then usually deleted that range too.
    */
   async #firstSlotOf({ slot, throughSlot }: PendingTrim, signal: AbortSignal): Promise<number> {
     const entry = await readUnlessDamaged(this.#deps.reader, slot, signal);

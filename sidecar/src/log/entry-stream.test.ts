@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import { ManualClock } from "../base/testing/test-clock.ts";
-import { EMPTY_IMAGE } from "./format/image-state.ts";
+import { EMPTY_FILE_SET } from "./format/file-set.ts";
 import type { Position, ReadEntry } from "./format/entry.ts";
 import type { LogReader } from "./log-types.ts";
 import { EntryStream } from "./entry-stream.ts";
@@ -31,7 +31,7 @@ class CountingReader implements LogReader {
 async function poll(seconds: number, entryEverySeconds: number): Promise<number> {
   const reader = new CountingReader();
   const clock = new ManualClock();
-  const stream = new EntryStream(reader, clock, EMPTY_IMAGE.position);
+  const stream = new EntryStream(reader, clock, EMPTY_FILE_SET.position);
   for (let second = 0; second < seconds; second++) {
     if (second % entryEverySeconds === 0) reader.slots++;
     while ((await stream.next(never)) !== undefined);
@@ -51,7 +51,7 @@ test("a silent log is listed every minute, to find lost entries", async () => {
 test("a reader that paused lists the log, because entries may be deleted since", async () => {
   const reader = new CountingReader();
   const clock = new ManualClock();
-  const stream = new EntryStream(reader, clock, EMPTY_IMAGE.position);
+  const stream = new EntryStream(reader, clock, EMPTY_FILE_SET.position);
   await stream.next(never);
   clock.advance(29_000);
   await stream.next(never);

@@ -3,7 +3,7 @@ import { bytesSource } from "../bucket/byte-source.ts";
 import { MemoryBucket } from "../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../base/testing/test-clock.ts";
 import { snapshotKey } from "./format/entry.ts";
-import { EMPTY_IMAGE, type ImageFile, type ImageState } from "./format/image-state.ts";
+import { EMPTY_FILE_SET, type ReplicatedFile, type FileSet } from "./format/file-set.ts";
 import { Snapshots } from "./snapshots.ts";
 import { CLUSTER, FaultyBucket, compression, never } from "./testing/log-harness.ts";
 
@@ -21,16 +21,16 @@ function setUp(
   };
 }
 
-function image(slot: number, fields: Partial<ImageState> = {}): ImageState {
-  return { ...EMPTY_IMAGE, position: { slot, chain: digest }, epoch: 1, claims: [0], ...fields };
+function fileSet(slot: number, fields: Partial<FileSet> = {}): FileSet {
+  return { ...EMPTY_FILE_SET, position: { slot, chain: digest }, epoch: 1, claims: [0], ...fields };
 }
 
 test("snapshots are listed in order and read back", async () => {
   const { snapshots } = setUp();
-  for (const slot of [5, 3, 12]) await snapshots.put(image(slot), never);
+  for (const slot of [5, 3, 12]) await snapshots.put(fileSet(slot), never);
   expect(await snapshots.list(never)).toEqual([3, 5, 12]);
   expect(await snapshots.read(5, never)).toEqual({
-    ...image(5),
+    ...fileSet(5),
     cluster: CLUSTER,
     wallTimeMs: 1_800_000_000_000,
   });
@@ -48,16 +48,16 @@ test("list reads all pages and skips foreign objects", async () => {
 test("put keeps an existing snapshot", async () => {
   const { bucket, store, snapshots } = setUp();
   bucket.fate = (call) => (call === "putIfAbsent" ? "lost" : "right");
-  await expect(snapshots.put(image(5), never)).rejects.toMatchObject({ kind: "transient" });
+  await expect(snapshots.put(fileSet(5), never)).rejects.toMatchObject({ kind: "transient" });
   const before = store.entries();
   bucket.fate = () => "right";
-  await snapshots.put(image(5, { epoch: 2 }), never);
+  await snapshots.put(fileSet(5, { epoch: 2 }), never);
   expect(store.entries()).toEqual(before);
 });
 
 test("a corrupt snapshot is read again, then refused with its key", async () => {
   const { store, snapshots } = setUp();
-  await snapshots.put(image(5), never);
+  await snapshots.put(fileSet(5), never);
   const get = store.get.bind(store);
   let flips = 1;
   store.get = async (key, call) => {
@@ -73,7 +73,7 @@ test("a corrupt snapshot is read again, then refused with its key", async () => 
 
 test("refuses a snapshot of another slot or another cluster", async () => {
   const { store, snapshots } = setUp();
-  await snapshots.put(image(5), never);
+  await snapshots.put(fileSet(5), never);
   store.poke(snapshotKey(6), store.entries()[0]?.[1] ?? new Uint8Array());
   await expect(snapshots.read(6, never)).rejects.toMatchObject({ code: "SnapshotCorrupt" });
   await expect(setUp("other", store).snapshots.read(5, never)).rejects.toMatchObject({
@@ -81,7 +81,9 @@ test("refuses a snapshot of another slot or another cluster", async () => {
   });
 });
 
-const append = (fields: Partial<Extract<ImageFile, { kind: "append" }>>): Map<string, ImageFile> =>
+const append = (
+  fields: Partial<Extract<ReplicatedFile, { kind: "append" }>>,
+): Map<string, ReplicatedFile> =>
   new Map([["db/1.log", { kind: "append", crc32c: 7, size: 10, firstSlot: 4, ...fields }]]);
 const part = { key: "tables/1/db/1.log-x", size: 8, sha256: digest };
 const base = { size: 8, parts: [part] };
@@ -91,23 +93,23 @@ test("refuses to write a snapshot that could not be restored", async () => {
   const refused = { code: "SnapshotIncomplete", kind: "conflict" };
   // It needs trimmed slots.
   await expect(
-    snapshots.put(image(9, { files: append({}), trimmedThrough: 4 }), never),
+    snapshots.put(fileSet(9, { files: append({}), trimmedThrough: 4 }), never),
   ).rejects.toMatchObject(refused);
-  await snapshots.put(image(9, { files: append({}), trimmedThrough: 3 }), never);
+  await snapshots.put(fileSet(9, { files: append({}), trimmedThrough: 3 }), never);
   // Its base object is missing, has another size, or is marked for deletion.
-  await expect(snapshots.put(image(10, { files: append({ base }) }), never)).rejects.toMatchObject(
-    refused,
-  );
+  await expect(
+    snapshots.put(fileSet(10, { files: append({ base }) }), never),
+  ).rejects.toMatchObject(refused);
   await bucket.put(part.key, bytesSource(new Uint8Array(7)), {});
-  await expect(snapshots.put(image(10, { files: append({ base }) }), never)).rejects.toMatchObject(
-    refused,
-  );
+  await expect(
+    snapshots.put(fileSet(10, { files: append({ base }) }), never),
+  ).rejects.toMatchObject(refused);
   await bucket.put(part.key, bytesSource(new Uint8Array(8)), {});
   const trims = [{ slot: 2, throughSlot: -1, keys: [part.key] }];
   await expect(
-    snapshots.put(image(10, { files: append({ base }), trims }), never),
+    snapshots.put(fileSet(10, { files: append({ base }), trims }), never),
   ).rejects.toMatchObject(refused);
   expect(store.entries().map(([key]) => key)).toEqual([snapshotKey(9), part.key]);
-  await snapshots.put(image(10, { files: append({ base }) }), never);
+  await snapshots.put(fileSet(10, { files: append({ base }) }), never);
   expect(await snapshots.list(never)).toEqual([9, 10]);
 });

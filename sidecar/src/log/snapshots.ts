@@ -1,8 +1,8 @@
 import type { Clock } from "../base/clock.ts";
 import { MetaMasterError } from "../base/errors.ts";
-import { snapshotKey, type ImagePath } from "./format/entry.ts";
-import { objectsOf, oldestSlotNeeded } from "./format/image.ts";
-import type { ImageState } from "./format/image-state.ts";
+import { snapshotKey, type ReplicatedPath } from "./format/entry.ts";
+import { objectsOf, oldestSlotNeeded } from "./format/mutable-file-set.ts";
+import type { FileSet } from "./format/file-set.ts";
 import { encodeSnapshot } from "./format/snapshot.ts";
 import { BucketSnapshotReader, type SnapshotReaderDeps } from "./snapshot-reader.ts";
 import { isUnusableObject } from "./strays.ts";
@@ -21,21 +21,21 @@ export class Snapshots extends BucketSnapshotReader {
   }
 
   /**
-   * Stores `image`, the state of all files, as the snapshot of its slot. Only the primary may call
-   * this, once the entry in that slot is durable. An existing snapshot of the slot is kept, because
-   * it has the same content.
+   * Stores `fileSet` as the snapshot of its slot. Only the primary may call this, once the entry in
+   * that slot is durable. An existing snapshot of the slot is kept, because it has the same
+   * content.
    *
    * Throws `SnapshotIncomplete` (conflict) if something that a restore would need is trimmed, if a
    * stored part of a WAL or MANIFEST is missing, or if an unusable object already has the
    * snapshot's key. It doesn't check that the tables and entries exist in the bucket.
    */
-  async put(image: ImageState, signal: AbortSignal): Promise<void> {
+  async put(fileSet: FileSet, signal: AbortSignal): Promise<void> {
     const { bucket, cluster, clock, compression } = this.#deps;
-    await this.#checkRestorable(image, signal);
+    await this.#checkRestorable(fileSet, signal);
 
     const wallTimeMs = Math.max(0, Math.trunc(clock.wallMs()));
-    const bytes = await encodeSnapshot({ ...image, cluster, wallTimeMs }, compression);
-    const { slot } = image.position;
+    const bytes = await encodeSnapshot({ ...fileSet, cluster, wallTimeMs }, compression);
+    const { slot } = fileSet.position;
     if ((await bucket.putIfAbsent(snapshotKey(slot), bytes, { signal })) === "created") return;
 
     try {
@@ -47,22 +47,22 @@ export class Snapshots extends BucketSnapshotReader {
   }
 
   /**
-   * Throws `SnapshotIncomplete` if the image needs entries or objects that are marked for deletion,
-   * or if a stored part of a WAL or MANIFEST is missing. Otherwise the error would only show during
-   * a restore.
+   * Throws `SnapshotIncomplete` if the file set needs entries or objects that are marked for
+   * deletion, or if a stored part of a WAL or MANIFEST is missing. Otherwise the error would only
+   * show during a restore.
    */
-  async #checkRestorable(image: ImageState, signal: AbortSignal): Promise<void> {
-    const { slot } = image.position;
-    const oldest = oldestSlotNeeded(image);
-    if (oldest <= image.trimmedThrough) {
+  async #checkRestorable(fileSet: FileSet, signal: AbortSignal): Promise<void> {
+    const { slot } = fileSet.position;
+    const oldest = oldestSlotNeeded(fileSet);
+    if (oldest <= fileSet.trimmedThrough) {
       throw snapshotIncompleteError(
         slot,
-        `it needs the slots from ${oldest} on, and those up to ${image.trimmedThrough} are trimmed`,
+        `it needs the slots from ${oldest} on, and those up to ${fileSet.trimmedThrough} are trimmed`,
       );
     }
 
-    const trimmed = new Set(image.trims.flatMap(({ keys }) => keys));
-    for (const [path, file] of image.files) {
+    const trimmed = new Set(fileSet.trims.flatMap(({ keys }) => keys));
+    for (const [path, file] of fileSet.files) {
       for (const object of objectsOf(file)) {
         if (trimmed.has(object.key)) {
           throw snapshotIncompleteError(
@@ -82,7 +82,7 @@ export class Snapshots extends BucketSnapshotReader {
    */
   async #checkPart(
     slot: number,
-    path: ImagePath,
+    path: ReplicatedPath,
     { key, size }: { readonly key: string; readonly size: number },
     signal: AbortSignal,
   ): Promise<void> {

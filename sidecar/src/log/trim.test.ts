@@ -1,6 +1,6 @@
 import { describe, expect, test } from "@jest/globals";
 import { snapshotKey } from "./format/entry.ts";
-import { EMPTY_IMAGE, type ImageFile, type ImageState } from "./format/image-state.ts";
+import { EMPTY_FILE_SET, type ReplicatedFile, type FileSet } from "./format/file-set.ts";
 import {
   keptSnapshots,
   planTrim,
@@ -18,14 +18,14 @@ function snapshot(slot: number, fields: Partial<SnapshotSummary> = {}): Snapshot
   return { ...summary, ...fields };
 }
 
-function facts(fields: Partial<TrimInput> = {}, image: Partial<ImageState> = {}): TrimInput {
+function facts(fields: Partial<TrimInput> = {}, fileSet: Partial<FileSet> = {}): TrimInput {
   return {
-    image: {
-      ...EMPTY_IMAGE,
+    fileSet: {
+      ...EMPTY_FILE_SET,
       position: { slot: 100, chain: sha256 },
       epoch: 5,
       claims: [0, 12],
-      ...image,
+      ...fileSet,
     },
     snapshots: [10, 20, 30, 40].map((slot) => snapshot(slot)),
     damaged: [],
@@ -37,7 +37,13 @@ function facts(fields: Partial<TrimInput> = {}, image: Partial<ImageState> = {})
   };
 }
 
-const table = (key: string): ImageFile => ({ kind: "table", size: 1, sha256, key, permissions: 0 });
+const table = (key: string): ReplicatedFile => ({
+  kind: "table",
+  size: 1,
+  sha256,
+  key,
+  permissions: 0,
+});
 const retention = { ...retentionDefaults, snapshots: 3 };
 
 const kept = (windowMs: number, snapshots: number, all = facts()): number[] =>
@@ -163,13 +169,13 @@ describe("a trim", () => {
 
   test("names base objects that only expired snapshots refer to", () => {
     const snapshots = [
-      snapshot(8, { bases: ["tables/5/db/old", "tables/5/db/kept", "tables/5/db/image"] }),
+      snapshot(8, { bases: ["tables/5/db/old", "tables/5/db/kept", "tables/5/db/fileSet"] }),
       snapshot(20, { bases: ["tables/5/db/other"] }),
       snapshot(30, { bases: ["tables/5/db/kept"] }),
       snapshot(40),
     ];
-    const base = { size: 1, parts: [{ key: "tables/5/db/image", size: 1, sha256 }] };
-    const files = new Map<string, ImageFile>([
+    const base = { size: 1, parts: [{ key: "tables/5/db/fileSet", size: 1, sha256 }] };
+    const files = new Map<string, ReplicatedFile>([
       ["db/1.log", { kind: "append", crc32c: 7, size: 2, firstSlot: 9, base }],
     ]);
     expect(planTrim(facts({ snapshots }, { files }), retention)?.keys).toEqual([
@@ -193,7 +199,7 @@ describe("a trim", () => {
     ]);
   });
 
-  test("leaves an upload of an earlier epoch that the image lists", () => {
+  test("leaves an upload of an earlier epoch that the file set lists", () => {
     const key = "tables/4/db/inherited";
     const uploads = new Map([[key, { key, size: 1, sha256, slot: 5 }]]);
     expect(planTrim(facts({ listed: [key] }, { uploads }), retention)?.keys).not.toContain(key);

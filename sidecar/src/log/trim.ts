@@ -4,8 +4,8 @@
  * the objects after a grace period.
  */
 import { TABLE_PREFIX, snapshotKey, type Operation } from "./format/entry.ts";
-import { objectKeysOf } from "./format/image.ts";
-import type { ImageState } from "./format/image-state.ts";
+import { objectKeysOf } from "./format/mutable-file-set.ts";
+import type { FileSet } from "./format/file-set.ts";
 import { TRIM_KEYS_MAX } from "./format/operation-codec.ts";
 import { isStaged } from "./staged.ts";
 
@@ -36,8 +36,8 @@ export interface SnapshotSummary {
 }
 
 export interface TrimInput {
-  /** The image at the last durable entry. */
-  readonly image: ImageState;
+  /** The file set at the last durable entry. */
+  readonly fileSet: FileSet;
   /** All restorable snapshots in the bucket, ascending by slot. */
   readonly snapshots: readonly SnapshotSummary[];
   /** Slots of snapshots that can't be read. */
@@ -96,14 +96,14 @@ function isInWindow(
  * The result is always the end of the remaining list.
  */
 export function keptSnapshots(
-  { image, snapshots, now }: Pick<TrimInput, "image" | "snapshots" | "now">,
+  { fileSet, snapshots, now }: Pick<TrimInput, "fileSet" | "snapshots" | "now">,
   retention: Retention,
 ): readonly SnapshotSummary[] {
-  const trimmed = new Set(image.trims.flatMap(({ keys }) => keys));
+  const trimmed = new Set(fileSet.trims.flatMap(({ keys }) => keys));
   // A primary that slept may have written a snapshot that needs trimmed slots. It can't be
   // restored.
   const usable = snapshots.filter(
-    ({ oldestSlotNeeded }) => oldestSlotNeeded > image.trimmedThrough,
+    ({ oldestSlotNeeded }) => oldestSlotNeeded > fileSet.trimmedThrough,
   );
   const alive = usable.filter(({ slot }) => !trimmed.has(snapshotKey(slot)));
   const inWindow = snapshotsOfWindow(alive, now, retention).length;
@@ -124,19 +124,19 @@ export function firstSlotNeededBy(kept: readonly SnapshotSummary[]): number {
  *
  * - An object that files have used is garbage once its last use ended at or before the oldest kept
  *   snapshot.
- * - An upload that no file ever used is garbage once its epoch is over. Those in `image.uploads`
+ * - An upload that no file ever used is garbage once its epoch is over. Those in `fileSet.uploads`
  *   stay, because entries on their way to the log may use them.
  */
 export function planTrim(facts: TrimInput, retention: Retention): Trim | undefined {
-  const { image, snapshots, damaged, executedThrough } = facts;
+  const { fileSet, snapshots, damaged, executedThrough } = facts;
   const kept = keptSnapshots(facts, retention);
   const oldest = kept[0];
   if (oldest === undefined) return undefined;
   // The window began before the first snapshot: its start is restored from the log alone.
   if (retention.windowMs > 0 && isInWindow(oldest, facts.now, retention.windowMs)) return undefined;
 
-  const trimmed = new Set(image.trims.flatMap(({ keys }) => keys));
-  const inUse = objectKeysOf(image);
+  const trimmed = new Set(fileSet.trims.flatMap(({ keys }) => keys));
+  const inUse = objectKeysOf(fileSet);
   for (const { bases } of kept) for (const key of bases) inUse.add(key);
   for (const key of facts.pinned) inUse.add(key);
   const isUnused = (key: string): boolean => !trimmed.has(key) && !inUse.has(key);
@@ -146,12 +146,14 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
     ...expired.map(({ slot }) => slot),
     ...damaged.filter((slot) => slot < oldest.slot),
   ];
-  const garbage = [...image.garbage].filter(([, slot]) => slot <= oldest.slot).map(([key]) => key);
+  const garbage = [...fileSet.garbage]
+    .filter(([, slot]) => slot <= oldest.slot)
+    .map(([key]) => key);
   const orphans = facts.listed.filter(
     (key) =>
-      (isStaged(key) || epochOf(key) < image.epoch) &&
-      !image.garbage.has(key) &&
-      !image.uploads.has(key),
+      (isStaged(key) || epochOf(key) < fileSet.epoch) &&
+      !fileSet.garbage.has(key) &&
+      !fileSet.uploads.has(key),
   );
   orphans.push(...(facts.abandoned ?? []));
   const bases = expired.flatMap((each) => each.bases);
@@ -159,8 +161,8 @@ export function planTrim(facts: TrimInput, retention: Retention): Trim | undefin
     [...expiredSlots.map(snapshotKey), ...garbage, ...bases, ...orphans].filter(isUnused),
   );
 
-  const fromSlot = image.trimmedThrough + 1;
-  const throughSlot = Math.max(image.trimmedThrough, firstSlotNeededBy(kept) - 1);
+  const fromSlot = fileSet.trimmedThrough + 1;
+  const throughSlot = Math.max(fileSet.trimmedThrough, firstSlotNeededBy(kept) - 1);
   if (keys.size === 0 && throughSlot < fromSlot) return undefined;
   return {
     type: "trim",

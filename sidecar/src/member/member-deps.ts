@@ -8,7 +8,7 @@ import type { Tail } from "./successor/tail.ts";
 import type { Random } from "../base/random.ts";
 import type { Problems } from "../base/problems.ts";
 import type { Position, ReadEntry } from "../log/format/entry.ts";
-import type { ImageState } from "../log/format/image-state.ts";
+import type { FileSet } from "../log/format/file-set.ts";
 import type { Claim, LogReader, LogWriter, RecoveryWriter } from "../log/log-types.ts";
 import type { StandbyAnswers } from "../log/standby-answers.ts";
 import type { PositionFound } from "../log/log-positions.ts";
@@ -90,10 +90,10 @@ export interface Replication {
    */
   readonly checkNotDeleted: (signal: AbortSignal) => Promise<void>;
   /** Returns why `exclude` keeps this member from taking over, or undefined if it doesn't. */
-  readonly findExcludeError: (image: ImageState) => Promise<Error | undefined>;
-  readonly makeFollower: (image: ImageState) => Follower | Promise<Follower>;
+  readonly findExcludeError: (fileSet: FileSet) => Promise<Error | undefined>;
+  readonly makeFollower: (fileSet: FileSet) => Follower | Promise<Follower>;
   /**
-   * Prepares a disk that is ahead of `image` for a master: breaks hard links to files that the
+   * Prepares a disk that is ahead of `fileSet` for a master: breaks hard links to files that the
    * master appends to, and records the claim.
    */
   readonly prepareAhead: PrepareAhead;
@@ -101,7 +101,7 @@ export interface Replication {
    * Checks the disk for damage before the master restarts. See `LocalReplica.checkBeforeRestart`.
    */
   readonly checkBeforeRestart: (
-    image: ImageState,
+    fileSet: FileSet,
     isShipped: boolean,
     signal: AbortSignal,
   ) => Promise<void>;
@@ -125,7 +125,7 @@ export interface Replication {
 export interface ShipperInput {
   readonly writer: LogWriter;
   /** The state of the log at the claim. */
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
   /** The disk holds data that the log lacks, from before this epoch. */
   readonly ahead: boolean;
   /** Aborts at the end of the term. */

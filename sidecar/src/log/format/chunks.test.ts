@@ -1,9 +1,9 @@
 import { expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { ChunkChange, Operation, PatchOperation, ReadEntry } from "./entry.ts";
-import { imageFromJson, imageToJson } from "./image-json.ts";
-import { EMPTY_IMAGE } from "./image-state.ts";
-import { Image } from "./image.ts";
+import { fileSetFromJson, fileSetToJson } from "./file-set-json.ts";
+import { EMPTY_FILE_SET } from "./file-set.ts";
+import { MutableFileSet } from "./mutable-file-set.ts";
 import { decodeOperations, encodeOperations } from "./operation-codec.ts";
 
 const file = "@extra/journal";
@@ -35,19 +35,21 @@ function entryOf(slot: number, operations: Operation[]): ReadEntry {
   return { header, operations, position: { slot, chain: digest }, size: 0 };
 }
 
-/** The image after `created` in slot 0, and these operations in slot 1. */
-function imageAfter(...later: Operation[]): Image {
-  const image = new Image(EMPTY_IMAGE);
-  image.push(entryOf(0, [created]));
-  image.push(entryOf(1, later));
-  return image;
+/** The file set after `created` in slot 0, and these operations in slot 1. */
+function fileSetAfter(...later: Operation[]): MutableFileSet {
+  const fileSet = new MutableFileSet(EMPTY_FILE_SET);
+  fileSet.push(entryOf(0, [created]));
+  fileSet.push(entryOf(1, later));
+  return fileSet;
 }
 
 test("a patch and a chunked file are read as they were written", async () => {
   const body = Buffer.concat(encodeOperations([created]));
   expect(decodeOperations("wal", body, fail)).toEqual([created]);
-  const state = imageAfter(patch({ changes: [patched(0, 1)] })).state();
-  expect(await imageFromJson(JSON.parse(JSON.stringify(imageToJson(state))), fail)).toEqual(state);
+  const state = fileSetAfter(patch({ changes: [patched(0, 1)] })).state();
+  expect(await fileSetFromJson(JSON.parse(JSON.stringify(fileSetToJson(state))), fail)).toEqual(
+    state,
+  );
 });
 
 test.each<[string, Operation, string[]]>([
@@ -58,15 +60,15 @@ test.each<[string, Operation, string[]]>([
   ["a new file", patch({ creates: true }), ["tables/a", "tables/b"]],
   ["a removal", { type: "remove", file }, ["tables/a", "tables/b"]],
 ])("after %s, exactly the unused objects are garbage", (_, operation, garbage) => {
-  expect([...imageAfter(operation).state().garbage.keys()]).toEqual(garbage);
+  expect([...fileSetAfter(operation).state().garbage.keys()]).toEqual(garbage);
 });
 
 test("an invalid entry undoes all its patches of a file", () => {
-  const image = imageAfter();
-  const before = image.state();
+  const fileSet = fileSetAfter();
+  const before = fileSet.state();
   const operations = [0, 1, 2, 62].map((offset) => patch({ changes: [patched(0, offset)] }));
-  expect(() => image.push(entryOf(2, operations))).toThrow(/beyond the end/);
-  expect(image.state()).toEqual(before);
+  expect(() => fileSet.push(entryOf(2, operations))).toThrow(/beyond the end/);
+  expect(fileSet.state()).toEqual(before);
 });
 
 test.each<[string, Partial<PatchOperation>]>([
@@ -79,5 +81,5 @@ test.each<[string, Partial<PatchOperation>]>([
   ["a chunk beyond the file", { changes: [stored(4, "tables/c")] }],
   ["a size that cuts an object", { size: 150 }],
 ])("a patch of %s is invalid", (_, fields) => {
-  expect(() => imageAfter(patch(fields))).toThrow(/does not fit the entries before it/);
+  expect(() => fileSetAfter(patch(fields))).toThrow(/does not fit the entries before it/);
 });

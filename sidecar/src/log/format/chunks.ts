@@ -7,7 +7,7 @@
 import { createHash } from "node:crypto";
 import { sha256Hex } from "../../base/sha256.ts";
 import { MIB, type Chunk, type Digest, type Patch, type PatchOperation } from "./entry.ts";
-import type { ChunkedFile } from "./image-state.ts";
+import type { ChunkedFile } from "./file-set.ts";
 
 /** A chunk has this many blocks. A block is the unit in which changes are found. */
 export const CHUNK_BLOCKS = 64;

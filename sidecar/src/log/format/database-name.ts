@@ -1,7 +1,7 @@
-import type { ImagePath } from "./entry.ts";
+import type { ReplicatedPath } from "./entry.ts";
 import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
 
-/** The first segment of the image path of every file that is not a database's. */
+/** The first segment of the replicated path of every file that is not a database's. */
 export const EXTRA_FILES = "@extra";
 /**
  * The length limit of a database's name, which must fit into a file name together with a suffix.
@@ -10,14 +10,14 @@ export const DATABASE_NAME_BYTES_MAX = 200;
 
 const WAL_ROOT = "@wal:";
 /**
- * The name for the data directory itself. It is an escaped ".", which no image path may contain as
- * a segment.
+ * The name for the data directory itself. It is an escaped ".", which no replicated path may
+ * contain as a segment.
  */
 const DATA_DIRECTORY = "%2E";
 
 /**
- * Returns the name that a database has in the log. A database is named after its directory, so an
- * image says where each file belongs. `path` is relative to the data directory, and "" for that
+ * Returns the name that a database has in the log. A database is named after its directory, so a
+ * file set says where each file belongs. `path` is relative to the data directory, and "" for that
  * itself. `shards/7` has the name `shards:7`.
  */
 export function databaseName(path: string): string {
@@ -45,9 +45,9 @@ export function walRoot(database: string, walPath: string): string {
 }
 
 /**
- * Parses the first segment of an image path. Returns the database's name, the directory relative to
- * the data directory, and whether that is a separate WAL directory. Undefined for extra files, or
- * if the segment is invalid.
+ * Parses the first segment of a replicated path. Returns the database's name, the directory
+ * relative to the data directory, and whether that is a separate WAL directory. Undefined for extra
+ * files, or if the segment is invalid.
  */
 export function parseRoot(
   root: string,
@@ -60,21 +60,24 @@ export function parseRoot(
     : { database, path, walOnly: wal !== undefined };
 }
 
-/** Returns the name of the database that a valid image path belongs to, or "" for an extra file. */
-export function databaseOf(file: ImagePath): string {
+/**
+ * Returns the name of the database that a valid replicated path belongs to, or "" for an extra
+ * file.
+ */
+export function databaseOf(file: ReplicatedPath): string {
   return file.slice(0, file.search(/[@/]/));
 }
 
 /**
- * Parses the RocksDB file name in an image path into its type and number. Undefined if the name is
- * not one of RocksDB's.
+ * Parses the RocksDB file name in a replicated path into its type and number. Undefined if the name
+ * is not one of RocksDB's.
  */
-export function fileNameOf(file: ImagePath): FileName | undefined {
+export function fileNameOf(file: ReplicatedPath): FileName | undefined {
   return parseFileName(file.slice(file.indexOf("/") + 1));
 }
 
 /** Returns the file number of a WAL, or undefined for other files of a database. */
-export function walNumberOf(file: ImagePath): number | undefined {
+export function walNumberOf(file: ReplicatedPath): number | undefined {
   const name = fileNameOf(file);
   return name?.type === "wal" ? name.number : undefined;
 }

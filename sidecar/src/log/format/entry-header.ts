@@ -1,6 +1,6 @@
 import type { MetaMasterError } from "../../base/errors.ts";
 import { isObject } from "../../base/text/json.ts";
-import { parseJson } from "./image-json.ts";
+import { parseJson } from "./file-set-json.ts";
 import type {
   AcceptedLoss,
   EntryHeader,

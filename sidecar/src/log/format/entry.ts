@@ -1,17 +1,18 @@
 /**
  * The types of log entries, and the keys of the objects in the bucket. An entry has a header and a
- * list of operations, most of which change a file. Applying all entries in order gives the image:
- * the state of all files at a slot. docs/reference/formats.md describes how they are stored.
+ * list of operations, most of which change a file. Applying all entries in order gives the file
+ * set: the state of all files at a slot. docs/reference/formats.md describes how they are stored.
  */
 import type { Owner } from "../../base/file-system.ts";
 import type { PeerEndpoint } from "../../base/peer-network.ts";
 
 /**
- * A file of an image: `<database>/<name>` in a database's directory, `<database>@wal:<path>/<name>`
- * in a separate WAL directory, or `@extra/<path relative to the data directory>` for an extra file.
- * It has no empty, '.' or '..' segments. Without a name it is the database's directory itself.
+ * A file of a file set: `<database>/<name>` in a database's directory,
+ * `<database>@wal:<path>/<name>` in a separate WAL directory, or `@extra/<path relative to the data
+ * directory>` for an extra file. It has no empty, '.' or '..' segments. Without a name it is the
+ * database's directory itself.
  */
-export type ImagePath = string;
+export type ReplicatedPath = string;
 
 /** A sha256 in hex. */
 export type Digest = string;
@@ -223,7 +224,7 @@ export interface ChunkChange extends Chunk {
 /** Sets the size and the access of an extra file, and changes some of its chunks. */
 export interface PatchOperation {
   readonly type: "patch";
-  readonly file: ImagePath;
+  readonly file: ReplicatedPath;
   readonly permissions: number;
   readonly owner?: Owner | undefined;
   /** Starts with a new file of zeros. */
@@ -253,21 +254,21 @@ export type Operation =
   /** Appends to a WAL or MANIFEST. `offset` is its current size; 0 creates the file. */
   | {
       readonly type: "append";
-      readonly file: ImagePath;
+      readonly file: ReplicatedPath;
       readonly permissions?: number | undefined;
       readonly owner?: Owner | undefined;
       readonly offset: number;
       readonly bytes: Uint8Array;
       /**
-       * The CRC32C of `bytes`, which is not stored. It is set if their memory is reused before an
-       * image applies the operation.
+       * The CRC32C of `bytes`, which is not stored. It is set if their memory is reused before a
+       * file set applies the operation.
        */
       readonly crc32c?: number;
     }
   /** Replaces a small file atomically (CURRENT, OPTIONS, IDENTITY, a small extra file). */
   | {
       readonly type: "write";
-      readonly file: ImagePath;
+      readonly file: ReplicatedPath;
       readonly permissions: number;
       readonly owner?: Owner | undefined;
       readonly bytes: Uint8Array;
@@ -275,7 +276,7 @@ export type Operation =
   /** Adds an immutable file with the content of the object `key`, such as a table or blob file. */
   | {
       readonly type: "table";
-      readonly file: ImagePath;
+      readonly file: ReplicatedPath;
       readonly permissions: number;
       readonly owner?: Owner | undefined;
       readonly size: number;
@@ -285,7 +286,7 @@ export type Operation =
   /** Creates a directory of a database or of the extra files, or changes who may use it. */
   | {
       readonly type: "directory";
-      readonly file: ImagePath;
+      readonly file: ReplicatedPath;
       readonly permissions: number;
       readonly owner?: Owner | undefined;
     }
@@ -294,7 +295,7 @@ export type Operation =
   /** In `upload` entries: no file will use this upload. */
   | { readonly type: "discard"; readonly key: string }
   /** Removes a file or an empty directory. */
-  | { readonly type: "remove"; readonly file: ImagePath }
+  | { readonly type: "remove"; readonly file: ReplicatedPath }
   /**
    * In `handover` and `release` entries. `to` is the member that should take over, or "" for any.
    * For `untilMs` milliseconds after reading it, followers poll more often, and the others leave
@@ -318,8 +319,9 @@ export type Operation =
       readonly reason: string;
     }
   /**
-   * Ends the group of a restore in place, and changes no file. The image now has the files that it
-   * had at the target. Those that the group has removed are the image at the slot `replaced`.
+   * Ends the group of a restore in place, and changes no file. The file set now has the files that
+   * it had at the target. Those that the group has removed are the file set at the slot
+   * `replaced`.
    */
   | ({ readonly type: "undo"; readonly replaced: number } & UndoneTo)
   /**
@@ -355,7 +357,7 @@ export const ENTRY_BODY_BYTES_MAX = 8 * MIB;
 export const WRITE_BYTES_MAX = 4 * MIB;
 /** Larger extra files are stored in chunks. */
 export const SMALL_FILE_BYTES_MAX = 256 * 1024;
-export const IMAGE_PATH_BYTES_MAX = 1024;
+export const REPLICATED_PATH_BYTES_MAX = 1024;
 
 export const CLUSTER_KEY = "cluster.json";
 export const END_HINT_KEY = "end-hint";

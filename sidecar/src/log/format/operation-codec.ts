@@ -14,7 +14,7 @@ import {
   type RestoredBackup,
   type StoredPart,
 } from "./entry.ts";
-import { imagePathFault } from "./image-path.ts";
+import { replicatedPathFault } from "./replicated-path.ts";
 
 /** Tags of the wire format. See docs/reference/formats.md. */
 const TAG = {
@@ -288,10 +288,10 @@ class Reader {
     }
   }
 
-  /** Reads a file's path, and throws unless it is a valid `ImagePath`. */
+  /** Reads a file's path, and throws unless it is a valid `ReplicatedPath`. */
   file(): string {
     const path = this.text();
-    const fault = imagePathFault(path);
+    const fault = replicatedPathFault(path);
     if (fault !== undefined) throw this.fail(`a file name ${fault}`);
     return path;
   }

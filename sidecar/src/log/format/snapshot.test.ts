@@ -3,8 +3,8 @@ import { createHash } from "node:crypto";
 import { describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import { ZstdCompression } from "../../base/system/zstd-compression.ts";
-import { imageFromJson, imageToJson } from "./image-json.ts";
-import { EMPTY_IMAGE, type ImageFile } from "./image-state.ts";
+import { fileSetFromJson, fileSetToJson } from "./file-set-json.ts";
+import { EMPTY_FILE_SET, type ReplicatedFile } from "./file-set.ts";
 import { decodeSnapshot, encodeSnapshot, type Snapshot } from "./snapshot.ts";
 
 const compression = new ZstdCompression();
@@ -16,7 +16,7 @@ const snapshot: Snapshot = {
   wallTimeMs: 1_800_000_000_000,
   position: { slot: 41, chain: digest },
   epoch: 2,
-  files: new Map<string, ImageFile>([
+  files: new Map<string, ReplicatedFile>([
     ["meta/000012.log", { kind: "append", crc32c: 7, size: 100, firstSlot: 30 }],
     [
       "meta/MANIFEST-000004",
@@ -87,7 +87,7 @@ function resealed(head: string, body: Uint8Array): Buffer {
 }
 
 function withJson(change: (raw: Record<string, unknown>) => void): Buffer {
-  const raw: Record<string, unknown> = { cluster: "c1", wallTimeMs: 1, ...imageToJson(snapshot) };
+  const raw: Record<string, unknown> = { cluster: "c1", wallTimeMs: 1, ...fileSetToJson(snapshot) };
   change(raw);
   const body = Buffer.from(JSON.stringify(raw));
   return resealed(
@@ -105,11 +105,11 @@ describe("a snapshot", () => {
     expect(Buffer.from(packed).subarray(0, 200).toString("latin1")).toContain('"encoding":"zstd"');
     expect(packed.length).toBeLessThan(64 * 1024);
     expect(await decode(packed)).toEqual(large());
-    const none = { ...EMPTY_IMAGE, cluster: "c", wallTimeMs: 0 };
+    const none = { ...EMPTY_FILE_SET, cluster: "c", wallTimeMs: 0 };
     expect(await decode(await encodeSnapshot(none, compression))).toEqual(none);
   });
 
-  test("has the same bytes for equal images", async () => {
+  test("has the same bytes for equal file sets", async () => {
     const turned = { ...snapshot, files: new Map([...snapshot.files].toReversed()) };
     expect(await encodeSnapshot(turned, compression)).toEqual(
       await encodeSnapshot(snapshot, compression),
@@ -165,7 +165,7 @@ test.each([
 });
 
 test("a snapshot of many similar files is readable, although it would expand too much", async () => {
-  const files = new Map<string, ImageFile>();
+  const files = new Map<string, ReplicatedFile>();
   for (let number = 0; number < 40_000; number++) {
     files.set(`@extra/${number}`, { kind: "directory", permissions: 0o755 });
   }
@@ -251,7 +251,7 @@ test.each(broken)("rejects a snapshot with %s, even with a valid digest", async 
 
 test("holds a small file of the largest size", async () => {
   const bytes = Buffer.alloc(WRITE_BYTES_MAX, 7);
-  const files = new Map<string, ImageFile>([
+  const files = new Map<string, ReplicatedFile>([
     ["db/OPTIONS-000007", { kind: "small", permissions: 0o644, bytes }],
   ]);
   const decoded = await decode(await encodeSnapshot({ ...snapshot, files }, compression));
@@ -259,15 +259,15 @@ test("holds a small file of the largest size", async () => {
 });
 
 test("accepts names such as __proto__", async () => {
-  const image = {
-    ...EMPTY_IMAGE,
+  const fileSet = {
+    ...EMPTY_FILE_SET,
     sequences: new Map([
       ["__proto__", "1"],
       ["constructor", "2"],
     ]),
   };
-  const text: unknown = JSON.parse(JSON.stringify(imageToJson(image)));
+  const text: unknown = JSON.parse(JSON.stringify(fileSetToJson(fileSet)));
   expect(
-    await imageFromJson(text, (reason) => new MetaMasterError("SnapshotCorrupt", reason)),
-  ).toEqual(image);
+    await fileSetFromJson(text, (reason) => new MetaMasterError("SnapshotCorrupt", reason)),
+  ).toEqual(fileSet);
 });

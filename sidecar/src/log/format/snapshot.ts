@@ -2,8 +2,8 @@ import { sha256Hex } from "../../base/sha256.ts";
 import type { Compression } from "../../base/compression.ts";
 import { MetaMasterError, isKind } from "../../base/errors.ts";
 import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
-import { Check, encodeImage, imageFromJson, parseJson } from "./image-json.ts";
-import type { ImageState } from "./image-state.ts";
+import { Check, encodeFileSet, fileSetFromJson, parseJson } from "./file-set-json.ts";
+import type { FileSet } from "./file-set.ts";
 
 /** The limit of the object and of its JSON: about a million tables. */
 export const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024;
@@ -25,9 +25,9 @@ const TAIL_BYTES = 66;
 const PRINTABLE = /^[\x21-\x7e]{1,253}$/;
 
 /**
- * The state of all files at one slot, as it is stored in the bucket. A backup has the same form.
+ * The file set at one slot, as it is stored in the bucket. A backup has the same form.
  */
-export interface Snapshot extends ImageState {
+export interface Snapshot extends FileSet {
   readonly cluster: string;
   readonly wallTimeMs: number;
   /** The name of a named backup. It reveals an object that was copied to another name. */
@@ -51,7 +51,7 @@ export async function encodeSnapshot(
     timeline: snapshot.continues.timeline,
   };
   const fields = `${JSON.stringify({ cluster, wallTimeMs, name, continues }).slice(0, -1)},`;
-  const json = Buffer.concat([Buffer.from(fields), (await encodeImage(snapshot)).subarray(1)]);
+  const json = Buffer.concat([Buffer.from(fields), (await encodeFileSet(snapshot)).subarray(1)]);
 
   const values = countValues(json);
   const packed = json.length <= PLAIN_BYTES_MAX ? undefined : await compression.compress(json);
@@ -132,7 +132,7 @@ export async function decodeSnapshot(
   const origin =
     raw["continues"] === undefined ? undefined : check.object(raw["continues"], "continues");
   return {
-    ...(await imageFromJson(value, fail)),
+    ...(await fileSetFromJson(value, fail)),
     cluster: check.text(raw["cluster"], "cluster", PRINTABLE),
     wallTimeMs: check.count(raw["wallTimeMs"], "wallTimeMs"),
     ...(raw["name"] !== undefined && { name: check.text(raw["name"], "name", PRINTABLE) }),

@@ -4,8 +4,8 @@ import { bytesSource } from "../../bucket/byte-source.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../../base/testing/test-clock.ts";
 import { logKey, snapshotKey, type Operation, type ReadEntry } from "../format/entry.ts";
-import { Image, objectKeysOf, oldestSlotNeeded } from "../format/image.ts";
-import { EMPTY_IMAGE } from "../format/image-state.ts";
+import { MutableFileSet, objectKeysOf, oldestSlotNeeded } from "../format/mutable-file-set.ts";
+import { EMPTY_FILE_SET } from "../format/file-set.ts";
 import { Collector, collectorDefaults, type CollectorConfig } from "../collector.ts";
 import type { Appended, Draft, LogWriter } from "../log-types.ts";
 import { Snapshots } from "../snapshots.ts";
@@ -30,7 +30,7 @@ function settings(changes: Partial<CollectorConfig> = {}): CollectorConfig {
   return { retention, ...collectorDefaults, intervalMs: 100, sweepIntervalMs: 0, ...changes };
 }
 
-/** A minimal primary: its writer, image, uploads and snapshots. */
+/** A minimal primary: its writer, file set, uploads and snapshots. */
 export class Primary {
   readonly side: TestMember;
   readonly clock: JumpingClock;
@@ -39,7 +39,7 @@ export class Primary {
   readonly pinned = new Set<string>();
   readonly problems: Problems;
   readonly #logger: Logger;
-  image = new Image(EMPTY_IMAGE);
+  fileSet = new MutableFileSet(EMPTY_FILE_SET);
   writer!: LogWriter;
   #uploads = 0;
 
@@ -57,10 +57,10 @@ export class Primary {
     });
   }
 
-  /** Claims the next epoch after `image`, which must be at the end of the log. */
-  async claim(image = EMPTY_IMAGE): Promise<this> {
-    this.image = new Image(image);
-    this.writer = await won(this.side.claim, image.position, image.epoch + 1);
+  /** Claims the next epoch after `fileSet`, which must be at the end of the log. */
+  async claim(fileSet = EMPTY_FILE_SET): Promise<this> {
+    this.fileSet = new MutableFileSet(fileSet);
+    this.writer = await won(this.side.claim, fileSet.position, fileSet.epoch + 1);
     this.#apply(draft("claim"), { position: this.writer.position, size: 1 });
     return this;
   }
@@ -76,8 +76,8 @@ export class Primary {
   }
 
   async snapshot(): Promise<number> {
-    await this.snapshots.put(this.image.state(), never);
-    return this.image.position.slot;
+    await this.snapshots.put(this.fileSet.state(), never);
+    return this.fileSet.position.slot;
   }
 
   async upload(file: string): Promise<Operation> {
@@ -94,7 +94,7 @@ export class Primary {
   }
 
   wal(): Operation {
-    const known = this.image.files.get("db/1.log");
+    const known = this.fileSet.files.get("db/1.log");
     const offset = known?.kind === "append" ? known.size : 0;
     return { type: "append", file: "db/1.log", offset, bytes: Buffer.from("0123456789") };
   }
@@ -108,7 +108,7 @@ export class Primary {
       snapshots: this.snapshots,
       reader: this.side.reader,
       writer: { append: (entry) => this.append(entry) },
-      image: () => this.image.state(),
+      fileSet: () => this.fileSet.state(),
       pinnedKeys: () => [...this.pinned],
     });
   }
@@ -124,7 +124,7 @@ export class Primary {
       position,
       size,
     };
-    this.image.push(entry);
+    this.fileSet.push(entry);
   }
 }
 
@@ -140,16 +140,16 @@ export const keys = (store: MemoryBucket, prefix: string): string[] =>
     .map(([key]) => key)
     .filter((key) => key.startsWith(prefix));
 
-/** Every kept snapshot can be restored, and all claims and the image's objects exist. */
+/** Every kept snapshot can be restored, and all claims and the file set's objects exist. */
 export async function expectWhole(
   store: MemoryBucket,
   primary: Primary,
   newest: number,
 ): Promise<void> {
   const all = new Set(keys(store, ""));
-  const { claims, position, trims } = primary.image.state();
+  const { claims, position, trims } = primary.fileSet.state();
   for (const slot of claims) expect(all).toContain(logKey(slot));
-  for (const key of objectKeysOf(primary.image)) expect(all).toContain(key);
+  for (const key of objectKeysOf(primary.fileSet)) expect(all).toContain(key);
   const trimmed = new Set(trims.flatMap((trim) => trim.keys));
   const kept = (await primary.snapshots.list(never))
     .filter((slot) => !trimmed.has(snapshotKey(slot)))

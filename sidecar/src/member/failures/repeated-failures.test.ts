@@ -31,7 +31,7 @@ function followerWith(change: (follower: ModelFollower) => object): Partial<Repl
 }
 
 function shipperOf(input: Parameters<Replication["makeShipper"]>[0]): ModelShipper {
-  return new ModelShipper(a.disk, input.image.files.size, input, a.clock);
+  return new ModelShipper(a.disk, input.fileSet.files.size, input, a.clock);
 }
 
 /** The steps of a member's way from Syncing to Primary (docs/decisions/0027). */
@@ -39,7 +39,7 @@ const steps: Readonly<Record<string, (fail: Fail) => Partial<Replication>>> = {
   "comparing the disk": (fail) => ({
     reconcile: async () => {
       fail();
-      return { state: "Following", image: a.disk.image, how: "Followed" };
+      return { state: "Following", fileSet: a.disk.fileSet, how: "Followed" };
     },
   }),
   following: (fail) =>

@@ -3,7 +3,7 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { Problems } from "../../base/problems.ts";
 import { SystemClock } from "../../base/system/system-clock.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { afterPollError } from "./next-role.ts";
 
 test.each([
@@ -14,7 +14,7 @@ test.each([
   const error = new MetaMasterError("DiskFull", "No space is left.", { details: { needsRestore } });
   const next = afterPollError(
     { ...deps, problems: new Problems(deps) },
-    EMPTY_IMAGE.position,
+    EMPTY_FILE_SET.position,
     error,
   );
   expect(next?.to).toBe(role);

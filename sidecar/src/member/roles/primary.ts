@@ -255,10 +255,10 @@ async function stepDown(
  * as damage, so that the disk is repaired.
  */
 async function reportChangesOfWrongMaster(context: MemberContext, term: Term): Promise<void> {
-  const { inherited, image } = term.shipper;
+  const { inherited, fileSet } = term.shipper;
   if (inherited.violation === undefined) return;
   try {
-    await context.replication.checkBeforeRestart(image, term.isShipped, context.forceStop);
+    await context.replication.checkBeforeRestart(fileSet, term.isShipped, context.forceStop);
   } catch (error) {
     // The check has reported the damage.
     if (!hasCode(error, "LocalDamaged")) throw error;

@@ -68,7 +68,7 @@ export async function runPromoting(
     if (tracker.epoch !== epochBefore || claimed.isAfterLoss) {
       const err = await quarantineLostTail(
         context,
-        [...tracker.image.claims, claim.slot],
+        [...tracker.fileSet.claims, claim.slot],
         term.signal,
       );
       if (err !== undefined) deps.logger.error({ err }, err.message);

@@ -1,4 +1,4 @@
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import type { MemberContext } from "../member-context.ts";
 import { Standby } from "../standby/standby-state.ts";
@@ -40,7 +40,7 @@ export async function runSyncing(
       const { tracker, how } = await reconcileDisk(context);
       // These problems were kept until now, because they explain why the member was no standby.
       deps.problems.clear("Sync", "Follow", "Master");
-      const { slot } = tracker.image.position;
+      const { slot } = tracker.fileSet.position;
       const where = slot < 0 ? "before the first entry" : `at slot ${slot}`;
       const hasRebooted = memory.hasSynced !== true && memory.replication.hasRebooted;
       memory.hasSynced = true;
@@ -81,7 +81,7 @@ async function reconcileDisk(
   switch (reconciled.state) {
     case "Empty":
       return {
-        tracker: new FollowingTracker("Empty", await replication.makeFollower(EMPTY_IMAGE)),
+        tracker: new FollowingTracker("Empty", await replication.makeFollower(EMPTY_FILE_SET)),
         how: "empty",
       };
     case "Following":
@@ -96,15 +96,15 @@ async function reconcileDisk(
       logger.info(
         {
           how: reconciled.how,
-          slot: reconciled.image.position.slot,
-          epoch: reconciled.image.epoch,
+          slot: reconciled.fileSet.position.slot,
+          epoch: reconciled.fileSet.epoch,
         },
-        `The disk equals the log at slot ${reconciled.image.position.slot}`,
+        `The disk equals the log at slot ${reconciled.fileSet.position.slot}`,
       );
       return {
         tracker: new FollowingTracker(
           "Following",
-          await replication.makeFollower(reconciled.image),
+          await replication.makeFollower(reconciled.fileSet),
         ),
         how: reconciled.how === "Followed" ? "in line with the log" : reconciled.how.toLowerCase(),
       };
@@ -113,11 +113,11 @@ async function reconcileDisk(
       break;
   }
 
-  const { state, image } = reconciled;
+  const { state, fileSet } = reconciled;
   const mayBeClone = state === "Ahead" && reconciled.mayBeClone;
   const { reader, prepareAhead } = replication;
   return {
-    tracker: new AheadTracker(state, image, reader, prepareAhead, mayBeClone),
+    tracker: new AheadTracker(state, fileSet, reader, prepareAhead, mayBeClone),
     how: state.toLowerCase(),
   };
 }

@@ -19,7 +19,7 @@ export interface CandidateFacts {
   /** This member may initialize the cluster without data (`Beginning.mayBeEmpty`). */
   readonly mayBeginEmpty: boolean;
   /** The number of replicated files that this member would start from. */
-  readonly imageFiles: number;
+  readonly replicatedFiles: number;
   /** This process has given up leadership. */
   readonly steppedDown: boolean;
   /** An undo waits for this member to become primary. */
@@ -73,11 +73,11 @@ export function whyNotCandidate(facts: CandidateFacts): Error | undefined {
  * no master for its work.
  */
 function whyNoMaster(facts: CandidateFacts): Error | undefined {
-  const { reconciled, mayBeginEmpty, imageFiles } = facts;
+  const { reconciled, mayBeginEmpty, replicatedFiles } = facts;
   // Shipping its own last writes needs no master, and they would go to quarantine if another member
   // claimed. An undo needs none either.
-  if (isOwnEpoch(facts) || (facts.hasUndo && imageFiles > 0)) return undefined;
-  const hasData = reconciled === "Adoptable" || reconciled === "Ahead" || imageFiles > 0;
+  if (isOwnEpoch(facts) || (facts.hasUndo && replicatedFiles > 0)) return undefined;
+  const hasData = reconciled === "Adoptable" || reconciled === "Ahead" || replicatedFiles > 0;
   if (hasData || mayBeginEmpty) return facts.masterError;
   return new MetaMasterError(
     "AdoptionPending",

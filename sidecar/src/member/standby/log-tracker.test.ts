@@ -1,6 +1,6 @@
 import { expect, test } from "@jest/globals";
 import type { Operation } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { World } from "../../replica/testing/replica-world.ts";
 import { AheadTracker } from "./log-tracker.ts";
 
@@ -8,8 +8,8 @@ test("a trim inside an unfinished group, which the claim voids, still takes effe
   const world = await World.open();
   try {
     const member = world.member("a");
-    const writer = await member.claim(EMPTY_IMAGE.position, 1);
-    const image = { ...EMPTY_IMAGE, position: writer.position, epoch: 1, claims: [0] };
+    const writer = await member.claim(EMPTY_FILE_SET.position, 1);
+    const fileSet = { ...EMPTY_FILE_SET, position: writer.position, epoch: 1, claims: [0] };
     const signal = new AbortController().signal;
     const directory: Operation = { type: "directory", file: "@extra/d", permissions: 0o755 };
     await writer.append(
@@ -25,7 +25,12 @@ test("a trim inside an unfinished group, which the claim voids, still takes effe
       executedThrough: -1,
     };
     await writer.append({ kind: "trim", operations: [trim], sequences: [], more: false }, signal);
-    const tracker = new AheadTracker("Ahead", image, world.reader(), async (prepared) => prepared);
+    const tracker = new AheadTracker(
+      "Ahead",
+      fileSet,
+      world.reader(),
+      async (prepared) => prepared,
+    );
     expect(await tracker.poll(signal)).toHaveLength(2);
     expect(tracker).toMatchObject({ stale: false, end: writer.position });
     const prepared = await tracker.prepareForOpen(

@@ -1,6 +1,6 @@
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
-import { Image, isAboutObjects } from "../../log/format/image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import { MutableFileSet, isAboutObjects } from "../../log/format/mutable-file-set.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { LogReader } from "../../log/log-types.ts";
 import type { Downloads, Follower } from "../../replica/follow/follower.ts";
 import type { Reconciled } from "../../replica/reconcile/reconciled.ts";
@@ -16,8 +16,8 @@ export interface LogTracker {
   /** The last entry that was read. A claim would follow it. */
   readonly end: Position;
   readonly epoch: number;
-  /** The state of all replicated files according to the log. */
-  readonly image: ImageState;
+  /** The file set according to the log. */
+  readonly fileSet: FileSet;
   /** The log has new entries that this disk can't apply, so disk and log must be compared again. */
   readonly stale: boolean;
   /**
@@ -37,7 +37,7 @@ export interface LogTracker {
    * Prepares the disk after this member's claim, and returns the state of the files that the master
    * will open.
    */
-  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState>;
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<FileSet>;
 }
 
 /** Tracks the log by applying every entry to the disk, through a `Follower`. */
@@ -57,12 +57,12 @@ export class FollowingTracker implements LogTracker {
 
   /** Returns the epoch that the applied entries have reached. */
   get epoch(): number {
-    return this.#follower.image.epoch;
+    return this.#follower.fileSet.epoch;
   }
 
-  /** Returns the state of all replicated files after the applied entries. */
-  get image(): ImageState {
-    return this.#follower.image;
+  /** Returns the file set after the applied entries. */
+  get fileSet(): FileSet {
+    return this.#follower.fileSet;
   }
 
   /** Returns false, because a disk that follows the log can apply every new entry. */
@@ -102,7 +102,7 @@ export class FollowingTracker implements LogTracker {
    * Prepares the disk after this member's claim, and returns the state of the files that the master
    * will open.
    */
-  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<FileSet> {
     return this.#follower.prepareForOpen(claim, epoch, signal);
   }
 }
@@ -111,7 +111,7 @@ export class FollowingTracker implements LogTracker {
  * Returns whether the entry changes the replicated state: it is a claim, or it completes a group of
  * entries with data.
  */
-function changesImage({ header }: ReadEntry): boolean {
+function changesFileSet({ header }: ReadEntry): boolean {
   return (
     header.kind === "claim" ||
     ((header.kind === "wal" || header.kind === "checkpoint") && !header.more)
@@ -120,11 +120,11 @@ function changesImage({ header }: ReadEntry): boolean {
 
 /** Prepares a disk that is ahead of the log for the epoch that this member has claimed. */
 export type PrepareAhead = (
-  image: ImageState,
+  fileSet: FileSet,
   claim: Position,
   epoch: number,
   signal: AbortSignal,
-) => Promise<ImageState>;
+) => Promise<FileSet>;
 
 /**
  * Tracks the log without applying it, because the disk holds writes that the log lacks (`Ahead` or
@@ -135,10 +135,10 @@ export class AheadTracker implements LogTracker {
   readonly mayBeClone: boolean;
   readonly generation = undefined;
   readonly #reader: LogReader;
-  readonly #image: ImageState;
+  readonly #fileSet: FileSet;
   readonly #prepareForOpen: PrepareAhead;
   /**
-   * The entries after `#image` that are about objects in the bucket. Those inside an unfinished
+   * The entries after `#fileSet` that are about objects in the bucket. Those inside an unfinished
    * group take effect with the claim.
    */
   readonly #aboutObjects: ReadEntry[] = [];
@@ -149,7 +149,7 @@ export class AheadTracker implements LogTracker {
 
   constructor(
     reconciled: "Ahead" | "Adoptable",
-    image: ImageState,
+    fileSet: FileSet,
     reader: LogReader,
     prepareForOpen: PrepareAhead,
     mayBeClone = false,
@@ -157,9 +157,9 @@ export class AheadTracker implements LogTracker {
     this.mayBeClone = mayBeClone;
     this.reconciled = reconciled;
     this.#reader = reader;
-    this.#image = image;
+    this.#fileSet = fileSet;
     this.#prepareForOpen = prepareForOpen;
-    this.#end = image.position;
+    this.#end = fileSet.position;
   }
 
   /** Returns the position of the last entry that was read. */
@@ -169,12 +169,12 @@ export class AheadTracker implements LogTracker {
 
   /** Returns the log's epoch at the time when the disk was compared with it. */
   get epoch(): number {
-    return this.#image.epoch;
+    return this.#fileSet.epoch;
   }
 
-  /** Returns the log's state of all files at the time when the disk was compared with it. */
-  get image(): ImageState {
-    return this.#image;
+  /** Returns the log's file set at the time when the disk was compared with it. */
+  get fileSet(): FileSet {
+    return this.#fileSet;
   }
 
   /**
@@ -191,7 +191,7 @@ export class AheadTracker implements LogTracker {
    */
   async poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     const entries = this.#entries;
-    // After the image there may be an unfinished group of our own epoch, which our claim voids, and
+    // After the file set there may be an unfinished group of our own epoch, which our claim voids, and
     // entries without data. Any other entry means that another member has written.
     for (;;) {
       const entry = await this.#reader.next(this.#end, signal);
@@ -199,7 +199,7 @@ export class AheadTracker implements LogTracker {
       entries.push(entry);
       this.#end = entry.position;
       if (isAboutObjects(entry.header.kind)) this.#aboutObjects.push(entry);
-      if (changesImage(entry) || entry.header.epoch !== this.#image.epoch) {
+      if (changesFileSet(entry) || entry.header.epoch !== this.#fileSet.epoch) {
         this.#stale = true;
         return entries.splice(0);
       }
@@ -216,9 +216,9 @@ export class AheadTracker implements LogTracker {
    * new epoch begins. That state includes the entries about bucket objects that were read in the
    * meantime.
    */
-  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
-    const image = new Image(this.#image);
-    for (const entry of this.#aboutObjects) image.push(entry);
-    return this.#prepareForOpen(image.state(), claim, epoch, signal);
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<FileSet> {
+    const fileSet = new MutableFileSet(this.#fileSet);
+    for (const entry of this.#aboutObjects) fileSet.push(entry);
+    return this.#prepareForOpen(fileSet.state(), claim, epoch, signal);
   }
 }

@@ -131,9 +131,9 @@ export class RoleAwareRunner {
    * nothing that it may read, and loads as primary.
    */
   get #runsOnStandby(): boolean {
-    const { image, reconciled } = this.#tracker;
+    const { fileSet, reconciled } = this.#tracker;
     const isAhead = reconciled === "Ahead" || reconciled === "Adoptable";
-    return this.#config.gate === "RoleAware" && image.files.size > 0 && !isAhead;
+    return this.#config.gate === "RoleAware" && fileSet.files.size > 0 && !isAhead;
   }
 
   /** Returns whether a master that this process started has exited. */

@@ -277,7 +277,7 @@ export class StandbyDuties {
    */
   async #checkClaims(): Promise<boolean> {
     const { deps, config, stop } = this.#context;
-    const { claims } = this.#tracker.image;
+    const { claims } = this.#tracker.fileSet;
     if (claims.length === this.#checkedClaims) return true;
     if (deps.clock.monotonicMs() < this.#checkAgainMs) return false;
 
@@ -400,7 +400,7 @@ export class StandbyDuties {
 
     const { member, nonce } = config;
     const isHot = config.gate === "RoleAware";
-    const claim = this.#tracker.image.claims[last.epoch - 1];
+    const claim = this.#tracker.fileSet.claims[last.epoch - 1];
     if (claim === undefined) return;
     this.#dialer ??= new PrimaryDialer(config.successor, {
       ...deps,

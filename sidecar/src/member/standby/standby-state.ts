@@ -107,12 +107,12 @@ export class Standby {
   /** Collects the current facts that decide whether this standby could take over. */
   get facts(): CandidateFacts {
     const { config, deps, replication, terms, undos, memory, disk } = this.#deps;
-    const { reconciled, image, stale, advancedMs = -Infinity } = this.tracker;
+    const { reconciled, fileSet, stale, advancedMs = -Infinity } = this.tracker;
     const nowMs = deps.clock.monotonicMs();
     return {
       reconciled,
       mayBeginEmpty: replication.beginning.mayBeEmpty,
-      imageFiles: image.files.size,
+      replicatedFiles: fileSet.files.size,
       steppedDown: memory.steppedDown,
       hasUndo: undos.waiting !== undefined,
       masterError: memory.wrongDatabase ?? deps.master.ineligibleReason,
@@ -166,7 +166,7 @@ export class Standby {
 
     const { slot } = tracker.end;
     last ??= await this.#readIntact(slot);
-    const claim = last ? undefined : await this.#readIntact(tracker.image.claims.at(-1) ?? -1);
+    const claim = last ? undefined : await this.#readIntact(tracker.fileSet.claims.at(-1) ?? -1);
     // Standbys can connect only to a primary whose claim has a peer address.
     this.#hasNoTails = claim !== undefined && claim.header.settings?.peer === undefined;
     if (last !== undefined) {
@@ -174,7 +174,7 @@ export class Standby {
       compareSettings(config, deps.logger, last);
     }
 
-    this.#excludeError = await replication.findExcludeError(tracker.image);
+    this.#excludeError = await replication.findExcludeError(tracker.fileSet);
     const atMs = deps.clock.monotonicMs();
     const ownEpoch = isOwnEpoch(this.facts);
     deps.election.startStandby({
@@ -238,14 +238,14 @@ export class Standby {
       this.#recordEntry(entry);
       if (entry.header.kind === "claim") compareSettings(config, deps.logger, entry);
     }
-    this.#excludeError = await replication.findExcludeError(this.tracker.image);
+    this.#excludeError = await replication.findExcludeError(this.tracker.fileSet);
     await this.answers.answer(entries);
 
     if (entries.length === 0) {
       identity.arm(this.tracker.end.slot);
       election.recordEmptyPoll(sentMs);
       await this.#endRefusedReservation();
-      await this.outage.checkPuts(this.tracker.image.claims.at(-1) ?? 0, this.canTakeOver);
+      await this.outage.checkPuts(this.tracker.fileSet.claims.at(-1) ?? 0, this.canTakeOver);
     }
     this.polledMs = sentMs;
     return entries.length > 0;

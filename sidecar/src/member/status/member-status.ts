@@ -81,7 +81,7 @@ export function statusOf(shown: StatusSources): MemberStatus {
   const { term, halt, standby } = memory;
   const following = board.state.role === "Standby" ? standby : undefined;
   const whyNot = following && whyNotCandidate(following.facts);
-  const { reconciled, image } = standby?.tracker ?? {};
+  const { reconciled, fileSet } = standby?.tracker ?? {};
   const sinceMs = masterStartingSinceMs(shown, following);
 
   return {
@@ -89,12 +89,12 @@ export function statusOf(shown: StatusSources): MemberStatus {
     role: board.state,
     history: board.history,
     primary: terms.lastPrimary,
-    position: term?.writer.position ?? image?.position,
+    position: term?.writer.position ?? fileSet?.position,
     ship: term?.shipStatus,
     halt: halt && { ...halt, ...haltReasons[halt.reason], advice: haltAdvice(halt) },
     failovers: status.failovers,
     // An undo ends its term, so the state of the log from before this term has the latest undo.
-    lastUndo: image?.lastUndo,
+    lastUndo: fileSet?.lastUndo,
     undoDownload: shown.undos.download,
     restarts: status.restarts,
     fencedTotal: status.fencedTotal,

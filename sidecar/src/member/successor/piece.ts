@@ -10,8 +10,8 @@ import {
   type SequenceRange,
 } from "../../log/format/entry.ts";
 import { parseSequences } from "../../log/format/entry-header.ts";
-import { parseJson } from "../../log/format/image-json.ts";
-import { objectsIn } from "../../log/format/image.ts";
+import { parseJson } from "../../log/format/file-set-json.ts";
+import { objectsIn } from "../../log/format/mutable-file-set.ts";
 import { decodeOperations, encodeOperations } from "../../log/format/operation-codec.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { PIECE_OVERHEAD_BYTES } from "./tail.ts";

@@ -176,6 +176,6 @@ export class ColdPrimary {
   get #mayHaveHotStandbys(): boolean {
     const { probation, shipper } = this.#term;
     const isRoleAware = this.#context.config.gate === "RoleAware";
-    return isRoleAware && shipper.image.files.size > 0 && probation === undefined;
+    return isRoleAware && shipper.fileSet.files.size > 0 && probation === undefined;
   }
 }

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { World, type Machine } from "../testing/member-world.ts";
 
 // The simulator's scenario `Outage` has the table. These cases need more than one fault.
@@ -360,7 +360,9 @@ function failShipping({ shipper }: Machine, forMs: number, hasUploaded = true): 
   if (shipper === undefined) throw new Error("The member is not primary.");
   shipper.localFailure = { error: new MetaMasterError("FileDenied", "Access is denied."), forMs };
   const current = { kind: "small", bytes: new Uint8Array(), permissions: 0o644 } as const;
-  if (hasUploaded) shipper.image = { ...EMPTY_IMAGE, files: new Map([["db/CURRENT", current]]) };
+  if (hasUploaded) {
+    shipper.fileSet = { ...EMPTY_FILE_SET, files: new Map([["db/CURRENT", current]]) };
+  }
 }
 
 test.each([

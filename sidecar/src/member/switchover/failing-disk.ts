@@ -7,7 +7,7 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { pause, Scope } from "../../base/concurrency/scope.ts";
 import { codeOf, hasCode, messageOf } from "../../base/errors.ts";
-import { databaseNames } from "../../log/format/image-state.ts";
+import { databaseNames } from "../../log/format/file-set.ts";
 import { writeLagBytes } from "../../replica/ship/ship-types.ts";
 import type { DiskCheck, DiskFault } from "../failures/disk-check.ts";
 import type { KnownTerms } from "../known-terms.ts";
@@ -68,7 +68,7 @@ function shippingFailure({ terms }: FailingDiskDeps, term: Term): DiskFault | un
   if (failure === undefined) return undefined;
 
   const hasOnlyCopy =
-    term.facts.bucketProblem !== undefined || databaseNames(shipper.image).length === 0;
+    term.facts.bucketProblem !== undefined || databaseNames(shipper.fileSet).length === 0;
   if (hasOnlyCopy) return undefined;
 
   // A master that asks for no barrier keeps acknowledging writes, which only this disk has. Giving

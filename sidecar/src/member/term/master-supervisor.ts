@@ -182,7 +182,7 @@ export class MasterSupervisor {
       if (!(await pause(clock, pauseMs, signal))) return;
 
       try {
-        await replication.checkBeforeRestart(term.shipper.image, term.isShipped, signal);
+        await replication.checkBeforeRestart(term.shipper.fileSet, term.isShipped, signal);
         if (deps.damage.error !== undefined) throw deps.damage.error;
       } catch (error) {
         if (signal.aborted) return;

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { BEGINNINGS } from "../../replica/testing/beginnings.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import type { Replication } from "../member-deps.ts";
 import { World, type Machine } from "../testing/member-world.ts";
 import { ModelShipper } from "../testing/model-replica.ts";
@@ -31,7 +31,7 @@ async function restartAhead(
   a.crash();
   world.log.cutOff.delete("a");
   const makeShipper: Replication["makeShipper"] = async (input) => {
-    const shipper = new ModelShipper(a.disk, input.image.files.size, input, a.clock);
+    const shipper = new ModelShipper(a.disk, input.fileSet.files.size, input, a.clock);
     return { shipper: Object.assign(shipper, { checkpoint: checkpointOf(shipper) }), tasks: [] };
   };
   a.start({ failover: { restartGraceMs: 4000, openTimeoutMs: 6000 } }, { makeShipper });
@@ -63,7 +63,7 @@ test.each([
       {
         beginning: BEGINNINGS.Adopt,
         makeShipper,
-        reconcile: async () => ({ state: "Adoptable", image: EMPTY_IMAGE }),
+        reconcile: async () => ({ state: "Adoptable", fileSet: EMPTY_FILE_SET }),
       },
     );
     a.master.openMs = openMs;
@@ -97,7 +97,7 @@ test("after a restart the master doesn't wait for the first upload of an adoptio
     {
       beginning: BEGINNINGS.Adopt,
       makeShipper,
-      reconcile: async () => ({ state: "Ahead", image: EMPTY_IMAGE }),
+      reconcile: async () => ({ state: "Ahead", fileSet: EMPTY_FILE_SET }),
     },
   );
   await world.until(() => a.role === "Primary", 10_000);

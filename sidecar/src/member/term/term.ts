@@ -285,13 +285,13 @@ export class Term implements Primary, Holds {
    */
   async #open(tracker: LogTracker): Promise<void> {
     const { deps } = this.#context;
-    const image = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
+    const fileSet = await this.track(tracker.prepareForOpen(this.claim, this.epoch, this.signal));
     this.#checkShipping();
 
     const ahead = tracker.reconciled === "Ahead";
     const hasMoreThanLog = ahead || tracker.reconciled === "Adoptable";
     const { writer, signal } = this;
-    const input = { writer, image, ahead: hasMoreThanLog, signal, problems: this.#problems };
+    const input = { writer, fileSet, ahead: hasMoreThanLog, signal, problems: this.#problems };
     const { shipper, tasks } = await this.#context.replication.makeShipper({
       ...input,
       untilDownloaded: this.downloads.until,
@@ -304,7 +304,7 @@ export class Term implements Primary, Holds {
 
     // Don't wait in an adoption. Its first upload can take hours, and with `Async` the master
     // serves in the meantime. Barriers wait for that upload.
-    if (ahead && !(this.#context.replication.beginning.mayAdopt && image.files.size === 0)) {
+    if (ahead && !(this.#context.replication.beginning.mayAdopt && fileSet.files.size === 0)) {
       deps.logger.info(
         { epoch: this.epoch },
         "Shipping writes that the log lacks before the master starts",
@@ -381,7 +381,7 @@ export class Term implements Primary, Holds {
 
   /**
    * Waits until the primary's background tasks have ended, which they do when shipping ends. After
-   * that, `shipper.image` reflects every trim of the log in this epoch.
+   * that, `shipper.fileSet` reflects every trim of the log in this epoch.
    */
   async untilTasksEnded(): Promise<void> {
     await Promise.all(this.#runningTasks);

@@ -151,9 +151,9 @@ export class Machine {
       readLastEntry: (signal) => readLastEntry(reader, { list: async () => [] }, signal),
       checkNotDeleted: async () => undefined,
       makeFollower: () => (this.follower = new ModelFollower(this.disk, reader)),
-      prepareAhead: async (image, position, epoch) => {
+      prepareAhead: async (fileSet, position, epoch) => {
         this.disk.ownEpoch = epoch;
-        return { ...image, position, epoch };
+        return { ...fileSet, position, epoch };
       },
       discardUndo: async () => undefined,
       prepareUndo: () => Promise.reject(new Error("This model has no undo.")),
@@ -162,7 +162,7 @@ export class Machine {
       suspectDamage: (reason) => void this.disk.suspicions.push(reason),
       damage: new KnownDamage(logger),
       makeShipper: (input) => {
-        this.shipper = new ModelShipper(this.disk, input.image.files.size, input, this.clock);
+        this.shipper = new ModelShipper(this.disk, input.fileSet.files.size, input, this.clock);
         return { shipper: this.shipper, tasks: this.tasks };
       },
       ...override,

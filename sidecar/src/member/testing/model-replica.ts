@@ -4,7 +4,7 @@ import type { Clock } from "../../base/clock.ts";
 import type { Problems } from "../../base/problems.ts";
 import type { ShipperInput } from "../member-deps.ts";
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../log/format/file-set.ts";
 import type { Appended, Draft, LogReader, LogWriter } from "../../log/log-types.ts";
 import type {
   InfoLogResult,
@@ -33,18 +33,18 @@ export class ModelDisk {
   withLog = ["db", "other"];
   /** The failures of the master after which the files should be verified. */
   readonly suspicions: string[] = [];
-  position: Position = EMPTY_IMAGE.position;
+  position: Position = EMPTY_FILE_SET.position;
   epoch = 0;
   claims: readonly number[] = [];
   /** The last claim of this directory. */
   ownEpoch: number | undefined;
 
-  get image(): ImageState {
+  get fileSet(): FileSet {
     const files = new Map(
       this.rows.map((row) => [`db/${row}`, { kind: "directory", permissions: 0 } as const]),
     );
     return {
-      ...EMPTY_IMAGE,
+      ...EMPTY_FILE_SET,
       position: this.position,
       epoch: this.epoch,
       claims: this.claims,
@@ -77,8 +77,8 @@ export class ModelFollower implements Follower {
     this.#reader = reader;
   }
 
-  get image(): ImageState {
-    return this.#disk.image;
+  get fileSet(): FileSet {
+    return this.#disk.fileSet;
   }
 
   get downloads(): Downloads {
@@ -107,11 +107,11 @@ export class ModelFollower implements Follower {
     this.saves += 1;
   }
 
-  async prepareForOpen(claim: Position, epoch: number): Promise<ImageState> {
+  async prepareForOpen(claim: Position, epoch: number): Promise<FileSet> {
     this.#disk.position = claim;
     this.#disk.epoch = epoch;
     this.#disk.ownEpoch = epoch;
-    return this.#disk.image;
+    return this.#disk.fileSet;
   }
 }
 
@@ -122,7 +122,7 @@ export async function modelReconcile(
   signal: AbortSignal,
 ): Promise<Reconciled> {
   const entries: ReadEntry[] = [];
-  let position: Position = EMPTY_IMAGE.position;
+  let position: Position = EMPTY_FILE_SET.position;
   for (
     let entry = await reader.next(position, signal);
     entry !== undefined;
@@ -133,22 +133,24 @@ export async function modelReconcile(
   }
   const last = entries.at(-1);
   if (last === undefined) {
-    return disk.rows.length === 0 ? { state: "Empty" } : { state: "Adoptable", image: EMPTY_IMAGE };
+    return disk.rows.length === 0
+      ? { state: "Empty" }
+      : { state: "Adoptable", fileSet: EMPTY_FILE_SET };
   }
   const rows = rowsOf(entries);
   if (disk.ownEpoch === last.header.epoch) {
-    const image = Object.assign(new ModelDisk(), {
+    const fileSet = Object.assign(new ModelDisk(), {
       rows,
       position,
       epoch: last.header.epoch,
-    }).image;
-    return { state: "Ahead", image };
+    }).fileSet;
+    return { state: "Ahead", fileSet };
   }
   disk.rows = rows;
   disk.claims = claimsOf(entries);
   disk.position = position;
   disk.epoch = last.header.epoch;
-  return { state: "Following", image: disk.image, how: "Rewound" };
+  return { state: "Following", fileSet: disk.fileSet, how: "Rewound" };
 }
 
 export class ModelShipper implements Shipper {
@@ -162,7 +164,7 @@ export class ModelShipper implements Shipper {
   uploadedBytes = 0;
   masterStarts = 0;
   readonly checkpoints: CheckpointReason[] = [];
-  image = EMPTY_IMAGE;
+  fileSet = EMPTY_FILE_SET;
   localFailure: Shipper["localFailure"];
   hasEnded = false;
   isCompacting = false;

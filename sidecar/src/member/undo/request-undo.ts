@@ -1,6 +1,6 @@
 import { CANCELLED, pause, Scope, untilAborted } from "../../base/concurrency/scope.ts";
 import { MetaMasterError } from "../../base/errors.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { undoRefusal, undoRefused } from "../../replica/undo/undo-refusal.ts";
 import type { UndoRequest } from "../../replica/undo/undo-watch.ts";
 import type { MemberContext } from "../member-context.ts";
@@ -29,7 +29,7 @@ export async function requestUndo(
 
   checkAllowed(facts);
   // This call is only a check. It throws if this member may not begin the download.
-  if (!undos.hasDownloaded(request)) imageToDownloadFor(facts, request);
+  if (!undos.hasDownloaded(request)) fileSetToDownloadFor(facts, request);
   const { replication } = memory;
   if (replication === undefined) throw notLeadingError(facts);
   if (undos.isRunning || switchovers.pending !== undefined) {
@@ -41,7 +41,7 @@ export async function requestUndo(
 
   const steps: UndoSteps = {
     download: (onProgress, inner) => {
-      const current = imageToDownloadFor(facts, request);
+      const current = fileSetToDownloadFor(facts, request);
       return replication.prepareUndo(request, { current, onProgress }, inner);
     },
     discard: replication.discardUndo,
@@ -51,7 +51,7 @@ export async function requestUndo(
     check: (prepared) => {
       // The setting may have changed during a download of hours.
       checkAllowed(facts);
-      prepared.check(imageToUndo(facts, request));
+      prepared.check(fileSetToUndo(facts, request));
     },
     // Wake a standby, so that it claims at once.
     onWaiting: () => facts.deps.election.changed.notify(),
@@ -79,41 +79,41 @@ function undoOpportunity({
   board,
   terms,
   memory,
-}: UndoFacts): { readonly epoch: number; readonly image: () => ImageState } | undefined {
+}: UndoFacts): { readonly epoch: number; readonly fileSet: () => FileSet } | undefined {
   const { role } = board.state;
   const { term } = memory;
   const tracker = memory.standby?.tracker;
   if (term?.shipStatus !== undefined && !term.signal.aborted) {
-    return { epoch: term.epoch, image: () => term.shipper.image };
+    return { epoch: term.epoch, fileSet: () => term.shipper.fileSet };
   }
 
   const mayClaim = role === "Standby" && terms.failed.isBetweenTerms;
   if (tracker === undefined || (!mayClaim && role !== "Promoting")) return undefined;
-  return { epoch: term?.epoch ?? tracker.epoch + 1, image: () => tracker.image };
+  return { epoch: term?.epoch ?? tracker.epoch + 1, fileSet: () => tracker.fileSet };
 }
 
 /**
  * Returns the current state of the files, which the undo would replace. Throws `NotPrimary` if this
  * member can't run an undo now, and `UndoRefused` if the request is for another epoch.
  */
-function imageToUndo(facts: UndoFacts, request: UndoRequest): ImageState {
+function fileSetToUndo(facts: UndoFacts, request: UndoRequest): FileSet {
   const chance = undoOpportunity(facts);
   if (chance === undefined) throw notLeadingError(facts);
   checkEpoch(request, chance.epoch);
-  return chance.image();
+  return chance.fileSet();
 }
 
 /**
  * Returns the current state of the files, which determines what the undo must download. It throws
- * like `imageToUndo` if this member can't run the undo, with one exception: a standby may already
+ * like `fileSetToUndo` if this member can't run the undo, with one exception: a standby may already
  * download while another member retries a failing master.
  */
-function imageToDownloadFor(facts: UndoFacts, request: UndoRequest): ImageState {
+function fileSetToDownloadFor(facts: UndoFacts, request: UndoRequest): FileSet {
   const { board, terms, memory } = facts;
   const { failed, lastPrimary } = terms;
   const tracker = board.state.role === "Standby" ? memory.standby?.tracker : undefined;
   const isRetrying = lastPrimary?.epoch === request.epoch && failed.includes(lastPrimary.member);
-  return tracker !== undefined && isRetrying ? tracker.image : imageToUndo(facts, request);
+  return tracker !== undefined && isRetrying ? tracker.fileSet : fileSetToUndo(facts, request);
 }
 
 /**

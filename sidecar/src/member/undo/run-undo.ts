@@ -77,7 +77,7 @@ function check(term: Term, { request, prepared }: PendingUndo): void {
   // If the bucket lacks objects, only this disk may have the data to revert the undo.
   const { bucketProblem } = term.facts;
   if (bucketProblem !== undefined) throw bucketProblem;
-  prepared.check(term.shipper.image);
+  prepared.check(term.shipper.fileSet);
 }
 
 /**
@@ -121,10 +121,10 @@ async function commit(
     // undo.
     await withShipTimeout(context, term, () => term.untilTasksEnded());
     check(term, pending);
-    const { image } = term.shipper;
-    await term.track(prepared.commit(image, append, term.signal));
+    const { fileSet } = term.shipper;
+    await term.track(prepared.commit(fileSet, append, term.signal));
 
-    const replaced = image.position.slot;
+    const replaced = fileSet.position.slot;
     deps.logger.warn(
       { ...request, replaced },
       `Restored the cluster in place to ${targetText(prepared.to)}. To revert this, restore to slot ${replaced}`,

@@ -15,7 +15,7 @@ import {
   NO_BLOCKS,
 } from "../../log/format/chunks.ts";
 import type { Chunk } from "../../log/format/entry.ts";
-import type { ChunkedFile } from "../../log/format/image-state.ts";
+import type { ChunkedFile } from "../../log/format/file-set.ts";
 import type { AppendFiles } from "./append-files.ts";
 import type { TableFetcher } from "./table-fetch.ts";
 

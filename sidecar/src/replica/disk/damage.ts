@@ -1,8 +1,7 @@
 /**
- * Finds damaged files by comparing the disk with an image, the state of all files at one slot of
- * the log.
+ * Finds damaged files by comparing the disk with a file set.
  *
- * A standby's disk must match the image. A primary's disk may be ahead of it, because its master
+ * A standby's disk must match the file set. A primary's disk may be ahead of it, because its master
  * has appended to files and deleted obsolete ones. There, each database's own MANIFEST decides
  * whether a missing file is obsolete or lost.
  */
@@ -22,21 +21,21 @@ import type { LocalDatabase } from "./database/local-database.ts";
 import { listDataDirectory } from "./local-files.ts";
 import { findLostWrites } from "./lost-writes.ts";
 import type { Damage } from "./known-damage.ts";
-import type { ImageState, ImageFile } from "../../log/format/image-state.ts";
+import type { FileSet, ReplicatedFile } from "../../log/format/file-set.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 import { hasIdentity, type FileIdentity } from "./local-state.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
 
-/** How a disk may differ from an image. */
+/** How a disk may differ from a file set. */
 export interface Expectation {
   /**
-   * A master has used the disk since it held the image. So files may have grown, and those that the
-   * master's own MANIFEST calls obsolete may be gone.
+   * A master has used the disk since it held the file set. So files may have grown, and those that
+   * the master's own MANIFEST calls obsolete may be gone.
    */
   readonly isAhead: boolean;
   /**
-   * The image has the master's changes to extra files up to this time, in milliseconds since 1970.
+   * The file set has the master's changes to extra files up to this time, in milliseconds since 1970.
    * Extra files that were changed later or are missing are not compared. With Infinity, all are
    * compared.
    */
@@ -51,10 +50,10 @@ export interface Expectation {
    * was modified in place since then is read even after `tablesMs`. For an unchanged chunked file,
    * `tablesMs` applies as for a table.
    */
-  readonly identities?: ReadonlyMap<ImagePath, FileIdentity>;
+  readonly identities?: ReadonlyMap<ReplicatedPath, FileIdentity>;
 }
 
-/** The disk must hold the image and nothing newer. Reads no tables. */
+/** The disk must hold the file set and nothing newer. Reads no tables. */
 export const EXACT: Expectation = { isAhead: false, shippedThroughMs: Infinity, tablesMs: 0 };
 
 /**
@@ -66,22 +65,22 @@ export const TABLES_BEFORE_OPEN_MS = 250;
 type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests" | "folders">;
 
 /**
- * Compares the files on the disk with the image, and returns those that are missing or differ more
- * than `expectation` allows. If the disk is ahead, it also checks each database for lost writes and
- * damaged new tables. Changes no file, and reads nothing from the bucket.
+ * Compares the files on the disk with the file set, and returns those that are missing or differ
+ * more than `expectation` allows. If the disk is ahead, it also checks each database for lost
+ * writes and damaged new tables. Changes no file, and reads nothing from the bucket.
  */
 export async function findDamage(
   replica: Deps,
-  image: ImageState,
+  fileSet: FileSet,
   expectation: Expectation,
   signal: AbortSignal,
 ): Promise<Damage[]> {
   const { clock, layout } = replica;
   const untilMs = clock.monotonicMs() + expectation.tablesMs;
   const found: Damage[] = [];
-  const databases = expectation.isAhead ? await readDatabases(replica, image, found) : undefined;
+  const databases = expectation.isAhead ? await readDatabases(replica, fileSet, found) : undefined;
 
-  for (const each of withTablesLast(image)) {
+  for (const each of withTablesLast(fileSet)) {
     const [path] = each;
     // The primary removes excluded files from the log as soon as its epoch begins.
     if (expectation.isAhead && layout.isExcluded(layout.toLocal(path))) continue;
@@ -108,15 +107,15 @@ export async function findDamage(
   }
 
   for (const database of databases?.values() ?? []) {
-    const fault = await findLostWrites(replica, database, image);
+    const fault = await findLostWrites(replica, database, fileSet);
     if (fault !== undefined) found.push({ path: `${database.location.name}/`, fault });
-    found.push(...(await findDamagedNewTables(replica, database, { image, untilMs }, signal)));
+    found.push(...(await findDamagedNewTables(replica, database, { fileSet, untilMs }, signal)));
   }
   return found;
 }
 
-/** Lists the files of an image with their paths, the tables after all others. */
-function withTablesLast({ files }: ImageState): (readonly [ImagePath, ImageFile])[] {
+/** Lists the files of a file set with their paths, the tables after all others. */
+function withTablesLast({ files }: FileSet): (readonly [ReplicatedPath, ReplicatedFile])[] {
   const all = [...files];
   const tables = all.filter(([, { kind }]) => kind === "table");
   const others = all.filter(([, { kind }]) => kind !== "table");
@@ -129,11 +128,11 @@ function withTablesLast({ files }: ImageState): (readonly [ImagePath, ImageFile]
  */
 async function readDatabases(
   replica: Deps,
-  image: ImageState,
+  fileSet: FileSet,
   found: Damage[],
 ): Promise<ReadonlyMap<string, LocalDatabase>> {
   const databases = new Map<string, LocalDatabase>();
-  for (const location of (await listDataDirectory(replica, image)).databases) {
+  for (const location of (await listDataDirectory(replica, fileSet)).databases) {
     try {
       const database = await checkDatabase(replica, location);
       if (database !== undefined) databases.set(location.name, database);
@@ -146,12 +145,12 @@ async function readDatabases(
 }
 
 /**
- * Returns whether the last change of an extra file is certainly in the image, judging by its
+ * Returns whether the last change of an extra file is certainly in the file set, judging by its
  * modification time. A missing file gives false, unless all changes were shipped.
  */
 export async function isShipped(
   { fs, layout, clock }: Deps,
-  extraFile: ImagePath,
+  extraFile: ReplicatedPath,
   { shippedThroughMs }: Pick<Expectation, "shippedThroughMs">,
 ): Promise<boolean> {
   if (shippedThroughMs === Infinity) return true;
@@ -164,14 +163,14 @@ export async function isShipped(
 
 /**
  * Returns whether the database's own files show that RocksDB has replaced or deleted this file of
- * the image on purpose, so that the difference is no damage. A missing table or blob file always
+ * the file set on purpose, so that the difference is no damage. A missing table or blob file always
  * counts as obsolete, so the database must have passed `checkDatabase`. A missing IDENTITY or
  * archived WAL always counts too.
  */
 async function isObsolete(
   { fs, layout }: Deps,
   { location, manifestNumber, state }: LocalDatabase,
-  [path, file]: readonly [ImagePath, ImageFile],
+  [path, file]: readonly [ReplicatedPath, ReplicatedFile],
 ): Promise<boolean> {
   const name = layout.nameOf(path);
   if (name?.type === "current") {
@@ -209,20 +208,20 @@ function mayBeFlushed(name: FileName | undefined, { state }: LocalDatabase): boo
 }
 
 /**
- * Verifies the live tables that the image doesn't have yet against RocksDB's own checksums, and
+ * Verifies the live tables that the file set doesn't have yet against RocksDB's own checksums, and
  * returns the damaged ones. Starts no further table after `untilMs` on the monotonic clock.
  */
 async function findDamagedNewTables(
   { fs, clock }: Deps,
   { location, state }: LocalDatabase,
-  { image, untilMs }: { readonly image: ImageState; readonly untilMs: number },
+  { fileSet, untilMs }: { readonly fileSet: FileSet; readonly untilMs: number },
   signal: AbortSignal,
 ): Promise<Damage[]> {
   const found: Damage[] = [];
   let isBlockBased: boolean | undefined;
   for (const name of state.liveFiles()) {
     const path = `${location.name}/${name}`;
-    if (image.files.has(path) || clock.monotonicMs() >= untilMs) continue;
+    if (fileSet.files.has(path) || clock.monotonicMs() >= untilMs) continue;
     isBlockBased ??= await hasOnlyBlockBasedTables(fs, location.path);
     try {
       const local = `${location.path}/${name}`;
@@ -239,13 +238,13 @@ async function findDamagedNewTables(
 const OUT_OF_TIME = new Error("no time is left for tables");
 
 /**
- * Compares one file with the image, and returns what is wrong with it, or undefined. A table or
+ * Compares one file with the file set, and returns what is wrong with it, or undefined. A table or
  * chunked file that looks unchanged is read only until `untilMs` on the monotonic clock, and then
  * counts as intact.
  */
 async function findFaultWithinTimeLimit(
   replica: Deps,
-  each: readonly [ImagePath, ImageFile],
+  each: readonly [ReplicatedPath, ReplicatedFile],
   { untilMs, identities, isAhead }: Expectation & { readonly untilMs: number },
   signal: AbortSignal,
 ): Promise<string | undefined> {
@@ -275,9 +274,9 @@ async function findFaultWithinTimeLimit(
   }
 }
 
-/** Returns the sizes of the image's WALs and MANIFESTs in bytes, by path. */
-export function appendFileSizes({ files }: Pick<ImageState, "files">): Map<ImagePath, number> {
-  const sizes = new Map<ImagePath, number>();
+/** Returns the sizes of the file set's WALs and MANIFESTs in bytes, by path. */
+export function appendFileSizes({ files }: Pick<FileSet, "files">): Map<ReplicatedPath, number> {
+  const sizes = new Map<ReplicatedPath, number>();
   for (const [path, file] of files) if (file.kind === "append") sizes.set(path, file.size);
   return sizes;
 }

@@ -1,5 +1,5 @@
 import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../rocksdb/options-file.ts";
-import { ImageLayout } from "./files/image-layout.ts";
+import { FileSetLayout } from "./files/file-set-layout.ts";
 import { extendCrc } from "../../rocksdb/crc32c.ts";
 import { holdsChunks } from "./chunked-files.ts";
 import { slicesOf } from "./file-digests.ts";
@@ -8,13 +8,13 @@ import type { FileSystem } from "../../base/file-system.ts";
 import { hasCode } from "../../base/errors.ts";
 import { holdsBytes } from "./local-files.ts";
 import type {
-  ImageFile,
+  ReplicatedFile,
   AppendFile,
   ChunkedFile,
   TableFile,
-  ImageState,
-} from "../../log/format/image-state.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
+  FileSet,
+} from "../../log/format/file-set.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**
@@ -35,7 +35,7 @@ export const MISSING = "is missing";
  */
 export async function findFileFault(
   replica: Pick<ReplicaDeps, "fs" | "layout">,
-  [path, file]: readonly [ImagePath, ImageFile],
+  [path, file]: readonly [ReplicatedPath, ReplicatedFile],
   signal: AbortSignal,
   pace?: Pace,
 ): Promise<string | undefined> {
@@ -100,7 +100,7 @@ async function hasChecksum(
   }
 }
 
-function isOptions(layout: ImageLayout, path: ImagePath): boolean {
+function isOptions(layout: FileSetLayout, path: ReplicatedPath): boolean {
   return layout.nameOf(path)?.type === "options";
 }
 
@@ -114,15 +114,15 @@ async function isAdapted(fs: FileSystem, local: string, bytes: Uint8Array): Prom
 }
 
 /**
- * Returns the paths of the WALs and MANIFESTs whose bytes on this disk match the image, up to their
- * size in the image.
+ * Returns the paths of the WALs and MANIFESTs whose bytes on this disk match the file set, up to
+ * their size in the file set.
  */
 export async function findIntactAppends(
   replica: Pick<ReplicaDeps, "fs" | "layout">,
-  { files }: Pick<ImageState, "files">,
+  { files }: Pick<FileSet, "files">,
   signal: AbortSignal,
-): Promise<Set<ImagePath>> {
-  const intact = new Set<ImagePath>();
+): Promise<Set<ReplicatedPath>> {
+  const intact = new Set<ReplicatedPath>();
   for (const [path, file] of files) {
     if (
       file.kind === "append" &&

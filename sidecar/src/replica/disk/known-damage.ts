@@ -1,11 +1,11 @@
 import { MetaMasterError, messageWithHint } from "../../base/errors.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import type { Logger } from "../../base/logger.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
 
 /** A file or database on this disk that is missing or has wrong content. */
 export interface Damage {
-  readonly path: ImagePath;
+  readonly path: ReplicatedPath;
   /** What is wrong, as the end of a sentence that begins with the path, such as "is missing". */
   readonly fault: string;
 }
@@ -17,7 +17,7 @@ export interface Damage {
 export class KnownDamage {
   readonly #logger: Logger;
   readonly #reported = new Notify();
-  readonly #paths = new Set<ImagePath>();
+  readonly #paths = new Set<ReplicatedPath>();
   #error: MetaMasterError | undefined;
   #repaired = 0;
 
@@ -34,7 +34,7 @@ export class KnownDamage {
   }
 
   /** Returns the files that were reported as damaged since the last `clear`. */
-  get paths(): readonly ImagePath[] {
+  get paths(): readonly ReplicatedPath[] {
     return [...this.#paths];
   }
 

@@ -1,16 +1,16 @@
 /**
- * Lists the files in the data directory, and removes those that don't belong there according to an
- * image: the state of all files at one slot of the log. A file has two paths. `path` is its name in
- * the image, and `local` is its absolute path on this disk.
+ * Lists the files in the data directory, and removes those that don't belong there according to a
+ * file set. A file has two paths. `path` is its name in the file set, and `local` is its absolute
+ * path on this disk.
  */
 import { databaseOf } from "../../log/format/database-name.ts";
 import { basename, dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE, type ImageFile, type ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
+import { EMPTY_FILE_SET, type ReplicatedFile, type FileSet } from "../../log/format/file-set.ts";
 import { DataDirectory, isLeftover, type DataListing } from "./files/data-directory.ts";
-import { databaseFileKind, rootsOf } from "./files/image-layout.ts";
+import { databaseFileKind, rootsOf } from "./files/file-set-layout.ts";
 import { EXTRA_FILES } from "./files/extra-files.ts";
 import { below, directoriesOf, type DatabaseLocation } from "./files/layout.ts";
 import { Listings } from "./files/listing.ts";
@@ -20,9 +20,9 @@ import type { OwnFiles } from "./own-files.ts";
 import { isDenied, isUnreadableDirectory } from "./files/unreadable-files.ts";
 import { mayChangeDirectory } from "./files/check-directories.ts";
 
-/** A file or directory that may be part of an image. */
+/** A file or directory that may be part of a file set. */
 export interface LocalFile {
-  readonly path: ImagePath;
+  readonly path: ReplicatedPath;
   readonly local: string;
   readonly size: number;
   readonly kind: "file" | "directory";
@@ -32,11 +32,11 @@ const CANT_REMOVE =
   "has files that the log lacks, and this member has no permission to remove them. Remove them yourself, or this member will replicate them when it becomes primary";
 
 type Deps = Pick<ReplicaDeps, "fs" | "clock" | "layout">;
-type Files = Pick<ImageState, "files">;
+type Files = Pick<FileSet, "files">;
 
 /**
  * Scans the data directory for databases and extra files. The result's `databases` are those of the
- * image that this member doesn't exclude, and those that only the disk has. Throws like
+ * file set that this member doesn't exclude, and those that only the disk has. Throws like
  * `DataDirectory.list`.
  */
 export async function listDataDirectory(
@@ -50,17 +50,17 @@ export async function listDataDirectory(
 }
 
 /**
- * Lists the replicated files and directories on this disk. A file that the image has is listed
- * under its path in the image. With `own`, it also lists the crash dumps that this member has
+ * Lists the replicated files and directories on this disk. A file that the file set has is listed
+ * under its path in the file set. With `own`, it also lists the crash dumps that this member has
  * copied from the log.
  */
 export async function listLocalFiles(
   replica: Deps,
-  image: Files,
+  fileSet: Files,
   own?: OwnFiles,
 ): Promise<LocalFile[]> {
   const { fs, layout } = replica;
-  const { databases, extraFiles, crashDumps } = await listDataDirectory(replica, image);
+  const { databases, extraFiles, crashDumps } = await listDataDirectory(replica, fileSet);
   const found = await listDatabaseFiles(replica, databases);
 
   for (const { path, local, stat } of extraFiles) {
@@ -75,8 +75,8 @@ export async function listLocalFiles(
     found.push({ path: `${EXTRA_FILES}/${path}`, local, size: stat.size, kind: "file" });
   }
 
-  // The master may have opened a checkpoint, whose files the image has as extra files.
-  const names = new Map([...image.files.keys()].map((path) => [layout.toLocal(path), path]));
+  // The master may have opened a checkpoint, whose files the file set has as extra files.
+  const names = new Map([...fileSet.files.keys()].map((path) => [layout.toLocal(path), path]));
   return found.map((file) => ({ ...file, path: names.get(file.local) ?? file.path }));
 }
 
@@ -108,15 +108,15 @@ async function listDatabaseFiles(
  * `DataDirectory.list`.
  */
 export async function listDataFiles(replica: Deps): Promise<LocalFile[]> {
-  return (await listLocalFiles(replica, EMPTY_IMAGE)).filter(({ kind }) => kind === "file");
+  return (await listLocalFiles(replica, EMPTY_FILE_SET)).filter(({ kind }) => kind === "file");
 }
 
 /**
- * Returns whether the local files in `data` look like a copy of the image, judging only by their
- * paths. They do if one of them is a database file of the image, or if all of them are in the
- * image.
+ * Returns whether the local files in `data` look like a copy of the file set, judging only by their
+ * paths. They do if one of them is a database file of the file set, or if all of them are in the
+ * file set.
  *
- * For the second test, any RocksDB file in the directory of one of the image's databases counts
+ * For the second test, any RocksDB file in the directory of one of the file set's databases counts
  * too, because the log may have replaced all files that a new standby kept through a power
  * failure.
  */
@@ -184,7 +184,7 @@ export async function listDatabaseFileNames(
   return names;
 }
 
-/** Returns the local paths of an image's files, without its directories. */
+/** Returns the local paths of a file set's files, without its directories. */
 export function localFilesOf(layout: Deps["layout"], { files }: Files): string[] {
   return [...files].flatMap(([path, { kind }]) =>
     kind === "directory" ? [] : [layout.toLocal(path)],
@@ -192,22 +192,22 @@ export function localFilesOf(layout: Deps["layout"], { files }: Files): string[]
 }
 
 /**
- * Clears the data directory of files that the image doesn't have, except those that `keep` selects.
- * Deletes MetaMaster's own files, and moves the others to quarantine. Files that this process may
- * not remove stay, with a warning. It also calls `removeExcluded`. Returns the directories from
- * which it has deleted something, without syncing them.
+ * Clears the data directory of files that the file set doesn't have, except those that `keep`
+ * selects. Deletes MetaMaster's own files, and moves the others to quarantine. Files that this
+ * process may not remove stay, with a warning. It also calls `removeExcluded`. Returns the
+ * directories from which it has deleted something, without syncing them.
  */
 export async function removeUnknownFiles(
   replica: Deps & Pick<ReplicaDeps, "logger" | "folders">,
   own: OwnFiles,
-  image: Files,
-  keep: (path: ImagePath) => boolean = () => false,
+  fileSet: Files,
+  keep: (path: ReplicatedPath) => boolean = () => false,
 ): Promise<readonly string[]> {
   const { fs, logger } = replica;
-  await removeExcluded(replica, own, image);
+  await removeExcluded(replica, own, fileSet);
 
-  const unknown = (await listLocalFiles(replica, image, own)).filter(
-    ({ path }) => !image.files.has(path) && !keep(path),
+  const unknown = (await listLocalFiles(replica, fileSet, own)).filter(
+    ({ path }) => !fileSet.files.has(path) && !keep(path),
   );
   const foreign = await quarantineForeign(replica, own, unknown);
 
@@ -305,7 +305,7 @@ export async function removeIfUnused(
   }
 }
 
-/** Deletes MetaMaster's copies in `.metamaster/excluded/` that the image doesn't have. */
+/** Deletes MetaMaster's copies in `.metamaster/excluded/` that the file set doesn't have. */
 export async function removeExcluded(
   { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
   own: OwnFiles,
@@ -321,7 +321,7 @@ export async function removeExcluded(
 export async function holdsSmallFile(
   { fs }: Pick<ReplicaDeps, "fs">,
   local: string,
-  file: Extract<ImageFile, { kind: "small" }>,
+  file: Extract<ReplicatedFile, { kind: "small" }>,
 ): Promise<boolean> {
   const stat = await fs.stat(local);
   return (

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "@jest/globals";
 import { hasCode } from "../../base/errors.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { decodeState, encodeState, type LocalState } from "./local-state.ts";
 import { seal } from "../../log/format/sealed-json.ts";
 
@@ -13,8 +13,8 @@ const state: LocalState = {
   epoch: 3,
   claim: { slot: 7, chain: digest },
   bootId: "boot",
-  image: {
-    ...EMPTY_IMAGE,
+  fileSet: {
+    ...EMPTY_FILE_SET,
     position: { slot: 7, chain: digest },
     epoch: 3,
     claims: [0, 3, 7],
@@ -75,11 +75,11 @@ describe("the local state", () => {
 
   test("with thousands of files lets the event loop run, and stays the same", async () => {
     const paths = Array.from({ length: 2500 }, (_, index) => `db/${index}.sst`);
-    const table = state.image.files.get("db/000005.sst")!;
+    const table = state.fileSet.files.get("db/000005.sst")!;
     const identity = state.identities.get("db/000005.sst")!;
     const large = {
       ...state,
-      image: { ...state.image, files: new Map(paths.map((path) => [path, table])) },
+      fileSet: { ...state.fileSet, files: new Map(paths.map((path) => [path, table])) },
       identities: new Map(paths.map((path) => [path, identity])),
     };
     const turns: string[] = [];
@@ -90,7 +90,9 @@ describe("the local state", () => {
     const again = await decodeState(bytes, "state.json");
     expect(turns).toEqual(["encoding", "decoding"]);
     expect([...again.identities]).toEqual([...large.identities]);
-    expect(Object.fromEntries(again.image.files)).toEqual(Object.fromEntries(large.image.files));
+    expect(Object.fromEntries(again.fileSet.files)).toEqual(
+      Object.fromEntries(large.fileSet.files),
+    );
   });
 
   test("is unreadable if it is truncated anywhere", async () => {
@@ -109,12 +111,15 @@ describe("the local state", () => {
     ["no cluster", { cluster: "" }],
     ["no runs", { runs: [] }],
     ["invalid runs", { runs: [1] }],
-    ["no image", { image: undefined }],
+    ["no file set", { fileSet: undefined }],
     ["invalid identities", { identities: { "db/1.sst": ["x", 1, "2"] } }],
     [
       "a path outside the data directory",
       {
-        image: { ...EMPTY_IMAGE, files: [{ path: "db/../x", kind: "directory", permissions: 1 }] },
+        fileSet: {
+          ...EMPTY_FILE_SET,
+          files: [{ path: "db/../x", kind: "directory", permissions: 1 }],
+        },
       },
     ],
   ])("is unreadable with %s", async (_what, change) =>

@@ -4,9 +4,14 @@ import { dirname } from "node:path";
 import { MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { checkVersion, FORMAT_VERSIONS } from "../../base/format-versions.ts";
-import type { Digest, ImagePath, Position } from "../../log/format/entry.ts";
-import type { ChunkedFile, ImageState, TableFile } from "../../log/format/image-state.ts";
-import { Check, encodeImage, imageFromJson, joinInSlices } from "../../log/format/image-json.ts";
+import type { Digest, ReplicatedPath, Position } from "../../log/format/entry.ts";
+import type { ChunkedFile, FileSet, TableFile } from "../../log/format/file-set.ts";
+import {
+  Check,
+  encodeFileSet,
+  fileSetFromJson,
+  joinInSlices,
+} from "../../log/format/file-set-json.ts";
 import { isSealed, seal } from "../../log/format/sealed-json.ts";
 import { PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
@@ -31,8 +36,8 @@ export interface FileIdentity {
   readonly modifiedNs: bigint;
 }
 
-/** The identities of the verified files, by their path in the image. */
-export type Identities = ReadonlyMap<ImagePath, FileIdentity>;
+/** The identities of the verified files, by their path in the file set. */
+export type Identities = ReadonlyMap<ReplicatedPath, FileIdentity>;
 
 /** What a member remembers about its files over a restart, in `<data>/.metamaster/state.json`. */
 export interface LocalState {
@@ -44,24 +49,24 @@ export interface LocalState {
    */
   readonly runs: readonly string[];
   readonly role: LocalRole;
-  /** The claimed epoch of a `primary`, otherwise the epoch of the image. */
+  /** The claimed epoch of a `primary`, otherwise the epoch of the file set. */
   readonly epoch: number;
   /** The position of a `primary`'s claim. */
   readonly claim: Position | undefined;
   /** The boot in which the state was saved. After a reboot unsynced data may be lost. */
   readonly bootId: string;
   /**
-   * The state of all files at one slot of the log. Its meaning depends on the role:
+   * The file set at one slot of the log. Its meaning depends on the role:
    *
-   * - `follower`: the disk holds at least this image.
-   * - `primary`: the master has written at least this image.
+   * - `follower`: the disk holds at least this file set.
+   * - `primary`: the master has written at least this file set.
    * - `restoring`: the disk may have some of its files.
    */
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
   readonly identities: Identities;
   /**
-   * Only for a `primary`: the time up to which `image` has the master's changes to extra files. See
-   * `Expectation` in damage.ts.
+   * Only for a `primary`: the time up to which `fileSet` has the master's changes to extra files.
+   * See `Expectation` in damage.ts.
    */
   readonly shippedThroughMs?: number;
   /** The inode of `.metamaster`. A copy of the directory has another one. */
@@ -103,24 +108,24 @@ export function sameContent(was: Content | undefined, is: Content | undefined): 
 }
 
 /**
- * Returns the file identities of `state` that are still valid for another image: those of the
+ * Returns the file identities of `state` that are still valid for another file set: those of the
  * tables and chunked files that have the same content in both.
  */
 export function identitiesIn(
-  { files }: Pick<ImageState, "files">,
-  state: Pick<LocalState, "image" | "identities"> | undefined,
-): Map<ImagePath, FileIdentity> {
+  { files }: Pick<FileSet, "files">,
+  state: Pick<LocalState, "fileSet" | "identities"> | undefined,
+): Map<ReplicatedPath, FileIdentity> {
   const all = [...(state?.identities ?? [])];
-  return new Map(all.filter(([at]) => sameContent(state?.image.files.get(at), files.get(at))));
+  return new Map(all.filter(([at]) => sameContent(state?.fileSet.files.get(at), files.get(at))));
 }
 
 /** Returns the digests of the tables that have a saved identity, by `identityKey`. */
 export function digestsByIdentity(
-  known: Pick<LocalState, "image" | "identities">,
+  known: Pick<LocalState, "fileSet" | "identities">,
 ): Map<string, Digest> {
   const digests = new Map<string, Digest>();
   for (const [path, identity] of known.identities) {
-    const file = known.image.files.get(path);
+    const file = known.fileSet.files.get(path);
     if (file?.kind === "table") digests.set(identityKey(identity), file.sha256);
   }
   return digests;
@@ -253,12 +258,12 @@ export class StateStore {
 
 /** Encodes a member's local state as the content of its state file: JSON with a checksum. */
 export async function encodeState(state: LocalState): Promise<Uint8Array> {
-  const { image, identities, ...rest } = state;
+  const { fileSet, identities, ...rest } = state;
   // JSON has no Infinity.
   const shipped = rest.shippedThroughMs === Infinity ? ALL_SHIPPED : {};
   const fields = JSON.stringify({ format: STATE_FORMAT, ...rest, ...shipped }).slice(0, -1);
-  const [imageJson, identitiesJson] = await Promise.all([
-    encodeImage(image),
+  const [fileSetJson, identitiesJson] = await Promise.all([
+    encodeFileSet(fileSet),
     joinInSlices(
       [...identities],
       ([path, { inode, size, modifiedNs }]) =>
@@ -266,8 +271,9 @@ export async function encodeState(state: LocalState): Promise<Uint8Array> {
     ),
   ]);
   const before = Buffer.concat([
+    // The stored format calls the file set `image`.
     Buffer.from(`${fields},"image":`),
-    imageJson,
+    fileSetJson,
     Buffer.from(',"identities":{'),
     ...identitiesJson,
     Buffer.from("}"),
@@ -323,7 +329,7 @@ export async function decodeState(bytes: Uint8Array, path: string): Promise<Loca
     epoch,
     claim,
     bootId: text("bootId"),
-    image: await imageFromJson(raw["image"], fail),
+    fileSet: await fileSetFromJson(raw["image"], fail),
     identities: await identitiesOf(raw["identities"], fail),
     ...(isDigits(raw["inode"]) ? { inode: raw["inode"] } : {}),
     ...(isDigits(raw["device"]) ? { device: raw["device"] } : {}),
@@ -405,8 +411,11 @@ function isTimestamp(part: unknown): part is string {
 }
 
 /** Decodes the state's `identities` into a map, or throws the error of `fail`. */
-async function identitiesOf(value: unknown, fail: Fail): Promise<Map<ImagePath, FileIdentity>> {
-  const identities = new Map<ImagePath, FileIdentity>();
+async function identitiesOf(
+  value: unknown,
+  fail: Fail,
+): Promise<Map<ReplicatedPath, FileIdentity>> {
+  const identities = new Map<ReplicatedPath, FileIdentity>();
   const raw = objectOf(value, "identities", fail);
   await inSlices(Object.keys(raw), (paths) => {
     for (const path of paths) {

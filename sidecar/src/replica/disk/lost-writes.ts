@@ -1,7 +1,7 @@
 import { hasCode } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import type { LocalDatabase } from "./database/local-database.ts";
@@ -19,7 +19,7 @@ import type { ReplicaDeps } from "./replica-deps.ts";
 export async function findLostWrites(
   { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
   { location, state, manifestNumber }: LocalDatabase,
-  { files, sequences }: ImageState,
+  { files, sequences }: FileSet,
 ): Promise<string | undefined> {
   const shipped = [...files.keys()]
     .filter((path) => databaseOf(path) === location.name)

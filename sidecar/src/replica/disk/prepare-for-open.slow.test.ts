@@ -43,7 +43,7 @@ afterEach(() => world.close());
 async function prepareForOpen(member: Member): Promise<unknown> {
   const { follower } = member;
   if (follower === undefined) throw new Error("no follower");
-  const { epoch } = follower.image;
+  const { epoch } = follower.fileSet;
   const writer = await member.claim(follower.seen, epoch + 1);
   return await follower
     .prepareForOpen(writer.position, epoch + 1, new AbortController().signal)
@@ -51,10 +51,10 @@ async function prepareForOpen(member: Member): Promise<unknown> {
 }
 
 describe("prepareForOpen", () => {
-  test("returns the image at the claim and saves the new epoch", async () => {
-    const image = await prepareForOpen(standby);
+  test("returns the file set at the claim and saves the new epoch", async () => {
+    const fileSet = await prepareForOpen(standby);
     const claim = (await world.entries()).at(-1)!.position;
-    expect(image).toMatchObject({ position: claim, epoch: 2, claims: [0, claim.slot] });
+    expect(fileSet).toMatchObject({ position: claim, epoch: 2, claims: [0, claim.slot] });
     const state: unknown = JSON.parse(
       await readFile(`${standby.directory}/.metamaster/state.json`, "utf8"),
     );
@@ -247,7 +247,7 @@ describe("an open group", () => {
       );
       await standby.catchUp();
       expect((await stat(local(database.walFile))).size).toBe(size);
-      expect(standby.follower!.seen.slot).toBeGreaterThan(standby.follower!.image.position.slot);
+      expect(standby.follower!.seen.slot).toBeGreaterThan(standby.follower!.fileSet.position.slot);
     }
     await standby.follower!.save();
     const late = world.member("late");

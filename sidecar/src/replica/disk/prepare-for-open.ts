@@ -11,13 +11,13 @@ import {
 } from "./local-files.ts";
 import { EXACT, TABLES_BEFORE_OPEN_MS, findDamage } from "./damage.ts";
 import type { Position } from "../../log/format/entry.ts";
-import type { Image } from "../../log/format/image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { MutableFileSet } from "../../log/format/mutable-file-set.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
 import { OPTIONS_BYTES_MAX, rewriteOptions } from "../../rocksdb/options-file.ts";
 import { breakLink } from "./append-files.ts";
-import { checkMatchesImage } from "./database/consistency.ts";
-import { DiskImage } from "./disk-image.ts";
+import { checkMatchesFileSet } from "./database/consistency.ts";
+import { DiskFileSet } from "./disk-file-set.ts";
 import { RUNS_MAX, type LocalState, type StateStore, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "./replica-deps.ts";
 import { addRequiredWals } from "./required-wal.ts";
@@ -31,27 +31,27 @@ export interface PrepareForOpenInput {
   readonly replica: ReplicaDeps;
   readonly store: StateStore;
   readonly run: RunIdentity;
-  /** The state of all files according to the log, at the slot of the claim. */
-  readonly image: ImageState;
+  /** The file set according to the log, at the slot of the claim. */
+  readonly fileSet: FileSet;
   readonly claim: Position;
   readonly epoch: number;
-  readonly disk: DiskImage;
-  /** True if the disk holds exactly the image, false if it is ahead of it. */
-  readonly matchesImage: boolean;
+  readonly disk: DiskFileSet;
+  /** True if the disk holds exactly the file set, false if it is ahead of it. */
+  readonly matchesFileSet: boolean;
   /** The local state that was saved last, if there is one. */
   readonly before:
-    | Pick<LocalState, "image" | "identities" | "runs" | "shippedThroughMs">
+    | Pick<LocalState, "fileSet" | "identities" | "runs" | "shippedThroughMs">
     | undefined;
   readonly signal: AbortSignal;
 }
 
 /**
- * Applies this member's own claim to `image` (the log's state of all files), which it changes, and
- * returns the resulting state. The claim discards entries that were to take effect together and
- * were never completed. Trims of the log between those entries still count.
+ * Applies this member's own claim to `fileSet`, which it changes, and returns the resulting state.
+ * The claim discards entries that were to take effect together and were never completed. Trims of
+ * the log between those entries still count.
  */
-export function claimedImage(image: Image, claim: Position, epoch: number): ImageState {
-  image.push({
+export function claimedFileSet(fileSet: MutableFileSet, claim: Position, epoch: number): FileSet {
+  fileSet.push({
     header: {
       version: 1,
       cluster: "",
@@ -68,7 +68,7 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
     position: claim,
     size: 0,
   });
-  return image.state();
+  return fileSet.state();
 }
 
 /**
@@ -86,34 +86,36 @@ export function claimedImage(image: Image, claim: Position, epoch: number): Imag
  * Throws `LocalDamaged` and `ImageIncomplete` (corrupt), and `DatabaseExcluded` (invalid).
  */
 export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> {
-  const { replica, store, run, image, claim, epoch, disk, matchesImage, before } = input;
-  checkExcluded(replica, image);
+  const { replica, store, run, fileSet, claim, epoch, disk, matchesFileSet, before } = input;
+  checkExcluded(replica, fileSet);
   const { fs } = replica;
-  if (matchesImage) await removeLinks(fs, replica.folders);
-  await removeExcluded(replica, disk.own, image);
+  if (matchesFileSet) await removeLinks(fs, replica.folders);
+  await removeExcluded(replica, disk.own, fileSet);
 
-  let listing = await listDataDirectory(replica, image);
-  if (matchesImage && hasUnknownFiles(listing, image)) {
-    const files = await listLocalFiles(replica, image);
+  let listing = await listDataDirectory(replica, fileSet);
+  if (matchesFileSet && hasUnknownFiles(listing, fileSet)) {
+    const files = await listLocalFiles(replica, fileSet);
     await quarantineForeign(
       replica,
       disk.own,
-      files.filter(({ path }) => !image.files.has(path)),
+      files.filter(({ path }) => !fileSet.files.has(path)),
     );
-    listing = await listDataDirectory(replica, image);
+    listing = await listDataDirectory(replica, fileSet);
   }
   const { databases, extraFiles } = listing;
-  if (matchesImage) await restoreAccess(input, extraFiles);
+  if (matchesFileSet) await restoreAccess(input, extraFiles);
   for (const database of databases) await breakHardLinks(input, database);
 
-  const identities = identitiesIn(image, before);
+  const identities = identitiesIn(fileSet, before);
   const expectation = {
-    ...(matchesImage ? EXACT : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
+    ...(matchesFileSet
+      ? EXACT
+      : { isAhead: true, shippedThroughMs: before?.shippedThroughMs ?? 0 }),
     tablesMs: TABLES_BEFORE_OPEN_MS,
     identities,
   };
-  replica.damage.throwIfAny(await findDamage(replica, image, expectation, input.signal));
-  if (matchesImage) await checkMatchesImage(replica, image);
+  replica.damage.throwIfAny(await findDamage(replica, fileSet, expectation, input.signal));
+  if (matchesFileSet) await checkMatchesFileSet(replica, fileSet);
   else await truncateTornWals(replica, await findTornWals(fs, databases));
 
   await adaptForMaster(replica, disk, databases);
@@ -127,7 +129,7 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
     }
   }
 
-  const runs = matchesImage ? [] : (before?.runs ?? []);
+  const runs = matchesFileSet ? [] : (before?.runs ?? []);
   await store.write({
     cluster: replica.reader.cluster.uid,
     member: run.member,
@@ -136,17 +138,17 @@ export async function prepareForOpen(input: PrepareForOpenInput): Promise<void> 
     epoch,
     claim,
     bootId: run.bootId,
-    image,
+    fileSet,
     identities,
     shippedThroughMs: 0,
   });
 }
 
 /**
- * Returns whether the disk has a database or an extra file that the image lacks. False while the
- * image is empty, because the first primary supplies the files.
+ * Returns whether the disk has a database or an extra file that the file set lacks. False while the
+ * file set is empty, because the first primary supplies the files.
  */
-function hasUnknownFiles({ found, extraFiles }: DataListing, { files }: ImageState): boolean {
+function hasUnknownFiles({ found, extraFiles }: DataListing, { files }: FileSet): boolean {
   const isUnknown = extraFiles.some(
     ({ path, stat }) => stat.kind === "file" && !files.has(`${EXTRA_FILES}/${path}`),
   );
@@ -188,11 +190,11 @@ async function syncAllDirectories(
  * `fsGroup`.
  */
 async function restoreAccess(
-  { image, disk }: PrepareForOpenInput,
+  { fileSet, disk }: PrepareForOpenInput,
   extraFiles: ExtraFileListing,
 ): Promise<void> {
   for (const { path, local, stat } of extraFiles) {
-    const file = image.files.get(`${EXTRA_FILES}/${path}`);
+    const file = fileSet.files.get(`${EXTRA_FILES}/${path}`);
     if (file?.permissions === undefined) continue;
     const hasLostRights = (file.permissions & ~stat.permissions & 0o700) !== 0;
     const hasOtherOwner = file.owner !== undefined && file.owner.uid !== stat.owner.uid;
@@ -238,7 +240,7 @@ async function breakHardLinks(
  */
 export async function adaptForMaster(
   replica: ReplicaDeps,
-  disk: DiskImage,
+  disk: DiskFileSet,
   databases: readonly DatabaseLocation[],
 ): Promise<void> {
   await rewriteAllOptions(replica, disk, databases);
@@ -251,7 +253,7 @@ export async function adaptForMaster(
  */
 async function rewriteAllOptions(
   { fs, logger }: ReplicaDeps,
-  disk: DiskImage,
+  disk: DiskFileSet,
   databases: readonly DatabaseLocation[],
 ): Promise<void> {
   for (const { path, walPath } of databases) {

@@ -1,17 +1,17 @@
-import type { ImagePath, Position } from "../../log/format/entry.ts";
+import type { ReplicatedPath, Position } from "../../log/format/entry.ts";
 import { saveCoveredManifests, type ManifestPositions } from "./database/covered-manifests.ts";
-import { fileIdentity } from "./disk-image.ts";
-import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
+import { fileIdentity } from "./disk-file-set.ts";
+import type { ReplicatedFile, FileSet } from "../../log/format/file-set.ts";
 import { StateStore, type LocalState, identitiesIn } from "./local-state.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 import type { FileStat } from "../../base/file-system.ts";
 
 /** Whether the shipper knows that the file with this `stat` has the content of `file`. */
-export type IsShipped = (path: ImagePath, file: ImageFile, stat: FileStat) => boolean;
+export type IsShipped = (path: ReplicatedPath, file: ReplicatedFile, stat: FileStat) => boolean;
 
 /**
- * Saves a newer image in the state of a primary, which `prepareForOpen` has written. The next start
- * then compares the disk with the log from there on, and reads only the entries after it.
+ * Saves a newer file set in the state of a primary, which `prepareForOpen` has written. The next
+ * start then compares the disk with the log from there on, and reads only the entries after it.
  */
 export class PrimaryState {
   readonly #replica: Pick<ReplicaDeps, "fs" | "layout" | "folders">;
@@ -32,12 +32,12 @@ export class PrimaryState {
   }
 
   /**
-   * Updates the primary's state file with a newer image, with `shippedThroughMs`, and with the
+   * Updates the primary's state file with a newer file set, with `shippedThroughMs`, and with the
    * identities of the tables and chunked files that `isShipped` confirms. Does nothing if the disk
    * has no readable state of a primary. Throws the errors of the file system. Calls must not
    * overlap.
    */
-  async save(image: ImageState, shippedThroughMs: number, isShipped: IsShipped): Promise<void> {
+  async save(fileSet: FileSet, shippedThroughMs: number, isShipped: IsShipped): Promise<void> {
     const { fs, layout } = this.#replica;
     if (this.#saved === undefined) {
       const found = await this.#store.read();
@@ -46,8 +46,8 @@ export class PrimaryState {
       this.#saved = found.state;
     }
 
-    const identities = identitiesIn(image, this.#saved);
-    for (const [path, file] of image.files) {
+    const identities = identitiesIn(fileSet, this.#saved);
+    for (const [path, file] of fileSet.files) {
       // Ask again for each chunked file, because the shipper may have learned of writes that its
       // modification time doesn't show.
       if (file.kind === "chunked") identities.delete(path);
@@ -58,7 +58,7 @@ export class PrimaryState {
       }
     }
 
-    this.#saved = { ...this.#saved, image, identities, shippedThroughMs };
+    this.#saved = { ...this.#saved, fileSet, identities, shippedThroughMs };
     await this.#store.write(this.#saved);
   }
 }

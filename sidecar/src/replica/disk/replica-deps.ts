@@ -5,7 +5,7 @@ import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import type { LogReader } from "../../log/log-types.ts";
 import type { ParsedManifests } from "./database/parsed-manifests.ts";
-import type { ImageLayout } from "./files/image-layout.ts";
+import type { FileSetLayout } from "./files/file-set-layout.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import type { Progress } from "./progress.ts";
 import type { FetchConfig } from "./table-fetch.ts";
@@ -27,7 +27,7 @@ export interface ReplicaDeps {
   readonly reader: LogReader;
   readonly logger: Logger;
   readonly progress: Progress;
-  readonly layout: ImageLayout;
+  readonly layout: FileSetLayout;
   readonly folders: LocalFolders;
   readonly fetch: FetchConfig;
   readonly damage: KnownDamage;

@@ -1,6 +1,6 @@
 import { newestOptions, parseFileName, walFileName } from "../../rocksdb/file-names.ts";
 import { OPTIONS_BYTES_MAX, verifiesWals } from "../../rocksdb/options-file.ts";
-import type { DiskImage } from "./disk-image.ts";
+import type { DiskFileSet } from "./disk-file-set.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { DatabaseLocation } from "./files/layout.ts";
 
@@ -16,7 +16,7 @@ const UNUSED_NUMBER = 1;
  */
 export async function addRequiredWals(
   fs: FileSystem,
-  disk: DiskImage,
+  disk: DiskFileSet,
   databases: readonly DatabaseLocation[],
 ): Promise<void> {
   for (const { path, walPath = path } of databases) {

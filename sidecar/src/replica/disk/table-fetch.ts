@@ -8,7 +8,7 @@ import { sha256Hex } from "../../base/sha256.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { MIB, type Digest } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "./files/file-access.ts";
 import type { LocalFolders } from "./files/local-folders.ts";
 import { RangePool } from "./range-pool.ts";
@@ -365,7 +365,7 @@ export class TableFetcher {
  * Returns the digests of the tables among these files. They are also the file names of their
  * downloads.
  */
-export function tableDigests(files: ImageState["files"]): ReadonlySet<Digest> {
+export function tableDigests(files: FileSet["files"]): ReadonlySet<Digest> {
   return new Set([...files.values()].flatMap((it) => (it.kind === "table" ? [it.sha256] : [])));
 }
 

@@ -43,13 +43,13 @@ async function tornPrimary(tear: string, twoPhase = true) {
   const database = await ModelDatabase.create(new NodeFileSystem(), { path, twoPhase });
   await database.put(10);
   await member.checkpoint();
-  const { image } = member.shipper!;
+  const { fileSet } = member.shipper!;
   await member.restart();
   await database.switchWal();
   await database.put(1, 100_000);
   await tears[tear]!(database.walFile);
   const size = async (): Promise<number> => (await stat(database.walFile)).size;
-  return { member, image, size };
+  return { member, fileSet, size };
 }
 
 test.each(Object.keys(tears))("a promotion removes a first record that is cut %s", async (tear) => {
@@ -59,11 +59,11 @@ test.each(Object.keys(tears))("a promotion removes a first record that is cut %s
 });
 
 test.each(Object.keys(tears))("a restart removes a first record that is cut %s", async (tear) => {
-  const { member, image, size } = await tornPrimary(tear);
+  const { member, fileSet, size } = await tornPrimary(tear);
   const { localReplica } = member;
-  expect(await codeOf(localReplica.checkBeforeRestart(image, false, deadline()))).toBe("WalTorn");
+  expect(await codeOf(localReplica.checkBeforeRestart(fileSet, false, deadline()))).toBe("WalTorn");
   expect(await size()).toBeGreaterThan(0);
-  await localReplica.checkBeforeRestart(image, true, deadline());
+  await localReplica.checkBeforeRestart(fileSet, true, deadline());
   expect(await size()).toBe(0);
 });
 

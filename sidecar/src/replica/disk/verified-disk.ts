@@ -1,13 +1,13 @@
-import type { ImagePath } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 
 /** What the verification of a member's disk needs from the member's current role. */
 export interface VerifiedDisk {
   /** The files that the disk must hold. */
-  readonly image: Pick<ImageState, "files">;
+  readonly fileSet: Pick<FileSet, "files">;
   /**
-   * Checks a file again that differed from `image`, and reports it to `KnownDamage`, unless a
+   * Checks a file again that differed from `fileSet`, and reports it to `KnownDamage`, unless a
    * regular change in the meantime explains the difference.
    */
-  confirm(path: ImagePath, signal: AbortSignal): Promise<void>;
+  confirm(path: ReplicatedPath, signal: AbortSignal): Promise<void>;
 }

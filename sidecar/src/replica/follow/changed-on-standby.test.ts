@@ -36,8 +36,8 @@ afterEach(() => world.close());
 async function takeOver(): Promise<void> {
   await primary.die();
   await standby.catchUp();
-  const { seen, image } = standby.follower!;
-  const { position, epoch } = await standby.claim(seen, image.epoch + 1);
+  const { seen, fileSet } = standby.follower!;
+  const { position, epoch } = await standby.claim(seen, fileSet.epoch + 1);
   await standby.follower!.prepareForOpen(position, epoch, deadline());
 }
 

@@ -1,7 +1,7 @@
 import { existsSync, rmSync, statSync } from "node:fs";
 import { chmod, cp, mkdir, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { databaseNames } from "../../log/format/image-state.ts";
+import { databaseNames } from "../../log/format/file-set.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, rowCount, World, type Member } from "../testing/replica-world.ts";
@@ -20,7 +20,7 @@ beforeEach(async () => {
 afterEach(() => world.close());
 
 const remove = (path: string): Promise<void> => rm(path, { recursive: true });
-const names = (): string[] => databaseNames(primary.shipper!.image);
+const names = (): string[] => databaseNames(primary.shipper!.fileSet);
 
 /** Everything but MetaMaster's own files, and the empty WALs that no log has. */
 async function treeOf({ directory }: Member): Promise<Record<string, string>> {
@@ -136,7 +136,7 @@ describe.each(Object.entries(changes))("after the master %s", (_, change) => {
       await primary.barrier();
       expect(names()).toEqual(expected);
       expect(
-        [...primary.shipper!.image.sequences.keys()].filter((each) => !expected.includes(each)),
+        [...primary.shipper!.fileSet.sequences.keys()].filter((each) => !expected.includes(each)),
       ).toEqual([]);
       await primary.checkpoint();
       await catchUp();
@@ -150,7 +150,7 @@ describe.each(Object.entries(changes))("after the master %s", (_, change) => {
       await standby.restart();
       await standby.lead();
       await standby.barrier();
-      expect(databaseNames(standby.shipper!.image)).toEqual(expected);
+      expect(databaseNames(standby.shipper!.fileSet)).toEqual(expected);
     },
   );
 });
@@ -206,7 +206,7 @@ test("200 databases come and go", async () => {
   for (const each of shards) await each.put(1);
   await primary.barrier();
   await standby.catchUp();
-  expect(standby.follower?.image.sequences.size).toBe(201);
+  expect(standby.follower?.fileSet.sequences.size).toBe(201);
   for (const each of shards) await remove(each.path);
   await primary.barrier();
   await primary.barrier();
@@ -230,7 +230,7 @@ test("a new `exclude` reaches the standby first, and the log when that is primar
   await standby.restart();
   await standby.lead();
   await standby.barrier();
-  const files = [...standby.shipper!.image.files.keys()];
+  const files = [...standby.shipper!.fileSet.files.keys()];
   expect(files.filter((file) => /trace|cache/.test(file))).toEqual([]);
   await standby.restart();
   await standby.lead();

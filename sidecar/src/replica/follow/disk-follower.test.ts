@@ -2,7 +2,7 @@ import { link, readFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Operation } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { deadline, differences, rowCount, World } from "../testing/replica-world.ts";
 
 let world: World;
@@ -15,13 +15,13 @@ describe("a follower", () => {
   test("saves a state before its first file, so that a crash leaves no files without one", async () => {
     const standby = world.member("b");
     await standby.reconcile();
-    standby.follower = standby.localReplica.makeFollower(EMPTY_IMAGE);
+    standby.follower = standby.localReplica.makeFollower(EMPTY_FILE_SET);
     await world.primary();
     await standby.catchUp();
     expect(await standby.deps.store.read()).toMatchObject({ found: "state" });
   });
 
-  test("has the same bytes as the image after flushes, compactions and new MANIFESTs", async () => {
+  test("has the same bytes as the file set after flushes, compactions and new MANIFESTs", async () => {
     const primary = world.member("a");
     await primary.lead();
     const database = await primary.create();
@@ -90,7 +90,7 @@ describe("a follower", () => {
     };
     await send([{ type: "append", file, offset: 0, bytes: Buffer.from("old content") }]);
     await standby.follower!.save();
-    const saved = standby.follower!.image.position.slot;
+    const saved = standby.follower!.fileSet.position.slot;
     await send([
       { type: "remove", file },
       { type: "append", file, offset: 0, bytes: Buffer.from("new and longer content") },
@@ -157,10 +157,10 @@ describe("a follower", () => {
     );
     await standby.catchUp();
     const claim = (await standby.claim(standby.follower!.seen, 3)).position;
-    const image = await standby.follower!.prepareForOpen(claim, 3, new AbortController().signal);
-    expect(image.trims).toEqual([{ slot: position.slot, throughSlot: -1, keys }]);
-    expect(image.files.has("@extra/d")).toBe(false);
-    expect(image).toMatchObject({
+    const fileSet = await standby.follower!.prepareForOpen(claim, 3, new AbortController().signal);
+    expect(fileSet.trims).toEqual([{ slot: position.slot, throughSlot: -1, keys }]);
+    expect(fileSet.files.has("@extra/d")).toBe(false);
+    expect(fileSet).toMatchObject({
       position: claim,
       epoch: 3,
       claims: [0, writer.position.slot - 2, claim.slot],
@@ -201,7 +201,7 @@ describe("a follower", () => {
     );
     await standby.catchUp();
     await standby.follower!.save();
-    const saved = standby.follower!.image.position.slot;
+    const saved = standby.follower!.fileSet.position.slot;
     const operations: Operation[] = [
       { type: "remove", file },
       { ...append, bytes: Buffer.from("new and longer content") },
@@ -216,9 +216,9 @@ describe("a follower", () => {
     await standby.restart();
     const reconciled = await standby.reconcile();
     if (reconciled.state !== "Following") throw new Error(reconciled.state);
-    expect(reconciled.image.position.slot).toBeGreaterThanOrEqual(saved);
+    expect(reconciled.fileSet.position.slot).toBeGreaterThanOrEqual(saved);
     expect(
-      differences(await standby.disk(), await world.files(reconciled.image.position.slot)),
+      differences(await standby.disk(), await world.files(reconciled.fileSet.position.slot)),
     ).toEqual([]);
   });
 });

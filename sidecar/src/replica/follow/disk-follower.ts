@@ -2,15 +2,15 @@ import { basename } from "node:path";
 import { findFileFault } from "../disk/file-fault.ts";
 import { isUnreadableObject } from "../disk/unreadable-object.ts";
 import { MetaMasterError, hasCode, isKind, messageOf } from "../../base/errors.ts";
-import { MIB, type ImagePath, type Position, type ReadEntry } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import { MIB, type ReplicatedPath, type Position, type ReadEntry } from "../../log/format/entry.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
-import { DiskImage } from "../disk/disk-image.ts";
+import { DiskFileSet } from "../disk/disk-file-set.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
-import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";
+import { FileSetBuilder, type EffectiveEntry } from "../disk/file-set-builder.ts";
 import type { Downloads, Follower } from "./follower.ts";
 import { Prefetcher } from "./prefetcher.ts";
-import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";
+import { claimedFileSet, prepareForOpen } from "../disk/prepare-for-open.ts";
 import { Mutex } from "../../base/concurrency/mutex.ts";
 import type { FileIdentity, StateStore } from "../disk/local-state.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
@@ -27,9 +27,9 @@ export interface FollowerDeps {
   readonly replica: ReplicaDeps;
   readonly store: StateStore;
   readonly run: RunIdentity;
-  /** The image that the disk holds exactly and durably. */
-  readonly image: ImageState;
-  readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
+  /** The file set that the disk holds exactly and durably. */
+  readonly fileSet: FileSet;
+  readonly identities: ReadonlyMap<ReplicatedPath, FileIdentity>;
   /**
    * Called if the bucket no longer holds what this follower needs, so that the member must restore
    * the newest snapshot.
@@ -42,7 +42,7 @@ export interface FollowerDeps {
   readonly removeLinksAndCheckRestore: (signal: AbortSignal) => Promise<boolean>;
 }
 
-function isManifest(file: ImagePath): boolean {
+function isManifest(file: ReplicatedPath): boolean {
   return parseFileName(basename(file))?.type === "manifest";
 }
 
@@ -50,35 +50,34 @@ function isManifest(file: ImagePath): boolean {
  * Returns the MANIFESTs that the entry appends to. Other changes, such as the removal of a
  * MANIFEST, don't count.
  */
-function manifestsChangedBy({ entry }: EffectiveEntry): ImagePath[] {
+function manifestsChangedBy({ entry }: EffectiveEntry): ReplicatedPath[] {
   return entry.operations.flatMap((operation) =>
     operation.type === "append" && isManifest(operation.file) ? [operation.file] : [],
   );
 }
 
 /**
- * Keeps a standby's disk up to date. It reads log entries, applies them to the image (the state of
- * all files) in memory, and then writes the changes to the disk. It syncs the files and saves the
- * local state only from time to time. `DiskImage` orders the changes so that a crash at any point
- * does no harm.
+ * Keeps a standby's disk up to date. It reads log entries, applies them to the file set in memory,
+ * and then writes the changes to the disk. It syncs the files and saves the local state only from
+ * time to time. `DiskFileSet` orders the changes so that a crash at any point does no harm.
  */
 export class DiskFollower implements Follower, VerifiedDisk {
   advancedMs = -Infinity;
   readonly #deps: FollowerDeps;
   readonly #stream: EntryStream;
-  readonly #builder: ImageBuilder;
-  readonly #disk: DiskImage;
+  readonly #builder: FileSetBuilder;
+  readonly #disk: DiskFileSet;
   readonly #prefetcher: Prefetcher;
-  readonly #identities: Map<ImagePath, FileIdentity>;
+  readonly #identities: Map<ReplicatedPath, FileIdentity>;
   readonly #mutex = new Mutex();
   /**
-   * Entries that are applied to the image in memory, but not to the disk yet. There is more than
+   * Entries that are applied to the file set in memory, but not to the disk yet. There is more than
    * one batch only after an error.
    */
   readonly #batches: (readonly EffectiveEntry[])[] = [];
   /** Entries that no poll has returned yet. */
   #unreported: ReadEntry[] = [];
-  #image: ImageState;
+  #fileSet: FileSet;
   #savedSlot: number;
   /** Whether tables may have been downloaded since `#removeUnusedDownloads` last cleaned up. */
   #hasDownloads = true;
@@ -96,28 +95,28 @@ export class DiskFollower implements Follower, VerifiedDisk {
   #broken: unknown;
 
   constructor(deps: FollowerDeps) {
-    const { replica, image } = deps;
+    const { replica, fileSet } = deps;
     this.#deps = deps;
-    this.#stream = new EntryStream(replica.reader, replica.clock, image.position);
-    this.#builder = new ImageBuilder(replica, image);
-    this.#disk = new DiskImage(replica, image.files, () => {
+    this.#stream = new EntryStream(replica.reader, replica.clock, fileSet.position);
+    this.#builder = new FileSetBuilder(replica, fileSet);
+    this.#disk = new DiskFileSet(replica, fileSet.files, () => {
       if (this.#isApplying) this.advancedMs = replica.clock.monotonicMs();
     });
-    this.#prefetcher = new Prefetcher(replica, this.#disk.fetcher, this.#builder.image);
+    this.#prefetcher = new Prefetcher(replica, this.#disk.fetcher, this.#builder.fileSet);
     this.#identities = new Map(deps.identities);
-    this.#image = image;
-    this.#savedSlot = image.position.slot;
-    for (const [path, { kind }] of image.files) {
+    this.#fileSet = fileSet;
+    this.#savedSlot = fileSet.position.slot;
+    for (const [path, { kind }] of fileSet.files) {
       if (kind === "append" && isManifest(path)) this.#keepParsed(path);
     }
   }
 
-  /** Returns the image on the disk. It doesn't advance while entries are only partly written. */
-  get image(): ImageState {
-    if (this.#batches.length === 0 && this.#image.position !== this.#builder.image.position) {
-      this.#image = this.#builder.image.state();
+  /** Returns the file set on the disk. It doesn't advance while entries are only partly written. */
+  get fileSet(): FileSet {
+    if (this.#batches.length === 0 && this.#fileSet.position !== this.#builder.fileSet.position) {
+      this.#fileSet = this.#builder.fileSet.state();
     }
-    return this.#image;
+    return this.#fileSet;
   }
 
   /** Returns the position of the last entry that was read, which may not be applied yet. */
@@ -189,14 +188,14 @@ export class DiskFollower implements Follower, VerifiedDisk {
   }
 
   /**
-   * Compares a suspect file with the image again while no entry is being applied, and reports it as
-   * damaged if it still differs. Does nothing if entries are partly written or this follower is
+   * Compares a suspect file with the file set again while no entry is being applied, and reports it
+   * as damaged if it still differs. Does nothing if entries are partly written or this follower is
    * unusable.
    */
-  confirm(path: ImagePath, signal: AbortSignal): Promise<void> {
+  confirm(path: ReplicatedPath, signal: AbortSignal): Promise<void> {
     return this.#mutex.runExclusive(async () => {
       const { replica } = this.#deps;
-      const file = this.image.files.get(path);
+      const file = this.fileSet.files.get(path);
       if (file === undefined || this.#broken !== undefined || this.#batches.length > 0) return;
       const fault = await findFileFault(replica, [path, file], signal);
       if (fault !== undefined) replica.damage.report({ path, fault });
@@ -225,11 +224,11 @@ export class DiskFollower implements Follower, VerifiedDisk {
 
   /**
    * Hands the disk over to the master after this member has won the claim at `claim`. Syncs and
-   * checks the files, saves the new epoch in the local state, and returns the image after the
+   * checks the files, saves the new epoch in the local state, and returns the file set after the
    * claim. The follower can't be used afterwards. Throws `ApplyPending` if entries are only partly
    * written.
    */
-  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState> {
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<FileSet> {
     return this.#mutex.runExclusive(async () => {
       this.#throwIfBroken();
       if (this.#batches.length > 0) {
@@ -249,21 +248,21 @@ export class DiskFollower implements Follower, VerifiedDisk {
       );
 
       const { replica, store, run } = this.#deps;
-      const image = claimedImage(this.#builder.image, claim, epoch);
+      const fileSet = claimedFileSet(this.#builder.fileSet, claim, epoch);
       await prepareForOpen({
         replica,
         store,
         run,
-        image,
+        fileSet,
         claim,
         epoch,
         disk: this.#disk,
-        matchesImage: true,
-        before: { image, identities: this.#identities, runs: [] },
+        matchesFileSet: true,
+        before: { fileSet, identities: this.#identities, runs: [] },
         signal,
       });
-      this.#image = image;
-      return image;
+      this.#fileSet = fileSet;
+      return fileSet;
     });
   }
 
@@ -307,7 +306,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
   }
 
   /**
-   * Applies one entry to the image and to the disk. If the entry takes effect only together with
+   * Applies one entry to the file set and to the disk. If the entry takes effect only together with
    * later ones (its group is still open), only its tables are downloaded. An invalid entry makes
    * this follower unusable.
    */
@@ -356,7 +355,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
   /**
    * Has a MANIFEST's new edits parsed in the background, so that a takeover has few left to parse.
    */
-  #keepParsed(manifest: ImagePath): void {
+  #keepParsed(manifest: ReplicatedPath): void {
     const { manifests, layout } = this.#deps.replica;
     manifests.markGrown(layout.toLocal(manifest));
   }
@@ -396,7 +395,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
    */
   async #freeDiskSpace(cause: MetaMasterError, signal: AbortSignal): Promise<void> {
     this.#prefetcher.skipCurrentUploads();
-    await this.#disk.fetcher.clear(tableDigests(this.#builder.image.files));
+    await this.#disk.fetcher.clear(tableDigests(this.#builder.fileSet.files));
     if (!(await this.#deps.removeLinksAndCheckRestore(signal))) return;
 
     this.#deps.onSnapshotRequired();
@@ -410,10 +409,10 @@ export class DiskFollower implements Follower, VerifiedDisk {
    * tables.
    */
   async #removeUnusedDownloads(): Promise<void> {
-    if (!this.#hasDownloads || this.#stream.position.slot !== this.#builder.image.position.slot) {
+    if (!this.#hasDownloads || this.#stream.position.slot !== this.#builder.fileSet.position.slot) {
       return;
     }
-    const { uploads } = this.#builder.image;
+    const { uploads } = this.#builder.fileSet;
     await this.#disk.fetcher.clear(new Set([...uploads.values()].map(({ sha256 }) => sha256)));
     this.#hasDownloads = false;
   }
@@ -425,7 +424,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
    */
   async #save(): Promise<void> {
     this.#throwIfBroken();
-    const { position, epoch } = this.#builder.image;
+    const { position, epoch } = this.#builder.fileSet;
     if (this.#batches.length > 0 || position.slot === this.#savedSlot) return;
 
     const { replica, store, run } = this.#deps;
@@ -444,7 +443,7 @@ export class DiskFollower implements Follower, VerifiedDisk {
       epoch,
       claim: undefined,
       bootId: run.bootId,
-      image: this.#builder.image.state(),
+      fileSet: this.#builder.fileSet.state(),
       identities: this.#identities,
     });
     this.#savedSlot = position.slot;

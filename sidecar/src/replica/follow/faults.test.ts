@@ -106,13 +106,13 @@ describe("a corrupt object", () => {
       const key = objects[kind];
       const right = bytesOf(key);
       world.bucket.poke(key, damage(Buffer.from(right)));
-      const before = standby.follower!.image.position;
+      const before = standby.follower!.fileSet.position;
       const error = await failure(standby.catchUp());
       expect(error).toMatchObject({ code, kind: "corrupt", details: { key } });
       await standby.follower!.save();
-      const { slot } = standby.follower!.image.position;
+      const { slot } = standby.follower!.fileSet.position;
       expect(slot).toBeGreaterThanOrEqual(before.slot);
-      // The disk has a complete earlier image.
+      // The disk has a complete earlier file set.
       await standby.restart();
       await standby.reconcile();
       expect(

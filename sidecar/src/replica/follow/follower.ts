@@ -1,5 +1,5 @@
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 
 /** A standby's progress in downloading the tables that `upload` entries announce. */
 export interface Downloads {
@@ -13,11 +13,11 @@ export interface Downloads {
 
 /** Applies the log to this member's disk. */
 export interface Follower {
-  /** The image on the disk: the state of all files after the last applied entry. */
-  readonly image: ImageState;
+  /** The file set on the disk, after the last applied entry. */
+  readonly fileSet: FileSet;
   /**
-   * The last entry that was read. It is ahead of `image.position` while a group is open. A group is
-   * a series of entries that take effect together, and it is open until its last entry arrives.
+   * The last entry that was read. It is ahead of `fileSet.position` while a group is open. A group
+   * is a series of entries that take effect together, and it is open until its last entry arrives.
    */
   readonly seen: Position;
   /**
@@ -52,5 +52,5 @@ export interface Follower {
    * Prepares the disk for the master, after this member's claim was won at `claim`. Throws
    * `LocalDamaged` and `ImageIncomplete` (corrupt). The follower can't be used after that.
    */
-  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<ImageState>;
+  prepareForOpen(claim: Position, epoch: number, signal: AbortSignal): Promise<FileSet>;
 }

@@ -20,7 +20,7 @@ function write(file: string, permissions = 0o755): Operation {
 async function forge(...operations: readonly Operation[]): Promise<void> {
   const forger = world.member("forger");
   await forger.follow();
-  const writer = await forger.claim(forger.follower!.seen, forger.follower!.image.epoch + 1);
+  const writer = await forger.claim(forger.follower!.seen, forger.follower!.fileSet.epoch + 1);
   await writer.append({ kind: "checkpoint", operations, sequences: [], more: false }, deadline());
 }
 

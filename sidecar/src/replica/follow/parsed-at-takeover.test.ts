@@ -38,7 +38,7 @@ test("a primary parses no edit again before its master restarts, or when it lead
   await growManifest();
   await primary.replica.manifests.parseGrown(deadline());
   applied.mockClear();
-  await primary.localReplica.checkBeforeRestart(primary.shipper!.image, true, deadline());
+  await primary.localReplica.checkBeforeRestart(primary.shipper!.fileSet, true, deadline());
   await primary.die();
   await primary.lead();
   expect(applied.mock.calls).toHaveLength(0);

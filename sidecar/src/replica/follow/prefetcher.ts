@@ -1,8 +1,8 @@
 import { Backoff } from "../../base/concurrency/backoff.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import { hasCode, messageOf, MetaMasterError } from "../../base/errors.ts";
-import type { Image } from "../../log/format/image.ts";
-import type { PendingUpload } from "../../log/format/image-state.ts";
+import type { MutableFileSet } from "../../log/format/mutable-file-set.ts";
+import type { PendingUpload } from "../../log/format/file-set.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { TableFetcher } from "../disk/table-fetch.ts";
 import type { Downloads } from "./follower.ts";
@@ -13,13 +13,13 @@ const FREE_SHARE_MAX = 0.5;
 
 /**
  * Downloads tables in the background as soon as an `upload` entry announces them, so that the
- * follower has them when a later entry adds them to the image. This is only an optimization: the
+ * follower has them when a later entry adds them to the file set. This is only an optimization: the
  * later entry downloads whatever is missing, and reports any errors.
  */
 export class Prefetcher {
   readonly #replica: ReplicaDeps;
   readonly #fetcher: TableFetcher;
-  readonly #image: Pick<Image, "uploads" | "position">;
+  readonly #fileSet: Pick<MutableFileSet, "uploads" | "position">;
   readonly #stopped = new AbortController();
   readonly #backoff = new Backoff(RETRY);
   /** The downloads in progress. Like `#done` and `#retryMs`, it uses the keys of the objects. */
@@ -31,18 +31,18 @@ export class Prefetcher {
   constructor(
     replica: ReplicaDeps,
     fetcher: TableFetcher,
-    image: Pick<Image, "uploads" | "position">,
+    fileSet: Pick<MutableFileSet, "uploads" | "position">,
   ) {
     this.#replica = replica;
     this.#fetcher = fetcher;
-    this.#image = image;
+    this.#fileSet = fileSet;
   }
 
   /** Returns how far the announced tables are downloaded. */
   get downloads(): Downloads {
-    let { slot } = this.#image.position;
+    let { slot } = this.#fileSet.position;
     let lagBytes = 0;
-    for (const upload of this.#image.uploads.values()) {
+    for (const upload of this.#fileSet.uploads.values()) {
       if (this.#done.has(upload.key)) continue;
       if (!this.#retryMs.has(upload.key)) slot = Math.min(slot, upload.slot - 1);
       lagBytes += upload.size;
@@ -51,11 +51,11 @@ export class Prefetcher {
   }
 
   /**
-   * Forgets the uploads that the image no longer lists, and starts to download the missing ones in
-   * the background. Call it after each poll. `signal` aborts the downloads.
+   * Forgets the uploads that the file set no longer lists, and starts to download the missing ones
+   * in the background. Call it after each poll. `signal` aborts the downloads.
    */
   update(signal: AbortSignal): void {
-    const { uploads } = this.#image;
+    const { uploads } = this.#fileSet;
     for (const known of [this.#done, this.#retryMs]) {
       for (const key of known.keys()) if (!uploads.has(key)) known.delete(key);
     }
@@ -69,7 +69,7 @@ export class Prefetcher {
    */
   skipCurrentUploads(): void {
     this.#done.clear();
-    for (const key of this.#image.uploads.keys()) this.#retryMs.set(key, Infinity);
+    for (const key of this.#fileSet.uploads.keys()) this.#retryMs.set(key, Infinity);
   }
 
   /**
@@ -87,7 +87,7 @@ export class Prefetcher {
   #start(signal: AbortSignal): void {
     if (signal.aborted || this.#stopped.signal.aborted) return;
     const { clock, fetch } = this.#replica;
-    for (const [key, upload] of this.#image.uploads) {
+    for (const [key, upload] of this.#fileSet.uploads) {
       if (this.#running.size >= fetch.parallelFiles) return;
       if (this.#done.has(key) || this.#running.has(key)) continue;
       if (clock.monotonicMs() < (this.#retryMs.get(key) ?? -Infinity)) continue;
@@ -111,8 +111,8 @@ export class Prefetcher {
     const scope = new Scope(signal, this.#stopped.signal);
     try {
       await this.#checkSpace(upload);
-      // An entry may have added the table to the image in the meantime.
-      if (this.#image.uploads.has(upload.key)) {
+      // An entry may have added the table to the file set in the meantime.
+      if (this.#fileSet.uploads.has(upload.key)) {
         await this.#fetcher.fetch({ ...upload, rangesMax }, scope.signal);
       }
       this.#done.add(upload.key);

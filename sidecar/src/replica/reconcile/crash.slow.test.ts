@@ -9,7 +9,7 @@ import type { FileSystem } from "../../base/file-system.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { LOG_PREFIX, logKey, SNAPSHOT_PREFIX } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { listLocalFiles } from "../disk/local-files.ts";
 import { StateStore } from "../disk/local-state.ts";
 import type { Files } from "../ship/testing/recover.ts";
@@ -336,7 +336,9 @@ describe.each(["this run", "an earlier run"])("what %s has removed as a standby"
         const { position } = await standby.claim(standby.follower!.seen, 2);
         await standby.follower!.prepareForOpen(position, 2, deadline());
         const names = async (): Promise<string[]> =>
-          (await listLocalFiles(standby.replica, EMPTY_IMAGE)).map(({ local }) => local).toSorted();
+          (await listLocalFiles(standby.replica, EMPTY_FILE_SET))
+            .map(({ local }) => local)
+            .toSorted();
         const before = await names();
         disk.powerFailure(random);
         expect(await names()).toEqual(before);

@@ -4,29 +4,29 @@ import { findReplayStart } from "../restore/restore-target.ts";
 import { CompareSink } from "../restore/compare-sink.ts";
 import { appendFileSizes } from "../disk/damage.ts";
 import { findIntactAppends } from "../disk/file-fault.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { type RestoreDeps, startsWithBase, replayFrom } from "../restore/restore.ts";
 
 /**
- * Returns the WALs and MANIFESTs on the disk whose bytes differ from the image. Missing files don't
- * count.
+ * Returns the WALs and MANIFESTs on the disk whose bytes differ from the file set. Missing files
+ * don't count.
  *
- * Checksums decide, except for a file that is shorter than in the image. If the image was made from
- * this disk (`isOwn`), such a file has only lost its end and doesn't count. Otherwise it is
- * compared with the bytes in the log. If those are gone or unreadable, all such files count as
+ * Checksums decide, except for a file that is shorter than in the file set. If the file set was
+ * made from this disk (`isOwn`), such a file has only lost its end and doesn't count. Otherwise it
+ * is compared with the bytes in the log. If those are gone or unreadable, all such files count as
  * different.
  */
 export async function findDifferentFiles(
   { replica, snapshots }: Pick<RestoreDeps, "replica" | "snapshots">,
-  image: ImageState,
+  fileSet: FileSet,
   isOwn: boolean,
   signal: AbortSignal,
-): Promise<ReadonlySet<ImagePath>> {
-  const intact = await findIntactAppends(replica, image, signal);
-  const different = new Set<ImagePath>();
-  const shorter = new Map<ImagePath, number>();
-  for (const [path, size] of appendFileSizes(image)) {
+): Promise<ReadonlySet<ReplicatedPath>> {
+  const intact = await findIntactAppends(replica, fileSet, signal);
+  const different = new Set<ReplicatedPath>();
+  const shorter = new Map<ReplicatedPath, number>();
+  for (const [path, size] of appendFileSizes(fileSet)) {
     const stat = intact.has(path) ? undefined : await replica.fs.stat(replica.layout.toLocal(path));
     if (stat === undefined) continue;
     if (stat.size >= size) different.add(path);
@@ -36,7 +36,7 @@ export async function findDifferentFiles(
 
   const sink = new CompareSink(replica.fs, replica.layout);
   try {
-    const target = { kind: "slot", slot: image.position.slot } as const;
+    const target = { kind: "slot", slot: fileSet.position.slot } as const;
     const from = await findReplayStart(replica, snapshots, target, signal);
     for (const { path, base } of basesOf(from)) {
       if (!(await startsWithBase(replica, replica.layout.toLocal(path), base, signal))) {

@@ -55,7 +55,7 @@ test("a standby at the end of the log ignores a snapshot that the log has not re
   for (const { position } of await world.entries()) {
     if (position.slot > end.slot) await world.bucket.delete(logKey(position.slot), {});
   }
-  expect(await standby.reconcile()).toMatchObject({ how: "Followed", image: { position: end } });
+  expect(await standby.reconcile()).toMatchObject({ how: "Followed", fileSet: { position: end } });
 });
 
 test("a snapshot in a newer format is refused", async () => {

@@ -1,4 +1,4 @@
-import { oldestSlotNeeded } from "../../log/format/image.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
 import type { LogReader, SnapshotReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 

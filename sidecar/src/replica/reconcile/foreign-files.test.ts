@@ -149,10 +149,10 @@ test("a person's file stays in a directory that the log removes", async () => {
 test("an undo gives up the master's files, but not a person's", async () => {
   const { member } = await world.primary();
   await member.die();
-  const { image } = await world.member("b").follow();
+  const { fileSet } = await world.member("b").follow();
   await put(member, "db/000900.sst", "an obsolete table");
   await put(member, "notes.txt", "mine");
-  await markRestoring(member.deps, image);
+  await markRestoring(member.deps, fileSet);
   await member.restart();
   await member.reconcile();
   expect(quarantined(member)).toEqual(["mine"]);

@@ -28,7 +28,7 @@ import {
   World,
   type Member,
 } from "../testing/replica-world.ts";
-import { ImageLayout } from "../disk/files/image-layout.ts";
+import { FileSetLayout } from "../disk/files/file-set-layout.ts";
 import { FullDisk } from "./full-disk.ts";
 
 // The rule: a member reaches the end of the log if that fits on its disk. Otherwise it keeps its
@@ -269,7 +269,7 @@ describe("another table has the name and the size of a new one", () => {
     await primary.die();
     const table = database.tableFiles[0]!;
     writeFileSync(`${standby.directory}/db/${basename(table)}`, Buffer.alloc(statSync(table).size));
-    await markRestoring(standby.deps, standby.follower!.image);
+    await markRestoring(standby.deps, standby.follower!.fileSet);
     await standby.restart();
   });
 
@@ -302,9 +302,9 @@ test("a table that only gets another name needs no room", async () => {
   const renamed = <T>(map: ReadonlyMap<string, T>): Map<string, T> =>
     new Map([...map].map(([path, value]) => [path === from ? to : path, value]));
   renameSync(`${standby.directory}/${from}`, `${standby.directory}/${to}`);
-  const image = { ...state.image, files: renamed(state.image.files) };
+  const fileSet = { ...state.fileSet, files: renamed(state.fileSet.files) };
   const identities = renamed(state.identities);
-  await standby.deps.store.write({ ...state, role: "restoring", image, identities });
+  await standby.deps.store.write({ ...state, role: "restoring", fileSet, identities });
   await database.ingest();
   await primary.checkpoint();
   standby.fs.leave(SPARE_BYTES);
@@ -315,7 +315,7 @@ test("a table that only gets another name needs no room", async () => {
 test("a staged copy that has taken the last byte goes", async () => {
   await database.ingest(ROWS);
   await primary.checkpoint();
-  await markRestoring(standby.deps, standby.follower!.image);
+  await markRestoring(standby.deps, standby.follower!.fileSet);
   writeFileSync(`${standby.replica.folders.staging}/staged-0`, Buffer.alloc(5 * SPARE_BYTES));
   standby.fs.leave(0);
   await standby.restart();
@@ -341,7 +341,7 @@ async function rejoins(): Promise<boolean> {
 async function quarantinedRows(): Promise<bigint> {
   const { quarantine } = primary.replica.folders;
   const dataDirectory = `${quarantine}/${readdirSync(quarantine)[0]}/files`;
-  const kept = await diskFiles(primary.fs, new ImageLayout({ ...primary.layout, dataDirectory }));
+  const kept = await diskFiles(primary.fs, new FileSetLayout({ ...primary.layout, dataDirectory }));
   return rowCount(new Map([...(await world.files()), ...kept]));
 }
 
@@ -383,7 +383,7 @@ describe("a former primary that has compacted", () => {
     const other = `${primary.directory}/db/${tablesOf(standby)[0]}`;
     renameSync(database.tableFiles[0]!, other);
     writeFileSync(other, "longer", { flag: "a" });
-    await markRestoring(primary.deps, standby.follower!.image);
+    await markRestoring(primary.deps, standby.follower!.fileSet);
     expect(await rejoins()).toBe(true);
   });
 });

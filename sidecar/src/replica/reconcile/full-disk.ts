@@ -1,7 +1,7 @@
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { comparePosition } from "../../log/log-positions.ts";
 import { removeLinks } from "../disk/files/own-folders.ts";
-import { imageAt } from "../restore/image-at.ts";
+import { fileSetAt } from "../restore/file-set-at.ts";
 import { planSpace, removeReplaced, type SpacePlan } from "../restore/restore-room.ts";
 import { replayFrom, type RestoreDeps } from "../restore/restore.ts";
 
@@ -15,10 +15,10 @@ const END = { kind: "end" } as const;
 export class FullDisk {
   readonly #deps: RestoreDeps;
   /**
-   * The last known image at the end of the log. With it, a member that waits for disk space reads
-   * each entry only once.
+   * The last known file set at the end of the log. With it, a member that waits for disk space
+   * reads each entry only once.
    */
-  #end: ImageState | undefined;
+  #end: FileSet | undefined;
 
   constructor(deps: RestoreDeps) {
     this.#deps = deps;
@@ -46,7 +46,7 @@ export class FullDisk {
     const { replica, store } = this.#deps;
     const found = await store.read();
     if (found.found !== "state" || found.state.role === "primary") return undefined;
-    const saved = found.state.image;
+    const saved = found.state.fileSet;
     if ((await comparePosition(replica.reader, saved.position, signal)) === "lost") {
       return undefined;
     }
@@ -59,18 +59,18 @@ export class FullDisk {
   }
 
   /**
-   * Computes and caches the image at the end of the log. Continues from the cached image unless
-   * there is a newer snapshot.
+   * Computes and caches the file set at the end of the log. Continues from the cached file set
+   * unless there is a newer snapshot.
    */
-  async #readEnd(saved: ImageState, signal: AbortSignal): Promise<ImageState> {
+  async #readEnd(saved: FileSet, signal: AbortSignal): Promise<FileSet> {
     const { replica, snapshots } = this.#deps;
-    const image = this.#end;
-    const { slot } = (image ?? saved).position;
+    const fileSet = this.#end;
+    const { slot } = (fileSet ?? saved).position;
     this.#end = undefined;
     this.#end =
-      image === undefined || (await snapshots.list(signal, slot)).some((each) => each > slot)
-        ? await imageAt(this.#deps, END, signal, { saved })
-        : await replayFrom(replica, undefined, { image, errorIfTrimmed: undefined }, END, signal);
+      fileSet === undefined || (await snapshots.list(signal, slot)).some((each) => each > slot)
+        ? await fileSetAt(this.#deps, END, signal, { saved })
+        : await replayFrom(replica, undefined, { fileSet, errorIfTrimmed: undefined }, END, signal);
     return this.#end;
   }
 }

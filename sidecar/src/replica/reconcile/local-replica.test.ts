@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { codeOf } from "../../base/testing/error-code.ts";
 import { logKey } from "../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../log/format/image.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, rowCount, World, type Member } from "../testing/replica-world.ts";
 

@@ -8,9 +8,9 @@ import { FullDisk, isTooSmall, wouldRestoreHelp } from "./full-disk.ts";
 import { identitiesIn, type Identities } from "../disk/local-state.ts";
 import { TABLES_BEFORE_OPEN_MS, findDamage } from "../disk/damage.ts";
 import type { Position } from "../../log/format/entry.ts";
-import { Image } from "../../log/format/image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
-import { DiskImage } from "../disk/disk-image.ts";
+import { MutableFileSet } from "../../log/format/mutable-file-set.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
+import { DiskFileSet } from "../disk/disk-file-set.ts";
 import { DiskFollower } from "../follow/disk-follower.ts";
 import type { Follower } from "../follow/follower.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
@@ -27,7 +27,7 @@ import {
   type ReconcileResult,
   type ReconcileConfig,
 } from "./reconcile.ts";
-import { claimedImage, prepareForOpen } from "../disk/prepare-for-open.ts";
+import { claimedFileSet, prepareForOpen } from "../disk/prepare-for-open.ts";
 import { listDataDirectory } from "../disk/local-files.ts";
 import { findTornWals, truncateTornWals } from "../disk/torn-wals.ts";
 import { walTorn } from "./reconcile-errors.ts";
@@ -67,11 +67,11 @@ export class LocalReplica {
   }
 
   /**
-   * Returns the file identities from the last saved local state that are valid for `image`. The
+   * Returns the file identities from the last saved local state that are valid for `fileSet`. The
    * shipper asks for them once the disk is prepared for the master.
    */
-  identitiesIn(image: ImageState): Identities {
-    return identitiesIn(image, this.#deps.store.written);
+  identitiesIn(fileSet: FileSet): Identities {
+    return identitiesIn(fileSet, this.#deps.store.written);
   }
 
   /**
@@ -100,7 +100,7 @@ export class LocalReplica {
       throw error;
     }
 
-    // Free the memory of the cached image.
+    // Free the memory of the cached file set.
     this.#fullDisk = new FullDisk(this.#deps);
     this.#snapshotRequired = false;
     return this.#last.reconciled;
@@ -142,10 +142,10 @@ export class LocalReplica {
   }
 
   /**
-   * Creates the follower that applies the log from `image` on, and keeps it until the next
-   * reconciliation closes it. `image` must come from the last `Following` result, or be empty.
+   * Creates the follower that applies the log from `fileSet` on, and keeps it until the next
+   * reconciliation closes it. `fileSet` must come from the last `Following` result, or be empty.
    */
-  makeFollower(image: ImageState): Follower & VerifiedDisk {
+  makeFollower(fileSet: FileSet): Follower & VerifiedDisk {
     const { replica, store, run } = this.#deps;
     const identities = this.#last?.identities ?? new Map<never, never>();
     const onSnapshotRequired = (): void => {
@@ -155,7 +155,7 @@ export class LocalReplica {
       replica,
       store,
       run,
-      image,
+      fileSet,
       identities,
       onSnapshotRequired,
       removeLinksAndCheckRestore: async (signal) => {
@@ -167,8 +167,8 @@ export class LocalReplica {
   }
 
   /** Returns why `exclude` keeps this member from taking over, or undefined if it doesn't. */
-  findExcludeError(image: ImageState): Promise<Error | undefined> {
-    return findUnbuiltDatabase(this.#deps.replica, image);
+  findExcludeError(fileSet: FileSet): Promise<Error | undefined> {
+    return findUnbuiltDatabase(this.#deps.replica, fileSet);
   }
 
   /** Stops the downloads of the last follower, closes its files, and frees its memory. */
@@ -187,34 +187,34 @@ export class LocalReplica {
 
   /**
    * Prepares an `Ahead` or `Adoptable` disk for the master after this member's claim. Checks the
-   * files, saves the new epoch in the local state, and returns the image after the claim. What the
-   * disk has beyond `image` stays, and is the first thing that the new primary ships.
+   * files, saves the new epoch in the local state, and returns the file set after the claim. What
+   * the disk has beyond `fileSet` stays, and is the first thing that the new primary ships.
    */
   async prepareAhead(
-    image: ImageState,
+    fileSet: FileSet,
     claim: Position,
     epoch: number,
     signal: AbortSignal,
-  ): Promise<ImageState> {
+  ): Promise<FileSet> {
     const { replica, store, run } = this.#deps;
-    const disk = new DiskImage(replica, new Map());
+    const disk = new DiskFileSet(replica, new Map());
     await disk.staging.clear();
 
     const found = await store.read();
     const before = found.found === "state" ? found.state.claim : undefined;
-    const { slot } = image.position;
+    const { slot } = fileSet.position;
     this.#coveredManifests = await readCoveredManifests(replica, { claim: before, slot }, signal);
 
-    const claimed = claimedImage(new Image(image), claim, epoch);
+    const claimed = claimedFileSet(new MutableFileSet(fileSet), claim, epoch);
     await prepareForOpen({
       replica,
       store,
       run,
-      image: claimed,
+      fileSet: claimed,
       claim,
       epoch,
       disk,
-      matchesImage: false,
+      matchesFileSet: false,
       before: found.found === "state" ? found.state : undefined,
       signal,
     });
@@ -224,12 +224,12 @@ export class LocalReplica {
   /**
    * Checks the disk for damage before the master restarts in the same epoch. In databases with
    * two-phase commit, it also truncates the WALs whose first batch is incomplete or damaged.
-   * `image` is what the log has, and `isShipped` is true if that is all that the master wrote.
+   * `fileSet` is what the log has, and `isShipped` is true if that is all that the master wrote.
    * Throws `LocalDamaged` (corrupt), or `WalTorn` (transient) if a WAL needs truncating but writes
    * are not shipped yet.
    */
   async checkBeforeRestart(
-    image: ImageState,
+    fileSet: FileSet,
     isShipped: boolean,
     signal: AbortSignal,
   ): Promise<void> {
@@ -240,11 +240,11 @@ export class LocalReplica {
       isAhead: true,
       shippedThroughMs: isShipped ? Infinity : (state?.shippedThroughMs ?? 0),
       tablesMs: TABLES_BEFORE_OPEN_MS,
-      identities: identitiesIn(image, state),
+      identities: identitiesIn(fileSet, state),
     };
-    replica.damage.throwIfAny(await findDamage(replica, image, expectation, signal));
+    replica.damage.throwIfAny(await findDamage(replica, fileSet, expectation, signal));
 
-    const { databases } = await listDataDirectory(replica, image);
+    const { databases } = await listDataDirectory(replica, fileSet);
     const torn = await findTornWals(replica.fs, databases);
     // The shipper may still be reading the WAL. The next promotion truncates it before shipping.
     if (torn[0] !== undefined && !isShipped) throw walTorn(torn[0].path);

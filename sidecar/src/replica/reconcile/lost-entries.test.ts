@@ -29,7 +29,7 @@ async function newestSnapshot(): Promise<number> {
 }
 
 test("a former primary whose own claim is lost still continues its epoch", async () => {
-  const { claims } = primary.shipper!.image;
+  const { claims } = primary.shipper!.fileSet;
   await world.bucket.delete(logKey(claims[0]!), {});
   await primary.restart();
   expect(await primary.reconcile()).toMatchObject({ state: "Ahead" });
@@ -86,7 +86,7 @@ test("a member claims behind the newest snapshot only, even if the log ends befo
   expect(await late.localReplica.findEnd(late.follower!.seen, deadline())).toBe("in");
   await primary.restart();
   const found = await primary.reconcile();
-  expect(found).toMatchObject({ state: "Ahead", image: { position: late.follower!.seen } });
+  expect(found).toMatchObject({ state: "Ahead", fileSet: { position: late.follower!.seen } });
   expect(rowCount(await primary.disk())).toBe(35n);
 });
 

@@ -1,8 +1,8 @@
 import { fileNameOf, databaseOf } from "../../log/format/database-name.ts";
 import { hasCode } from "../../base/errors.ts";
 import { parseFileName, type FileName } from "../../rocksdb/file-names.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import {
   readLocalDatabase,
   type DatabaseDeps,
@@ -17,16 +17,16 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
  * deletes them late, or never if it is killed.
  *
  * Returns no files of a database whose MANIFEST can't be read, and no WALs that are newer than the
- * image's. These show how much was written beyond the log.
+ * file set's. These show how much was written beyond the log.
  */
 export async function findObsoleteFiles(
   replica: Pick<ReplicaDeps, "fs" | "layout" | "manifests">,
   files: readonly LocalFile[],
-  image: ImageState,
-): Promise<ReadonlySet<ImagePath>> {
-  const obsolete = new Set<ImagePath>();
-  for (const location of replica.layout.databasesOf(image.files)) {
-    const namesIn = (paths: Iterable<ImagePath>): ParsedPath[] =>
+  fileSet: FileSet,
+): Promise<ReadonlySet<ReplicatedPath>> {
+  const obsolete = new Set<ReplicatedPath>();
+  for (const location of replica.layout.databasesOf(fileSet.files)) {
+    const namesIn = (paths: Iterable<ReplicatedPath>): ParsedPath[] =>
       [...paths].flatMap((path) => {
         const name = databaseOf(path) === location.name ? fileNameOf(path) : undefined;
         return name === undefined ? [] : [{ path, name }];
@@ -34,7 +34,7 @@ export async function findObsoleteFiles(
     const own = namesIn(files.map(({ path }) => path));
     const newest = {
       options: highestFileNumber("options", own),
-      wal: highestFileNumber("wal", namesIn(image.files.keys())),
+      wal: highestFileNumber("wal", namesIn(fileSet.files.keys())),
     };
     const isObsolete = await obsoleteFilter(replica, location, newest);
     for (const { path, name } of own) if (isObsolete(name)) obsolete.add(path);
@@ -73,7 +73,7 @@ async function obsoleteFilter(
 }
 
 interface ParsedPath {
-  readonly path: ImagePath;
+  readonly path: ReplicatedPath;
   readonly name: FileName;
 }
 

@@ -2,13 +2,13 @@ import { copyFile, syncFile } from "../disk/files/copy-file.ts";
 import { fileNameOf, databaseOf } from "../../log/format/database-name.ts";
 import { dirname } from "node:path";
 import type { FileSystem } from "../../base/file-system.ts";
-import { MIB, type ImagePath, type Position } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import { MIB, type ReplicatedPath, type Position } from "../../log/format/entry.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { FileName } from "../../rocksdb/file-names.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { findObsoleteFiles } from "./obsolete-files.ts";
 import { EXTRA_FILES } from "../disk/files/extra-files.ts";
-import { databaseFileKind } from "../disk/files/image-layout.ts";
+import { databaseFileKind } from "../disk/files/file-set-layout.ts";
 import type { QuarantineReport } from "./reconciled.ts";
 import { findFileFault } from "../disk/file-fault.ts";
 import { FileDigests } from "../disk/file-digests.ts";
@@ -31,14 +31,14 @@ const BYTES_MAX = 10 * 1024 * MIB;
 
 /** Describes a disk that may have data that the log lacks. The fork is where the two diverged. */
 export interface Diverged {
-  /** The image at the fork. If the log no longer goes back that far, the image at its end. */
-  readonly image: ImageState;
+  /** The file set at the fork. If the log no longer goes back that far, the file set at its end. */
+  readonly fileSet: FileSet;
   readonly epoch: number;
   readonly forkedAt: Position;
   /** Nonce of the process that wrote the data. */
   readonly run: string;
   /** WALs and MANIFESTs whose shipped bytes differ on the disk. */
-  readonly different: ReadonlySet<ImagePath>;
+  readonly different: ReadonlySet<ReplicatedPath>;
   /** If false, tables are compared by digest, not only by size. */
   readonly trustTables: boolean;
   /** How far the log has all rows of each MANIFEST. See `saveCoveredManifests`. */
@@ -55,7 +55,7 @@ const REPORT_BYTES_MAX = 16 * MIB;
 
 /**
  * Saves data that only this disk has, before the disk is repaired from the bucket. Immutable files
- * are hard-linked, the others copied, under their image paths. Together with a restore to
+ * are hard-linked, the others copied, under their replicated paths. Together with a restore to
  * `forkedAt` they give the diverged databases. A quarantine is put together in `staging/`, so
  * nothing in `quarantine/` is ever removed.
  */
@@ -69,21 +69,21 @@ export class Quarantine {
   }
 
   /**
-   * Saves the files that have data beyond the image to a quarantine, and returns its report, or
+   * Saves the files that have data beyond the file set to a quarantine, and returns its report, or
    * undefined if there is no such data. Reuses an earlier quarantine of the same data.
    *
    * In both cases it records the compared files as MetaMaster's own, so that a restore may remove
    * them. Changes nothing outside `.metamaster/`.
    */
   async keep(diverged: Diverged, signal: AbortSignal): Promise<QuarantineReport | undefined> {
-    const listed = await listLocalFiles(this.#replica, diverged.image);
+    const listed = await listLocalFiles(this.#replica, diverged.fileSet);
     const files = listed.filter(({ kind }) => kind === "file");
     const unshipped = await this.#findUnshipped(files, diverged, signal);
     const covered = await this.#findCovered(files, diverged);
     const kept = withoutRewritten(unshipped, covered, diverged);
 
     let report: QuarantineReport | undefined;
-    if (kept.some((file) => !covered.has(file.path) && holdsData(file, diverged.image))) {
+    if (kept.some((file) => !covered.has(file.path) && holdsData(file, diverged.fileSet))) {
       report = await this.#findEarlier(diverged, kept);
       report ??= await this.#save(diverged, kept, signal);
     }
@@ -93,15 +93,15 @@ export class Quarantine {
   }
 
   /**
-   * Returns the paths of the MANIFESTs whose edits beyond the image are only flushes and
+   * Returns the paths of the MANIFESTs whose edits beyond the file set are only flushes and
    * compactions, together with their CURRENT files. They are "covered", because such edits add no
    * rows that the log lacks.
    */
   async #findCovered(
     files: readonly LocalFile[],
     { coveredManifests, different }: Diverged,
-  ): Promise<ReadonlySet<ImagePath>> {
-    const covered = new Set<ImagePath>();
+  ): Promise<ReadonlySet<ReplicatedPath>> {
+    const covered = new Set<ReplicatedPath>();
     for (const [database, { name, inode, end }] of coveredManifests ?? []) {
       const manifest = files.find(({ path }) => path === `${database}/${name}`);
       if (manifest?.size !== end || different.has(manifest.path)) continue;
@@ -166,14 +166,14 @@ export class Quarantine {
   }
 
   /**
-   * Returns the files that are new, longer or different compared with the image, each with the
+   * Returns the files that are new, longer or different compared with the file set, each with the
    * offset from which the log lacks its bytes. Leaves out small files that have become empty. With
    * `trustTables` it compares tables only by size, and unless a WAL or MANIFEST differs, it also
    * leaves out new files that are already obsolete.
    */
   async #findUnshipped(
     files: readonly LocalFile[],
-    { image, different, trustTables }: Diverged,
+    { fileSet, different, trustTables }: Diverged,
     signal: AbortSignal,
   ): Promise<UnshippedFile[]> {
     const kept: UnshippedFile[] = [];
@@ -181,12 +181,12 @@ export class Quarantine {
     // Obsolete files can be skipped only if the disk is as its master left it.
     const isUntouched = trustTables && different.size === 0;
     const obsolete = isUntouched
-      ? await findObsoleteFiles(this.#replica, files, image)
-      : new Set<ImagePath>();
+      ? await findObsoleteFiles(this.#replica, files, fileSet)
+      : new Set<ReplicatedPath>();
 
     for (const [index, file] of files.entries()) {
       this.#replica.progress.report("compare", index + 1, files.length);
-      const known = image.files.get(file.path);
+      const known = fileSet.files.get(file.path);
       const keep = (from: number): unknown => kept.push({ ...file, from });
       if (known === undefined && obsolete.has(file.path)) continue;
       if (known === undefined) {
@@ -302,25 +302,25 @@ export class Quarantine {
 
 /**
  * Returns whether an unshipped file has data that justifies a quarantine. That is false for files
- * without bytes beyond the image, for OPTIONS, and for tables that the image doesn't list. Such a
- * table is live only if a MANIFEST says so, and that MANIFEST then counts as data.
+ * without bytes beyond the file set, for OPTIONS, and for tables that the file set doesn't list.
+ * Such a table is live only if a MANIFEST says so, and that MANIFEST then counts as data.
  */
-function holdsData({ path, size, from }: UnshippedFile, image: ImageState): boolean {
+function holdsData({ path, size, from }: UnshippedFile, fileSet: FileSet): boolean {
   if (size === from) return false;
   if (path.startsWith(`${EXTRA_FILES}/`)) return true;
-  return typeOf(path) !== "options" && !isNewTable(path, image);
+  return typeOf(path) !== "options" && !isNewTable(path, fileSet);
 }
 
 /**
  * Returns `files` without the results of mere flushes and compactions: the MANIFEST, CURRENT and
- * new tables of each database whose unshipped MANIFESTs are all `covered`. The image and the WALs
- * have those rows, and links to the tables could take the space of a second database. Drops nothing
- * if any shipped bytes differ on the disk.
+ * new tables of each database whose unshipped MANIFESTs are all `covered`. The file set and the
+ * WALs have those rows, and links to the tables could take the space of a second database. Drops
+ * nothing if any shipped bytes differ on the disk.
  */
 function withoutRewritten(
   files: readonly UnshippedFile[],
-  covered: ReadonlySet<ImagePath>,
-  { image, different }: Diverged,
+  covered: ReadonlySet<ReplicatedPath>,
+  { fileSet, different }: Diverged,
 ): readonly UnshippedFile[] {
   if (different.size > 0) return files;
 
@@ -330,18 +330,18 @@ function withoutRewritten(
       coveredDatabases.delete(databaseOf(path));
     }
   }
-  const isRewritten = (path: ImagePath): boolean =>
-    coveredDatabases.has(databaseOf(path)) && (covered.has(path) || isNewTable(path, image));
+  const isRewritten = (path: ReplicatedPath): boolean =>
+    coveredDatabases.has(databaseOf(path)) && (covered.has(path) || isNewTable(path, fileSet));
   return files.filter(({ path }) => !isRewritten(path));
 }
 
-/** Returns whether the path is that of a table or blob file that the image doesn't list. */
-function isNewTable(path: ImagePath, image: ImageState): boolean {
-  return (typeOf(path) === "table" || typeOf(path) === "blob") && !image.files.has(path);
+/** Returns whether the path is that of a table or blob file that the file set doesn't list. */
+function isNewTable(path: ReplicatedPath, fileSet: FileSet): boolean {
+  return (typeOf(path) === "table" || typeOf(path) === "blob") && !fileSet.files.has(path);
 }
 
 /** Returns the RocksDB type of a file by its name, or undefined if it is no name of RocksDB. */
-function typeOf(path: ImagePath): FileName["type"] | undefined {
+function typeOf(path: ReplicatedPath): FileName["type"] | undefined {
   return fileNameOf(path)?.type;
 }
 

@@ -2,7 +2,7 @@ import { rm, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { BEGINNINGS } from "../testing/beginnings.ts";
 import { codeOf } from "../../base/testing/error-code.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { loseWal } from "../testing/lost-wal.ts";
 import { rowCount, World, type Member } from "../testing/replica-world.ts";
@@ -29,8 +29,8 @@ async function withData(
 
 /** The process claims, and dies before it saves the state. */
 async function claimAndDie(): Promise<void> {
-  expect(await member.reconcile()).toEqual({ state: "Adoptable", image: EMPTY_IMAGE });
-  await member.claim(EMPTY_IMAGE.position, 1);
+  expect(await member.reconcile()).toEqual({ state: "Adoptable", fileSet: EMPTY_FILE_SET });
+  await member.claim(EMPTY_FILE_SET.position, 1);
   await member.restart();
 }
 
@@ -38,8 +38,8 @@ async function claimAndDie(): Promise<void> {
 async function claimAndSave(): Promise<void> {
   const found = await member.reconcile();
   if (found.state !== "Adoptable") throw new Error(found.state);
-  const { position } = await member.claim(found.image.position, 2);
-  await member.localReplica.prepareAhead(found.image, position, 2, new AbortController().signal);
+  const { position } = await member.claim(found.fileSet.position, 2);
+  await member.localReplica.prepareAhead(found.fileSet, position, 2, new AbortController().signal);
 }
 
 describe("an interrupted adoption", () => {
@@ -47,7 +47,7 @@ describe("an interrupted adoption", () => {
     await claimAndDie();
     expect(await member.reconcile()).toMatchObject({
       state: "Adoptable",
-      image: { epoch: 1, claims: [0], position: { slot: 0 } },
+      fileSet: { epoch: 1, claims: [0], position: { slot: 0 } },
     });
     await member.lead();
     expect(rowCount(await world.files())).toBe(10n);
@@ -57,7 +57,7 @@ describe("an interrupted adoption", () => {
     await claimAndDie();
     await claimAndSave();
     await member.restart();
-    expect(await member.reconcile()).toMatchObject({ state: "Ahead", image: { epoch: 2 } });
+    expect(await member.reconcile()).toMatchObject({ state: "Ahead", fileSet: { epoch: 2 } });
     await member.lead();
     expect(rowCount(await world.files())).toBe(10n);
   });
@@ -102,14 +102,19 @@ describe("an interrupted adoption", () => {
     await claimAndDie();
     await claimAndSave();
     await database.put(4);
-    const image = {
-      ...EMPTY_IMAGE,
+    const fileSet = {
+      ...EMPTY_FILE_SET,
       position: (await world.entries()).at(-1)!.position,
       epoch: 2,
       claims: [0, 1],
     };
-    const { position } = await other.member.claim(image.position, 3);
-    await other.member.localReplica.prepareAhead(image, position, 3, new AbortController().signal);
+    const { position } = await other.member.claim(fileSet.position, 3);
+    await other.member.localReplica.prepareAhead(
+      fileSet,
+      position,
+      3,
+      new AbortController().signal,
+    );
     await member.restart();
     expect(await codeOf(member.reconcile())).toBe("NotInHistory");
     expect(rowCount(await member.disk())).toBe(14n);
@@ -125,8 +130,13 @@ describe("an interrupted adoption", () => {
   });
 
   test("is not repaired from an empty log after a power failure", async () => {
-    const { position } = await member.claim(EMPTY_IMAGE.position, 1);
-    await member.localReplica.prepareAhead(EMPTY_IMAGE, position, 1, new AbortController().signal);
+    const { position } = await member.claim(EMPTY_FILE_SET.position, 1);
+    await member.localReplica.prepareAhead(
+      EMPTY_FILE_SET,
+      position,
+      1,
+      new AbortController().signal,
+    );
     await loseWal(member, database);
     expect(await codeOf(member.reconcile())).toBe("AdoptionDamaged");
     expect(await member.fs.stat(`${member.directory}/.metamaster/quarantine`)).toBeUndefined();

@@ -17,7 +17,7 @@ import { codeOf } from "../../base/testing/error-code.ts";
 import { CLUSTER_KEY, logKey, SNAPSHOT_PREFIX, snapshotKey } from "../../log/format/entry.ts";
 import { encodeEntry } from "../../log/format/entry-codec.ts";
 import { compression } from "../../log/testing/log-harness.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { StateStore } from "../disk/local-state.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { loseWal } from "../testing/lost-wal.ts";
@@ -43,7 +43,7 @@ describe("with an empty log", () => {
       directory: member.directory,
       config: { beginning: BEGINNINGS.Adopt },
     });
-    expect(await adopting.reconcile()).toEqual({ state: "Adoptable", image: EMPTY_IMAGE });
+    expect(await adopting.reconcile()).toEqual({ state: "Adoptable", fileSet: EMPTY_FILE_SET });
     await adopting.lead();
     expect(rowCount(await world.files())).toBe(10n);
   });
@@ -128,7 +128,7 @@ describe("an empty disk", () => {
     await first.lead();
     const member = world.member("b");
     expect(await member.reconcile()).toMatchObject({ state: "Following", how: "Restored" });
-    expect((await member.follow()).image.epoch).toBe(1);
+    expect((await member.follow()).fileSet.epoch).toBe(1);
   });
 });
 
@@ -349,7 +349,7 @@ describe("a primary's disk", () => {
     const ahead = await member.reconcile();
     if (ahead.state !== "Ahead") throw new Error(ahead.state);
     // The process claims, and dies before it prepares the disk.
-    await member.claim(ahead.image.position, ahead.image.epoch + 1);
+    await member.claim(ahead.fileSet.position, ahead.fileSet.epoch + 1);
     await member.restart();
     expect((await member.reconcile()).state).toBe("Ahead");
     await member.lead();

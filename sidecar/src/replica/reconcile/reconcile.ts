@@ -2,8 +2,8 @@ import { findDifferentFiles } from "./different-files.ts";
 import { isFarBehind } from "./far-behind.ts";
 import type { Damage } from "../disk/known-damage.ts";
 import { hasCode, isKind, MetaMasterError, messageOf } from "../../base/errors.ts";
-import type { ImagePath, Position } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath, Position } from "../../log/format/entry.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../log/format/file-set.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { findDamage } from "../disk/damage.ts";
 import {
@@ -27,7 +27,7 @@ import {
 import { checkExcluded, listDataFiles, isCopyOf, type LocalFile } from "../disk/local-files.ts";
 import { Quarantine, type Diverged } from "./quarantine.ts";
 import type { Beginning, Reconciled } from "./reconciled.ts";
-import { imageAt } from "../restore/image-at.ts";
+import { fileSetAt } from "../restore/file-set-at.ts";
 import { restore, type Restored, type RestoreDeps } from "../restore/restore.ts";
 import { findSequenceGap } from "./sequence-gap.ts";
 import { readCoveredManifests } from "../disk/database/covered-manifests.ts";
@@ -56,7 +56,7 @@ export interface ReconcileDeps extends RestoreDeps {
 export interface ReconcileResult {
   readonly reconciled: Reconciled;
   /** The identities of the files on the disk. Empty unless the result is `Following`. */
-  readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
+  readonly identities: ReadonlyMap<ReplicatedPath, FileIdentity>;
 }
 
 /** The local state that a primary has saved. */
@@ -68,8 +68,8 @@ const END = { kind: "end" } as const;
  * Compares this member's disk with the log and makes them match, after a restart or when the member
  * can't continue in its role. The local state on the disk says what the member did last:
  *
- * - A follower's disk is rolled back to its saved image, the state of all files at one slot. If that
- *   is not possible, the disk is restored.
+ * - A follower's disk is rolled back to its saved file set. If that is not possible, the disk is
+ *   restored.
  * - A primary's disk may have writes that the log lacks. It keeps them if it is intact and no other
  *   member has claimed since. Otherwise they go to quarantine, and the disk is restored.
  * - Files without a local state are adopted, repaired or refused.
@@ -98,7 +98,9 @@ export class Reconciler {
   async run(signal: AbortSignal, snapshotRequired = false): Promise<ReconcileResult> {
     try {
       const result = await this.#run(signal, snapshotRequired);
-      if ("image" in result.reconciled) checkExcluded(this.#deps.replica, result.reconciled.image);
+      if ("fileSet" in result.reconciled) {
+        checkExcluded(this.#deps.replica, result.reconciled.fileSet);
+      }
       if (result.reconciled.state === "Adoptable") this.#refuseDamagedAdoption();
       return result;
     } catch (error) {
@@ -144,7 +146,7 @@ export class Reconciler {
     if (state.role === "primary" && state.claim !== undefined) {
       return await this.#reconcilePrimary({ ...state, claim: state.claim }, signal);
     }
-    await relocateDatabases(replica, state.image, false);
+    await relocateDatabases(replica, state.fileSet, false);
     if (state.role === "restoring") return await this.#restore("Restored", signal);
     return await this.#reconcileFollower(state, snapshotRequired, signal);
   }
@@ -168,13 +170,13 @@ export class Reconciler {
    * `AdoptionRefused` if it has files that this member may not adopt.
    */
   #reconcileEmptyLog(state: LocalState | undefined, data: readonly LocalFile[]): Reconciled {
-    const slot = state?.claim?.slot ?? state?.image.position.slot ?? -1;
+    const slot = state?.claim?.slot ?? state?.fileSet.position.slot ?? -1;
     if (slot >= 0) throw historyMismatch(slot, "the log is empty");
     if (data.length === 0) return { state: "Empty" };
     if (state?.role === "restoring") {
       throw historyMismatch(0, "the log is empty, but this directory was being restored from it");
     }
-    if (this.#config.beginning.mayAdopt) return { state: "Adoptable", image: EMPTY_IMAGE };
+    if (this.#config.beginning.mayAdopt) return { state: "Adoptable", fileSet: EMPTY_FILE_SET };
     throw adoptionRefused(data);
   }
 
@@ -189,7 +191,7 @@ export class Reconciler {
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const { replica } = this.#deps;
-    const { position } = state.image;
+    const { position } = state.fileSet;
     const found = await comparePosition(replica.reader, position, signal);
     if (found === "lost") return await this.#reconcileLost(state, signal);
     if (found === "trimmed" || snapshotRequired) {
@@ -212,7 +214,7 @@ export class Reconciler {
     const identities = isDamaged ? undefined : await rollBack(this.#deps, state, signal);
     if (identities !== undefined) {
       return {
-        reconciled: { state: "Following", image: state.image, how: "Followed" },
+        reconciled: { state: "Following", fileSet: state.fileSet, how: "Followed" },
         identities,
       };
     }
@@ -227,22 +229,22 @@ export class Reconciler {
    */
   async #reconcileLost(state: LocalState, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica, untilConformant } = this.#deps;
-    const { slot } = state.image.position;
-    const image = await imageAt(this.#deps, END, signal);
+    const { slot } = state.fileSet.position;
+    const fileSet = await fileSetAt(this.#deps, END, signal);
     // A trimmed slot looks lost if a late, invalid claim has filled it after its deletion.
-    const isTrimmed = image.epoch === state.image.epoch && slot <= image.trimmedThrough;
-    if (image.epoch <= state.image.epoch && !isTrimmed) {
-      throw historyMismatch(slot, `the log ends at slot ${image.position.slot}`);
+    const isTrimmed = fileSet.epoch === state.fileSet.epoch && slot <= fileSet.trimmedThrough;
+    if (fileSet.epoch <= state.fileSet.epoch && !isTrimmed) {
+      throw historyMismatch(slot, `the log ends at slot ${fileSet.position.slot}`);
     }
 
-    await this.#checkSameDatabase(image);
+    await this.#checkSameDatabase(fileSet);
     await untilConformant(signal);
     replica.logger.error(
       { slot },
       `the bucket has lost entries up to slot ${slot}, and the log continued without them: comparing the files with the new entries`,
     );
     return await this.#quarantineAndRestore(
-      { image, forkedAt: image.position, state, how: "Rewound", trustTables: false },
+      { fileSet, forkedAt: fileSet.position, state, how: "Rewound", trustTables: false },
       signal,
     );
   }
@@ -252,52 +254,55 @@ export class Reconciler {
    * another member has claimed since, or the disk is damaged or a copy. In those cases it
    * quarantines what the log lacks and restores the disk.
    *
-   * A copy is treated like the original while the log has no files, or ends before the saved image.
-   * With `Ahead`, this process's nonce is saved in the local state. Throws `HistoryMismatch` if the
-   * bucket has lost the claim, and `AdoptionDamaged` if adopted databases are damaged before the
-   * log has any files.
+   * A copy is treated like the original while the log has no files, or ends before the saved file
+   * set. With `Ahead`, this process's nonce is saved in the local state. Throws `HistoryMismatch`
+   * if the bucket has lost the claim, and `AdoptionDamaged` if adopted databases are damaged before
+   * the log has any files.
    */
   async #reconcilePrimary(state: SavedPrimaryState, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica } = this.#deps;
     const { slot } = state.claim;
     const claim = await findPosition(replica.reader, state.claim, signal);
-    const image = await this.#imageAtTakeover(state, signal);
+    const fileSet = await this.#fileSetAtTakeover(state, signal);
     // Claims are never trimmed, so the bucket has lost this one. That is acceptable only if a newer
     // snapshot still lists it.
-    if (claim === "trimmed" && !image.claims.includes(slot)) {
+    if (claim === "trimmed" && !fileSet.claims.includes(slot)) {
       throw historyMismatch(slot, "its claim is missing");
     }
-    replica.layout.check(image.files);
+    replica.layout.check(fileSet.files);
 
-    const fork = await findFork(replica.reader, image.claims, state, signal);
+    const fork = await findFork(replica.reader, fileSet.claims, state, signal);
     // This needs no `untilConformant`, because the other member checked the bucket before its
     // claim.
-    if (fork !== undefined) return await this.#reconcileDiverged(state, fork, image, signal);
+    if (fork !== undefined) return await this.#reconcileDiverged(state, fork, fileSet, signal);
     // Otherwise the check for damage would miss the excluded files, and restore the disk.
-    const lost = replica.layout.findLostDatabase(image.files);
+    const lost = replica.layout.findLostDatabase(fileSet.files);
     if (lost !== undefined) throw lost;
-    await relocateDatabases(replica, image, true);
+    await relocateDatabases(replica, fileSet, true);
 
     // If the bucket has no files yet or has lost entries, even a copy may be the only one.
-    const hasBucketAll = image.files.size > 0 && state.image.position.slot <= image.position.slot;
+    const hasBucketAll =
+      fileSet.files.size > 0 && state.fileSet.position.slot <= fileSet.position.slot;
     if (hasBucketAll && (await this.#deps.store.isCopy(state, this.#deps.run))) {
-      return await this.#reconcileCopy(state, image, signal);
+      return await this.#reconcileCopy(state, fileSet, signal);
     }
 
-    const found = await this.#findDamage(state, image, signal);
+    const found = await this.#findDamage(state, fileSet, signal);
     const [first] = found;
     if (first === undefined && replica.damage.error === undefined) {
       const mayBeClone = await this.#deps.store.mayBeClone(state, this.#deps.run);
       await this.#recordRun(state);
-      return { reconciled: { state: "Ahead", image, mayBeClone }, identities: new Map() };
+      return { reconciled: { state: "Ahead", fileSet, mayBeClone }, identities: new Map() };
     }
 
     if (first !== undefined) replica.damage.report(first, ...found.slice(1));
-    if (image.files.size === 0 && this.#config.beginning.mayPredate) this.#refuseDamagedAdoption();
+    if (fileSet.files.size === 0 && this.#config.beginning.mayPredate) {
+      this.#refuseDamagedAdoption();
+    }
     await this.#deps.untilConformant(signal);
-    const { position } = image;
+    const { position } = fileSet;
     return await this.#quarantineAndRestore(
-      { image, forkedAt: position, state, how: "Repaired", trustTables: false, isOwn: true },
+      { fileSet, forkedAt: position, state, how: "Repaired", trustTables: false, isOwn: true },
       signal,
     );
   }
@@ -309,7 +314,7 @@ export class Reconciler {
    */
   async #reconcileCopy(
     state: SavedPrimaryState,
-    image: ImageState,
+    fileSet: FileSet,
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     this.#deps.replica.logger.warn(
@@ -318,7 +323,7 @@ export class Reconciler {
     );
     await this.#deps.untilConformant(signal);
     return await this.#quarantineAndRestore(
-      { image, forkedAt: image.position, state, how: "Rewound", trustTables: false },
+      { fileSet, forkedAt: fileSet.position, state, how: "Rewound", trustTables: false },
       signal,
     );
   }
@@ -337,7 +342,7 @@ export class Reconciler {
 
   /**
    * Reconciles a former primary's disk after another member took over at `fork`: quarantines the
-   * writes that never reached the log, and restores the disk. `newer` is an image after the other
+   * writes that never reached the log, and restores the disk. `newer` is a file set after the other
    * member's claim.
    *
    * If the disk may hold adopted databases that never reached the log, it throws instead while the
@@ -346,7 +351,7 @@ export class Reconciler {
   async #reconcileDiverged(
     state: SavedPrimaryState,
     fork: Fork,
-    newer: ImageState,
+    newer: FileSet,
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const { logger } = this.#deps.replica;
@@ -357,13 +362,13 @@ export class Reconciler {
       `member ${by} took over after epoch ${state.epoch} of this disk`,
     );
 
-    // A claim changes no file, so the image at the claim has the same files as that at the fork.
+    // A claim changes no file, so the file set at the claim has the same files as that at the fork.
     const isAtClaim = newer.position.slot === forkedAt.slot + 1;
-    const shared = isAtClaim ? newer : await this.#imageAt(forkedAt.slot, state, signal);
-    await relocateDatabases(this.#deps.replica, shared ?? state.image, true);
+    const shared = isAtClaim ? newer : await this.#fileSetAt(forkedAt.slot, state, signal);
+    await relocateDatabases(this.#deps.replica, shared ?? state.fileSet, true);
     // The log has none of the adopted files, so the disk is compared with the other member's.
     if (shared?.files.size === 0 && this.#config.beginning.mayPredate) {
-      const end = await imageAt(this.#deps, END, signal);
+      const end = await fileSetAt(this.#deps, END, signal);
       if (end.files.size === 0) {
         throw notInHistory(
           this.#deps.replica,
@@ -372,29 +377,29 @@ export class Reconciler {
       }
       await this.#checkSameDatabase(end);
       return await this.#quarantineAndRestore(
-        { image: end, forkedAt, state, how: "Rewound", trustTables: false },
+        { fileSet: end, forkedAt, state, how: "Rewound", trustTables: false },
         signal,
       );
     }
 
     const isOwn = shared !== undefined;
     return await this.#quarantineAndRestore(
-      { image: shared ?? newer, forkedAt, state, how: "Rewound", trustTables: isOwn, isOwn },
+      { fileSet: shared ?? newer, forkedAt, state, how: "Rewound", trustTables: isOwn, isOwn },
       signal,
     );
   }
 
   /**
-   * Computes the image at a slot. Returns undefined if the log no longer goes back that far, or if
-   * an object can't be read.
+   * Computes the file set at a slot. Returns undefined if the log no longer goes back that far, or
+   * if an object can't be read.
    */
-  async #imageAt(
+  async #fileSetAt(
     slot: number,
     state: SavedPrimaryState,
     signal: AbortSignal,
-  ): Promise<ImageState | undefined> {
+  ): Promise<FileSet | undefined> {
     try {
-      return await imageAt(this.#deps, { kind: "slot", slot }, signal, { saved: state.image });
+      return await fileSetAt(this.#deps, { kind: "slot", slot }, signal, { saved: state.fileSet });
     } catch (error) {
       if (!isOutOfReach(error)) throw error;
       return undefined;
@@ -402,14 +407,14 @@ export class Reconciler {
   }
 
   /**
-   * Computes an image at or after the claim with which another member took over from this disk.
-   * Without such a claim, returns the image at the end of the log.
+   * Computes a file set at or after the claim with which another member took over from this disk.
+   * Without such a claim, returns the file set at the end of the log.
    */
-  async #imageAtTakeover(state: SavedPrimaryState, signal: AbortSignal): Promise<ImageState> {
+  async #fileSetAtTakeover(state: SavedPrimaryState, signal: AbortSignal): Promise<FileSet> {
     const { reader } = this.#deps.replica;
     const target = { kind: "takeover", slot: state.claim.slot, runs: state.runs } as const;
-    return await imageAt(this.#deps, target, signal, {
-      saved: state.image,
+    return await fileSetAt(this.#deps, target, signal, {
+      saved: state.fileSet,
       isEnough: async ({ claims }) => (await findFork(reader, claims, state, signal)) !== undefined,
     });
   }
@@ -423,7 +428,7 @@ export class Reconciler {
    */
   async #findDamage(
     state: SavedPrimaryState,
-    image: ImageState,
+    fileSet: FileSet,
     signal: AbortSignal,
   ): Promise<Damage[]> {
     const { replica, run } = this.#deps;
@@ -432,11 +437,11 @@ export class Reconciler {
       isAhead: true,
       shippedThroughMs: hasRebooted ? Infinity : (state.shippedThroughMs ?? 0),
       tablesMs: 0,
-      identities: identitiesIn(image, hasRebooted ? undefined : state),
+      identities: identitiesIn(fileSet, hasRebooted ? undefined : state),
     };
-    const found = await findDamage(replica, image, expectation, signal);
+    const found = await findDamage(replica, fileSet, expectation, signal);
     if (found.length > 0 || !hasRebooted) return found;
-    const gap = await findSequenceGap(replica, image);
+    const gap = await findSequenceGap(replica, fileSet);
     return gap === undefined ? [] : [gap];
   }
 
@@ -460,21 +465,27 @@ export class Reconciler {
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const { replica } = this.#deps;
-    const image = await imageAt(this.#deps, END, signal);
-    if (image.files.size === 0) return await this.#reconcileUnshipped(image, signal);
+    const fileSet = await fileSetAt(this.#deps, END, signal);
+    if (fileSet.files.size === 0) return await this.#reconcileUnshipped(fileSet, signal);
 
     // Refuse unrelated files. A repair would move them all away, and the configured path may be
     // wrong.
-    if (!isCopyOf(replica.layout, data, image)) throw foreignFiles(data);
-    await this.#checkSameDatabase(image);
-    await quarantineExcluded(replica, image);
+    if (!isCopyOf(replica.layout, data, fileSet)) throw foreignFiles(data);
+    await this.#checkSameDatabase(fileSet);
+    await quarantineExcluded(replica, fileSet);
 
     replica.logger.warn(
-      { slot: image.position.slot },
+      { slot: fileSet.position.slot },
       "the databases on this disk have no state, comparing them with the bucket and repairing them",
     );
     return await this.#quarantineAndRestore(
-      { image, forkedAt: image.position, state: undefined, how: "Repaired", trustTables: false },
+      {
+        fileSet,
+        forkedAt: fileSet.position,
+        state: undefined,
+        how: "Repaired",
+        trustTables: false,
+      },
       signal,
     );
   }
@@ -484,15 +495,15 @@ export class Reconciler {
    * them with. Returns `Adoptable` if this member may adopt and wrote all claims, so that it
    * continues its own adoption. Otherwise throws `NotInHistory`.
    */
-  async #reconcileUnshipped(image: ImageState, signal: AbortSignal): Promise<ReconcileResult> {
+  async #reconcileUnshipped(fileSet: FileSet, signal: AbortSignal): Promise<ReconcileResult> {
     const { replica, run } = this.#deps;
-    const by = await membersThatClaimed(replica.reader, image.claims, signal);
+    const by = await membersThatClaimed(replica.reader, fileSet.claims, signal);
     if (this.#config.beginning.mayAdopt && by.every((member) => member === run.member)) {
       replica.logger.warn(
-        { slot: image.position.slot, claims: by.length },
+        { slot: fileSet.position.slot, claims: by.length },
         "this member started the log, which has no files yet: adopting the databases on this disk",
       );
-      return { reconciled: { state: "Adoptable", image }, identities: new Map() };
+      return { reconciled: { state: "Adoptable", fileSet }, identities: new Map() };
     }
     throw notInHistory(replica, `the log, started by ${by.join(", ")}, has no files yet`);
   }
@@ -502,11 +513,11 @@ export class Reconciler {
    * belonged to this cluster, because a repair must not move those. One matching database is
    * enough, since the master may have recreated the others.
    */
-  async #checkSameDatabase(image: ImageState): Promise<void> {
+  async #checkSameDatabase(fileSet: FileSet): Promise<void> {
     const { fs, layout } = this.#deps.replica;
     let foreign: MetaMasterError | undefined;
-    for (const { name, path } of layout.databasesOf(image.files)) {
-      const known = image.files.get(`${name}/IDENTITY`);
+    for (const { name, path } of layout.databasesOf(fileSet.files)) {
+      const known = fileSet.files.get(`${name}/IDENTITY`);
       const stat = await fs.stat(`${path}/IDENTITY`);
       if (known?.kind !== "small" || stat?.kind !== "file" || stat.size === 0) continue;
       const here = await fs.readFile(`${path}/IDENTITY`, 4096);
@@ -521,30 +532,30 @@ export class Reconciler {
   }
 
   /**
-   * Quarantines what the disk has beyond `input.image`, and then restores the disk to the end of
+   * Quarantines what the disk has beyond `input.fileSet`, and then restores the disk to the end of
    * the log. The result includes the report of the quarantine, if one was needed.
    */
   async #quarantineAndRestore(
     input: {
-      readonly image: ImageState;
+      readonly fileSet: FileSet;
       readonly forkedAt: Position;
       readonly state: LocalState | undefined;
       readonly how: "Rewound" | "Repaired";
       readonly trustTables: boolean;
-      /** The image was made from this disk's files. */
+      /** The file set was made from this disk's files. */
       readonly isOwn?: boolean;
     },
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
-    const { image, forkedAt, state, how, trustTables, isOwn = false } = input;
+    const { fileSet, forkedAt, state, how, trustTables, isOwn = false } = input;
     const claim = isOwn && trustTables ? state?.claim : undefined;
     const { slot } = forkedAt;
     const diverged: Diverged = {
-      image,
+      fileSet,
       forkedAt,
-      epoch: state?.epoch ?? image.epoch,
+      epoch: state?.epoch ?? fileSet.epoch,
       run: state?.runs.at(-1) ?? "unknown",
-      different: await findDifferentFiles(this.#deps, image, isOwn, signal),
+      different: await findDifferentFiles(this.#deps, fileSet, isOwn, signal),
       trustTables,
       coveredManifests: await readCoveredManifests(this.#deps.replica, { claim, slot }, signal),
     };
@@ -564,12 +575,12 @@ export class Reconciler {
     signal: AbortSignal,
   ): Promise<ReconcileResult> {
     const restored = await this.#restoreToEnd(signal);
-    const { image, identities, fetchedBytes, reusedBytes, logBytes } = restored;
+    const { fileSet, identities, fetchedBytes, reusedBytes, logBytes } = restored;
     this.#deps.replica.logger.info(
-      { how, slot: image.position.slot, fetchedBytes, reusedBytes, logBytes },
-      `restored to slot ${image.position.slot}`,
+      { how, slot: fileSet.position.slot, fetchedBytes, reusedBytes, logBytes },
+      `restored to slot ${fileSet.position.slot}`,
     );
-    return { reconciled: { state: "Following", image, how }, identities };
+    return { reconciled: { state: "Following", fileSet, how }, identities };
   }
 
   /**
@@ -584,8 +595,8 @@ export class Reconciler {
       const before = await newest();
       try {
         const restored = await restore(this.#deps, END, signal);
-        if (restored.image.position.slot >= before) return restored;
-        throw entriesLost(restored.image.position.slot, before);
+        if (restored.fileSet.position.slot >= before) return restored;
+        throw entriesLost(restored.fileSet.position.slot, before);
       } catch (error) {
         if (!isOutOfReach(error)) throw error;
         if (attempt > 1 && (await newest()) <= before) throw error;

@@ -1,5 +1,5 @@
 import type { Position } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 
 /** The ways in which this member may initialize the cluster, while the log has no files. */
 export interface Beginning {
@@ -19,23 +19,23 @@ export type Reconciled =
   | { readonly state: "Empty" }
   /**
    * The log has no files, the disk has databases, and the member may adopt them. The next claim
-   * ships them. `image` is empty, or has only claims of this member.
+   * ships them. `fileSet` is empty, or has only claims of this member.
    */
-  | { readonly state: "Adoptable"; readonly image: ImageState }
-  /** The disk holds exactly `image`. */
+  | { readonly state: "Adoptable"; readonly fileSet: FileSet }
+  /** The disk holds exactly `fileSet`. */
   | {
       readonly state: "Following";
-      readonly image: ImageState;
+      readonly fileSet: FileSet;
       readonly how: "Followed" | "Restored" | "Rewound" | "Repaired";
       readonly quarantine?: QuarantineReport;
     }
   /**
-   * This member was the last primary, and its disk may have writes that the log lacks. `image` is
+   * This member was the last primary, and its disk may have writes that the log lacks. `fileSet` is
    * the end of the log. After a new claim the member can ship these writes. If another member
    * claims first, reconcile again. `mayBeClone`: a reboot looks like a clone of the volume on
    * another machine, whose original may still be the primary.
    */
-  | { readonly state: "Ahead"; readonly image: ImageState; readonly mayBeClone?: boolean };
+  | { readonly state: "Ahead"; readonly fileSet: FileSet; readonly mayBeClone?: boolean };
 
 /** Where a quarantine is, and how much WAL it has of each database that never reached the log. */
 export interface QuarantineReport {

@@ -2,7 +2,7 @@ import { existsSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { untilAborted } from "../../base/concurrency/scope.ts";
-import { databaseNames } from "../../log/format/image-state.ts";
+import { databaseNames } from "../../log/format/file-set.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, World, type Member } from "../testing/replica-world.ts";
 
@@ -78,7 +78,7 @@ function endOutage(): void {
 async function expectRepair(): Promise<void> {
   expect(await primary.reconcile()).toMatchObject({ state: "Following", how: "Repaired" });
   await primary.lead();
-  expect(databaseNames(primary.shipper!.image)).toEqual(["db", "s"]);
+  expect(databaseNames(primary.shipper!.fileSet)).toEqual(["db", "s"]);
 }
 
 async function identityInLog(): Promise<string> {

@@ -1,7 +1,7 @@
 import { MISSING, findFileFault } from "../disk/file-fault.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
-import type { AppendFile, ChunkedFile, ImageFile } from "../../log/format/image-state.ts";
-import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
+import type { AppendFile, ChunkedFile, ReplicatedFile } from "../../log/format/file-set.ts";
+import { DiskFileSet, fileIdentity } from "../disk/disk-file-set.ts";
 import { hasIdentity, type FileIdentity, type LocalState } from "../disk/local-state.ts";
 import { holdsSmallFile, localFilesOf, removeUnknownFiles } from "../disk/local-files.ts";
 import type { ReplicaDeps, RunIdentity } from "../disk/replica-deps.ts";
@@ -17,29 +17,29 @@ import { isSettledAt } from "../disk/files/file-clock.ts";
  */
 export async function rollBack(
   { replica, run }: { readonly replica: ReplicaDeps; readonly run: RunIdentity },
-  { image, identities, bootId }: LocalState,
+  { fileSet, identities, bootId }: LocalState,
   signal: AbortSignal,
-): Promise<ReadonlyMap<ImagePath, FileIdentity> | undefined> {
+): Promise<ReadonlyMap<ReplicatedPath, FileIdentity> | undefined> {
   // The modification time shows whether a file was patched after the state was saved. Don't trust
   // it after a reboot, because a power failure may have lost the new time.
   const saved = bootId === run.bootId ? await replica.fs.stat(replica.folders.state) : undefined;
-  for (const [path, file] of image.files) {
+  for (const [path, file] of fileSet.files) {
     const change = await whyNoRollback(replica, [path, file], identities.get(path), saved, signal);
     if (change === undefined) continue;
-    const { slot } = image.position;
+    const { slot } = fileSet.position;
     replica.logger.warn({ slot }, `${path} ${change}, repairing the files from the bucket`);
     return undefined;
   }
 
-  const disk = new DiskImage(replica, image.files);
+  const disk = new DiskFileSet(replica, fileSet.files);
   const found = new Map(identities);
   try {
     await disk.staging.clear();
     // `exclude` may have changed, so that files of the saved state now belong in another place.
-    const locals = localFilesOf(replica.layout, image);
+    const locals = localFilesOf(replica.layout, fileSet);
     await disk.own.record(locals.filter((local) => replica.layout.isExcluded(local)));
 
-    for (const [path, file] of image.files) {
+    for (const [path, file] of fileSet.files) {
       const local = replica.layout.toLocal(path);
       if (isWrittenInPlace(file)) {
         await disk.appends.truncate(local, file.size);
@@ -52,13 +52,13 @@ export async function rollBack(
       await disk.access.apply(local, file);
     }
 
-    for (const directory of await removeUnknownFiles(replica, disk.own, image)) {
+    for (const directory of await removeUnknownFiles(replica, disk.own, fileSet)) {
       disk.directories.markChanged(directory);
     }
     await disk.sync();
     await disk.own.reset();
 
-    for (const [path, file] of image.files) {
+    for (const [path, file] of fileSet.files) {
       // Truncating a file with a second hard link gave it a new inode.
       const stat = isWrittenInPlace(file)
         ? await replica.fs.stat(replica.layout.toLocal(path))
@@ -71,7 +71,7 @@ export async function rollBack(
   }
 }
 
-function isWrittenInPlace(file: ImageFile): file is AppendFile | ChunkedFile {
+function isWrittenInPlace(file: ReplicatedFile): file is AppendFile | ChunkedFile {
   return file.kind === "append" || file.kind === "chunked";
 }
 
@@ -83,7 +83,7 @@ function isWrittenInPlace(file: ImageFile): file is AppendFile | ChunkedFile {
  */
 async function whyNoRollback(
   replica: ReplicaDeps,
-  [path, file]: readonly [ImagePath, ImageFile],
+  [path, file]: readonly [ReplicatedPath, ReplicatedFile],
   identity: FileIdentity | undefined,
   savedState: FileStat | undefined,
   signal: AbortSignal,

@@ -3,7 +3,7 @@ import type { FileSystem } from "../../base/file-system.ts";
 import { walFileName } from "../../rocksdb/file-names.ts";
 import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { readLocalDatabase, type LocalDatabase } from "../disk/database/local-database.ts";
 import { listDataDirectory } from "../disk/local-files.ts";
 import { readWal, walNumbersFrom } from "../disk/database/read-wal.ts";
@@ -20,12 +20,12 @@ import type { ReplicaDeps } from "../disk/replica-deps.ts";
  */
 export async function findSequenceGap(
   replica: Pick<ReplicaDeps, "fs" | "clock" | "layout" | "manifests">,
-  image: ImageState,
+  fileSet: FileSet,
 ): Promise<Damage | undefined> {
   const { fs } = replica;
-  for (const location of (await listDataDirectory(replica, image)).databases) {
+  for (const location of (await listDataDirectory(replica, fileSet)).databases) {
     const database = await readLocalDatabase(replica, location);
-    const gap = database === undefined ? undefined : await describeFirstGap(fs, database, image);
+    const gap = database === undefined ? undefined : await describeFirstGap(fs, database, fileSet);
     if (gap !== undefined) return { path: `${location.name}/`, fault: `lacks writes: ${gap}` };
   }
   return undefined;
@@ -38,10 +38,10 @@ export async function findSequenceGap(
 async function describeFirstGap(
   fs: FileSystem,
   { location, state }: LocalDatabase,
-  image: ImageState,
+  fileSet: FileSet,
 ): Promise<string | undefined> {
   const directory = location.walPath ?? location.path;
-  let last = BigInt(image.sequences.get(location.name) ?? 0);
+  let last = BigInt(fileSet.sequences.get(location.name) ?? 0);
   for (const { largestSequence } of state.tables()) {
     if (largestSequence > last) last = largestSequence;
   }

@@ -3,8 +3,8 @@
  * can pass it again, and nothing shows which clock was right.
  *
  * Reading the whole log to find that out would take hours. But the time can fall back only in known
- * places: around a claim, where another machine's clock takes over, and in the slots that the image
- * lists as `clockSetbacks`. Between these places it only grows, so a binary search is enough.
+ * places: around a claim, where another machine's clock takes over, and in the slots that the file
+ * set lists as `clockSetbacks`. Between these places it only grows, so a binary search is enough.
  */
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError } from "../../base/errors.ts";
@@ -32,9 +32,9 @@ export async function checkTimeIsUnique(
   signal: AbortSignal,
 ): Promise<void> {
   const timeOf: TimeOf = (slot) => readTime(replica.reader, slot, signal);
-  const options = { imageOnly: true };
-  const { image } = await findReplayStart(replica, snapshots, { kind: "end" }, signal, options);
-  const { claims, clockSetbacks = [], position, trimmedThrough } = image;
+  const options = { fileSetOnly: true };
+  const { fileSet } = await findReplayStart(replica, snapshots, { kind: "end" }, signal, options);
+  const { claims, clockSetbacks = [], position, trimmedThrough } = fileSet;
   const first = trimmedThrough + 1;
 
   // Collect the slots in which the log falls back from after the time to before it.

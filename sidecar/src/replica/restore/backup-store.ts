@@ -4,8 +4,8 @@ import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { isBackupName } from "../../bucket/backup-name.ts";
 import { listPages } from "../../bucket/list-pages.ts";
 import { SNAPSHOT_PREFIX, TABLE_PREFIX, type StoredPart } from "../../log/format/entry.ts";
-import { objectsOf, oldestSlotNeeded } from "../../log/format/image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import { objectsOf, oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { decodeSnapshot, SNAPSHOT_BYTES_MAX, type Snapshot } from "../../log/format/snapshot.ts";
 import type { ClusterIdentity, Continuation } from "../../log/log-types.ts";
 import { isOurs } from "../../log/own-objects.ts";
@@ -492,8 +492,8 @@ function isNamed({ name }: ListedBackup): boolean {
   return name !== undefined;
 }
 
-/** Returns the total size of an image's files, in bytes. */
-export function bytesIn({ files }: Pick<ImageState, "files">): number {
+/** Returns the total size of a file set's files, in bytes. */
+export function bytesIn({ files }: Pick<FileSet, "files">): number {
   let bytes = 0;
   for (const file of files.values()) {
     if (file.kind !== "directory") bytes += file.kind === "small" ? file.bytes.length : file.size;
@@ -506,8 +506,8 @@ export function isReadable(found: ReadBackup): found is Snapshot {
   return found !== undefined && !(found instanceof MetaMasterError);
 }
 
-/** Returns the objects in the bucket that an image's files refer to, without duplicates. */
-export function partsIn({ files }: Pick<ImageState, "files">): StoredPart[] {
+/** Returns the objects in the bucket that a file set's files refer to, without duplicates. */
+export function partsIn({ files }: Pick<FileSet, "files">): StoredPart[] {
   const parts = [...files.values()].flatMap(objectsOf);
   return [...new Map(parts.map((part) => [part.key, part])).values()];
 }

@@ -1,6 +1,6 @@
 import { GOING_BACK_WARNING } from "../../../../api/src/going-back.ts";
 import { fieldsOf, tryParseJson } from "../../base/text/json.ts";
-import { databaseNames, EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { databaseNames, EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { hasCode, messageWithHint, MetaMasterError } from "../../base/errors.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import type { ClusterLocation } from "../../log/cluster-location.ts";
@@ -8,7 +8,7 @@ import { emptyDirectoryAdvice } from "../../base/only-copy.ts";
 import type { FileSystem } from "../../base/file-system.ts";
 import type { Logger } from "../../base/logger.ts";
 import type { ClusterIdentity, LogReader, SnapshotReader } from "../../log/log-types.ts";
-import { DiskImage } from "../disk/disk-image.ts";
+import { DiskFileSet } from "../disk/disk-file-set.ts";
 import type { Layout } from "../disk/files/layout.ts";
 import { listDataFiles, listDataDirectory } from "../disk/local-files.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
@@ -119,9 +119,9 @@ export async function clone(deps: CloneDeps, signal: AbortSignal): Promise<void>
     await checkSameSource(deps, folders.whole, signal);
   }
 
-  const disk = new DiskImage(replica, new Map());
+  const disk = new DiskFileSet(replica, new Map());
   await moveIn(replica, disk, folders);
-  await adaptForMaster(replica, disk, (await listDataDirectory(replica, EMPTY_IMAGE)).databases);
+  await adaptForMaster(replica, disk, (await listDataDirectory(replica, EMPTY_FILE_SET)).databases);
   await disk.sync();
   await disk.staging.clear();
 
@@ -329,7 +329,7 @@ async function restoreFrom(cloning: CloneContext, signal: AbortSignal): Promise<
       { url: source.url, slot: source.slot },
       `restoring ${source.url} as the first state of this cluster`,
     );
-    const { image, fetchedBytes, logBytes } = await restore(
+    const { fileSet, fetchedBytes, logBytes } = await restore(
       {
         replica,
         snapshots,
@@ -344,18 +344,18 @@ async function restoreFrom(cloning: CloneContext, signal: AbortSignal): Promise<
     if (target.kind !== "backup") {
       await checkNotDeleted(replica.bucket, replica.reader.cluster, signal);
     }
-    if (databaseNames(image).length === 0) throw databasesMissing(source);
-    replica.layout.checkExclude(image.files);
+    if (databaseNames(fileSet).length === 0) throw databasesMissing(source);
+    replica.layout.checkExclude(fileSet.files);
 
     // After the move, only OPTIONS tell where a database has its WALs.
-    const moved = cloning.replica.layout.databasesOf(image.files);
-    const staged = replica.layout.databasesOf(image.files);
-    const disk = new DiskImage(replica, new Map());
+    const moved = cloning.replica.layout.databasesOf(fileSet.files);
+    const staged = replica.layout.databasesOf(fileSet.files);
+    const disk = new DiskFileSet(replica, new Map());
     const databases = staged.map((each, index) => ({ ...each, walPath: moved[index]?.walPath }));
     await adaptForMaster(replica, disk, databases);
     await disk.sync();
 
-    const { slot } = image.position;
+    const { slot } = fileSet.position;
     logger.info({ slot, bytes: fetchedBytes + logBytes }, `restored ${source.url} at slot ${slot}`);
     const wallTimeMs = target.kind === "backup" ? target.snapshot.wallTimeMs : undefined;
     const record = {
@@ -395,7 +395,11 @@ function checkFoundedFor({ member, replica }: CloneContext, source: ClusterIdent
  * Moves the restored files into the data directory. First deletes the `.metamaster` directory among
  * them, whose state belongs to the other cluster.
  */
-async function moveIn(replica: ReplicaDeps, disk: DiskImage, folders: CloneFolders): Promise<void> {
+async function moveIn(
+  replica: ReplicaDeps,
+  disk: DiskFileSet,
+  folders: CloneFolders,
+): Promise<void> {
   const { fs, layout } = replica;
   await fs.removeTree(new LocalFolders(folders.data).root);
   await moveDirectory(fs, disk, folders.data, layout.layout.dataDirectory);
@@ -407,7 +411,7 @@ async function moveIn(replica: ReplicaDeps, disk: DiskImage, folders: CloneFolde
  */
 async function moveDirectory(
   fs: FileSystem,
-  disk: DiskImage,
+  disk: DiskFileSet,
   from: string,
   to: string,
 ): Promise<void> {
@@ -422,7 +426,12 @@ async function moveDirectory(
  * Moves all files of a directory. An interrupted move can be repeated. Never replaces a file, and
  * makes each directory durable before it moves files into it.
  */
-async function moveFiles(fs: FileSystem, disk: DiskImage, from: string, to: string): Promise<void> {
+async function moveFiles(
+  fs: FileSystem,
+  disk: DiskFileSet,
+  from: string,
+  to: string,
+): Promise<void> {
   if ((await fs.stat(from)) === undefined) return;
   const { directories } = disk;
   await directories.ensure(to);

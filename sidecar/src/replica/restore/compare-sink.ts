@@ -1,6 +1,6 @@
 import type { FileHandle, FileSystem } from "../../base/file-system.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
-import type { ImageLayout } from "../disk/files/image-layout.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
+import type { FileSetLayout } from "../disk/files/file-set-layout.ts";
 import type { AppendSink } from "./log-replay.ts";
 
 /**
@@ -10,12 +10,12 @@ import type { AppendSink } from "./log-replay.ts";
  */
 export class CompareSink implements AppendSink {
   readonly #fs: FileSystem;
-  readonly #layout: ImageLayout;
-  readonly #open = new Map<ImagePath, FileHandle | undefined>();
+  readonly #layout: FileSetLayout;
+  readonly #open = new Map<ReplicatedPath, FileHandle | undefined>();
   /** Ranges that differ, as start and end. */
-  readonly #different = new Map<ImagePath, [number, number][]>();
+  readonly #different = new Map<ReplicatedPath, [number, number][]>();
 
-  constructor(fs: FileSystem, layout: ImageLayout) {
+  constructor(fs: FileSystem, layout: FileSetLayout) {
     this.#fs = fs;
     this.#layout = layout;
   }
@@ -25,7 +25,7 @@ export class CompareSink implements AppendSink {
    * replaces earlier results from that offset on. Bytes that the file lacks don't count as
    * different.
    */
-  async append(file: ImagePath, offset: number, bytes: Uint8Array): Promise<void> {
+  async append(file: ReplicatedPath, offset: number, bytes: Uint8Array): Promise<void> {
     const ranges = (this.#different.get(file) ?? []).filter(([start]) => start < offset);
     const handle = await this.#openCached(file);
     if (handle !== undefined) {
@@ -39,12 +39,12 @@ export class CompareSink implements AppendSink {
   }
 
   /** Records that the first `size` bytes of the file differ from those in the bucket. */
-  recordDifferentBase(file: ImagePath, size: number): void {
+  recordDifferentBase(file: ReplicatedPath, size: number): void {
     this.#different.set(file, [[0, size]]);
   }
 
   /** Returns the files in `sizes` with a recorded difference that begins below their given size. */
-  differentFiles(sizes: ReadonlyMap<ImagePath, number>): ImagePath[] {
+  differentFiles(sizes: ReadonlyMap<ReplicatedPath, number>): ReplicatedPath[] {
     return [...sizes].flatMap(([file, size]) =>
       (this.#different.get(file) ?? []).some(([start]) => start < size) ? [file] : [],
     );
@@ -60,7 +60,7 @@ export class CompareSink implements AppendSink {
    * Opens the local file for reading, and caches the handle. Returns undefined if there is no such
    * file.
    */
-  async #openCached(file: ImagePath): Promise<FileHandle | undefined> {
+  async #openCached(file: ReplicatedPath): Promise<FileHandle | undefined> {
     if (this.#open.has(file)) return this.#open.get(file);
     const local = this.#layout.toLocal(file);
     const stat = await this.#fs.stat(local);

@@ -1,6 +1,6 @@
-import { MIB, type ImagePath } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
-import type { DiskImage } from "../disk/disk-image.ts";
+import { MIB, type ReplicatedPath } from "../../log/format/entry.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
+import type { DiskFileSet } from "../disk/disk-file-set.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { AppendSink } from "./log-replay.ts";
 
@@ -15,13 +15,13 @@ interface PendingWrite {
 /** Writes the replayed bytes of WALs and MANIFESTs to the disk, unless it already has them. */
 export class DiskSink implements AppendSink {
   readonly #replica: ReplicaDeps;
-  readonly #disk: DiskImage;
+  readonly #disk: DiskFileSet;
   /** Consecutive small appends that will become one write, by local path. */
   readonly #pending = new Map<string, PendingWrite>();
   #pendingBytes = 0;
   writtenBytes = 0;
 
-  constructor(replica: ReplicaDeps, disk: DiskImage) {
+  constructor(replica: ReplicaDeps, disk: DiskFileSet) {
     this.#replica = replica;
     this.#disk = disk;
   }
@@ -31,7 +31,7 @@ export class DiskSink implements AppendSink {
    * MetaMaster's moves to quarantine first. Small appends are buffered, so call `finish` at the
    * end.
    */
-  async append(file: ImagePath, offset: number, bytes: Uint8Array): Promise<void> {
+  async append(file: ReplicatedPath, offset: number, bytes: Uint8Array): Promise<void> {
     const local = this.#replica.layout.toLocal(file);
     const isLarge = bytes.length >= SMALL_APPEND_BYTES;
     const isNext = (this.#pending.get(local)?.end ?? offset) === offset;
@@ -46,10 +46,10 @@ export class DiskSink implements AppendSink {
     this.#pendingBytes += bytes.length;
   }
 
-  /** Writes the buffered appends, and truncates WALs and MANIFESTs to their sizes in the image. */
-  async finish(image: ImageState): Promise<void> {
+  /** Writes the buffered appends, and truncates WALs and MANIFESTs to their sizes in the file set. */
+  async finish(fileSet: FileSet): Promise<void> {
     await this.#flush();
-    for (const [path, file] of image.files) {
+    for (const [path, file] of fileSet.files) {
       if (file.kind === "append") {
         await this.#disk.appends.truncate(this.#replica.layout.toLocal(path), file.size);
       }

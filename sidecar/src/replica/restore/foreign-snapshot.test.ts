@@ -2,16 +2,16 @@ import { expect, test } from "@jest/globals";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { JumpingClock } from "../../base/testing/test-clock.ts";
 import { logKey } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../log/format/file-set.ts";
 import { header, never, poke, testMember } from "../../log/testing/log-harness.ts";
 import { findForeignEpoch } from "./foreign-snapshot.ts";
 
 /**
- * Stores a log with one letter per slot, and returns the image at its end. The letter is the
+ * Stores a log with one letter per slot, and returns the file set at its end. The letter is the
  * writer, and an upper-case one is a claim.
  */
-async function write(bucket: MemoryBucket, letters: string): Promise<ImageState> {
-  let { position } = EMPTY_IMAGE;
+async function write(bucket: MemoryBucket, letters: string): Promise<FileSet> {
+  let { position } = EMPTY_FILE_SET;
   const claims: number[] = [];
   for (const [slot, letter] of letters.split("").entries()) {
     const kind = letter < "a" ? "claim" : "heartbeat";
@@ -20,10 +20,10 @@ async function write(bucket: MemoryBucket, letters: string): Promise<ImageState>
     const fields = { slot, epoch: claims.length, previous: position.chain, kind, writer } as const;
     position = await poke(bucket, { header: header(fields), operations: [] });
   }
-  return { ...EMPTY_IMAGE, position, claims, epoch: claims.length };
+  return { ...EMPTY_FILE_SET, position, claims, epoch: claims.length };
 }
 
-function check(bucket: MemoryBucket, snapshot: ImageState): Promise<Error | undefined> {
+function check(bucket: MemoryBucket, snapshot: FileSet): Promise<Error | undefined> {
   return findForeignEpoch(testMember(bucket, new JumpingClock(), "reader").reader, snapshot, never);
 }
 

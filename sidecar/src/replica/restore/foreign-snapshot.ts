@@ -10,7 +10,7 @@
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import { snapshotKey, type ReadEntry } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { LogReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 
@@ -29,7 +29,7 @@ interface Epoch {
  */
 export async function findForeignEpoch(
   reader: LogReader,
-  { claims, epoch, position, trimmedThrough }: ImageState,
+  { claims, epoch, position, trimmedThrough }: FileSet,
   signal: AbortSignal,
 ): Promise<MetaMasterError | undefined> {
   const epochs = claims.map((first, index) => ({

@@ -68,7 +68,7 @@ test.each(["discarded", "applied"] as const)(
     await standby.catchUp();
     expect(differences(await standby.disk(), await world.files())).toEqual([]);
     // Also from a later snapshot.
-    await world.putSnapshot(standby.follower!.image);
+    await world.putSnapshot(standby.follower!.fileSet);
     await expectSameFiles();
   },
 );

@@ -1,23 +1,23 @@
 import { MetaMasterError } from "../../base/errors.ts";
-import type { ImagePath, Operation, Position, ReadEntry } from "../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../log/format/image.ts";
-import type { Base, ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath, Operation, Position, ReadEntry } from "../../log/format/entry.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
+import type { Base, FileSet } from "../../log/format/file-set.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
-import { ImageBuilder, type EffectiveEntry } from "../disk/image-builder.ts";
+import { FileSetBuilder, type EffectiveEntry } from "../disk/file-set-builder.ts";
 import { isBeyond, isReached, type RestoreTarget, type ReplayStart } from "./restore-target.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 
 /** Receives the bytes of append operations, in order. */
 export interface AppendSink {
-  append(file: ImagePath, offset: number, bytes: Uint8Array): Promise<void>;
+  append(file: ReplicatedPath, offset: number, bytes: Uint8Array): Promise<void>;
 }
 
 /**
- * Rebuilds the image at a restore's target, and its WALs and MANIFESTs, from the log. The start
- * image, usually a snapshot, has only the sizes of these files. Their first bytes may be in objects
- * of their own (the base), and the rest is in earlier entries. So the replay reads the log once,
- * from the oldest slot that such a file needs to the target. It passes the appended bytes to the
- * sink, and applies the entries after the start image.
+ * Rebuilds the file set at a restore's target, and its WALs and MANIFESTs, from the log. The start
+ * file set, usually a snapshot, has only the sizes of these files. Their first bytes may be in
+ * objects of their own (the base), and the rest is in earlier entries. So the replay reads the log
+ * once, from the oldest slot that such a file needs to the target. It passes the appended bytes to
+ * the sink, and applies the entries after the start file set.
  *
  * A group is a series of entries that take effect together. The bytes of an open group are passed
  * on at once, although a claim may still discard the group. That does no harm, because later bytes
@@ -26,22 +26,22 @@ export interface AppendSink {
  */
 export class LogReplay {
   readonly #replica: ReplicaDeps;
-  /** Undefined if only the image is needed. */
+  /** Undefined if only the file set is needed. */
   readonly #sink: AppendSink | undefined;
-  readonly #start: ImageState;
-  readonly #intact: ReadonlySet<ImagePath>;
+  readonly #start: FileSet;
+  readonly #intact: ReadonlySet<ReplicatedPath>;
   readonly #target: RestoreTarget;
-  readonly #builder: ImageBuilder;
+  readonly #builder: FileSetBuilder;
   /** How many bytes of each append file are known, from the sink or from its base object. */
-  readonly #covered = new Map<ImagePath, number>();
+  readonly #covered = new Map<ReplicatedPath, number>();
   /** Existing files that an open group recreates. */
-  readonly #recreated = new Set<ImagePath>();
+  readonly #recreated = new Set<ReplicatedPath>();
   #seen: Position;
 
   constructor(
     replica: ReplicaDeps,
     sink: AppendSink | undefined,
-    { image: start, intact = new Set() }: ReplayStart,
+    { fileSet: start, intact = new Set() }: ReplayStart,
     target: RestoreTarget,
   ) {
     this.#replica = replica;
@@ -50,7 +50,7 @@ export class LogReplay {
     this.#start = start;
     this.#intact = intact;
     this.#target = target;
-    this.#builder = new ImageBuilder(replica, start);
+    this.#builder = new FileSetBuilder(replica, start);
     for (const [path, { kind }] of start.files) {
       if (kind === "append") this.#covered.set(path, this.#knownSize(path));
     }
@@ -58,25 +58,25 @@ export class LogReplay {
 
   /**
    * Returns how many bytes at the start of a file need not come from log entries: all that the
-   * start image has if the file is intact on the disk, and otherwise those that are stored in
+   * start file set has if the file is intact on the disk, and otherwise those that are stored in
    * objects of their own.
    */
-  #knownSize(path: ImagePath): number {
+  #knownSize(path: ReplicatedPath): number {
     const file = this.#start.files.get(path);
     if (file?.kind !== "append") return 0;
     return this.#intact.has(path) ? file.size : (file.base?.size ?? 0);
   }
 
   /**
-   * Replays the log into the sink, and returns the image at the target. Throws `LogGap`,
+   * Replays the log into the sink, and returns the file set at the target. Throws `LogGap`,
    * `ChainBroken` and `ImageIncomplete` (corrupt), and `TargetNotReached` (invalid).
    */
-  async run(signal: AbortSignal): Promise<ImageState> {
+  async run(signal: AbortSignal): Promise<FileSet> {
     await this.#replayBefore(signal);
     this.#recreated.clear();
     await this.#replayAfter(signal);
 
-    const image = this.#builder.image.state();
+    const fileSet = this.#builder.fileSet.state();
     if (this.#target.kind === "slot" && this.#seen.slot < this.#target.slot) {
       throw new MetaMasterError(
         "TargetNotReached",
@@ -84,13 +84,13 @@ export class LogReplay {
         { details: { slot: this.#seen.slot } },
       );
     }
-    if (this.#sink !== undefined) this.#checkCovered(image);
-    return image;
+    if (this.#sink !== undefined) this.#checkCovered(fileSet);
+    return fileSet;
   }
 
   /**
-   * Reads the entries up to the start image, and passes the bytes of its WALs and MANIFESTs to the
-   * sink. Does nothing without a sink.
+   * Reads the entries up to the start file set, and passes the bytes of its WALs and MANIFESTs to
+   * the sink. Does nothing without a sink.
    */
   async #replayBefore(signal: AbortSignal): Promise<void> {
     const { reader, clock, progress } = this.#replica;
@@ -124,8 +124,8 @@ export class LogReplay {
   }
 
   /**
-   * Applies the entries after the start image, up to the target or the end of the log, and passes
-   * their appended bytes to the sink.
+   * Applies the entries after the start file set, up to the target or the end of the log, and
+   * passes their appended bytes to the sink.
    */
   async #replayAfter(signal: AbortSignal): Promise<void> {
     const { reader, clock } = this.#replica;
@@ -197,9 +197,11 @@ export class LogReplay {
     await this.#sink.append(file, offset, bytes);
   }
 
-  /** Throws `ImageIncomplete` if the replay lacks bytes of one of the image's WALs or MANIFESTs. */
-  #checkCovered(image: ImageState): void {
-    for (const [path, file] of image.files) {
+  /**
+   * Throws `ImageIncomplete` if the replay lacks bytes of one of the file set's WALs or MANIFESTs.
+   */
+  #checkCovered(fileSet: FileSet): void {
+    for (const [path, file] of fileSet.files) {
       const covered = this.#covered.get(path) ?? 0;
       if (file.kind === "append" && covered < file.size) {
         throw missingBytesError(path, covered, file.size);
@@ -209,14 +211,14 @@ export class LogReplay {
 }
 
 /**
- * Returns the WALs and MANIFESTs of the start image that have a base, which means that their first
- * bytes are in objects of their own. Leaves out files that are intact on the disk.
+ * Returns the WALs and MANIFESTs of the start file set that have a base, which means that their
+ * first bytes are in objects of their own. Leaves out files that are intact on the disk.
  */
 export function basesOf({
-  image,
+  fileSet,
   intact,
-}: ReplayStart): { readonly path: ImagePath; readonly base: Base }[] {
-  return [...image.files].flatMap(([path, file]) =>
+}: ReplayStart): { readonly path: ReplicatedPath; readonly base: Base }[] {
+  return [...fileSet.files].flatMap(([path, file]) =>
     file.kind === "append" && file.base !== undefined && intact?.has(path) !== true
       ? [{ path, base: file.base }]
       : [],
@@ -251,7 +253,7 @@ function logGapError(slot: number, end: number): MetaMasterError {
 }
 
 /** Builds the error for a range of a file's bytes that the log lacks. */
-function missingBytesError(path: ImagePath, from: number, to: number): MetaMasterError {
+function missingBytesError(path: ReplicatedPath, from: number, to: number): MetaMasterError {
   return new MetaMasterError(
     "ImageIncomplete",
     `The log lacks the bytes ${from} to ${to} of ${path}.`,

@@ -8,11 +8,11 @@ import { basename } from "node:path";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { hasCode } from "../../base/errors.ts";
 import { databaseOf } from "../../log/format/database-name.ts";
-import { SMALL_FILE_BYTES_MAX, type ImagePath } from "../../log/format/entry.ts";
-import type { ChunkedFile, ImageFile, ImageState } from "../../log/format/image-state.ts";
-import { objectsOf } from "../../log/format/image.ts";
+import { SMALL_FILE_BYTES_MAX, type ReplicatedPath } from "../../log/format/entry.ts";
+import type { ChunkedFile, ReplicatedFile, FileSet } from "../../log/format/file-set.ts";
+import { objectsOf } from "../../log/format/mutable-file-set.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
-import type { DiskImage } from "../disk/disk-image.ts";
+import type { DiskFileSet } from "../disk/disk-file-set.ts";
 import { DOWNLOAD_NAME, STAGED_NAME } from "../disk/files/own-folders.ts";
 import { listLocalFiles, localFilesOf, removeUnknownFiles } from "../disk/local-files.ts";
 import { OwnFiles } from "../disk/own-files.ts";
@@ -25,7 +25,8 @@ import type { KnownFiles, TableRestore } from "./restore-tables.ts";
 const SPARE_TIMES = 2;
 
 /**
- * The objects of an image that a disk lacks, the bytes that it needs, and the bytes that are free.
+ * The objects of a file set that a disk lacks, the bytes that it needs, and the bytes that are
+ * free.
  */
 interface Space {
   readonly missing: readonly FetchRequest[];
@@ -35,7 +36,7 @@ interface Space {
 
 /** The disk space that a restore needs, and what it can delete to free some. */
 export interface SpacePlan extends Space {
-  /** The local paths of our files and downloads that the image doesn't need. */
+  /** The local paths of our files and downloads that the file set doesn't need. */
   readonly replaced: readonly string[];
   /** The disk space that is gained by deleting `replaced`. */
   readonly replacedBytes: number;
@@ -43,36 +44,36 @@ export interface SpacePlan extends Space {
 
 interface RestoreContext {
   readonly replica: ReplicaDeps;
-  readonly disk: DiskImage;
-  readonly image: ImageState;
+  readonly disk: DiskFileSet;
+  readonly fileSet: FileSet;
   readonly known: KnownFiles;
   /** The restore of the tables, whose `reuse` must have been called. */
   readonly tables: TableRestore;
 }
 
 /**
- * Removes the files that the image doesn't need, then runs `download` and returns its result. If
+ * Removes the files that the file set doesn't need, then runs `download` and returns its result. If
  * the disk has plenty of space, old WALs and tables stay for now, because a new table may be
  * damaged in the bucket. Throws `DiskFull` if the download doesn't fit.
  */
 export async function freeSpaceAndDownload<T>(
-  { replica, disk, image, known, tables }: RestoreContext,
+  { replica, disk, fileSet, known, tables }: RestoreContext,
   signal: AbortSignal,
   download: () => Promise<T>,
 ): Promise<T> {
-  const isReused = reusedBy(image, known.image);
-  const { needed, free } = await spaceFor(replica, image, tables);
+  const isReused = reusedBy(fileSet, known.fileSet);
+  const { needed, free } = await spaceFor(replica, fileSet, tables);
   const keepsRows = needed > 0 && free >= SPARE_TIMES * needed;
   const makeRoom = async (): Promise<void> =>
-    await removeReplaced(replica, await planSpace(replica, image, known.image, tables), signal);
+    await removeReplaced(replica, await planSpace(replica, fileSet, known.fileSet, tables), signal);
 
   if (needed > 0 && !keepsRows) await makeRoom();
   const own = await disk.own.names();
-  const isKept = (path: ImagePath): boolean =>
-    keepsRows && hasRows(path, image) && own.has(replica.layout.toLocal(path));
-  await removeUnknown(replica, disk, image, (path) => isReused(path) || isKept(path));
+  const isKept = (path: ReplicatedPath): boolean =>
+    keepsRows && hasRows(path, fileSet) && own.has(replica.layout.toLocal(path));
+  await removeUnknown(replica, disk, fileSet, (path) => isReused(path) || isKept(path));
   if (!keepsRows) {
-    checkFits(replica.layout.layout.dataDirectory, await spaceFor(replica, image, tables));
+    checkFits(replica.layout.layout.dataDirectory, await spaceFor(replica, fileSet, tables));
   }
 
   try {
@@ -85,29 +86,31 @@ export async function freeSpaceAndDownload<T>(
 }
 
 /**
- * Removes the files that are not in the image, unless `keep` selects them, and marks their
+ * Removes the files that are not in the file set, unless `keep` selects them, and marks their
  * directories for the next sync. Files that are not MetaMaster's move to quarantine instead.
  */
 export async function removeUnknown(
   replica: ReplicaDeps,
-  disk: DiskImage,
-  image: ImageState,
-  keep?: (path: ImagePath) => boolean,
+  disk: DiskFileSet,
+  fileSet: FileSet,
+  keep?: (path: ReplicatedPath) => boolean,
 ): Promise<void> {
-  const changed = await removeUnknownFiles(replica, disk.own, image, keep);
+  const changed = await removeUnknownFiles(replica, disk.own, fileSet, keep);
   for (const directory of changed) disk.directories.markChanged(directory);
 }
 
-/** Returns whether the path is a WAL, table or blob file of a database that the image still has. */
-function hasRows(path: ImagePath, { files }: ImageState): boolean {
+/**
+ * Returns whether the path is a WAL, table or blob file of a database that the file set still has.
+ */
+function hasRows(path: ReplicatedPath, { files }: FileSet): boolean {
   const type = parseFileName(basename(path))?.type;
   const isData = type === "wal" || type === "table" || type === "blob";
   return isData && files.has(`${databaseOf(path)}/CURRENT`);
 }
 
-/** Returns a predicate for the tables of `saved` whose content `image` also has, under any name. */
-function reusedBy(image: ImageState, saved: ImageState): (path: ImagePath) => boolean {
-  const wanted = tableDigests(image.files);
+/** Returns a predicate for the tables of `saved` whose content `fileSet` also has, under any name. */
+function reusedBy(fileSet: FileSet, saved: FileSet): (path: ReplicatedPath) => boolean {
+  const wanted = tableDigests(fileSet.files);
   return (path) => {
     const file = saved.files.get(path);
     return file?.kind === "table" && wanted.has(file.sha256);
@@ -115,20 +118,20 @@ function reusedBy(image: ImageState, saved: ImageState): (path: ImagePath) => bo
 }
 
 /**
- * Returns the tables that the disk lacks of an image, the additional bytes that the image needs,
- * and the free disk space. Without `tables`, a file with the name and the size of a table counts as
- * that table.
+ * Returns the tables that the disk lacks of a file set, the additional bytes that the file set
+ * needs, and the free disk space. Without `tables`, a file with the name and the size of a table
+ * counts as that table.
  */
 async function spaceFor(
   replica: ReplicaDeps,
-  image: ImageState,
+  fileSet: FileSet,
   tables?: TableRestore,
 ): Promise<Space> {
   const { fs, layout } = replica;
   const absent = new Map<string, FetchRequest>();
   const present = new Set(tables?.sources.keys());
   let needed = 0;
-  for (const [path, file] of image.files) {
+  for (const [path, file] of fileSet.files) {
     if (file.kind === "small" || file.kind === "directory") continue;
     const stat = await fs.stat(layout.toLocal(path));
     if (file.kind !== "table") {
@@ -147,26 +150,27 @@ async function spaceFor(
 }
 
 /**
- * Works out how much disk space a restore of `image` needs, and which files it can delete first.
- * Deletes nothing. `saved` is the image in the disk's local state, which must not be a primary's.
+ * Works out how much disk space a restore of `fileSet` needs, and which files it can delete first.
+ * Deletes nothing. `saved` is the file set in the disk's local state, which must not be a
+ * primary's.
  */
 export async function planSpace(
   replica: ReplicaDeps,
-  image: ImageState,
-  saved: ImageState,
+  fileSet: FileSet,
+  saved: FileSet,
   tables?: TableRestore,
 ): Promise<SpacePlan> {
   const { fs } = replica;
-  const { replaced, shortened } = await findReplacedFiles(replica, image, saved, tables);
-  for (const local of await findUnusedTemporaryFiles(replica, image)) replaced.push(local);
+  const { replaced, shortened } = await findReplacedFiles(replica, fileSet, saved, tables);
+  for (const local of await findUnusedTemporaryFiles(replica, fileSet)) replaced.push(local);
   let replacedBytes = await bytesFreedBy(replica, replaced);
 
-  const space = await spaceFor(replica, image, tables);
+  const space = await spaceFor(replica, fileSet, tables);
   const missing = new Set(space.missing);
   if (tables === undefined) {
     // Only sizes were compared, and a size doesn't prove that the disk has a new table.
     const old = tableDigests(saved.files);
-    for (const file of image.files.values()) {
+    for (const file of fileSet.files.values()) {
       if (file.kind === "table" && !old.has(file.sha256)) missing.add(file);
     }
   }
@@ -183,21 +187,21 @@ export async function planSpace(
 }
 
 /**
- * Returns the local paths of MetaMaster's own files that `image` has no use for (`replaced`), and
- * of the chunked files that are shorter in `image` than on the disk (`shortened`).
+ * Returns the local paths of MetaMaster's own files that `fileSet` has no use for (`replaced`), and
+ * of the chunked files that are shorter in `fileSet` than on the disk (`shortened`).
  */
 async function findReplacedFiles(
   replica: ReplicaDeps,
-  image: ImageState,
-  saved: ImageState,
+  fileSet: FileSet,
+  saved: FileSet,
   tables: TableRestore | undefined,
 ): Promise<{ replaced: string[]; shortened: Map<string, ChunkedFile> }> {
   const own = await new OwnFiles(replica, localFilesOf(replica.layout, saved)).names();
-  const isReused = reusedBy(image, saved);
+  const isReused = reusedBy(fileSet, saved);
   const replaced: string[] = [];
   const shortened = new Map<string, ChunkedFile>();
-  for (const { path, local, kind, size } of await listLocalFiles(replica, image)) {
-    const file = image.files.get(path);
+  for (const { path, local, kind, size } of await listLocalFiles(replica, fileSet)) {
+    const file = fileSet.files.get(path);
     if (kind !== "file" || !own.has(local)) continue;
     const isReplaced = file
       ? sharesOnlyName(file, size, tables?.placed.has(path))
@@ -211,12 +215,12 @@ async function findReplacedFiles(
   return { replaced, shortened };
 }
 
-/** Returns the paths of the downloads that are not tables of `image`, and of all staged files. */
+/** Returns the paths of the downloads that are not tables of `fileSet`, and of all staged files. */
 async function findUnusedTemporaryFiles(
   { fs, folders }: ReplicaDeps,
-  image: ImageState,
+  fileSet: FileSet,
 ): Promise<string[]> {
-  const wanted = tableDigests(image.files);
+  const wanted = tableDigests(fileSet.files);
   const list: typeof fs.list = async (path) => ((await fs.stat(path)) ? await fs.list(path) : []);
   const unused: string[] = [];
   for (const { name } of await list(folders.incoming)) {
@@ -248,11 +252,15 @@ async function bytesFreedBy({ fs }: ReplicaDeps, locals: readonly string[]): Pro
 }
 
 /**
- * Returns whether a local file of this size shares only its name with the image's file, so that it
- * can be deleted. `isPlaced` says whether a table was verified. If it is undefined, the size
+ * Returns whether a local file of this size shares only its name with the file set's file, so that
+ * it can be deleted. `isPlaced` says whether a table was verified. If it is undefined, the size
  * decides.
  */
-function sharesOnlyName(file: ImageFile, size: number, isPlaced: boolean | undefined): boolean {
+function sharesOnlyName(
+  file: ReplicatedFile,
+  size: number,
+  isPlaced: boolean | undefined,
+): boolean {
   // The masters of two members give the same numbers to different tables.
   if (file.kind === "table") return !(isPlaced ?? file.size === size);
   if (file.kind === "small") return size > Math.max(file.bytes.length, SMALL_FILE_BYTES_MAX);

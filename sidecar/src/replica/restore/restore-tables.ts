@@ -1,9 +1,9 @@
 import { dirname } from "node:path";
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
-import type { Digest, ImagePath } from "../../log/format/entry.ts";
-import type { ImageState, TableFile } from "../../log/format/image-state.ts";
-import type { DiskImage } from "../disk/disk-image.ts";
-import { fileIdentity } from "../disk/disk-image.ts";
+import type { Digest, ReplicatedPath } from "../../log/format/entry.ts";
+import type { FileSet, TableFile } from "../../log/format/file-set.ts";
+import type { DiskFileSet } from "../disk/disk-file-set.ts";
+import { fileIdentity } from "../disk/disk-file-set.ts";
 import type { FileDigests } from "../disk/file-digests.ts";
 import {
   identityKey,
@@ -18,9 +18,9 @@ import { syncFile } from "../disk/files/copy-file.ts";
  * The files of the saved local state. A file's content is known without reading it if the file
  * still has its saved identity.
  */
-export type KnownFiles = Pick<LocalState, "image" | "identities">;
+export type KnownFiles = Pick<LocalState, "fileSet" | "identities">;
 
-type Tables = (readonly [ImagePath, TableFile])[];
+type Tables = (readonly [ReplicatedPath, TableFile])[];
 
 /**
  * Progress is saved after so many downloaded bytes. An interrupted restore continues from there.
@@ -28,24 +28,24 @@ type Tables = (readonly [ImagePath, TableFile])[];
 const SAVE_BYTES = 1024 ** 3;
 
 /**
- * Puts the tables of an image in place. Tables that the disk already has are kept or linked, the
+ * Puts the tables of a file set in place. Tables that the disk already has are kept or linked, the
  * others are downloaded.
  */
 export class TableRestore {
   readonly #replica: ReplicaDeps;
-  readonly #disk: DiskImage;
+  readonly #disk: DiskFileSet;
   readonly #digests: FileDigests;
   readonly #known: KnownFiles;
   readonly #knownDigests: ReadonlyMap<string, Digest>;
   /** For each digest, a local file with that content, to which other tables can be linked. */
   readonly sources = new Map<Digest, string>();
   /** The tables that are in place with the right content. */
-  readonly placed = new Map<ImagePath, FileIdentity>();
+  readonly placed = new Map<ReplicatedPath, FileIdentity>();
   fetchedBytes = 0;
   reusedBytes = 0;
   #savedBytes = 0;
 
-  constructor(replica: ReplicaDeps, disk: DiskImage, digests: FileDigests, known: KnownFiles) {
+  constructor(replica: ReplicaDeps, disk: DiskFileSet, digests: FileDigests, known: KnownFiles) {
     this.#replica = replica;
     this.#disk = disk;
     this.#digests = digests;
@@ -87,15 +87,15 @@ export class TableRestore {
   }
 
   /**
-   * Finds the image's tables that are already in place, records them in `placed` and `sources`, and
-   * returns the others. A file that the saved state doesn't vouch for is hashed, and synced if it
-   * matches.
+   * Finds the file set's tables that are already in place, records them in `placed` and `sources`,
+   * and returns the others. A file that the saved state doesn't vouch for is hashed, and synced if
+   * it matches.
    */
-  async reuse(image: Pick<ImageState, "files">, signal: AbortSignal): Promise<Tables> {
+  async reuse(fileSet: Pick<FileSet, "files">, signal: AbortSignal): Promise<Tables> {
     const { fs, layout, progress } = this.#replica;
     await this.#indexKnown();
-    const tables = [...image.files].filter(
-      (each): each is [ImagePath, TableFile] => each[1].kind === "table",
+    const tables = [...fileSet.files].filter(
+      (each): each is [ReplicatedPath, TableFile] => each[1].kind === "table",
     );
 
     const missing: Tables = [];
@@ -145,7 +145,7 @@ export class TableRestore {
    */
   async #indexKnown(): Promise<void> {
     const { fs, layout } = this.#replica;
-    for (const [path, file] of this.#known.image.files) {
+    for (const [path, file] of this.#known.fileSet.files) {
       if (file.kind !== "table") continue;
       const local = layout.toLocal(path);
       const stat = await fs.stat(local);
@@ -161,7 +161,7 @@ export class TableRestore {
    * downloads the table. `count` receives the progress in bytes.
    */
   async #place(
-    path: ImagePath,
+    path: ReplicatedPath,
     table: TableFile,
     signal: AbortSignal,
     count: (bytes: number) => void,

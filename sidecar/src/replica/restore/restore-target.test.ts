@@ -3,10 +3,10 @@ import { MetaMasterError } from "../../base/errors.ts";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { JumpingClock } from "../../base/testing/test-clock.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import { never, testMember } from "../../log/testing/log-harness.ts";
-import { ImageLayout } from "../disk/files/image-layout.ts";
+import { FileSetLayout } from "../disk/files/file-set-layout.ts";
 import { findReplayStart } from "./restore-target.ts";
 
 const SLOTS = Array.from({ length: 288 }, (_, slot) => slot);
@@ -23,14 +23,14 @@ async function search(
       reads++;
       const wallTimeMs = timeOf(slot);
       if (wallTimeMs === undefined) throw new MetaMasterError("SnapshotCorrupt", "It is damaged.");
-      return { ...EMPTY_IMAGE, position: { slot, chain: "" }, cluster: "", wallTimeMs };
+      return { ...EMPTY_FILE_SET, position: { slot, chain: "" }, cluster: "", wallTimeMs };
     },
   };
   const { reader } = testMember(new MemoryBucket(), new JumpingClock(), "reader");
-  const layout = new ImageLayout({ dataDirectory: "/data", exclude: [], databases: [] });
+  const layout = new FileSetLayout({ dataDirectory: "/data", exclude: [], databases: [] });
   const replica = { reader, layout, logger: silent };
-  const { image } = await findReplayStart(replica, snapshots, { kind: "time", wallMs }, never);
-  return { slot: image.position.slot, reads };
+  const { fileSet } = await findReplayStart(replica, snapshots, { kind: "time", wallMs }, never);
+  return { slot: fileSet.position.slot, reads };
 }
 
 test("a search by time reads at most 11 of a day's snapshots", async () => {

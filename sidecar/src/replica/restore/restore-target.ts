@@ -1,8 +1,8 @@
 import { readUnlessDamaged } from "../../log/log-positions.ts";
 import { MetaMasterError, messageOf } from "../../base/errors.ts";
-import type { Position, ReadEntry, EntryHeader, ImagePath } from "../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../log/format/image.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
+import type { Position, ReadEntry, EntryHeader, ReplicatedPath } from "../../log/format/entry.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../log/format/file-set.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import { isUnusableObject } from "../../log/strays.ts";
@@ -47,36 +47,36 @@ function isAtOrBeforeTarget(target: RestoreTarget, snapshot: Snapshot): boolean 
   return target.kind !== "time" || snapshot.wallTimeMs <= target.wallMs;
 }
 
-/** The image from which a replay of the log starts. */
+/** The file set from which a replay of the log starts. */
 export interface ReplayStart {
-  readonly image: ImageState;
-  /** The error to throw if the log after `image` was trimmed. */
+  readonly fileSet: FileSet;
+  /** The error to throw if the log after `fileSet` was trimmed. */
   readonly errorIfTrimmed: MetaMasterError | undefined;
   /**
-   * The WALs and MANIFESTs of `image` that the disk already has, so that they are not downloaded.
+   * The WALs and MANIFESTs of `fileSet` that the disk already has, so that they are not downloaded.
    */
-  readonly intact?: ReadonlySet<ImagePath>;
+  readonly intact?: ReadonlySet<ReplicatedPath>;
 }
 
 /**
- * Finds the image from which to replay the log: the newest snapshot before the target, or else the
- * empty image, which needs the whole log. Skips snapshots that are corrupt, need trimmed entries or
- * come from a copy of the bucket, with a warning, because an older one leads to the same result.
- * Throws like `ImageLayout.check`.
+ * Finds the file set from which to replay the log: the newest snapshot before the target, or else
+ * the empty file set, which needs the whole log. Skips snapshots that are corrupt, need trimmed
+ * entries or come from a copy of the bucket, with a warning, because an older one leads to the same
+ * result. Throws like `FileSetLayout.check`.
  *
- * Set `imageOnly` if no files will be built, so that trimmed entries don't matter. `before` limits
- * the search to snapshots of earlier slots.
+ * Set `fileSetOnly` if no files will be built, so that trimmed entries don't matter. `before`
+ * limits the search to snapshots of earlier slots.
  */
 export async function findReplayStart(
   replica: Pick<ReplicaDeps, "reader" | "layout" | "logger">,
   snapshots: SnapshotReader,
   target: RestoreTarget,
   signal: AbortSignal,
-  { imageOnly = false, before = Infinity }: { imageOnly?: boolean; before?: number } = {},
+  { fileSetOnly = false, before = Infinity }: { fileSetOnly?: boolean; before?: number } = {},
 ): Promise<ReplayStart> {
   if (target.kind === "backup") {
     replica.layout.check(target.snapshot.files);
-    return { image: target.snapshot, errorIfTrimmed: undefined };
+    return { fileSet: target.snapshot, errorIfTrimmed: undefined };
   }
 
   const slots = await snapshots.list(signal);
@@ -94,10 +94,10 @@ export async function findReplayStart(
           ? undefined
           : await findForeignEpoch(replica.reader, snapshot, signal);
       const problem =
-        foreign ?? (imageOnly ? undefined : await findMissingEntry(replica, snapshot, signal));
+        foreign ?? (fileSetOnly ? undefined : await findMissingEntry(replica, snapshot, signal));
       if (problem === undefined) {
         replica.layout.check(snapshot.files);
-        return { image: snapshot, errorIfTrimmed: unusable };
+        return { fileSet: snapshot, errorIfTrimmed: unusable };
       }
       unusable = problem;
       replica.logger.warn({ err: problem, slot }, `${messageOf(problem)} Using an older snapshot.`);
@@ -107,7 +107,7 @@ export async function findReplayStart(
       replica.logger.warn({ err: error, slot }, `${messageOf(error)} Using an older snapshot.`);
     }
   }
-  return { image: EMPTY_IMAGE, errorIfTrimmed: unusable ?? tooOld(slots[0]) };
+  return { fileSet: EMPTY_FILE_SET, errorIfTrimmed: unusable ?? tooOld(slots[0]) };
 }
 
 /**
@@ -176,9 +176,9 @@ async function findMissingEntry(
 
 /**
  * Throws `TargetTooOld` if a restore to a time has applied no entry, because the log begins later.
- * An empty image is not a useful result.
+ * An empty file set is not a useful result.
  */
-export function checkNotBefore(target: RestoreTarget, { position }: ImageState): void {
+export function checkNotBefore(target: RestoreTarget, { position }: FileSet): void {
   if (target.kind !== "time" || position.slot >= 0) return;
   const asked = new Date(target.wallMs).toISOString();
   throw new MetaMasterError("TargetTooOld", `The log begins after ${asked}.`, {

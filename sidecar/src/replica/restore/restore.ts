@@ -4,11 +4,11 @@ import { findDamage, EXACT, appendFileSizes } from "../disk/damage.ts";
 import { dirname } from "node:path";
 import { type MetaMasterError, hasCode, messageOf } from "../../base/errors.ts";
 import type { FileSystem } from "../../base/file-system.ts";
-import { MIB, type ImagePath, type StoredPart } from "../../log/format/entry.ts";
-import { EMPTY_IMAGE, type Base, type ImageState } from "../../log/format/image-state.ts";
-import { checkMatchesImage } from "../disk/database/consistency.ts";
+import { MIB, type ReplicatedPath, type StoredPart } from "../../log/format/entry.ts";
+import { EMPTY_FILE_SET, type Base, type FileSet } from "../../log/format/file-set.ts";
+import { checkMatchesFileSet } from "../disk/database/consistency.ts";
 import { allChunks, placeChunks, type LocalChunks } from "../disk/chunked-files.ts";
-import { DiskImage, fileIdentity } from "../disk/disk-image.ts";
+import { DiskFileSet, fileIdentity } from "../disk/disk-file-set.ts";
 import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
 import { checkTimeIsUnique } from "./ambiguous-time.ts";
 import { DiskSink } from "./disk-sink.ts";
@@ -39,10 +39,10 @@ export interface RestoreDeps {
   readonly run: RunIdentity;
 }
 
-/** The result of a restore: the image that the disk now holds, and how much work that took. */
+/** The result of a restore: the file set that the disk now holds, and how much work that took. */
 export interface Restored {
-  readonly image: ImageState;
-  readonly identities: ReadonlyMap<ImagePath, FileIdentity>;
+  readonly fileSet: FileSet;
+  readonly identities: ReadonlyMap<ReplicatedPath, FileIdentity>;
   /** Bytes of tables that were downloaded. */
   readonly fetchedBytes: number;
   /** Bytes of tables that were on the disk. */
@@ -52,10 +52,10 @@ export interface Restored {
 }
 
 /**
- * Makes the disk equal to the image (the state of all files) at a point in the log. Downloads and
- * writes only what differs, removes other files, verifies the result, and saves a follower's local
- * state. Files that are not MetaMaster's move to quarantine instead of being removed or
- * overwritten. A successful restore clears the known damage.
+ * Makes the disk equal to the file set at a point in the log. Downloads and writes only what
+ * differs, removes other files, verifies the result, and saves a follower's local state. Files that
+ * are not MetaMaster's move to quarantine instead of being removed or overwritten. A successful
+ * restore clears the known damage.
  *
  * Until then the local state says `restoring`, so that no master opens the directory. An
  * interrupted restore continues with the files that exist.
@@ -73,55 +73,57 @@ export async function restore(
   const known = await knownFiles(replica, store);
   await writeRestoring(deps, known);
 
-  const disk = new DiskImage(replica, new Map());
+  const disk = new DiskFileSet(replica, new Map());
   try {
     await disk.staging.clear();
     // Record the old files as ours, because the states that are saved from now on don't list them.
-    await disk.own.record(localFilesOf(replica.layout, known.image));
+    await disk.own.record(localFilesOf(replica.layout, known.fileSet));
 
-    // Rebuild the WALs and MANIFESTs. The replay also computes the image.
-    const base = await placeStart(deps, disk, { target, saved: known.image }, signal);
+    // Rebuild the WALs and MANIFESTs. The replay also computes the file set.
+    const base = await placeStart(deps, disk, { target, saved: known.fileSet }, signal);
     const sink = new DiskSink(replica, disk);
-    const image = await replayFrom(replica, sink, base, target, signal);
+    const fileSet = await replayFrom(replica, sink, base, target, signal);
     // Stop if the bucket was emptied a moment ago, because this disk may have the last copy.
-    if (image.position.slot < 0) throw historyMismatch(0, "the log is empty");
-    await disk.own.takeOwnership(newFilesOf(replica, image));
-    await sink.finish(image);
+    if (fileSet.position.slot < 0) throw historyMismatch(0, "the log is empty");
+    await disk.own.takeOwnership(newFilesOf(replica, fileSet));
+    await sink.finish(fileSet);
 
     // Put all other files in place.
     const tables = new TableRestore(replica, disk, new FileDigests(replica.fs), known);
-    const missing = await tables.reuse(image, signal);
+    const missing = await tables.reuse(fileSet, signal);
     const chunkBytes = await freeSpaceAndDownload(
-      { replica, disk, image, known, tables },
+      { replica, disk, fileSet, known, tables },
       signal,
       async () => {
         await tables.run(missing, signal, () =>
-          writeRestoring(deps, { image, identities: tables.placed }),
+          writeRestoring(deps, { fileSet, identities: tables.placed }),
         );
-        return await placeChunked(replica, disk, image, signal);
+        return await placeChunked(replica, disk, fileSet, signal);
       },
     );
-    await placeSmall(replica, disk, image);
-    for (const [path, file] of image.files) {
+    await placeSmall(replica, disk, fileSet);
+    for (const [path, file] of fileSet.files) {
       await disk.access.apply(replica.layout.toLocal(path), file);
     }
-    await removeUnknown(replica, disk, image);
+    await removeUnknown(replica, disk, fileSet);
 
     // Sync and verify the files before the local state says that they are complete.
     await disk.sync();
-    await syncExisting(replica, disk, image, tables.placed);
-    const identities = await identitiesOf(replica, image);
-    replica.damage.throwIfAny(await findDamage(replica, image, { ...EXACT, identities }, signal));
-    await checkMatchesImage(replica, image);
-    await store.write(stateOf(deps, { role: "follower", image, identities, epoch: image.epoch }));
+    await syncExisting(replica, disk, fileSet, tables.placed);
+    const identities = await identitiesOf(replica, fileSet);
+    replica.damage.throwIfAny(await findDamage(replica, fileSet, { ...EXACT, identities }, signal));
+    await checkMatchesFileSet(replica, fileSet);
+    await store.write(
+      stateOf(deps, { role: "follower", fileSet, identities, epoch: fileSet.epoch }),
+    );
 
     replica.damage.clear();
     await disk.own.reset();
-    await disk.fetcher.clear(new Set([...image.uploads.values()].map(({ sha256 }) => sha256)));
+    await disk.fetcher.clear(new Set([...fileSet.uploads.values()].map(({ sha256 }) => sha256)));
     await disk.staging.clear();
     const { fetchedBytes, reusedBytes } = tables;
     return {
-      image,
+      fileSet,
       identities,
       fetchedBytes,
       reusedBytes,
@@ -140,9 +142,9 @@ export async function restoreAppends(
   target: RestoreTarget,
   signal: AbortSignal,
 ): Promise<void> {
-  const disk = new DiskImage(deps.replica, new Map());
+  const disk = new DiskFileSet(deps.replica, new Map());
   try {
-    const base = await placeStart(deps, disk, { target, saved: EMPTY_IMAGE }, signal);
+    const base = await placeStart(deps, disk, { target, saved: EMPTY_FILE_SET }, signal);
     const sink = new DiskSink(deps.replica, disk);
     await sink.finish(await replayFrom(deps.replica, sink, base, target, signal));
   } finally {
@@ -155,7 +157,7 @@ export async function restoreAppends(
  * log. That restore may delete the databases' files and the files in `shipped` without a
  * quarantine, so `shipped` must have all that the master wrote.
  */
-export async function markRestoring(deps: RestoreDeps, shipped: ImageState): Promise<void> {
+export async function markRestoring(deps: RestoreDeps, shipped: FileSet): Promise<void> {
   const files = (await listLocalFiles(deps.replica, shipped)).filter(
     ({ path, kind }) => kind === "file" && (shipped.files.has(path) || databaseOf(path) !== ""),
   );
@@ -164,16 +166,16 @@ export async function markRestoring(deps: RestoreDeps, shipped: ImageState): Pro
 }
 
 /**
- * Chooses the image from which to replay the log, creates its directories, and downloads the first
- * bytes of its WALs and MANIFESTs. Falls back to an older snapshot if those are unreadable.
+ * Chooses the file set from which to replay the log, creates its directories, and downloads the
+ * first bytes of its WALs and MANIFESTs. Falls back to an older snapshot if those are unreadable.
  *
  * A restore to the end of the log starts from `saved` instead, if no snapshot is newer and the disk
  * has its WALs and MANIFESTs.
  */
 async function placeStart(
   { replica, snapshots }: RestoreDeps,
-  disk: DiskImage,
-  { target, saved }: { readonly target: RestoreTarget; readonly saved: ImageState },
+  disk: DiskFileSet,
+  { target, saved }: { readonly target: RestoreTarget; readonly saved: FileSet },
   signal: AbortSignal,
 ): Promise<ReplayStart> {
   if (target.kind === "end" && saved.position.slot >= 0) {
@@ -182,22 +184,22 @@ async function placeStart(
       intact.size === appendFileSizes(saved).size &&
       saved.position.slot >= ((await snapshots.list(signal)).at(-1) ?? -1) &&
       (await comparePosition(replica.reader, saved.position, signal)) === "in";
-    if (isUsable) return { image: saved, errorIfTrimmed: undefined, intact };
+    if (isUsable) return { fileSet: saved, errorIfTrimmed: undefined, intact };
   }
 
   let unusable: MetaMasterError | undefined;
   for (let before = Infinity; ;) {
     const found = await findReplayStart(replica, snapshots, target, signal, { before });
-    const intact = await findIntactAppends(replica, found.image, signal);
+    const intact = await findIntactAppends(replica, found.fileSet, signal);
     const start = { ...found, errorIfTrimmed: unusable ?? found.errorIfTrimmed, intact };
-    await makeRoots(replica, disk, start.image);
+    await makeRoots(replica, disk, start.fileSet);
     try {
       await placeBases(replica, disk, start, signal);
       return start;
     } catch (error) {
       if (!isUnreadableObject(error) || target.kind === "backup") throw error;
       unusable ??= error;
-      before = start.image.position.slot;
+      before = start.fileSet.position.slot;
       replica.logger.warn({ err: error }, `${messageOf(error)} Using an older snapshot.`);
     }
   }
@@ -215,16 +217,16 @@ export async function restoreForMaster(
 ): Promise<Restored> {
   const restored = await restore(deps, target, signal);
   const { replica } = deps;
-  const disk = new DiskImage(replica, new Map());
-  await adaptForMaster(replica, disk, replica.layout.databasesOf(restored.image.files));
+  const disk = new DiskFileSet(replica, new Map());
+  await adaptForMaster(replica, disk, replica.layout.databasesOf(restored.fileSet.files));
   await disk.sync();
   await disk.staging.clear();
   return restored;
 }
 
 /**
- * Replays the log from `base` to the target and returns the image. The sink, if given, receives the
- * bytes of WALs and MANIFESTs. Throws `base.errorIfTrimmed` if the log no longer goes back that
+ * Replays the log from `base` to the target and returns the file set. The sink, if given, receives
+ * the bytes of WALs and MANIFESTs. Throws `base.errorIfTrimmed` if the log no longer goes back that
  * far.
  */
 export async function replayFrom(
@@ -233,11 +235,11 @@ export async function replayFrom(
   base: ReplayStart,
   target: RestoreTarget,
   signal: AbortSignal,
-): Promise<ImageState> {
+): Promise<FileSet> {
   try {
-    const image = await new LogReplay(replica, sink, base, target).run(signal);
-    checkNotBefore(target, image);
-    return image;
+    const fileSet = await new LogReplay(replica, sink, base, target).run(signal);
+    checkNotBefore(target, fileSet);
+    return fileSet;
   } catch (error) {
     if (base.errorIfTrimmed !== undefined && hasCode(error, "TrimmedAway")) {
       throw base.errorIfTrimmed;
@@ -247,10 +249,10 @@ export async function replayFrom(
 }
 
 /**
- * Returns the local paths of all the image's files for `OwnFiles.takeOwnership`, with the content
- * of small files and without directories.
+ * Returns the local paths of all the file set's files for `OwnFiles.takeOwnership`, with the
+ * content of small files and without directories.
  */
-function newFilesOf({ layout }: ReplicaDeps, { files }: ImageState): NewFile[] {
+function newFilesOf({ layout }: ReplicaDeps, { files }: FileSet): NewFile[] {
   return [...files].flatMap(([path, file]) =>
     file.kind === "directory"
       ? []
@@ -261,7 +263,7 @@ function newFilesOf({ layout }: ReplicaDeps, { files }: ImageState): NewFile[] {
 /** Builds a local state from these fields and the identities of this cluster and process. */
 function stateOf(
   { replica, run }: RestoreDeps,
-  state: Pick<LocalState, "role" | "image" | "identities" | "epoch">,
+  state: Pick<LocalState, "role" | "fileSet" | "identities" | "epoch">,
 ): LocalState {
   return {
     cluster: replica.reader.cluster.uid,
@@ -274,14 +276,14 @@ function stateOf(
 }
 
 /**
- * Reads the image and the file identities from the local state, or returns empty ones if it is
+ * Reads the file set and the file identities from the local state, or returns empty ones if it is
  * missing or unreadable. Leaves out the identities of damaged files, so that a restore doesn't
  * trust them.
  */
 async function knownFiles(replica: ReplicaDeps, store: StateStore): Promise<KnownFiles> {
   const before = await store.read();
-  if (before.found !== "state") return { image: EMPTY_IMAGE, identities: new Map() };
-  const { image, identities } = before.state;
+  if (before.found !== "state") return { fileSet: EMPTY_FILE_SET, identities: new Map() };
+  const { fileSet, identities } = before.state;
 
   // Several names may be hard links to one damaged file.
   const damaged = new Set<bigint | undefined>();
@@ -291,7 +293,7 @@ async function knownFiles(replica: ReplicaDeps, store: StateStore): Promise<Know
     damaged.add(identities.get(path)?.inode).add(stat?.inode);
   }
   const trusted = new Map([...identities].filter(([, { inode }]) => !damaged.has(inode)));
-  return { image, identities: trusted };
+  return { fileSet, identities: trusted };
 }
 
 /**
@@ -308,8 +310,8 @@ function writeRestoring(deps: RestoreDeps, known: KnownFiles): Promise<void> {
  */
 async function makeRoots(
   { fs, layout }: ReplicaDeps,
-  { directories }: DiskImage,
-  { files }: ImageState,
+  { directories }: DiskFileSet,
+  { files }: FileSet,
 ): Promise<void> {
   for (const path of [...files.keys()].filter((each) => each.endsWith("/"))) {
     const directory = layout.toLocal(path);
@@ -325,7 +327,7 @@ async function makeRoots(
  */
 async function placeBases(
   replica: ReplicaDeps,
-  disk: DiskImage,
+  disk: DiskFileSet,
   start: ReplayStart,
   signal: AbortSignal,
 ): Promise<void> {
@@ -355,7 +357,7 @@ async function placeBases(
 /** Copies the downloaded file `fetched` into `local` at `offset`, and deletes the download. */
 async function appendPart(
   { fs }: ReplicaDeps,
-  { appends }: DiskImage,
+  { appends }: DiskFileSet,
   part: { readonly fetched: string; readonly local: string; readonly offset: number },
 ): Promise<void> {
   const source = await fs.open(part.fetched, "read");
@@ -410,17 +412,17 @@ async function holdsPart(
 }
 
 /**
- * Makes the large extra files, which are stored in chunks, equal to the image. Returns the number
- * of bytes written.
+ * Makes the large extra files, which are stored in chunks, equal to the file set. Returns the
+ * number of bytes written.
  */
 async function placeChunked(
   { fs, layout }: ReplicaDeps,
-  disk: DiskImage,
-  image: ImageState,
+  disk: DiskFileSet,
+  fileSet: FileSet,
   signal: AbortSignal,
 ): Promise<number> {
   const files: LocalChunks[] = [];
-  for (const [path, file] of image.files) {
+  for (const [path, file] of fileSet.files) {
     if (file.kind !== "chunked") continue;
     const local = layout.toLocal(path);
     const stat = await fs.stat(local);
@@ -431,14 +433,18 @@ async function placeChunked(
 }
 
 /**
- * Creates the image's directories, and writes the small files that are missing or differ. Whatever
- * has such a path but the wrong type is discarded, or moves to quarantine if it is not
+ * Creates the file set's directories, and writes the small files that are missing or differ.
+ * Whatever has such a path but the wrong type is discarded, or moves to quarantine if it is not
  * MetaMaster's.
  */
-async function placeSmall(replica: ReplicaDeps, disk: DiskImage, image: ImageState): Promise<void> {
+async function placeSmall(
+  replica: ReplicaDeps,
+  disk: DiskFileSet,
+  fileSet: FileSet,
+): Promise<void> {
   const { fs, layout } = replica;
   // CURRENT comes last, after the MANIFEST that it names.
-  const order = [...image.files].toSorted(
+  const order = [...fileSet.files].toSorted(
     ([left], [right]) => Number(left.endsWith("/CURRENT")) - Number(right.endsWith("/CURRENT")),
   );
   for (const [path, file] of order) {
@@ -456,13 +462,13 @@ async function placeSmall(replica: ReplicaDeps, disk: DiskImage, image: ImageSta
   }
 }
 
-/** Reads the current identity of each of the image's files from the disk. Skips missing files. */
+/** Reads the current identity of each of the file set's files from the disk. Skips missing files. */
 async function identitiesOf(
   { fs, layout }: ReplicaDeps,
-  image: ImageState,
-): Promise<Map<ImagePath, FileIdentity>> {
-  const identities = new Map<ImagePath, FileIdentity>();
-  for (const path of image.files.keys()) {
+  fileSet: FileSet,
+): Promise<Map<ReplicatedPath, FileIdentity>> {
+  const identities = new Map<ReplicatedPath, FileIdentity>();
+  for (const path of fileSet.files.keys()) {
     const stat = await fs.stat(layout.toLocal(path));
     if (stat !== undefined) identities.set(path, fileIdentity(stat));
   }
@@ -470,17 +476,17 @@ async function identitiesOf(
 }
 
 /**
- * Syncs all files and directories of the image, except `tables`, which are already synced. A file
- * that needed no change may have been written without a sync, by the master or an interrupted
+ * Syncs all files and directories of the file set, except `tables`, which are already synced. A
+ * file that needed no change may have been written without a sync, by the master or an interrupted
  * restore.
  */
 async function syncExisting(
   { fs, layout }: ReplicaDeps,
-  disk: DiskImage,
-  image: ImageState,
-  tables: ReadonlyMap<ImagePath, FileIdentity>,
+  disk: DiskFileSet,
+  fileSet: FileSet,
+  tables: ReadonlyMap<ReplicatedPath, FileIdentity>,
 ): Promise<void> {
-  for (const [path, file] of image.files) {
+  for (const [path, file] of fileSet.files) {
     const local = layout.toLocal(path);
     await disk.directories.ensure(file.kind === "directory" ? local : dirname(local));
     disk.directories.markChanged(dirname(local));

@@ -116,7 +116,7 @@ test("a compacted table is uploaded and downloaded before a checkpoint needs it"
   await follower.save();
   expect(follower.downloads).toMatchObject({ lagBytes: 0, receivedBytes });
   expect(differences(await standby.disk(), await world.files())).toEqual([]);
-  expect(follower.image.uploads.size).toBe(0);
+  expect(follower.fileSet.uploads.size).toBe(0);
 });
 
 test("a restore keeps a table that was downloaded in advance", async () => {

@@ -15,7 +15,7 @@ import type { FileHandle, FileStat } from "../../base/file-system.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { patchBytes } from "../../log/format/chunks.ts";
 import { MIB } from "../../log/format/entry.ts";
-import { objectKeysOf } from "../../log/format/image.ts";
+import { objectKeysOf } from "../../log/format/mutable-file-set.ts";
 import { shipDefaults } from "./ship-config.ts";
 import { barriersOnly } from "./testing/barriers-only.ts";
 import { GatedBucket } from "./testing/gated-bucket.ts";
@@ -129,7 +129,7 @@ test.each([
 test("holes are not uploaded", async () => {
   await start(100 * CHUNK);
   expect(bench.shipper.status.uploadedBytes).toBe(0);
-  expect(bench.image().files.get("@extra/journal")).toMatchObject({ chunks: new Map() });
+  expect(bench.fileSet().files.get("@extra/journal")).toMatchObject({ chunks: new Map() });
 });
 
 test.each([1, 2])("the log has the file after any change (seed %i)", async (seed) => {
@@ -150,7 +150,7 @@ test.each([1, 2])("the log has the file after any change (seed %i)", async (seed
     async () => {
       await bench.die();
       bench.restart();
-      if (random.chance(0.5)) await bench.shipper.startFromImage();
+      if (random.chance(0.5)) await bench.shipper.startFromFileSet();
       write(0, randomBytes(8));
       bench.start();
     },
@@ -162,7 +162,7 @@ test.each([1, 2])("the log has the file after any change (seed %i)", async (seed
     const { size } = await stat(journal);
     await random.pick(changes)(size);
   }
-  const file = bench.image().files.get("@extra/journal");
+  const file = bench.fileSet().files.get("@extra/journal");
   const chunks = file?.kind === "chunked" ? [...file.chunks.values()] : [];
   expect(chunks.reduce((sum, chunk) => sum + patchBytes(chunk), 0)).toBeLessThan(8 * CHUNK);
 });
@@ -175,7 +175,7 @@ test.each([false, true])(
     if (isNewEpoch) {
       await bench.die();
       bench.restart();
-      await bench.shipper.startFromImage();
+      await bench.shipper.startFromFileSet();
       bench.start();
     }
     for (const text of ["a", "bb"]) {
@@ -354,7 +354,7 @@ test("a chunk that was uploaded for an outdated cut is left to the garbage colle
   expect(bench.shipper.pinnedKeys()).toEqual([]);
   const abandoned = bench.shipper.abandonedKeys();
   expect(abandoned).toHaveLength(1);
-  expect(objectKeysOf(bench.image())).not.toContain(abandoned[0]);
+  expect(objectKeysOf(bench.fileSet())).not.toContain(abandoned[0]);
 });
 
 test("a new file to which the master appends all the time is shipped, and not named", async () => {

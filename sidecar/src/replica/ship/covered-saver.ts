@@ -15,12 +15,12 @@ const INTERVAL_MS = 100;
  * waits for a checkpoint.
  */
 export class CoveredSaver {
-  readonly #deps: Pick<ShipDeps, "clock" | "logger" | "state" | "image" | "writer">;
+  readonly #deps: Pick<ShipDeps, "clock" | "logger" | "state" | "fileSet" | "writer">;
   readonly #changed = new Notify();
   #manifests: ManifestPositions = new Map();
   #saved = this.#manifests;
 
-  constructor(deps: Pick<ShipDeps, "clock" | "logger" | "state" | "image" | "writer">) {
+  constructor(deps: Pick<ShipDeps, "clock" | "logger" | "state" | "fileSet" | "writer">) {
     this.#deps = deps;
   }
 
@@ -50,12 +50,12 @@ export class CoveredSaver {
    * is only logged, because the check of the disk reports disk errors.
    */
   async save(): Promise<void> {
-    const { state, image, writer, logger } = this.#deps;
+    const { state, fileSet, writer, logger } = this.#deps;
     const manifests = this.#manifests;
     if (manifests === this.#saved) return;
 
     try {
-      await state.saveCovered({ claim: image.position, ...writer.position }, manifests);
+      await state.saveCovered({ claim: fileSet.position, ...writer.position }, manifests);
       this.#saved = manifests;
     } catch (error) {
       logger.debug(

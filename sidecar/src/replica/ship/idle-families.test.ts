@@ -32,15 +32,15 @@ async function remove(database: ModelDatabase, ...wals: number[]): Promise<void>
   for (const wal of wals) await unlink(`${database.path}/${walFileName(wal)}`);
 }
 
-/** Also checks that the image has all rows, and never had a hole. */
+/** Also checks that the file set has all rows, and never had a hole. */
 async function walsAfterCheckpoint(database: ModelDatabase): Promise<number[]> {
   await bench.barrier();
   await bench.checkpoint();
   expect(await bench.prefixes()).toBe(database.last);
-  return [...bench.image().files.keys()].flatMap((file) => walNumberOf(file) ?? []);
+  return [...bench.fileSet().files.keys()].flatMap((file) => walNumberOf(file) ?? []);
 }
 
-test("idle column families don't hold deleted WALs in the image", async () => {
+test("idle column families don't hold deleted WALs in the file set", async () => {
   const database = await start();
   for (let round = 0; round < 3; round++) {
     await fill(database);
@@ -70,7 +70,7 @@ test("a WAL that was removed by hand stays until its slow column families have f
   expect(await walsAfterCheckpoint(database)).toEqual([last]);
 });
 
-test("a flushed WAL stays on the disk and in the image until a later one is deleted", async () => {
+test("a flushed WAL stays on the disk and in the file set until a later one is deleted", async () => {
   const database = await start();
   const spare = await fill(database, true);
   const deleted = await fill(database, true);
@@ -85,7 +85,7 @@ test("with two-phase commit a flushed WAL stays", async () => {
   expect(await walsAfterCheckpoint(database)).toEqual([wal]);
 });
 
-test("a new epoch reads the WALs on the disk again, and they leave the image", async () => {
+test("a new epoch reads the WALs on the disk again, and they leave the file set", async () => {
   const database = await start();
   await fill(database);
   await database.put();

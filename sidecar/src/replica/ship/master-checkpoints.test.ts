@@ -61,7 +61,7 @@ function makeCheckpoint(directory: string, numbers: readonly number[]): void {
 }
 
 const loggedTables = (): string[] =>
-  [...bench.image().files.keys()].flatMap((file) => /\/(.*\/\d+\.sst)$/.exec(file)?.[1] ?? []);
+  [...bench.fileSet().files.keys()].flatMap((file) => /\/(.*\/\d+\.sst)$/.exec(file)?.[1] ?? []);
 
 /** Writes a row while no table can be uploaded, and returns whether its barrier waits for a table. */
 async function checkIfWriteWaits(): Promise<boolean> {

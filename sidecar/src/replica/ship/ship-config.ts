@@ -1,8 +1,8 @@
-import type { ImagePath } from "../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
 import type { ParsedManifests } from "../disk/database/parsed-manifests.ts";
 import { KnownDamage } from "../disk/known-damage.ts";
 import { PrimaryState } from "../disk/primary-state.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { Layout } from "../disk/files/layout.ts";
 import type {
   CheckpointMetrics,
@@ -80,9 +80,9 @@ export interface ShipMetrics extends CheckpointMetrics {
 export interface ShipDeps extends TransferDeps {
   readonly metrics: ShipMetrics;
   /** The state of the log at this epoch's claim. */
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
   /**
-   * How the files looked on the disk when they had the content of `image`. A file that still has
+   * How the files looked on the disk when they had the content of `fileSet`. A file that still has
    * its identity need not be read.
    */
   readonly identities: Identities;
@@ -91,10 +91,10 @@ export interface ShipDeps extends TransferDeps {
   readonly damage: KnownDamage;
   readonly manifests: ParsedManifests;
   /**
-   * Called when a file on the disk differs from the image. That need not be damage, because the
+   * Called when a file on the disk differs from the file set. That need not be damage, because the
    * master may have replaced the file.
    */
-  readonly onDiffers: (file: ImagePath) => void;
+  readonly onDiffers: (file: ReplicatedPath) => void;
   readonly untilDownloaded?: UntilDownloaded | undefined;
   /** Returns whether a process holds RocksDB's lock on this file. */
   readonly isLocked: (path: string) => boolean;

@@ -1,6 +1,6 @@
 import { BufferPool } from "../../base/buffer-pool.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
-import type { Image } from "../../log/format/image.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
+import type { MutableFileSet } from "../../log/format/mutable-file-set.ts";
 import { Listings } from "../disk/files/listing.ts";
 import { AppendQueue, type AppendQueueDeps } from "./append/append-queue.ts";
 import { EntryBatcher } from "./append/entry-batcher.ts";
@@ -18,7 +18,7 @@ import type { ShipConfig, ShipDeps } from "./ship-config.ts";
 import { Links } from "./source/links.ts";
 import { MasterFiles } from "./source/master-files.ts";
 import type { ShippedDatabaseDeps } from "./source/shipped-database.ts";
-import { ShippedImage } from "./source/shipped-image.ts";
+import { ShippedFileSet } from "./source/shipped-file-set.ts";
 import { WalRetention } from "./wal-retention.ts";
 
 /** The components that the shipper of one epoch works with. */
@@ -37,8 +37,8 @@ export interface ShipParts {
 
 /** What the parts need of the shipper. */
 interface Owner extends AppendQueueDeps, Pick<ShippedDatabaseDeps, "master"> {
-  /** The state of all files according to the entries that the bucket has stored. */
-  readonly image: Image;
+  /** The file set according to the entries that the bucket has stored. */
+  readonly fileSet: MutableFileSet;
   readonly lag: Lag;
   readonly isFinishing: () => boolean;
   readonly onShipped: (walBytes: number) => void;
@@ -53,7 +53,7 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
   const { signal, lag, master, isFinishing, onUploaded } = owner;
 
   const links = new Links(fs, layout);
-  const shipped = new ShippedImage(deps.image);
+  const shipped = new ShippedFileSet(deps.fileSet);
   const buffers = new BufferPool(bodyBytesMax);
   const shared = { ...deps, links, shipped, buffers, listings: new Listings(fs, clock) };
   const required = new RequiredCheckpoint(logger);
@@ -87,8 +87,8 @@ export function makeShipParts(config: ShipConfig, deps: ShipDeps, owner: Owner):
   );
   const extraTables: ExtraTables = new ExtraTables(layout, { ...shared, uploader });
   const newTables = new NewTables(backlogBytesMax, { ...shared, uploader, extraTables, databases });
-  const toLocal = (file: ImagePath): string | undefined => files.toLocal(file);
-  const snapshotter = new Snapshotter(config, { ...deps, image: owner.image, toLocal });
+  const toLocal = (file: ReplicatedPath): string | undefined => files.toLocal(file);
+  const snapshotter = new Snapshotter(config, { ...deps, fileSet: owner.fileSet, toLocal });
   const { extraFiles } = files;
   const checkpoints: Checkpoints = new Checkpoints(config, {
     ...shared,

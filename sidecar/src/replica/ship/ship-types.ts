@@ -1,6 +1,6 @@
 import type { AwaitedFile } from "../../../../api/src/status.ts";
 import type { MetaMasterError } from "../../base/errors.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { ChangingFile } from "./source/cut.ts";
 import type { UnprotectedFile } from "./source/shipped-extra-files.ts";
 import type { Position } from "../../log/format/entry.ts";
@@ -133,11 +133,11 @@ export interface Shipper {
   finish(signal: AbortSignal, wasStopped?: boolean): Promise<Position>;
   /**
    * Records an entry that another part of the primary has stored in the log. Trims and uploads
-   * matter, because they change the image's lists of objects.
+   * matter, because they change the file set's lists of objects.
    */
   recordOtherEntry(draft: Draft, appended: Appended): void;
-  /** The state of all files at the last entry that the bucket has stored. */
-  readonly image: ImageState;
+  /** The file set at the last entry that the bucket has stored. */
+  readonly fileSet: FileSet;
   /**
    * Whether the shipper has stopped for good, so that nothing more can be shipped in this epoch.
    */

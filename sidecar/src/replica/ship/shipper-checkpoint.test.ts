@@ -326,7 +326,7 @@ describe("an unusual data directory", () => {
     expect(bench.writer.entries).toHaveLength(0);
   });
 
-  test("a database that was destroyed and created again replaces the image", async () => {
+  test("a database that was destroyed and created again replaces the file set", async () => {
     const old = await openDatabase();
     for (let table = 0; table < 3; table++) {
       await old.put(100);
@@ -360,7 +360,7 @@ describe("an unusual data directory", () => {
     expect(await bench.prefixes()).toBe(7n);
   });
 
-  test("an older copy in a database's place replaces the image, though its file numbers and sizes repeat", async () => {
+  test("an older copy in a database's place replaces the file set, though its file numbers and sizes repeat", async () => {
     const database = await openDatabase();
     await database.put(10);
     await database.flush();
@@ -375,17 +375,17 @@ describe("an unusual data directory", () => {
       await database.put(1);
     }
     await bench.checkpoint();
-    const images = [...(await bench.replay())];
+    const fileSets = [...(await bench.replay())];
     await rm(`${bench.directory}/db`, { recursive: true });
     await cp(`${bench.directory}/copy`, `${bench.directory}/db`, { recursive: true });
     // Row 11 is lost and written again: its table has number and size of the one that has row 13 in
-    // the image.
+    // the file set.
     await copy.reopen(1);
     await copy.switchWal();
     await copy.put(1);
     await copy.flush();
     const reused = copy.tableFiles.at(-1)?.split("/").at(-1);
-    expect(images.map(([file]) => file)).toContain(`db/${reused}`);
+    expect(fileSets.map(([file]) => file)).toContain(`db/${reused}`);
     await bench.barrier();
     expect(await bench.prefixes()).toBe(11n);
   });

@@ -1,6 +1,6 @@
 import { open as openFile, readFile, writeFile } from "node:fs/promises";
 import { afterEach, describe, expect, test } from "@jest/globals";
-import { GroupAssembler } from "../../log/format/image.ts";
+import { GroupAssembler } from "../../log/format/mutable-file-set.ts";
 import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { SequenceCounter } from "../../rocksdb/sequence-counter.ts";
 import { barriersOnly } from "./testing/barriers-only.ts";
@@ -72,12 +72,12 @@ describe.each(Object.entries(events))("after flushes and %s in one cut", (_, eve
     expect(rowsInLog()).toEqual(upTo(database.last));
     expect(await bench.prefixes()).toBe(database.last);
     expect(bench.gaps).toEqual([]);
-    const wals = [...bench.image().files.keys()].filter((file) => file.endsWith(".log"));
+    const wals = [...bench.fileSet().files.keys()].filter((file) => file.endsWith(".log"));
     expect(wals).toHaveLength(1);
   });
 
   test.each([true, false])(
-    "the next epoch ships what the last one has left (the image has a WAL: %s)",
+    "the next epoch ships what the last one has left (the file set has a WAL: %s)",
     async (hasWal) => {
       const database = await shipFirstRow();
       if (!hasWal) {
@@ -89,7 +89,7 @@ describe.each(Object.entries(events))("after flushes and %s in one cut", (_, eve
       bench.restart();
       bench.start();
       await bench.barrier();
-      // Without the image's MANIFEST or WAL, nothing shows which old WALs the log is past.
+      // Without the file set's MANIFEST or WAL, nothing shows which old WALs the log is past.
       const manifests = new Set(appendedFiles().filter((file) => file.includes("MANIFEST")));
       if (hasWal || manifests.size === 1) expect(rowsInLog()).toEqual(upTo(database.last));
       expect(await bench.prefixes()).toBe(database.last);
@@ -151,7 +151,7 @@ test.each([0, 1])(
   },
 );
 
-test("the WALs after a torn one are shipped without a gap, and leave the image at once", async () => {
+test("the WALs after a torn one are shipped without a gap, and leave the file set at once", async () => {
   const database = await shipFirstRow();
   await database.put();
   await database.appendRaw(database.batch().subarray(0, 12));
@@ -161,7 +161,7 @@ test("the WALs after a torn one are shipped without a gap, and leave the image a
   await bench.barrier();
   expect(rowsInLog()).toEqual([1, 2, 3]);
   expect(bench.gaps).toEqual([]);
-  expect([...bench.image().files.keys()].filter((file) => file.endsWith(".log"))).toEqual([]);
+  expect([...bench.fileSet().files.keys()].filter((file) => file.endsWith(".log"))).toEqual([]);
 });
 
 test("a removed WAL that a power failure brings back is not shipped again", async () => {

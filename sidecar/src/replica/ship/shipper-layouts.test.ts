@@ -98,7 +98,7 @@ describe.each(Object.entries(layouts))("a database in %s", (_name, layout) => {
     await flushDuringGroup(database);
     await bench.barrier();
     expect((await bench.rows(name)).size).toBe(107);
-    // No image on the way has a hole.
+    // No file set on the way has a hole.
     expect(await bench.prefixes(name)).toBe(107n);
     expect(bench.gaps).toEqual([]);
   });

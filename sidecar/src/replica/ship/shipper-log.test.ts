@@ -9,8 +9,8 @@ import { SystemRandom } from "../../base/system/system-random.ts";
 import { ZstdCompression } from "../../base/system/zstd-compression.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import type { Position, ReadEntry } from "../../log/format/entry.ts";
-import { Image } from "../../log/format/image.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
+import { MutableFileSet } from "../../log/format/mutable-file-set.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../log/format/file-set.ts";
 import { makeClaim } from "../../log/claim.ts";
 import { EntrySizer } from "../../log/entry-sizer.ts";
 import { BucketLogReader } from "../../log/log-reader.ts";
@@ -72,7 +72,7 @@ async function readAll(): Promise<ReadEntry[]> {
   }
 }
 
-function make(writer: LogWriter, image: ImageState, snapshots: ImageState[]): PrimaryShipper {
+function make(writer: LogWriter, fileSet: FileSet, snapshots: FileSet[]): PrimaryShipper {
   return new PrimaryShipper(
     {
       ...shipDefaults,
@@ -93,17 +93,17 @@ function make(writer: LogWriter, image: ImageState, snapshots: ImageState[]): Pr
       progress: { report: () => undefined },
       metrics: noMetrics,
       ...diskDeps(new NodeFileSystem(), silent),
-      image: { ...image, position: writer.position, epoch: writer.epoch },
+      fileSet: { ...fileSet, position: writer.position, epoch: writer.epoch },
       snapshots: { put: async (state) => void snapshots.push(state) },
     },
   );
 }
 
-test("the log gives the image of the last snapshot, also with heartbeats inside groups", async () => {
+test("the log gives the file set of the last snapshot, also with heartbeats inside groups", async () => {
   const database = await ModelDatabase.create(new NodeFileSystem(), { path: `${directory}/db` });
   const writer = await claim({ slot: -1, chain: "" }, 1);
-  const snapshots: ImageState[] = [];
-  const shipper = make(writer, EMPTY_IMAGE, snapshots);
+  const snapshots: FileSet[] = [];
+  const shipper = make(writer, EMPTY_FILE_SET, snapshots);
   const run = shipper.run(abort.signal).catch((error: unknown) => error);
   const beats = (async () => {
     while (!abort.signal.aborted) {
@@ -129,15 +129,15 @@ test("the log gives the image of the last snapshot, also with heartbeats inside 
       ({ header }, index) => header.kind === "heartbeat" && entries[index - 1]?.header.more,
     ),
   ).toBe(true);
-  const image = new Image(EMPTY_IMAGE);
+  const fileSet = new MutableFileSet(EMPTY_FILE_SET);
   const snapshot = snapshots.at(-1);
   for (const entry of entries) {
-    if (entry.position.slot <= (snapshot?.position.slot ?? -1)) image.push(entry);
+    if (entry.position.slot <= (snapshot?.position.slot ?? -1)) fileSet.push(entry);
   }
-  expect([...image.files.keys()].toSorted()).toEqual(
+  expect([...fileSet.files.keys()].toSorted()).toEqual(
     [...(snapshot?.files.keys() ?? [])].toSorted(),
   );
-  expect(image.state().files).toEqual(snapshot?.files);
+  expect(fileSet.state().files).toEqual(snapshot?.files);
   const files = await replay(entries, bucket, (state) => {
     const rows = rowsOf(state, "db");
     if (rows !== undefined) prefixLength(rows);
@@ -148,7 +148,7 @@ test("the log gives the image of the last snapshot, also with heartbeats inside 
 test("a foreign claim ends acknowledgements, and everything acknowledged is in the log", async () => {
   const database = await ModelDatabase.create(new NodeFileSystem(), { path: `${directory}/db` });
   const writer = await claim({ slot: -1, chain: "" }, 1);
-  const shipper = make(writer, EMPTY_IMAGE, []);
+  const shipper = make(writer, EMPTY_FILE_SET, []);
   const run = shipper.run(abort.signal).catch((error: unknown) => error);
   await database.put(5);
   await shipper.barrier(AbortSignal.timeout(20_000));
@@ -166,7 +166,7 @@ test("on a slow link WAL is split into smaller entries, and takes effect in whol
   const database = await ModelDatabase.create(new NodeFileSystem(), { path: `${directory}/db` });
   // No put is fast enough for this lease, so entries keep the smallest size.
   const sizer = new EntrySizer(1);
-  const shipper = make(await claim({ slot: -1, chain: "" }, 1, "a", sizer), EMPTY_IMAGE, []);
+  const shipper = make(await claim({ slot: -1, chain: "" }, 1, "a", sizer), EMPTY_FILE_SET, []);
   const run = shipper.run(abort.signal).catch((error: unknown) => error);
   for (let round = 0; round < 3; round++) {
     await database.put(100, 1_000);

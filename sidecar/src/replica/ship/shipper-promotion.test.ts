@@ -23,7 +23,7 @@ async function promote(bucket = new GatedBucket()): Promise<ModelDatabase> {
   await bench.barrier();
   await bench.die();
   bench.restart();
-  await bench.shipper.startFromImage();
+  await bench.shipper.startFromFileSet();
   bench.start();
   bench.shipper.recordMasterStart();
   return database;
@@ -69,7 +69,7 @@ test.each(starts)(
     await database.put(1);
     await bench.checkpoint();
     expect(await bench.prefixes()).toBe(31n);
-    // The image no longer needs the WAL from before the promotion.
+    // The file set no longer needs the WAL from before the promotion.
     expect([...(await bench.replay()).keys()]).not.toContain(formerWal);
   },
 );
@@ -225,7 +225,7 @@ test("rows that were ingested between two starts are not taken for recovered one
   const database = await afterBarrier(10);
   await bench.die();
   bench.restart();
-  await bench.shipper.startFromImage();
+  await bench.shipper.startFromFileSet();
   bench.shipper.recordMasterStart();
   await database.reopen();
   await database.ingest(2);
@@ -241,7 +241,7 @@ test("a first WAL that is flushed before it was seen is replaced by a checkpoint
   const database = await afterBarrier(10);
   await bench.die();
   bench.restart();
-  await bench.shipper.startFromImage();
+  await bench.shipper.startFromFileSet();
   bench.shipper.recordMasterStart();
   await database.reopen();
   await database.put(5);
@@ -257,7 +257,7 @@ test("a shipped WAL that the starting master deletes just after a listing is no 
   const database = await afterBarrier(10);
   await bench.die();
   bench.restart();
-  await bench.shipper.startFromImage();
+  await bench.shipper.startFromFileSet();
   bench.shipper.recordMasterStart();
   const { fs } = bench;
   const list = fs.list.bind(fs);

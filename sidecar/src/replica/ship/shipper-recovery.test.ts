@@ -17,7 +17,7 @@ describe("the master is started again", () => {
     expect(await bench.prefixes()).toBe(15n);
   });
 
-  test("no image has two records with the same sequence number", async () => {
+  test("no file set has two records with the same sequence number", async () => {
     // Otherwise a round just before the old WAL is deleted counts that WAL as needed.
     const database = await afterBarrier(10, { model: { namesMinimum: true } });
     // A power failure of the master's machine would do this: the last 4 rows are lost, their
@@ -59,7 +59,7 @@ describe("the master is started again", () => {
     expect(await bench.prefixes()).toBe(25n);
   });
 
-  test("old WALs stay in the image as long as RocksDB keeps them: they may hold prepared transactions", async () => {
+  test("old WALs stay in the file set as long as RocksDB keeps them: they may hold prepared transactions", async () => {
     const database = await afterBarrier(10);
     const old = `db/${walFileName(database.walNumber)}`;
     await database.reopen(0, { keepWals: true });
@@ -144,7 +144,7 @@ describe("the sidecar is started again", () => {
     ).toEqual([]);
   });
 
-  test("tables that the image refers to are not uploaded again", async () => {
+  test("tables that the file set refers to are not uploaded again", async () => {
     const database = await openDatabase();
     await database.put(10);
     await database.flush();

@@ -34,7 +34,7 @@ async function promote(): Promise<void> {
   await bench.barrier();
   await bench.die();
   bench.restart();
-  await bench.shipper.startFromImage();
+  await bench.shipper.startFromFileSet();
   bench.start();
   bench.shipper.recordMasterStart();
 }
@@ -79,7 +79,7 @@ test.each(["a commit", "a prepared transaction"])(
 );
 
 test("the commit of an unknown transaction has a sequence number in the log", async () => {
-  // Without the option, the WALs of the image are not searched.
+  // Without the option, the WALs of the file set are not searched.
   const database = await written(new GatedBucket(), false);
   await database.prepare("c", 4);
   await promote();

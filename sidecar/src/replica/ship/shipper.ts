@@ -5,8 +5,7 @@
  * instant, and hands everything up to those sizes to the log writer. A barrier is answered once a
  * cut that was taken after its call is durable. The next round need not wait for that.
  *
- * The image is the state of all files that the entries of the log add up to. A group is a series of
- * entries that take effect together. See docs/reference/shipping.md.
+ * A group is a series of entries that take effect together. See docs/reference/shipping.md.
  */
 import { DamageFound } from "./source/damage-found.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
@@ -21,14 +20,14 @@ import {
   type Batch,
 } from "../../base/concurrency/shared-flush.ts";
 import { MetaMasterError, hasCode } from "../../base/errors.ts";
-import type { Position, ImagePath } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { Position, ReplicatedPath } from "../../log/format/entry.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { Appended, Draft, LogWriter, NewestSnapshot } from "../../log/log-types.ts";
 import { isWithin } from "../../base/glob.ts";
 import { appendGroup } from "./append/entry-batcher.ts";
 import { CoveredSaver } from "./covered-saver.ts";
 import { LastDurableCut, type DurableCut } from "./durable-cut.ts";
-import { Image } from "../../log/format/image.ts";
+import { MutableFileSet } from "../../log/format/mutable-file-set.ts";
 import { FailedRounds, type LocalFailure } from "./failed-rounds.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { Lag } from "./lag.ts";
@@ -63,8 +62,8 @@ export class PrimaryShipper implements Shipper {
   /** Aborts all work of this shipper. */
   readonly #life = new AbortController();
   readonly #files: ShipParts["files"];
-  /** The state of all files according to the entries that the bucket has stored. */
-  readonly #image: Image;
+  /** The file set according to the entries that the bucket has stored. */
+  readonly #fileSet: MutableFileSet;
   readonly #required: ShipParts["required"];
   readonly #cuts: ShipParts["cuts"];
   readonly #appendQueue: ShipParts["appendQueue"];
@@ -99,11 +98,11 @@ export class PrimaryShipper implements Shipper {
    */
   #restart: object | undefined;
   /**
-   * Whether the master's next start finds exactly the data of the image, and so requires no
+   * Whether the master's next start finds exactly the data of the file set, and so requires no
    * checkpoint.
    */
-  #startsWithImage = false;
-  /** Whether the disk was ahead of the image only by WAL and compactions when this epoch began. */
+  #startsWithFileSet = false;
+  /** Whether the disk was ahead of the file set only by WAL and compactions when this epoch began. */
   #isResumed = false;
   #hasMasterStarted = false;
   /** Whether the master has exited because this member asked it to. */
@@ -124,12 +123,12 @@ export class PrimaryShipper implements Shipper {
     problems.watch("Disk", () => this.#files.linkError);
 
     this.writer = writer;
-    this.#image = new Image(deps.image);
+    this.#fileSet = new MutableFileSet(deps.fileSet);
     const isShipped: IsShipped = (path, file, stat) =>
       file.kind === "table"
         ? this.#uploader.digestOf(stat) === file.sha256
         : this.#files.extraFiles.isShipped(path, file, stat);
-    this.#saver = new StateSaver({ ...deps, image: this.#image, isShipped });
+    this.#saver = new StateSaver({ ...deps, fileSet: this.#fileSet, isShipped });
     this.#coveredSaver = new CoveredSaver(deps);
     this.#suspicion = new Suspicion(fs, clock, () => this.#files.databaseDirectories());
     this.#barriers = new SharedFlush(clock);
@@ -148,7 +147,7 @@ export class PrimaryShipper implements Shipper {
       walRetention: this.#walRetention,
     } = makeShipParts(config, deps, {
       signal,
-      image: this.#image,
+      fileSet: this.#fileSet,
       lag: this.#lag,
       master: () => this.#masterState,
       isFinishing: () => this.#isFinishing,
@@ -178,11 +177,11 @@ export class PrimaryShipper implements Shipper {
    * epoch's first required checkpoint. New WAL and extra files that only grow are then shipped at
    * once. Call it before the master starts.
    */
-  async startFromImage(): Promise<void> {
-    await this.#files.startFromImage(this.#deps.image, this.#life.signal);
+  async startFromFileSet(): Promise<void> {
+    await this.#files.startFromFileSet(this.#deps.fileSet, this.#life.signal);
     if (this.#files.hasExcludedDatabase) return;
     this.#required.satisfy(this.#required.version);
-    this.#startsWithImage = true;
+    this.#startsWithFileSet = true;
   }
 
   /**
@@ -190,11 +189,11 @@ export class PrimaryShipper implements Shipper {
    * by WAL and compactions, it waives the epoch's first required checkpoint, so writes wait for no
    * table. Call it before the master starts.
    */
-  async startAheadOfImage(covered: ManifestPositions): Promise<void> {
+  async startAheadOfFileSet(covered: ManifestPositions): Promise<void> {
     const { version } = this.#required;
     // An error can be ignored here, because the first round meets it again and reports it.
     this.#isResumed = await this.#files
-      .resume(this.#deps.image, covered, this.#life.signal)
+      .resume(this.#deps.fileSet, covered, this.#life.signal)
       .catch(() => false);
     if (this.#isResumed) this.#required.satisfy(version);
   }
@@ -328,7 +327,7 @@ export class PrimaryShipper implements Shipper {
     this.#restart = {};
     this.#files.extraFiles.compareAll();
     const shipped = await this.barrier(signal);
-    // A barrier may rely on the tails. The disk is compared with the image next, which has only the
+    // A barrier may rely on the tails. The disk is compared with the file set next, which has only the
     // entries in the bucket.
     await untilAborted(this.#appendQueue.stored(), signal);
     return shipped;
@@ -343,10 +342,10 @@ export class PrimaryShipper implements Shipper {
     this.#files.extraFiles.lists.setMasterExited(false);
     for (const database of this.#files.databases) database.recordMasterStart();
     this.#restart = undefined;
-    if (!this.#startsWithImage) {
+    if (!this.#startsWithFileSet) {
       this.#required.require({ reason: "Reopen", message: "the master starts" });
     }
-    this.#startsWithImage = false;
+    this.#startsWithFileSet = false;
     this.#pacer.wake();
   }
 
@@ -468,8 +467,8 @@ export class PrimaryShipper implements Shipper {
   }
 
   /**
-   * Applies an entry to the image that another part of the primary has stored, because trims and
-   * uploads change the image's lists of objects. It skips WAL and checkpoints, which the shipper
+   * Applies an entry to the file set that another part of the primary has stored, because trims and
+   * uploads change the file set's lists of objects. It skips WAL and checkpoints, which the shipper
    * applies itself. The keys that a trim lists for deletion leave `abandonedKeys`.
    */
   recordOtherEntry(draft: Draft, appended: Appended): void {
@@ -485,16 +484,16 @@ export class PrimaryShipper implements Shipper {
   }
 
   /**
-   * Returns whether a database still needed this file of the image at the last cut. Returns false
-   * if that isn't certain.
+   * Returns whether a database still needed this file of the file set at the last cut. Returns
+   * false if that isn't certain.
    */
-  needs(file: ImagePath): boolean {
+  needs(file: ReplicatedPath): boolean {
     return this.#files.databases.some((database) => database.owns(file) && database.needs(file));
   }
 
-  /** The state of all files at the last entry that the bucket has stored. */
-  get image(): ImageState {
-    return this.#image.state();
+  /** The file set at the last entry that the bucket has stored. */
+  get fileSet(): FileSet {
+    return this.#fileSet.state();
   }
 
   /**
@@ -635,7 +634,7 @@ export class PrimaryShipper implements Shipper {
 
       // Only a round that began after the master exited has all of its writes.
       if (restart !== undefined && restart === this.#restart) {
-        this.#startsWithImage = this.#required.cause === undefined && this.#files.expectRestart();
+        this.#startsWithFileSet = this.#required.cause === undefined && this.#files.expectRestart();
       }
       const isNew = this.#shippedBytes > bytesBefore;
       this.#saver.recordCut(round.wallMs, cut.extraFiles);
@@ -725,12 +724,12 @@ export class PrimaryShipper implements Shipper {
 
     await this.#running;
     await this.#appendQueue.stored();
-    const isDiscarded = (file: ImagePath): boolean => {
+    const isDiscarded = (file: ReplicatedPath): boolean => {
       const local = extraFiles.toLocal(file);
       return local !== undefined && discarded.some((path) => isWithin(path, local));
     };
     // A directory is removed after the files in it.
-    const files = [...this.image.files.keys()].filter(isDiscarded).toSorted().toReversed();
+    const files = [...this.fileSet.files.keys()].filter(isDiscarded).toSorted().toReversed();
     const group = { kind: "wal", bodyBytesMax: this.#config.entryBodyBytesMax } as const;
     await appendGroup(this.#appendQueue, group, async (batcher) => {
       for (const file of files) await batcher.add({ type: "remove", file });
@@ -791,8 +790,8 @@ export class PrimaryShipper implements Shipper {
   }
 
   /**
-   * Updates the image, the average PUT latency and the lag after the bucket has stored an entry of
-   * this shipper.
+   * Updates the file set, the average PUT latency and the lag after the bucket has stored an entry
+   * of this shipper.
    */
   #recordStored(draft: Draft, appended: Appended): void {
     this.#apply(draft, appended);
@@ -802,9 +801,11 @@ export class PrimaryShipper implements Shipper {
     this.#lag.recordSettled(this.#files.recordStored(draft));
   }
 
-  /** Applies a stored entry to the image, and reports it to the snapshotter and the state saver. */
+  /**
+   * Applies a stored entry to the file set, and reports it to the snapshotter and the state saver.
+   */
   #apply(draft: Draft, appended: Appended): void {
-    this.#image.push({ ...appended, operations: draft.operations });
+    this.#fileSet.push({ ...appended, operations: draft.operations });
     this.#snapshotter.recordEntry(appended);
     this.#saver.recordEntry(draft);
   }

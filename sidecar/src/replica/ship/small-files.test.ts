@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { FileHandle } from "../../base/file-system.ts";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
-import { encodeImage } from "../../log/format/image-json.ts";
+import { encodeFileSet } from "../../log/format/file-set-json.ts";
 import { World } from "../testing/replica-world.ts";
 import { shipDefaults } from "./ship-config.ts";
 import { barriersOnly } from "./testing/barriers-only.ts";
@@ -16,7 +16,7 @@ import { HookedFileSystem } from "./testing/hooked-file-system.ts";
 const KIB = 1024;
 
 /** 256 KiB in base64, and a reference for each file. */
-const imageBytesMax = (files: number): number => 350 * KIB + 500 * files;
+const fileSetBytesMax = (files: number): number => 350 * KIB + 500 * files;
 
 /** Each file appears whole, and replaces an earlier one. Returns the contents. */
 function unpack(directory: string, count: number, bytes: number, mode = 0o644): Buffer[] {
@@ -33,7 +33,7 @@ describe("small extra files on the primary", () => {
   let bucket: GatedBucket;
   let fs: HookedFileSystem;
   const config = { chunkBytes: 0, ...barriersOnly };
-  const imageBytes = async (): Promise<number> => (await encodeImage(bench.image())).length;
+  const fileSetBytes = async (): Promise<number> => (await encodeFileSet(bench.fileSet())).length;
   const areShipped = async (contents: readonly Buffer[]): Promise<boolean> => {
     const files = await bench.replay();
     return contents.every((it, at) => it.equals(files.get(`@extra/page.${at}`) ?? Buffer.of()));
@@ -56,22 +56,22 @@ describe("small extra files on the primary", () => {
     [60, 200],
     [60, 25],
     [4, 1024 + 200],
-  ])("%i files of %i KiB leave the image small", async (count, kib) => {
+  ])("%i files of %i KiB leave the file set small", async (count, kib) => {
     await start();
     const contents = unpack(bench.directory, count, kib * KIB);
     await rounds();
-    expect(await imageBytes()).toBeLessThan(imageBytesMax(count));
+    expect(await fileSetBytes()).toBeLessThan(fileSetBytesMax(count));
     expect(await areShipped(contents)).toBe(true);
   });
 
-  test("leave the image small if they come one by one", async () => {
+  test("leave the file set small if they come one by one", async () => {
     await start();
     for (let index = 0; index < 8; index++) {
       writeFileSync(`${bench.directory}/${index}`, randomBytes(100 * KIB));
       await bench.barrier();
     }
     await rounds();
-    expect(await imageBytes()).toBeLessThan(imageBytesMax(8));
+    expect(await fileSetBytes()).toBeLessThan(fileSetBytesMax(8));
   });
 
   test("need no object if they are tiny, or if they replace a file", async () => {
@@ -93,7 +93,7 @@ describe("small extra files on the primary", () => {
     const barrier = bench.barrier();
     await bench.until(() => bucket.waiting >= 16);
     expect(bucket.waiting).toBe(16);
-    expect(bench.image().files.has("@extra/page.0")).toBe(false);
+    expect(bench.fileSet().files.has("@extra/page.0")).toBe(false);
     bucket.open();
     await barrier;
   });
@@ -114,8 +114,8 @@ describe("small extra files on the primary", () => {
   });
 
   test.each([
-    ["leaves the image", 2, 1],
-    ["has no room in the image", 45, 9],
+    ["leaves the file set", 2, 1],
+    ["has no room in the file set", 45, 9],
   ])("stay whole if the master rewrites one that %s", async (_, count, index) => {
     await start();
     const longer = randomBytes(201 * KIB);
@@ -133,12 +133,12 @@ describe("small extra files on the primary", () => {
     expect(await areShipped(contents.with(index, longer))).toBe(true);
   });
 
-  test("leave an image of version 0.1.0, some in each round", async () => {
-    // With such chunks, the image has room for all.
+  test("leave a file set of version 0.1.0, some in each round", async () => {
+    // With such chunks, the file set has room for all.
     await start(2 ** 30);
     const contents = unpack(bench.directory, 60, 25 * KIB);
     await bench.barrier();
-    expect(await imageBytes()).toBeGreaterThan(60 * 25 * KIB);
+    expect(await fileSetBytes()).toBeGreaterThan(60 * 25 * KIB);
     await bench.die();
     config.chunkBytes = shipDefaults.chunkBytes;
     bench.restart();
@@ -148,7 +148,7 @@ describe("small extra files on the primary", () => {
       ({ operations }) => operations.filter(({ type }) => type === "patch").length,
     );
     expect(moved.filter((count) => count > 0)).toEqual([16, 16, 16, 2]);
-    expect(await imageBytes()).toBeLessThan(imageBytesMax(60));
+    expect(await fileSetBytes()).toBeLessThan(fileSetBytesMax(60));
     expect(await areShipped(contents)).toBe(true);
   });
 });
@@ -221,7 +221,7 @@ describe("small extra files on a standby", () => {
       expect(await world.differencesFromLog(standby)).toEqual([]);
       expect(statSync(`${standby.directory}/page.50`).mode & 0o222).toBe(0);
       const { size } = statSync(`${standby.directory}/.metamaster/state.json`);
-      expect(size).toBeLessThan(imageBytesMax(90));
+      expect(size).toBeLessThan(fileSetBytesMax(90));
     },
   );
 });

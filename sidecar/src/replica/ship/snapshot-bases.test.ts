@@ -2,7 +2,7 @@ import { afterEach, expect, test } from "@jest/globals";
 import { createHash } from "node:crypto";
 import { readFile, rm, writeFile } from "node:fs/promises";
 import type { ByteSource, CallOptions } from "../../bucket/bucket.ts";
-import { oldestSlotNeeded, partsOf } from "../../log/format/image.ts";
+import { oldestSlotNeeded, partsOf } from "../../log/format/mutable-file-set.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { Bench, type BenchOptions } from "./testing/harness.ts";
 
@@ -25,8 +25,8 @@ test("a snapshot uses no base of an earlier epoch and no trimmed slots", async (
   await bench.barrier();
   await bench.die();
   const path = `db/${String(database.walNumber).padStart(6, "0")}.log`;
-  const image = bench.image();
-  const known = image.files.get(path);
+  const fileSet = bench.fileSet();
+  const known = fileSet.files.get(path);
   if (known?.kind !== "append") throw new Error("there is no WAL");
   const part = {
     key: "tables/1/db/of-a-snapshot-that-is-gone",
@@ -34,7 +34,7 @@ test("a snapshot uses no base of an earlier epoch and no trimmed slots", async (
     sha256: "ab".repeat(32),
   };
   const base = { size: known.size, parts: [part] };
-  bench.restart({ ...image, files: new Map(image.files).set(path, { ...known, base }) });
+  bench.restart({ ...fileSet, files: new Map(fileSet.files).set(path, { ...known, base }) });
   bench.start();
   await bench.checkpoint();
   const file = bench.snapshots.at(-1)?.files.get(path);
@@ -43,7 +43,7 @@ test("a snapshot uses no base of an earlier epoch and no trimmed slots", async (
   expect(stored?.key).not.toBe(part.key);
   expect(await bench.bucket.head(stored?.key ?? "", {})).toBe(file.base.size);
   await bench.die();
-  const later = bench.image();
+  const later = bench.fileSet();
   bench.restart({ ...later, trimmedThrough: later.position.slot });
   bench.start();
   await bench.checkpoint();
@@ -162,7 +162,7 @@ test("a base never gets the key of an earlier one, which a trim may have named",
   }
   const before = keysOfBases();
   // The MANIFEST is stored with the same name and bytes, as in a database that is created again.
-  bench.shipper.startOver(bench.image().position.slot);
+  bench.shipper.startOver(bench.fileSet().position.slot);
   await database.put(20);
   await bench.checkpoint();
   expect(before.some((key) => key.includes("MANIFEST"))).toBe(true);
@@ -180,10 +180,10 @@ test("no snapshot needs trimmed slots of a database whose deletion is held back"
   await bench.die();
 
   // From now on a snapshot needs a base of the WAL, and the shipper reads that from the disk.
-  const trimmedThrough = bench.image().position.slot;
-  bench.restart({ ...bench.image(), trimmedThrough });
+  const trimmedThrough = bench.fileSet().position.slot;
+  bench.restart({ ...bench.fileSet(), trimmedThrough });
   bench.snapshots.length = 0;
-  await bench.shipper.startFromImage();
+  await bench.shipper.startFromFileSet();
   await bench.shipper.inherited.record();
   bench.shipper.recordMasterStart();
   await rm(`${bench.directory}/db`, { recursive: true });

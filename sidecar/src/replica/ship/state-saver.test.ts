@@ -2,8 +2,8 @@ import { setImmediate } from "node:timers/promises";
 import { describe, expect, test } from "@jest/globals";
 import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
-import { Image } from "../../log/format/image.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
+import { MutableFileSet } from "../../log/format/mutable-file-set.ts";
 import { settledAtMs } from "../disk/files/listing.ts";
 import { StateSaver } from "./state-saver.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
@@ -21,7 +21,7 @@ test.each([
     clock,
     logger: silent,
     problems: testProblems(),
-    image: new Image(EMPTY_IMAGE),
+    fileSet: new MutableFileSet(EMPTY_FILE_SET),
     state,
   });
   const files = [{ stat: { modifiedNs: BigInt(clock.wallMs()) * 1_000_000n + offsetNs } }];
@@ -42,14 +42,14 @@ describe.each([
     const clock = new ManualClock();
     const saved: number[] = [];
     const state = {
-      save: async (_image: unknown, throughMs: number) => void saved.push(throughMs),
+      save: async (_fileSet: unknown, throughMs: number) => void saved.push(throughMs),
     };
     const saver = new StateSaver({
       isShipped: () => false,
       clock,
       logger: silent,
       problems: testProblems(),
-      image: new Image(EMPTY_IMAGE),
+      fileSet: new MutableFileSet(EMPTY_FILE_SET),
       state,
     });
     const stop = new AbortController();

@@ -2,7 +2,7 @@ import type { Draft } from "../../log/log-types.ts";
 import { Notify } from "../../base/concurrency/notify.ts";
 import type { IsShipped, PrimaryState } from "../disk/primary-state.ts";
 import { settledAtMs } from "../disk/files/listing.ts";
-import type { Image } from "../../log/format/image.ts";
+import type { MutableFileSet } from "../../log/format/mutable-file-set.ts";
 import { runTask, type Task, type TaskDeps } from "../../base/concurrency/run-task.ts";
 
 const INTERVAL_MS_MIN = 1000;
@@ -16,14 +16,14 @@ interface ModifiedFile {
 }
 
 export interface StateSaverDeps extends TaskDeps {
-  readonly image: Pick<Image, "files" | "state">;
+  readonly fileSet: Pick<MutableFileSet, "files" | "state">;
   readonly state: Pick<PrimaryState, "save">;
   readonly isShipped: IsShipped;
 }
 
 /**
- * Saves the image (the state of all files in the log) on the primary's disk soon after it has
- * changed. The next start then reads only the later entries (see `PrimaryState`).
+ * Saves the file set on the primary's disk soon after it has changed. The next start then reads
+ * only the later entries (see `PrimaryState`).
  *
  * It also saves after an extra file has settled, which means that any further change is sure to
  * show in its modification time. After a crash, an extra file is checked only if the saved state is
@@ -94,14 +94,14 @@ export class StateSaver {
    * reports failures as problems, and never rejects.
    */
   run(signal: AbortSignal): Promise<void> {
-    const { clock, image } = this.#deps;
+    const { clock, fileSet } = this.#deps;
     const task: Task = {
       source: "Disk",
       name: "save the state of this disk",
       work: () => this.save(),
       pause: async () => {
         if (!this.#isDue) await this.#changed.wait(signal);
-        await clock.sleep(Math.max(INTERVAL_MS_MIN, image.files.size * MS_PER_FILE), signal);
+        await clock.sleep(Math.max(INTERVAL_MS_MIN, fileSet.files.size * MS_PER_FILE), signal);
       },
       beginsWithPause: true,
     };
@@ -109,16 +109,16 @@ export class StateSaver {
   }
 
   /**
-   * Writes the current image to the disk's state file. Don't call it while `run` is active. On
+   * Writes the current file set to the disk's state file. Don't call it while `run` is active. On
    * failure it throws and the save stays due. A missed save only makes the next start take longer.
    */
   async save(): Promise<void> {
-    const { image, state, isShipped } = this.#deps;
+    const { fileSet, state, isShipped } = this.#deps;
     this.#isDue = false;
     this.#unsavedSlots = 0;
     const throughMs = this.#shippedThroughMs;
     try {
-      await state.save(image.state(), throughMs, isShipped);
+      await state.save(fileSet.state(), throughMs, isShipped);
       this.#savedThroughMs = throughMs;
     } catch (error) {
       this.#isDue = true;

@@ -24,7 +24,7 @@ import {
   type ReadEntry,
 } from "../../log/format/entry.ts";
 import { encodeCluster } from "../../log/cluster-identity.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../log/format/file-set.ts";
 import { encodeSnapshot } from "../../log/format/snapshot.ts";
 import { makeClaim } from "../../log/claim.ts";
 import { BucketLogReader } from "../../log/log-reader.ts";
@@ -32,7 +32,7 @@ import type { ClusterIdentity, LogWriter, SnapshotReader } from "../../log/log-t
 import { BucketSnapshotReader } from "../../log/snapshot-reader.ts";
 import type { Layout } from "../disk/files/layout.ts";
 import { parseFileName } from "../../rocksdb/file-names.ts";
-import { databaseFileKind, ImageLayout } from "../disk/files/image-layout.ts";
+import { databaseFileKind, FileSetLayout } from "../disk/files/file-set-layout.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
 import { FAR_SLOTS } from "../reconcile/far-behind.ts";
 import { LocalReplica } from "../reconcile/local-replica.ts";
@@ -136,7 +136,7 @@ export class World {
   async entries(): Promise<ReadEntry[]> {
     const reader = this.reader();
     const entries: ReadEntry[] = [];
-    for (let position: Position = EMPTY_IMAGE.position; ;) {
+    for (let position: Position = EMPTY_FILE_SET.position; ;) {
       const entry = await reader.next(position, deadline());
       if (entry === undefined) return entries;
       entries.push(entry);
@@ -145,7 +145,7 @@ export class World {
   }
 
   /**
-   * The files of the image after slot `until`, computed by another implementation than the
+   * The files of the file set after slot `until`, computed by another implementation than the
    * product's.
    */
   async files(until = Infinity): Promise<Files> {
@@ -153,10 +153,10 @@ export class World {
     return await replay(entries, this.bucket, () => undefined);
   }
 
-  async putSnapshot(image: ImageState): Promise<void> {
-    const snapshot = { ...image, cluster: this.cluster.uid, wallTimeMs: this.clock.wallMs() };
+  async putSnapshot(fileSet: FileSet): Promise<void> {
+    const snapshot = { ...fileSet, cluster: this.cluster.uid, wallTimeMs: this.clock.wallMs() };
     const bytes = await encodeSnapshot(snapshot, this.compression);
-    await this.bucket.putIfAbsent(snapshotKey(image.position.slot), bytes, {});
+    await this.bucket.putIfAbsent(snapshotKey(fileSet.position.slot), bytes, {});
   }
 
   async close(): Promise<void> {
@@ -171,7 +171,7 @@ export interface MemberOptions {
   /** For the shipper's uploads. */
   readonly tableBucket?: Bucket;
   /** A standby that takes over begins without a checkpoint, as in the product. */
-  readonly continuesImage?: boolean;
+  readonly continuesFileSet?: boolean;
   readonly separateWal?: boolean;
   readonly exclude?: readonly string[];
   readonly isRoleAware?: boolean;
@@ -244,7 +244,7 @@ export class Member {
       reader: this.world.reader(this.bucket),
       logger: this.logged,
       progress: { report: () => undefined },
-      layout: new ImageLayout(this.layout),
+      layout: new FileSetLayout(this.layout),
       folders: new LocalFolders(this.directory),
       fetch: fetchDefaults,
       damage: this.damage,
@@ -306,7 +306,7 @@ export class Member {
       throw new Error(`unexpected state ${reconciled.state}`);
     }
     this.follower = this.localReplica.makeFollower(
-      reconciled.state === "Following" ? reconciled.image : EMPTY_IMAGE,
+      reconciled.state === "Following" ? reconciled.fileSet : EMPTY_FILE_SET,
     );
     await this.catchUp();
     await this.follower.save();
@@ -328,35 +328,35 @@ export class Member {
    */
   async lead(openEnd?: Position): Promise<void> {
     const reconciled = await this.reconcile();
-    let end = EMPTY_IMAGE.position;
+    let end = EMPTY_FILE_SET.position;
     let epoch = 0;
     if (reconciled.state === "Following" || reconciled.state === "Empty") {
       this.follower = this.localReplica.makeFollower(
-        reconciled.state === "Following" ? reconciled.image : EMPTY_IMAGE,
+        reconciled.state === "Following" ? reconciled.fileSet : EMPTY_FILE_SET,
       );
       await this.catchUp();
       end = this.follower.seen;
-      epoch = this.follower.image.epoch;
+      epoch = this.follower.fileSet.epoch;
     } else {
-      ({ position: end, epoch } = reconciled.image);
+      ({ position: end, epoch } = reconciled.fileSet);
     }
     this.writer = await this.claim(openEnd ?? end, epoch + 1);
     const { position } = this.writer;
-    const image =
+    const fileSet =
       this.follower === undefined
         ? await this.localReplica.prepareAhead(
             reconciled.state === "Ahead" || reconciled.state === "Adoptable"
-              ? reconciled.image
-              : EMPTY_IMAGE,
+              ? reconciled.fileSet
+              : EMPTY_FILE_SET,
             position,
             epoch + 1,
             deadline(),
           )
         : await this.follower.prepareForOpen(position, epoch + 1, deadline());
-    const shipper = this.#makeShipper(image);
+    const shipper = this.#makeShipper(fileSet);
     const isAhead = this.follower === undefined;
-    if (isAhead) await shipper.startAheadOfImage(this.localReplica.coveredManifests);
-    else if (this.#options.continuesImage === true) await shipper.startFromImage();
+    if (isAhead) await shipper.startAheadOfFileSet(this.localReplica.coveredManifests);
+    else if (this.#options.continuesFileSet === true) await shipper.startFromFileSet();
     this.#running = shipper.run(this.#abort.signal).catch((error: unknown) => error);
     if (isAhead) await shipper.catchUp(deadline());
   }
@@ -380,7 +380,7 @@ export class Member {
     return claimed.writer;
   }
 
-  #makeShipper(image: ImageState): PrimaryShipper {
+  #makeShipper(fileSet: FileSet): PrimaryShipper {
     const { world } = this;
     const writer = this.writer;
     if (writer === undefined) throw new Error("no epoch");
@@ -405,9 +405,9 @@ export class Member {
         isLocked: (path) => this.isLocked(path),
         damage: this.damage,
         manifests: this.#manifests,
-        identities: this.localReplica.identitiesIn(image),
+        identities: this.localReplica.identitiesIn(fileSet),
         state: new PrimaryState(this.replica, this.deps.store),
-        image,
+        fileSet,
         snapshots: {
           put: async (state) => (this.snapshots ? await world.putSnapshot(state) : undefined),
         },
@@ -430,14 +430,14 @@ export class Member {
     await this.shipper?.checkpoint("OnDemand", deadline());
   }
 
-  /** The current files of this disk that can be part of an image. */
+  /** The current files of this disk that can be part of a file set. */
   disk(fs: FileSystem = new NodeFileSystem()): Promise<Files> {
     return diskFiles(fs, this.replica.layout);
   }
 }
 
-/** All files by image path. A directory `db` is a database, and `db-wal` has its WALs. */
-export async function diskFiles(fs: FileSystem, { layout }: ImageLayout): Promise<Files> {
+/** All files by replicated path. A directory `db` is a database, and `db-wal` has its WALs. */
+export async function diskFiles(fs: FileSystem, { layout }: FileSetLayout): Promise<Files> {
   const files: Files = new Map();
   const walk = async (path: string): Promise<void> => {
     const directory = `${layout.dataDirectory}/${path}`;

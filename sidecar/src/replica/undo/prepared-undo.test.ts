@@ -3,12 +3,12 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { overriding } from "../../../sim/bugs/patching.ts";
 import { CHUNK_BLOCKS, NO_BLOCKS } from "../../log/format/chunks.ts";
 import type { Operation } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { Draft } from "../../log/log-types.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, differences, rowCount, World, type Member } from "../testing/replica-world.ts";
 import { prepareUndo, type PreparedUndo } from "./prepared-undo.ts";
-import { imageAt } from "../restore/image-at.ts";
+import { fileSetAt } from "../restore/file-set-at.ts";
 
 // The simulator's scenario Undo has the crashes and the faults of the network.
 
@@ -22,9 +22,10 @@ let oldTable: string;
 beforeEach(async () => {
   world = await World.open();
   ({ member, database } = await world.primary());
-  const image = await end();
-  ({ slot } = image.position);
-  oldTable = [...image.files.values()].flatMap((file) => ("key" in file ? file.key : []))[0] ?? "";
+  const fileSet = await end();
+  ({ slot } = fileSet.position);
+  oldTable =
+    [...fileSet.files.values()].flatMap((file) => ("key" in file ? file.key : []))[0] ?? "";
   await database.put(20);
   await database.flush();
   await database.compact();
@@ -32,8 +33,8 @@ beforeEach(async () => {
 });
 afterEach(() => world.close());
 
-function end(): Promise<ImageState> {
-  return imageAt(member.deps, { kind: "end" }, deadline());
+function end(): Promise<FileSet> {
+  return fileSetAt(member.deps, { kind: "end" }, deadline());
 }
 
 async function append(draft: Partial<Draft>): Promise<number> {
@@ -65,7 +66,7 @@ async function trim(): Promise<void> {
   const keys = [oldTable];
   const operation = { type: "trim", fromSlot: 0, throughSlot: -1, executedThrough: -1 } as const;
   const first = await append({ kind: "trim", operations: [{ ...operation, keys }] });
-  // After this one the image no longer knows the key.
+  // After this one the file set no longer knows the key.
   await append({ kind: "trim", operations: [{ ...operation, keys: [], executedThrough: first }] });
 }
 

@@ -1,26 +1,26 @@
 /**
  * An undo has two phases. `prepareUndo` downloads and verifies the target while the master still
- * runs. `commit` then appends one group of entries, which replaces all files of the image (the
- * state of all files in the log) with those of the target.
+ * runs. `commit` then appends one group of entries, which replaces all files of the file set with
+ * those of the target.
  */
 import { eachParallel } from "../../base/concurrency/each-parallel.ts";
 import { hasCode, isKind, MetaMasterError, messageOf } from "../../base/errors.ts";
 import type { EntrySizer } from "../../log/entry-sizer.ts";
 import type { StoredPart, UndoneTo } from "../../log/format/entry.ts";
-import { trackedObjectsOf } from "../../log/format/image.ts";
-import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
+import { trackedObjectsOf } from "../../log/format/mutable-file-set.ts";
+import type { ReplicatedFile, FileSet } from "../../log/format/file-set.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { appendFileSizes } from "../disk/damage.ts";
 import { findIntactAppends } from "../disk/file-fault.ts";
 import { PRIVATE_DIRECTORY } from "../disk/files/file-access.ts";
-import { ImageLayout } from "../disk/files/image-layout.ts";
+import { FileSetLayout } from "../disk/files/file-set-layout.ts";
 import { LocalFolders } from "../disk/files/local-folders.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import { TableFetcher } from "../disk/table-fetch.ts";
 import { markRestoring, restoreAppends, type RestoreDeps } from "../restore/restore.ts";
 import { appendUndoGroup, copyDiffers } from "./undo-group.ts";
 import { checkStagedExist } from "./staged-backup.ts";
-import { checkTarget, planUndo, usedKeys, type UndoImage, type UndoTarget } from "./undo-plan.ts";
+import { checkTarget, planUndo, usedKeys, type UndoFileSet, type UndoTarget } from "./undo-plan.ts";
 import { DOWNLOAD_NAME, removeUndoFiles } from "../disk/files/own-folders.ts";
 
 export interface UndoDeps extends RestoreDeps {
@@ -40,8 +40,8 @@ export interface UndoInput {
    * cluster's bucket.
    */
   readonly target: UndoTarget;
-  /** The newest image that this member has. */
-  readonly current: ImageState;
+  /** The newest file set that this member has. */
+  readonly current: FileSet;
   readonly onProgress?: ((download: UndoDownload) => void) | undefined;
 }
 
@@ -49,14 +49,14 @@ export interface UndoInput {
 export interface PreparedUndo {
   readonly to: UndoneTo;
   /** Checks that the undo is still possible. Throws `UndoRepeated` or `TargetTooOld` if not. */
-  check(current: ImageState): void;
+  check(current: FileSet): void;
   /**
    * Carries out the undo: marks this disk to be restored from the log, and appends the entries that
    * replace all files. `current` must have everything that the master wrote, and the log must not
    * be trimmed after `current`.
    */
   commit(
-    current: ImageState,
+    current: FileSet,
     append: (draft: Draft) => Promise<unknown>,
     signal: AbortSignal,
   ): Promise<void>;
@@ -84,14 +84,14 @@ export async function prepareUndo(
   const dataDirectory = replica.folders.undo;
   const copy = {
     ...replica,
-    layout: new ImageLayout({ dataDirectory, exclude: [], databases: [] }),
+    layout: new FileSetLayout({ dataDirectory, exclude: [], databases: [] }),
     folders: new LocalFolders(dataDirectory),
   };
   const fetcher = new TableFetcher(copy, copy.fetch);
   const discard = (): Promise<void> => discardUndo(replica);
 
   try {
-    const tables = unusedObjects(planned.image, input.current, "table");
+    const tables = unusedObjects(planned.fileSet, input.current, "table");
     await removeUndoFiles(replica.fs, replica.folders, new Set(tables.map(({ sha256 }) => sha256)));
     await replica.fs.makeDirectory(dataDirectory, PRIVATE_DIRECTORY);
     await download({ ...deps, replica: copy }, fetcher, { ...input, ...planned }, signal);
@@ -103,14 +103,19 @@ export async function prepareUndo(
 
   return {
     to: planned.to,
-    check: (image) => checkTarget(planned, image),
-    commit: async (image, append, inner) => {
-      checkTarget(planned, image);
-      await checkStagedExist(replica.bucket, planned, image, inner);
+    check: (fileSet) => checkTarget(planned, fileSet),
+    commit: async (fileSet, append, inner) => {
+      checkTarget(planned, fileSet);
+      await checkStagedExist(replica.bucket, planned, fileSet, inner);
       // Otherwise this member would take its longer WALs for writes that the log lacks.
-      await markRestoring(deps, image);
+      await markRestoring(deps, fileSet);
       const { bodyBytesMax, sizer } = deps;
-      await appendUndoGroup({ copy, fetcher, bodyBytesMax, sizer, append }, image, planned, inner);
+      await appendUndoGroup(
+        { copy, fetcher, bodyBytesMax, sizer, append },
+        fileSet,
+        planned,
+        inner,
+      );
       await keepTables(replica, copy.folders);
     },
     discard,
@@ -132,19 +137,19 @@ export async function discardUndo({ fs, folders, logger }: ReplicaDeps): Promise
 async function download(
   deps: RestoreDeps,
   fetcher: TableFetcher,
-  { target, current, onProgress, image, to }: UndoInput & UndoImage,
+  { target, current, onProgress, fileSet, to }: UndoInput & UndoFileSet,
   signal: AbortSignal,
 ): Promise<void> {
   const { replica } = deps;
-  const tables = unusedObjects(image, current, "table");
-  const appends = appendFileSizes(image);
+  const tables = unusedObjects(fileSet, current, "table");
+  const appends = appendFileSizes(fileSet);
   const tableBytes = sum(tables.map(({ size }) => size));
   await checkFreeSpace(
     replica,
     tableBytes + sum([...appends.values()]) - (await keptBytes(replica)),
   );
 
-  const chunks = unusedObjects(image, current, "chunked");
+  const chunks = unusedObjects(fileSet, current, "chunked");
   const totalBytes = tableBytes + sum(chunks.map(({ size }) => size));
   let doneBytes = 0;
   const count = (bytes: number): void => {
@@ -154,7 +159,7 @@ async function download(
   };
 
   await restoreAppends(deps, target, signal);
-  const intact = await findIntactAppends(replica, image, signal);
+  const intact = await findIntactAppends(replica, fileSet, signal);
   for (const path of appends.keys()) if (!intact.has(path)) throw copyDiffers(path, to);
 
   await fetcher.fetchAll(tables, signal, count);
@@ -168,9 +173,9 @@ async function download(
  * uses.
  */
 function unusedObjects(
-  target: ImageState,
-  current: ImageState,
-  kind: ImageFile["kind"],
+  target: FileSet,
+  current: FileSet,
+  kind: ReplicatedFile["kind"],
 ): StoredPart[] {
   const used = usedKeys(current);
   return [...target.files.values()]

@@ -5,9 +5,9 @@ import { listPages } from "../../bucket/list-pages.ts";
 import { decodeSnapshot, SNAPSHOT_BYTES_MAX, type Snapshot } from "../../log/format/snapshot.ts";
 import { isOurs } from "../../log/own-objects.ts";
 import { isStaged, STAGED_PREFIX } from "../../log/staged.ts";
-import { objectGone, unknownKeys, type UndoImage } from "./undo-plan.ts";
+import { objectGone, unknownKeys, type UndoFileSet } from "./undo-plan.ts";
 import { undoRefused } from "./undo-refusal.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 
 /**
  * Reads the snapshot of a staged backup, which is one that was copied to the cluster's bucket for
@@ -29,16 +29,17 @@ export async function readStaged(
 
 /**
  * Checks before an undo that the bucket still has the objects that were copied from a backup, and
- * throws `TargetTooOld` if not. It lists the bucket, because the image doesn't track these objects
- * and so can't show that a trim has deleted one. No trim may come between this check and the undo.
+ * throws `TargetTooOld` if not. It lists the bucket, because the file set doesn't track these
+ * objects and so can't show that a trim has deleted one. No trim may come between this check and
+ * the undo.
  */
 export async function checkStagedExist(
   bucket: Bucket,
-  target: UndoImage,
-  current: ImageState,
+  target: UndoFileSet,
+  current: FileSet,
   signal: AbortSignal,
 ): Promise<void> {
-  const missing = new Set(unknownKeys(target.image, current));
+  const missing = new Set(unknownKeys(target.fileSet, current));
   if (missing.size === 0) return;
   for await (const page of listPages(bucket, STAGED_PREFIX, signal)) {
     for (const { key } of page) missing.delete(key);

@@ -4,26 +4,26 @@ import {
   MIB,
   type Chunk,
   type ChunkChange,
-  type ImagePath,
+  type ReplicatedPath,
   type Operation,
   type UndoneTo,
 } from "../../log/format/entry.ts";
-import { accessOf, differentFiles } from "../../log/format/image.ts";
+import { accessOf, differentFiles } from "../../log/format/mutable-file-set.ts";
 import {
   databaseOfCurrentFile,
   type AppendFile,
   type ChunkedFile,
-  type ImageFile,
-  type ImageState,
-} from "../../log/format/image-state.ts";
+  type ReplicatedFile,
+  type FileSet,
+} from "../../log/format/file-set.ts";
 import { targetText } from "../../log/format/undos.ts";
 import type { EntrySizer } from "../../log/entry-sizer.ts";
 import type { Draft } from "../../log/log-types.ts";
-import { ImageBuilder } from "../disk/image-builder.ts";
+import { FileSetBuilder } from "../disk/file-set-builder.ts";
 import type { ReplicaDeps } from "../disk/replica-deps.ts";
 import type { TableFetcher } from "../disk/table-fetch.ts";
 import { EntryBatcher } from "../ship/append/entry-batcher.ts";
-import type { UndoImage } from "./undo-plan.ts";
+import type { UndoFileSet } from "./undo-plan.ts";
 
 /** The most patches in one change of a chunk, because the format counts them in one byte. */
 const PATCHES_MAX = 255;
@@ -45,21 +45,21 @@ export interface UndoGroupDeps {
 /**
  * Appends one group of entries, which take effect together, that removes every file of `current`
  * and adds those of `target`. An invalid group would halt every member. So each entry is applied to
- * a copy of the image first, and the last one is appended only if the result equals the target.
+ * a copy of the file set first, and the last one is appended only if the result equals the target.
  */
 export async function appendUndoGroup(
   deps: UndoGroupDeps,
-  current: ImageState,
-  { image: target, to }: UndoImage,
+  current: FileSet,
+  { fileSet: target, to }: UndoFileSet,
   signal: AbortSignal,
 ): Promise<void> {
-  const builder = new ImageBuilder(deps.copy, current);
+  const builder = new FileSetBuilder(deps.copy, current);
   const undo = { type: "undo", ...to, replaced: current.position.slot } as const;
   let { slot } = current.position;
   const append = async (filled: Draft): Promise<void> => {
     const draft = filled.more ? filled : { ...filled, operations: [...filled.operations, undo] };
     applyDraft(builder, draft, ++slot);
-    const [wrong] = draft.more ? [] : differentFiles(builder.image, target);
+    const [wrong] = draft.more ? [] : differentFiles(builder.fileSet, target);
     if (wrong !== undefined) throw copyDiffers(wrong, to);
     await deps.append(draft);
   };
@@ -89,12 +89,12 @@ export async function appendUndoGroup(
 }
 
 /**
- * Applies a draft to the builder's image in memory, as if it were the entry in `slot`. Throws if
+ * Applies a draft to the builder's file set in memory, as if it were the entry in `slot`. Throws if
  * the entry is invalid.
  */
-function applyDraft(builder: ImageBuilder, draft: Draft, slot: number): void {
+function applyDraft(builder: FileSetBuilder, draft: Draft, slot: number): void {
   const { kind, more, sequences, operations } = draft;
-  const { epoch } = builder.image;
+  const { epoch } = builder.fileSet;
   const unused = { cluster: "", previous: "", writer: { member: "", nonce: "" }, wallTimeMs: 0 };
   builder.push({
     header: { version: 1, slot, epoch, kind, more, sequences, ...unused },
@@ -107,7 +107,7 @@ function applyDraft(builder: ImageBuilder, draft: Draft, slot: number): void {
 /** Yields the log operations that create one file or directory of the undo's target. */
 async function* operationsOf(
   deps: UndoGroupDeps,
-  [path, file]: readonly [ImagePath, ImageFile],
+  [path, file]: readonly [ReplicatedPath, ReplicatedFile],
   signal: AbortSignal,
 ): AsyncGenerator<Operation> {
   if (file.kind === "append") {
@@ -128,7 +128,7 @@ async function* operationsOf(
  */
 async function* appendsOf(
   { copy, bodyBytesMax }: UndoGroupDeps,
-  path: ImagePath,
+  path: ReplicatedPath,
   file: AppendFile,
 ): AsyncGenerator<Operation> {
   const partBytes = Math.min(MIB, EntryBatcher.operationBytesMax(bodyBytesMax));
@@ -150,7 +150,7 @@ async function* appendsOf(
  */
 async function* patchesOf(
   { fetcher }: UndoGroupDeps,
-  [path, file]: readonly [ImagePath, ChunkedFile],
+  [path, file]: readonly [ReplicatedPath, ChunkedFile],
   signal: AbortSignal,
 ): AsyncGenerator<Operation> {
   const { size, chunkBytes, permissions } = file;
@@ -194,7 +194,7 @@ async function asOnePatch(
  * Builds the error `UndoFailed` for a file whose copy on this member differs from the undo's
  * target.
  */
-export function copyDiffers(path: ImagePath, to: UndoneTo): MetaMasterError {
+export function copyDiffers(path: ReplicatedPath, to: UndoneTo): MetaMasterError {
   return new MetaMasterError(
     "UndoFailed",
     `This member's copy of ${path} differs from that of ${targetText(to)}.`,

@@ -1,12 +1,12 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { databaseName } from "../../log/format/database-name.ts";
-import { trackedObjectsOf } from "../../log/format/image.ts";
-import { databaseNames, type ImageState } from "../../log/format/image-state.ts";
+import { trackedObjectsOf } from "../../log/format/mutable-file-set.ts";
+import { databaseNames, type FileSet } from "../../log/format/file-set.ts";
 import type { UndoneTo } from "../../log/format/entry.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 import { isSameTarget, targetText, type Undo } from "../../log/format/undos.ts";
 import { isStaged } from "../../log/staged.ts";
-import { imageAt } from "../restore/image-at.ts";
+import { fileSetAt } from "../restore/file-set-at.ts";
 import type { RestoreDeps } from "../restore/restore.ts";
 import type { RestoreTarget } from "../restore/restore-target.ts";
 import { undoRefused } from "./undo-refusal.ts";
@@ -15,67 +15,67 @@ import { undoRefused } from "./undo-refusal.ts";
 export type UndoTarget = Extract<RestoreTarget, { kind: "slot" | "time" | "backup" }>;
 
 /** The files to which an undo returns the cluster. */
-export interface UndoImage {
+export interface UndoFileSet {
   /**
-   * The state of all files at the target. For a backup, only its files and sequence numbers mean
-   * anything in this cluster's log.
+   * The file set at the target. For a backup, only its files and sequence numbers mean anything in
+   * this cluster's log.
    */
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
   readonly to: UndoneTo;
 }
 
 type PlanDeps = Pick<RestoreDeps, "replica" | "snapshots">;
 
 /**
- * Returns the state of all files that an undo would restore, and checks that the cluster can return
- * to it. It changes nothing, and leaves the check of the settings to `undoRefusal`. Both the
- * command and the member call it. A backup's objects are not checked, so they need not be copied to
- * the cluster's bucket yet. Throws `UndoRefused`, `UndoRepeated` (conflict), `TargetTooOld` and
+ * Returns the file set that an undo would restore, and checks that the cluster can return to it. It
+ * changes nothing, and leaves the check of the settings to `undoRefusal`. Both the command and the
+ * member call it. A backup's objects are not checked, so they need not be copied to the cluster's
+ * bucket yet. Throws `UndoRefused`, `UndoRepeated` (conflict), `TargetTooOld` and
  * `TargetNotReached` (invalid).
  */
 export async function planUndo(
   deps: PlanDeps,
   target: UndoTarget,
-  current: ImageState,
+  current: FileSet,
   signal: AbortSignal,
-): Promise<UndoImage> {
+): Promise<UndoFileSet> {
   const { layout } = deps.replica;
   const planned =
     target.kind === "backup"
       ? planBackup(deps, target.snapshot, current)
       : await planSlot(deps, target, current, signal);
-  const { image, to } = planned;
+  const { fileSet, to } = planned;
 
   // Reverting the last undo is allowed even if the master had removed a required database before
   // it.
   const takesBack = isSameTarget(to, { slot: current.lastUndo?.replaced ?? -1 });
   checkDatabases(planned, takesBack ? [] : layout.layout.databases);
-  layout.checkExclude(image.files);
+  layout.checkExclude(fileSet.files);
   if (to.backup === undefined) checkTarget(planned, current);
   return planned;
 }
 
 /**
- * Reads the state of all files at a slot or time from the bucket. Throws `UndoRepeated` if the last
- * undo had that target, and `UndoRefused` if the slot is inside a group of entries.
+ * Reads the file set at a slot or time from the bucket. Throws `UndoRepeated` if the last undo had
+ * that target, and `UndoRefused` if the slot is inside a group of entries.
  */
 async function planSlot(
   deps: PlanDeps,
   target: Exclude<UndoTarget, { kind: "backup" }>,
-  current: ImageState,
+  current: FileSet,
   signal: AbortSignal,
-): Promise<UndoImage> {
-  const known = target.kind === "time" ? await imageAt(deps, target, signal) : undefined;
+): Promise<UndoFileSet> {
+  const known = target.kind === "time" ? await fileSetAt(deps, target, signal) : undefined;
   const slot = target.kind === "slot" ? target.slot : (known?.position.slot ?? -1);
   // Check this before the slot is read, because the target of the last undo may be outside the
   // retention window by now.
   checkNotRepeated({ slot }, current);
 
-  const image = known ?? (await imageAt(deps, target, signal));
-  if (image.position.slot === slot) return { image, to: { slot } };
+  const fileSet = known ?? (await fileSetAt(deps, target, signal));
+  if (fileSet.position.slot === slot) return { fileSet, to: { slot } };
   throw undoRefused(
     `Slot ${slot} is inside a group of entries that take effect together.`,
-    `Use slot ${image.position.slot}, the last one before the group.`,
+    `Use slot ${fileSet.position.slot}, the last one before the group.`,
   );
 }
 
@@ -83,20 +83,20 @@ async function planSlot(
  * Returns a backup's snapshot as the target of an undo. Throws if that repeats the last undo, or if
  * its files don't fit this member's layout.
  */
-function planBackup({ replica }: PlanDeps, image: Snapshot, current: ImageState): UndoImage {
-  const { position, wallTimeMs, name } = image;
+function planBackup({ replica }: PlanDeps, fileSet: Snapshot, current: FileSet): UndoFileSet {
+  const { position, wallTimeMs, name } = fileSet;
   const backup = { chain: position.chain, wallTimeMs, ...(name !== undefined && { name }) };
   const to = { slot: position.slot, backup };
   checkNotRepeated(to, current);
-  replica.layout.check(image.files);
-  return { image, to };
+  replica.layout.check(fileSet.files);
+  return { fileSet, to };
 }
 
 /**
  * Throws `UndoRefused` if the target has no database at all, or lacks one of the `required` paths.
  */
-function checkDatabases({ image, to }: UndoImage, required: readonly string[]): void {
-  const names = databaseNames(image);
+function checkDatabases({ fileSet, to }: UndoFileSet, required: readonly string[]): void {
+  const names = databaseNames(fileSet);
   const missing = required.filter((path) => !names.includes(databaseName(path)));
   if (names.length > 0 && missing.length === 0) return;
 
@@ -112,14 +112,14 @@ function checkDatabases({ image, to }: UndoImage, required: readonly string[]): 
  * `UndoRepeated` if it repeats the last undo, and `TargetTooOld` if it needs an object that may be
  * deleted.
  *
- * No entry may refer to an object that a trim has listed for deletion. The image forgets a trim
- * once it is executed. So an object is safe only if the image still knows it, or if it passes
+ * No entry may refer to an object that a trim has listed for deletion. The file set forgets a trim
+ * once it is executed. So an object is safe only if the file set still knows it, or if it passes
  * `checkStagedExist`.
  */
-export function checkTarget({ image, to }: UndoImage, current: ImageState): void {
+export function checkTarget({ fileSet, to }: UndoFileSet, current: FileSet): void {
   checkNotRepeated(to, current);
   const trimmed = new Set(current.trims.flatMap(({ keys }) => keys));
-  const key = unknownKeys(image, current).find(
+  const key = unknownKeys(fileSet, current).find(
     (each) => to.backup === undefined || !isStaged(each) || trimmed.has(each),
   );
   if (key !== undefined) throw objectGone(to, key);
@@ -129,7 +129,7 @@ export function checkTarget({ image, to }: UndoImage, current: ImageState): void
  * Throws `UndoRepeated` if the last undo had the same target. A backup outlives the log, so it may
  * be restored again once that undo was trimmed from the log.
  */
-function checkNotRepeated(to: UndoneTo, { lastUndo, trimmedThrough }: ImageState): void {
+function checkNotRepeated(to: UndoneTo, { lastUndo, trimmedThrough }: FileSet): void {
   if (lastUndo === undefined || !isSameTarget(lastUndo, to)) return;
   if (to.backup === undefined || lastUndo.at > trimmedThrough) throw undoRepeated(lastUndo);
 }
@@ -138,7 +138,7 @@ function checkNotRepeated(to: UndoneTo, { lastUndo, trimmedThrough }: ImageState
  * Returns the keys of the objects that `target` needs, and that `current` neither uses nor tracks
  * as garbage.
  */
-export function unknownKeys(target: ImageState, current: ImageState): string[] {
+export function unknownKeys(target: FileSet, current: FileSet): string[] {
   const used = usedKeys(current);
   return [...usedKeys(target)].filter((key) => !used.has(key) && !current.garbage.has(key));
 }
@@ -164,8 +164,8 @@ export function objectGone({ slot, backup }: UndoneTo, key: string): MetaMasterE
       });
 }
 
-/** Returns the keys of the objects that hold an image's tables and chunks. */
-export function usedKeys({ files }: ImageState): Set<string> {
+/** Returns the keys of the objects that hold a file set's tables and chunks. */
+export function usedKeys({ files }: FileSet): Set<string> {
   return new Set([...files.values()].flatMap(trackedObjectsOf).map(({ key }) => key));
 }
 

@@ -162,8 +162,8 @@ test("while objects are missing there is a problem, which names them", async () 
   const task = repair.of(
     {
       writer: shipper!.writer,
-      get image() {
-        return shipper!.image;
+      get fileSet() {
+        return shipper!.fileSet;
       },
       get newestSnapshot() {
         return shipper!.newestSnapshot;

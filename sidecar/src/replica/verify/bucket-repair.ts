@@ -18,10 +18,10 @@ import {
   SNAPSHOT_PREFIX,
   logKey,
   snapshotKey,
-  type ImagePath,
+  type ReplicatedPath,
 } from "../../log/format/entry.ts";
-import { oldestSlotNeeded, trackedObjectsOf } from "../../log/format/image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import { oldestSlotNeeded, trackedObjectsOf } from "../../log/format/mutable-file-set.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { readCluster, restoreIdentity } from "../../log/cluster-identity.ts";
 import { isClusterGone } from "../../log/deletion-check.ts";
 import { findObjectsAhead, listObjects } from "../../log/list-objects.ts";
@@ -54,7 +54,7 @@ export interface Verification extends DiskVerification {
 export interface RepairingShipper {
   readonly writer: Pick<LogWriter, "position" | "append" | "writer">;
   /** The state at the last durable entry. */
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
   readonly newestSnapshot: NewestSnapshot | undefined;
   readonly snapshotStored: Notify;
   /** Returns the size in bytes of the entry in this slot, if the shipper knows it. */
@@ -77,10 +77,10 @@ export interface BucketRepairDeps {
   readonly snapshots: SnapshotReader;
   readonly random: Random;
   /**
-   * Called if a lost table can't be uploaded again, because this disk's copy differs from the
-   * image.
+   * Called if a lost table can't be uploaded again, because this disk's copy differs from the file
+   * set.
    */
-  readonly onDiffers: (file: ImagePath) => void;
+  readonly onDiffers: (file: ReplicatedPath) => void;
 }
 
 /** The time between two checks of `cluster.json`, unless `intervalMs` is shorter. */
@@ -211,7 +211,7 @@ export class BucketRepair {
     };
 
     this.#isRunning = true;
-    this.#checkedSlot = shipper.image.files.size === 0 ? -1 : shipper.writer.position.slot;
+    this.#checkedSlot = shipper.fileSet.files.size === 0 ? -1 : shipper.writer.position.slot;
     try {
       await runTask(task, { ...this.#replica, problems }, signal);
     } finally {
@@ -226,9 +226,9 @@ export class BucketRepair {
    * stores it again and records the loss. If the bucket no longer holds this cluster, sets
    * `#identityProblem` and throws.
    */
-  async #checkIdentity({ image, writer }: RepairingShipper, signal: AbortSignal): Promise<void> {
+  async #checkIdentity({ fileSet, writer }: RepairingShipper, signal: AbortSignal): Promise<void> {
     const { bucket, clock, logger, reader } = this.#replica;
-    const slot = image.claims.at(-1);
+    const slot = fileSet.claims.at(-1);
     if (slot === undefined) return;
     try {
       const claim = { slot, writer: writer.writer };
@@ -368,7 +368,7 @@ export class BucketRepair {
    * lifecycle rule deletes only old objects, so it spares the newest of them.
    */
   async #listUnlessEmptied(
-    { image }: RepairingShipper,
+    { fileSet }: RepairingShipper,
     fromSlot: number,
     signal: AbortSignal,
   ): Promise<ReadonlyMap<string, ListedObject>> {
@@ -380,7 +380,7 @@ export class BucketRepair {
         ? key <= logKey(slot)
         : key.startsWith(SNAPSHOT_PREFIX) && key <= snapshotKey(slot));
     const found = await listObjects(bucket, fromSlot, signal);
-    if (slot <= image.trimmedThrough || [...found.keys()].some(isEarlier)) return found;
+    if (slot <= fileSet.trimmedThrough || [...found.keys()].some(isEarlier)) return found;
     // That listing lacks the entries that no restore needs, such as the first claim.
     const { objects } = await bucket.list(LOG_PREFIX, { signal });
     if (objects.some(({ key }) => isEarlier(key))) return found;
@@ -400,7 +400,7 @@ export class BucketRepair {
 
   /**
    * Returns whether only log entries are lost, and an earlier primary has already stored a snapshot
-   * that doesn't need them. This member's image can still refer to them if it read them as a
+   * that doesn't need them. This member's file set can still refer to them if it read them as a
    * standby.
    */
   async #isCovered(
@@ -479,12 +479,12 @@ export class BucketRepair {
    */
   async #putTables(
     lost: ReadonlySet<string>,
-    { image }: RepairingShipper,
+    { fileSet }: RepairingShipper,
     signal: AbortSignal,
   ): Promise<void> {
     const { layout, fetch } = this.#replica;
     const stored = new Set<string>();
-    await eachParallel(image.files, fetch.parallelFiles, signal, async ([path, file], inner) => {
+    await eachParallel(fileSet.files, fetch.parallelFiles, signal, async ([path, file], inner) => {
       if (file.kind !== "table" || !lost.has(file.key) || stored.has(file.key)) return;
       const local = layout.toLocal(path);
       if ((await findFileFault(this.#replica, [path, file], inner)) !== undefined) {
@@ -508,9 +508,10 @@ function isLogKey(key: string): boolean {
  * Returns the oldest slot that a restore from the newest snapshot reads. Before this epoch's first
  * snapshot, returns the oldest slot that such a snapshot would need.
  */
-function firstSlotNeeded({ image, newestSnapshot }: RepairingShipper): number {
+function firstSlotNeeded({ fileSet, newestSnapshot }: RepairingShipper): number {
   return (
-    newestSnapshot?.oldestSlotNeeded ?? Math.max(image.trimmedThrough + 1, oldestSlotNeeded(image))
+    newestSnapshot?.oldestSlotNeeded ??
+    Math.max(fileSet.trimmedThrough + 1, oldestSlotNeeded(fileSet))
   );
 }
 
@@ -522,12 +523,12 @@ function neededObjects(
   shipper: RepairingShipper,
   fromSlot: number,
 ): ReadonlyMap<string, NeededObject> {
-  const { image, newestSnapshot, writer } = shipper;
+  const { fileSet, newestSnapshot, writer } = shipper;
   const needed = new Map<string, NeededObject>();
   for (let { slot } = writer.position; slot >= fromSlot; slot--) {
     needed.set(logKey(slot), { size: shipper.entrySize(slot) });
   }
-  const tables = [...image.files.values()].flatMap(trackedObjectsOf);
+  const tables = [...fileSet.files.values()].flatMap(trackedObjectsOf);
   for (const { key, size, sha256 } of [...tables, ...(newestSnapshot?.parts ?? [])]) {
     needed.set(key, { size, sha256 });
   }

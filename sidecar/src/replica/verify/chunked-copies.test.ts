@@ -3,7 +3,7 @@ import { open, rename, stat, truncate, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../base/system/node-file-system.ts";
 import { MIB } from "../../log/format/entry.ts";
-import { objectsOf } from "../../log/format/image.ts";
+import { objectsOf } from "../../log/format/mutable-file-set.ts";
 import { differences, eventually, World, type Member } from "../testing/replica-world.ts";
 import { BucketRepair } from "./bucket-repair.ts";
 import { testProblems } from "../../base/testing/test-problems.ts";
@@ -98,7 +98,7 @@ test("a former primary keeps what it wrote in place in quarantine", async () => 
 test.each([false, true])("a lost chunk is stored again (patched: %s)", async (isPatched) => {
   if (isPatched) await write(primary, 100, "over the object");
   await primary.barrier();
-  const [object] = objectsOf(primary.shipper!.image.files.get("@extra/journal")!);
+  const [object] = objectsOf(primary.shipper!.fileSet.files.get("@extra/journal")!);
   await world.bucket.delete(object!.key, {});
   const { replica, deps } = primary;
   const repair = new BucketRepair(

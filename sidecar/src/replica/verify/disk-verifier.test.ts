@@ -2,8 +2,8 @@ import { primaryDisk } from "./primary-disk.ts";
 import { unlink, open, readFile, stat, truncate, utimes } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
-import { TABLE_PREFIX, type ImagePath } from "../../log/format/entry.ts";
-import type { TableFile } from "../../log/format/image-state.ts";
+import { TABLE_PREFIX, type ReplicatedPath } from "../../log/format/entry.ts";
+import type { TableFile } from "../../log/format/file-set.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, World, type Member, eventually } from "../testing/replica-world.ts";
@@ -53,9 +53,9 @@ describe("on a standby", () => {
     table = database.tableFiles[0]!.replace("/a/", "/b/");
   });
   const disk = (): VerifiedDisk => standby.follower!;
-  const firstTable = (): [ImagePath, TableFile] =>
-    [...disk().image.files].find(
-      (each): each is [ImagePath, TableFile] => each[1].kind === "table",
+  const firstTable = (): [ReplicatedPath, TableFile] =>
+    [...disk().fileSet.files].find(
+      (each): each is [ReplicatedPath, TableFile] => each[1].kind === "table",
     )!;
 
   async function repair(): Promise<void> {
@@ -140,11 +140,11 @@ describe("on a standby", () => {
   });
 
   test("the first pass waits for files", async () => {
-    const growing = { image: { files: new Map() }, confirm: async () => undefined };
+    const growing = { fileSet: { files: new Map() }, confirm: async () => undefined };
     const verifier = verify(standby, growing, 3_600_000, 5);
     await sleep(50);
     expect(verifier.status.completedWallMs).toBeUndefined();
-    growing.image.files = new Map(disk().image.files);
+    growing.fileSet.files = new Map(disk().fileSet.files);
     await eventually(() => verifier.status.completedWallMs !== undefined);
   });
 
@@ -200,10 +200,10 @@ describe("on a primary", () => {
   test.each(["db/000900.sst", "db/000900.blob"])(
     "the deleted %s costs no barrier",
     async (path) => {
-      const { image } = primary.shipper!;
-      const table = [...image.files.values()].find(({ kind }) => kind === "table")!;
+      const { fileSet } = primary.shipper!;
+      const table = [...fileSet.files.values()].find(({ kind }) => kind === "table")!;
       const shipper = {
-        image: { ...image, files: new Map([[path, table]]) },
+        fileSet: { ...fileSet, files: new Map([[path, table]]) },
         needs: () => false,
         barrier: refuse,
         checkpoint: refuse,

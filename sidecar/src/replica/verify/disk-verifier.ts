@@ -5,7 +5,7 @@ import { Notify, sleepOrNotified } from "../../base/concurrency/notify.ts";
 import { hasCode, messageOf } from "../../base/errors.ts";
 import { runTask, type Round, type Task } from "../../base/concurrency/run-task.ts";
 import type { Problems } from "../../base/problems.ts";
-import { MIB, type ImagePath } from "../../log/format/entry.ts";
+import { MIB, type ReplicatedPath } from "../../log/format/entry.ts";
 import type { VerifiedDisk } from "../disk/verified-disk.ts";
 
 export interface DiskVerifierConfig {
@@ -31,7 +31,7 @@ export interface DiskVerification {
   /** When the last complete pass over all files ended, in milliseconds since 1970. */
   readonly completedWallMs: number | undefined;
   /** Files that are damaged and not repaired yet. */
-  readonly damaged: readonly ImagePath[];
+  readonly damaged: readonly ReplicatedPath[];
   /** How many files were repaired since the process started. */
   readonly repaired: number;
 }
@@ -42,7 +42,7 @@ interface Pass {
   /**
    * The last file that was read, in the order of the paths. Undefined if no pass is in progress.
    */
-  readonly through: ImagePath | undefined;
+  readonly through: ReplicatedPath | undefined;
   readonly completedWallMs: number | undefined;
 }
 
@@ -63,7 +63,7 @@ export class DiskVerifier {
   readonly #config: DiskVerifierConfig;
   readonly #deps: ReplicaDeps;
   readonly #changed = new Notify();
-  readonly #suspects = new Set<ImagePath>();
+  readonly #suspects = new Set<ReplicatedPath>();
   #disk: VerifiedDisk | undefined;
   #pass: Pass = { startedWallMs: 0, through: undefined, completedWallMs: undefined };
   #savedMs = -Infinity;
@@ -92,7 +92,7 @@ export class DiskVerifier {
   }
 
   /** Queues a file to be checked before all others, and wakes the verifier. */
-  suspect(path: ImagePath): void {
+  suspect(path: ReplicatedPath): void {
     if (this.#suspects.has(path)) return;
     this.#suspects.add(path);
     this.#changed.notify();
@@ -105,7 +105,7 @@ export class DiskVerifier {
    */
   verifyAfterMasterFailure(reason: string): void {
     const names = new Set(reason.match(/\d+\.(sst|blob)/g));
-    for (const path of this.#disk?.image.files.keys() ?? []) {
+    for (const path of this.#disk?.fileSet.files.keys() ?? []) {
       if (names.has(path.slice(path.lastIndexOf("/") + 1))) this.#suspects.add(path);
     }
     this.#pass = { ...this.#pass, startedWallMs: this.#deps.clock.wallMs() - this.#config.passMs };
@@ -177,7 +177,7 @@ export class DiskVerifier {
       this.#pass = { startedWallMs: clock.wallMs(), through: "", completedWallMs };
     }
 
-    const files = [...disk.image.files].toSorted(([left], [right]) => (left < right ? -1 : 1));
+    const files = [...disk.fileSet.files].toSorted(([left], [right]) => (left < right ? -1 : 1));
     const bytes = files.reduce((sum, [, file]) => sum + (sizeOf(file) ?? 0), 0);
     const bytesPerMs = Math.max(bytesPerSecond / 1000, bytes / passMs);
     const pace = (read: number): Promise<void> => {
@@ -206,7 +206,7 @@ export class DiskVerifier {
     const { fs, clock, layout } = this.#deps;
     if (clock.monotonicMs() - this.#sizesComparedMs < this.#config.sizesMs) return;
     this.#sizesComparedMs = clock.monotonicMs();
-    for (const [path, file] of disk.image.files) {
+    for (const [path, file] of disk.fileSet.files) {
       const stat = await fs.stat(layout.toLocal(path));
       if (stat === undefined || stat.size < (sizeOf(file) ?? 0)) this.#suspects.add(path);
     }
@@ -259,6 +259,6 @@ export class DiskVerifier {
   }
 }
 
-function hasFiles({ image }: VerifiedDisk): boolean {
-  return [...image.files.values()].some(({ kind }) => kind !== "directory");
+function hasFiles({ fileSet }: VerifiedDisk): boolean {
+  return [...fileSet.files.values()].some(({ kind }) => kind !== "directory");
 }

@@ -3,7 +3,7 @@ import { decodeState } from "../disk/local-state.ts";
 import { appendFile, readFile, unlink, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { logKey, snapshotKey, SNAPSHOT_PREFIX, TABLE_PREFIX } from "../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../log/format/image.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
 import { encodeSnapshot } from "../../log/format/snapshot.ts";
 import type { ModelDatabase } from "../ship/testing/model-database.ts";
 import { deadline, World, type Member } from "../testing/replica-world.ts";

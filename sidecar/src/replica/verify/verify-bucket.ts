@@ -16,12 +16,12 @@ import {
 } from "../../log/format/entry.ts";
 import {
   differentFiles,
-  Image,
+  MutableFileSet,
   objectsIn,
   objectsOf,
   oldestSlotNeeded,
-} from "../../log/format/image.ts";
-import { EMPTY_IMAGE, databaseNames, type ImageState } from "../../log/format/image-state.ts";
+} from "../../log/format/mutable-file-set.ts";
+import { EMPTY_FILE_SET, databaseNames, type FileSet } from "../../log/format/file-set.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 import { contentFault, listedFault, type ObjectFault } from "./object-fault.ts";
 import { replayFrom } from "../restore/restore.ts";
@@ -163,8 +163,8 @@ class BucketCheck {
     const newest = [...this.#snapshots.values()].at(-1);
     if (newest === undefined) return;
 
-    const base = { image: newest, errorIfTrimmed: undefined };
-    let end: ImageState = newest;
+    const base = { fileSet: newest, errorIfTrimmed: undefined };
+    let end: FileSet = newest;
     try {
       end = await replayFrom(this.#replica, undefined, base, { kind: "end" }, signal);
       this.#lastSlot = end.position.slot;
@@ -190,11 +190,11 @@ class BucketCheck {
   async checkLog(signal: AbortSignal): Promise<void> {
     const [oldest] = this.#snapshots.values();
     const first = oldest === undefined ? 0 : oldestSlotNeeded(oldest);
-    let image = oldest === undefined ? new Image(EMPTY_IMAGE) : undefined;
+    let fileSet = oldest === undefined ? new MutableFileSet(EMPTY_FILE_SET) : undefined;
     let previous: Position | undefined;
     if (oldest !== undefined && first > oldest.position.slot) {
       // The snapshot's own slot may be trimmed and is not read, so `#applyEntry` can't start there.
-      image = new Image(oldest);
+      fileSet = new MutableFileSet(oldest);
       previous = oldest.position;
       this.#end = oldest.position;
     }
@@ -211,7 +211,7 @@ class BucketCheck {
         const last = isDamaged ? slot : await this.#skipGap(slot, signal);
         if (last === undefined) break;
         slot = last;
-        image = undefined;
+        fileSet = undefined;
         previous = undefined;
         continue;
       }
@@ -224,28 +224,28 @@ class BucketCheck {
           `log/${slot}`,
           `the entry in slot ${slot} does not follow the entry in slot ${slot - 1}`,
         );
-        image = undefined;
+        fileSet = undefined;
       }
       previous = entry.position;
-      image = this.#applyEntry(image, entry);
+      fileSet = this.#applyEntry(fileSet, entry);
       const last = Math.max(slot, this.#lastSlot);
       this.#replica.progress.report("log", slot - first + 1, last - first + 1);
     }
 
-    if (image !== undefined) this.#addNeeded(image.state(), "the log's end");
+    if (fileSet !== undefined) this.#addNeeded(fileSet.state(), "the log's end");
     this.#checkEnd(slot);
     // Usually the findings above name the cause more exactly.
     if (this.#replayError !== undefined && this.#findings.length === known) {
       this.#addError(this.#replayError.code, LOG_PREFIX, this.#replayError.message);
     }
-    if (image !== undefined) this.#checkDatabases(image);
+    if (fileSet !== undefined) this.#checkDatabases(fileSet);
   }
 
   /**
    * Adds a finding for each configured database that the log lacks, or one if it has no database at
    * all. Does nothing if errors were already found.
    */
-  #checkDatabases(end: Image): void {
+  #checkDatabases(end: MutableFileSet): void {
     // After a gap or a damaged entry, the end of the log is not known.
     if (this.#findings.some(({ severity }) => severity === "error")) return;
     const { dataDirectory, databases } = this.#replica.layout.layout;
@@ -343,25 +343,25 @@ class BucketCheck {
   }
 
   /**
-   * Applies an entry to `image`, records the objects that it needs or trims, and compares the
-   * result with the snapshot of that slot, if any. Returns the image for the next entry.
+   * Applies an entry to `fileSet`, records the objects that it needs or trims, and compares the
+   * result with the snapshot of that slot, if any. Returns the file set for the next entry.
    *
-   * The image is undefined before the first snapshot and after an error, until the next snapshot
+   * The file set is undefined before the first snapshot and after an error, until the next snapshot
    * provides one. Entries in between are checked only by themselves.
    */
-  #applyEntry(image: Image | undefined, entry: ReadEntry): Image | undefined {
+  #applyEntry(fileSet: MutableFileSet | undefined, entry: ReadEntry): MutableFileSet | undefined {
     const { slot } = entry.position;
     for (const operation of entry.operations) {
       if (operation.type === "trim") for (const key of operation.keys) this.#trimmed.add(key);
     }
 
     const snapshot = this.#snapshots.get(slot);
-    if (image === undefined) {
+    if (fileSet === undefined) {
       return snapshot === undefined ? undefined : this.#startAt(snapshot, entry);
     }
 
     try {
-      for (const { operations } of image.push(entry)) {
+      for (const { operations } of fileSet.push(entry)) {
         for (const { key, size, sha256 } of operations.flatMap(objectsIn)) {
           this.#needed.set(key, { key, size, sha256, by: `the entry in slot ${slot}` });
         }
@@ -370,15 +370,15 @@ class BucketCheck {
       this.#reportCorruption(`log/${slot}`, error);
       return undefined;
     }
-    if (snapshot !== undefined) this.#compare(image.state(), snapshot);
-    return image;
+    if (snapshot !== undefined) this.#compare(fileSet.state(), snapshot);
+    return fileSet;
   }
 
   /**
-   * Returns a new image that starts at the snapshot. Adds a finding if the snapshot refers to
+   * Returns a new file set that starts at the snapshot. Adds a finding if the snapshot refers to
    * another entry than `entry`, which the log has in its slot.
    */
-  #startAt(snapshot: Snapshot, entry: ReadEntry): Image {
+  #startAt(snapshot: Snapshot, entry: ReadEntry): MutableFileSet {
     if (snapshot.position.chain !== entry.position.chain) {
       this.#addError(
         "SnapshotMismatch",
@@ -386,16 +386,16 @@ class BucketCheck {
         "it refers to another entry than the log has in this slot",
       );
     }
-    return new Image(snapshot);
+    return new MutableFileSet(snapshot);
   }
 
   /**
-   * Adds a finding for each file in which the snapshot differs from the image computed from the
+   * Adds a finding for each file in which the snapshot differs from the file set computed from the
    * log.
    */
-  #compare(image: ImageState, snapshot: Snapshot): void {
+  #compare(fileSet: FileSet, snapshot: Snapshot): void {
     const subject = `snapshots/${snapshot.position.slot}`;
-    for (const path of differentFiles(image, snapshot)) {
+    for (const path of differentFiles(fileSet, snapshot)) {
       this.#addError("SnapshotMismatch", subject, `${path} differs from the log`);
     }
   }
@@ -429,9 +429,11 @@ class BucketCheck {
     }
   }
 
-  /** Records the objects of the image's files as needed. `by` describes the image in messages. */
-  #addNeeded(image: ImageState, by: string): void {
-    for (const file of image.files.values()) {
+  /**
+   * Records the objects of the file set's files as needed. `by` describes the file set in messages.
+   */
+  #addNeeded(fileSet: FileSet, by: string): void {
+    for (const file of fileSet.files.values()) {
       for (const { key, size, sha256 } of objectsOf(file)) {
         this.#needed.set(key, { key, size, sha256, by });
       }

@@ -2,10 +2,10 @@ import { sizeOf } from "../disk/database/consistency.ts";
 import { MISSING } from "../disk/file-fault.ts";
 import { isKind, hasCode } from "../../base/errors.ts";
 import { isDeepStrictEqual } from "node:util";
-import type { ImageState, ImageFile } from "../../log/format/image-state.ts";
+import type { FileSet, ReplicatedFile } from "../../log/format/file-set.ts";
 import { MAY_BE_FLUSHED, findDamage } from "../disk/damage.ts";
 import { findPosition } from "../../log/log-positions.ts";
-import { imageAt } from "../restore/image-at.ts";
+import { fileSetAt } from "../restore/file-set-at.ts";
 import { replayFrom } from "../restore/restore.ts";
 import type { RestoreTarget } from "../restore/restore-target.ts";
 import type { LocalState, StateStore } from "../disk/local-state.ts";
@@ -50,7 +50,7 @@ export async function verifyDirectory(
   }
 
   try {
-    await findPosition(replica.reader, state.claim ?? state.image.position, signal);
+    await findPosition(replica.reader, state.claim ?? state.fileSet.position, signal);
     return await compare(deps, state, signal);
   } catch (thrown) {
     if (!isKind(thrown, "corrupt")) throw thrown;
@@ -59,9 +59,9 @@ export async function verifyDirectory(
 }
 
 /**
- * Compares the files with the image that they should match, and returns the report. If the member
- * is running, it waits and checks again, and reports only files that differ both times and that the
- * log has not replaced meanwhile.
+ * Compares the files with the file set that they should match, and returns the report. If the
+ * member is running, it waits and checks again, and reports only files that differ both times and
+ * that the log has not replaced meanwhile.
  */
 async function compare(
   deps: VerifyDirectoryDeps,
@@ -72,16 +72,16 @@ async function compare(
   const isAhead = state.role === "primary";
   const shippedThroughMs = isAhead ? (state.shippedThroughMs ?? 0) : Infinity;
   const expectation = { isAhead, shippedThroughMs, tablesMs: Infinity };
-  const image = await expectedImage(deps, state, signal);
-  let found = await findDamage(replica, image, expectation, signal);
+  const fileSet = await expectedFileSet(deps, state, signal);
+  let found = await findDamage(replica, fileSet, expectation, signal);
   if (isRunning && found.length > 0) {
     await replica.clock.sleep(CATCH_UP_MS, signal);
-    const again = await findDamage(replica, image, expectation, signal);
-    const later = await expectedImage(deps, state, signal);
+    const again = await findDamage(replica, fileSet, expectation, signal);
+    const later = await expectedFileSet(deps, state, signal);
     found = again.filter(
       ({ path }) =>
         found.some((each) => each.path === path) &&
-        isSameFile(image.files.get(path), later.files.get(path)),
+        isSameFile(fileSet.files.get(path), later.files.get(path)),
     );
   }
 
@@ -92,25 +92,25 @@ async function compare(
     file: path,
     message: `it ${fault}`,
   }));
-  if (!isAhead && !isRunning) findings.push(...(await findUnknownFiles(replica, image)));
+  if (!isAhead && !isRunning) findings.push(...(await findUnknownFiles(replica, fileSet)));
 
-  const files = [...image.files.values()];
+  const files = [...fileSet.files.values()];
   const bytes = files.reduce((sum, file) => sum + (sizeOf(file) ?? 0), 0);
-  return { ...report(findings), objects: files.length, bytes, end: image.position };
+  return { ...report(findings), objects: files.length, bytes, end: fileSet.position };
 }
 
 /**
- * Returns the image that the directory must hold at least. For a stopped standby that is its saved
- * image. Otherwise it replays the log to its end, or for a primary until another member took over.
- * If those entries are trimmed, it returns the saved image for a stopped member, and starts from a
- * snapshot for a running one.
+ * Returns the file set that the directory must hold at least. For a stopped standby that is its
+ * saved file set. Otherwise it replays the log to its end, or for a primary until another member
+ * took over. If those entries are trimmed, it returns the saved file set for a stopped member, and
+ * starts from a snapshot for a running one.
  */
-async function expectedImage(
+async function expectedFileSet(
   { replica, snapshots, isRunning }: VerifyDirectoryDeps,
-  { image, claim, runs }: LocalState,
+  { fileSet, claim, runs }: LocalState,
   signal: AbortSignal,
-): Promise<ImageState> {
-  if (claim === undefined && !isRunning) return image;
+): Promise<FileSet> {
+  if (claim === undefined && !isRunning) return fileSet;
 
   const target: RestoreTarget =
     claim === undefined ? { kind: "end" } : { kind: "takeover", slot: claim.slot, runs };
@@ -118,32 +118,36 @@ async function expectedImage(
     return await replayFrom(
       replica,
       undefined,
-      { image, errorIfTrimmed: undefined },
+      { fileSet, errorIfTrimmed: undefined },
       target,
       signal,
     );
   } catch (thrown) {
     if (!hasCode(thrown, "TrimmedAway")) throw thrown;
-    if (!isRunning) return image;
-    return await imageAt({ replica, snapshots }, target, signal);
+    if (!isRunning) return fileSet;
+    return await fileSetAt({ replica, snapshots }, target, signal);
   }
 }
 
 /**
- * Returns whether a file is unchanged between two images, except that a WAL or MANIFEST may grow.
+ * Returns whether a file is unchanged between two file sets, except that a WAL or MANIFEST may
+ * grow.
  */
-function isSameFile(before: ImageFile | undefined, after: ImageFile | undefined): boolean {
+function isSameFile(
+  before: ReplicatedFile | undefined,
+  after: ReplicatedFile | undefined,
+): boolean {
   if (before?.kind === "append" && after?.kind === "append") return before.size <= after.size;
   return isDeepStrictEqual(before, after);
 }
 
 /**
- * Returns a warning for each local file that is not in the image. These are not errors, because a
- * follower may have applied entries after it last saved its state.
+ * Returns a warning for each local file that is not in the file set. These are not errors, because
+ * a follower may have applied entries after it last saved its state.
  */
-async function findUnknownFiles(replica: ReplicaDeps, image: ImageState): Promise<Finding[]> {
-  return (await listLocalFiles(replica, image))
-    .filter(({ path }) => !image.files.has(path))
+async function findUnknownFiles(replica: ReplicaDeps, fileSet: FileSet): Promise<Finding[]> {
+  return (await listLocalFiles(replica, fileSet))
+    .filter(({ path }) => !fileSet.files.has(path))
     .map(({ local }) => ({
       severity: "warning",
       code: "FileUnknown",

@@ -4,7 +4,7 @@ import { openCluster, type ClusterOrigin } from "../../log/cluster-identity.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import { listDataFiles } from "../../replica/disk/local-files.ts";
 import { StateStore } from "../../replica/disk/local-state.ts";
-import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../replica/disk/files/file-set-layout.ts";
 import {
   checkNoData,
   clone,
@@ -156,7 +156,7 @@ export function storesOf(
  * Returns the file system and the layout that are needed to look for data in the data directory.
  */
 function diskOf({ system, config }: BucketWiring): Parameters<typeof listDataFiles>[0] {
-  return { ...system, layout: new ImageLayout(config.ship.layout) };
+  return { ...system, layout: new FileSetLayout(config.ship.layout) };
 }
 
 /**

@@ -6,7 +6,7 @@ import { WalCursor } from "../../rocksdb/wal-cursor.ts";
 import { directoriesOf, type DatabaseLocation } from "../../replica/disk/files/layout.ts";
 import { ParsedManifests } from "../../replica/disk/database/parsed-manifests.ts";
 import { readLocalDatabase } from "../../replica/disk/database/local-database.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import { listDataDirectory } from "../../replica/disk/local-files.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { readWal } from "../../replica/disk/database/read-wal.ts";
@@ -20,7 +20,7 @@ export async function describeData(
   replica: Pick<ReplicaDeps, "fs" | "clock" | "layout">,
 ): Promise<string> {
   const { fs } = replica;
-  const listing = await listDataDirectory(replica, EMPTY_IMAGE).catch(() => undefined);
+  const listing = await listDataDirectory(replica, EMPTY_FILE_SET).catch(() => undefined);
   const databases = listing?.databases ?? [];
   if (databases.length === 0) return "No database was found on this disk.";
 

@@ -1,4 +1,4 @@
-import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../replica/disk/files/file-set-layout.ts";
 import { Scope } from "../../base/concurrency/scope.ts";
 import type { Election } from "../../member/election/election.ts";
 import { LeaseElection } from "../../member/election/lease-election.ts";
@@ -71,7 +71,7 @@ export function makeMember(wiring: Wiring): MadeMember {
     },
     isRetryable: wiring.isRetryable,
     damage,
-    describeData: () => describeData({ ...system, layout: new ImageLayout(layout) }),
+    describeData: () => describeData({ ...system, layout: new FileSetLayout(layout) }),
     hooks: wiring.hooks,
   });
 

@@ -12,7 +12,7 @@ import { SegmentReader } from "../../log/segments.ts";
 import { Snapshots } from "../../log/snapshots.ts";
 import { Strays } from "../../log/strays.ts";
 import type { Layout } from "../../replica/disk/files/layout.ts";
-import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../replica/disk/files/file-set-layout.ts";
 import { LocalFolders } from "../../replica/disk/files/local-folders.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
@@ -119,7 +119,7 @@ export function replicaDeps(
     reader: history.reader,
     logger: more.logger,
     progress: more.progress,
-    layout: new ImageLayout(layout),
+    layout: new FileSetLayout(layout),
     folders: new LocalFolders(layout.dataDirectory),
     fetch: fetchDefaults,
     damage: new KnownDamage(more.logger),

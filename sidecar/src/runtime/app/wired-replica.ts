@@ -2,7 +2,7 @@ import type { Logger } from "../../base/logger.ts";
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Problems } from "../../base/problems.ts";
 import { FenceCheck } from "../../bucket/fence-check.ts";
-import type { ImagePath } from "../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../log/format/entry.ts";
 import { makeClaim, makeRecoveryWriter } from "../../log/claim.ts";
 import { Collector } from "../../log/collector.ts";
 import { checkNotDeletedOrEnded, checkNotEnded, readCluster } from "../../log/cluster-identity.ts";
@@ -25,7 +25,7 @@ import type { Follower } from "../../replica/follow/follower.ts";
 import { findOpenedDatabase } from "../../replica/disk/database/excluded-databases.ts";
 import { LocalReplica } from "../../replica/reconcile/local-replica.ts";
 import { PrimaryShipper } from "../../replica/ship/shipper.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { discardUndo, prepareUndo } from "../../replica/undo/prepared-undo.ts";
 import { readStaged } from "../../replica/undo/staged-backup.ts";
 import type { UndoTarget } from "../../replica/undo/undo-plan.ts";
@@ -57,7 +57,7 @@ export class WiredReplica {
   readonly #segments: SegmentWriter;
   readonly #sizer: EntrySizer;
   /** Has the verifier check a file next, because the file seems to differ from the log. */
-  readonly #onDiffers = (path: ImagePath): void => this.verifier.suspect(path);
+  readonly #onDiffers = (path: ReplicatedPath): void => this.verifier.suspect(path);
   /** This member has been primary since it last compared its disk with the log. */
   #wasPrimary = false;
   #opened: { readonly atMs: number; readonly error?: Error | undefined } = { atMs: -Infinity };
@@ -138,7 +138,7 @@ export class WiredReplica {
    * from the log if it became primary. Returns undefined unless this is a standby.
    */
   get excludedFiles(): readonly string[] | undefined {
-    const files = this.#follower?.image.files;
+    const files = this.#follower?.fileSet.files;
     return files && this.#replica.layout.excludedOf(files).slice(0, 20);
   }
 
@@ -149,7 +149,7 @@ export class WiredReplica {
   get followedWalBytes(): number | undefined {
     if (this.#follower === undefined) return undefined;
     let bytes = 0;
-    for (const [path, file] of this.#follower.image.files) {
+    for (const [path, file] of this.#follower.fileSet.files) {
       if (file.kind === "append" && path.endsWith(".log")) bytes += file.size;
     }
     return bytes;
@@ -201,13 +201,13 @@ export class WiredReplica {
         this.#wasPrimary = false;
         return await local.reconcile(signal);
       },
-      makeFollower: (image) => this.#setFollower(local.makeFollower(image)),
+      makeFollower: (fileSet) => this.#setFollower(local.makeFollower(fileSet)),
       findEnd: (...given) => local.findEnd(...given),
       readLastEntry: (signal) => readLastEntry(history.reader, history.snapshots, signal),
       checkNotDeleted: (signal) => checkNotDeletedOrEnded(replica.bucket, history.cluster, signal),
       prepareAhead: (...given) => local.prepareAhead(...given),
-      findExcludeError: async (image) =>
-        (await local.findExcludeError(image)) ?? this.#findOpenedDatabase(image),
+      findExcludeError: async (fileSet) =>
+        (await local.findExcludeError(fileSet)) ?? this.#findOpenedDatabase(fileSet),
       checkBeforeRestart: (...given) => local.checkBeforeRestart(...given),
       suspectDamage: (reason) => this.verifier.verifyAfterMasterFailure(reason),
       makeShipper: (input) => this.#makeShipper(input, local),
@@ -225,11 +225,11 @@ export class WiredReplica {
    * Returns the error of a hot standby whose master has opened a replicated database for writing.
    * The result may be `LOCKS_EVERY_MS` old.
    */
-  #findOpenedDatabase(image: ImageState): Error | undefined {
+  #findOpenedDatabase(fileSet: FileSet): Error | undefined {
     const { config, system, isLocked } = this.#wiring;
     const nowMs = system.clock.monotonicMs();
     if (config.member.gate === "RoleAware" && nowMs - this.#opened.atMs >= LOCKS_EVERY_MS) {
-      this.#opened = { atMs: nowMs, error: findOpenedDatabase(this.#replica, image, isLocked) };
+      this.#opened = { atMs: nowMs, error: findOpenedDatabase(this.#replica, fileSet, isLocked) };
     }
     return this.#opened.error;
   }
@@ -309,7 +309,7 @@ export class WiredReplica {
    * as garbage collection, for the caller to run.
    */
   async #makeShipper(input: ShipperInput, local: LocalReplica): Promise<Shipping> {
-    const { writer, image, ahead, signal, problems, untilDownloaded } = input;
+    const { writer, fileSet, ahead, signal, problems, untilDownloaded } = input;
     const { config, system, metrics, isLocked } = this.#wiring;
     const replica = this.#replica;
     const { fs, bucket, clock, logger, progress, damage, manifests } = replica;
@@ -327,8 +327,8 @@ export class WiredReplica {
       random: system.random,
       progress,
       metrics,
-      image,
-      identities: local.identitiesIn(image),
+      fileSet,
+      identities: local.identitiesIn(fileSet),
       state: new PrimaryState(replica, new StateStore(fs, replica.folders)),
       damage,
       manifests,
@@ -344,14 +344,16 @@ export class WiredReplica {
       ...shared,
       reader: replica.reader,
       // The append ignores the collector's own signal. An abandoned trim entry could still become
-      // durable, and the shipper's view of the log (`image`) would then lack it.
+      // durable, and the shipper's view of the log (`fileSet`) would then lack it.
       writer: { append: (draft) => writer.append(draft, signal) },
-      image: () => shipper.image,
+      fileSet: () => shipper.fileSet,
       pinnedKeys: () => shipper.pinnedKeys(),
       abandonedKeys: () => shipper.abandonedKeys(),
     });
 
-    await (ahead ? shipper.startAheadOfImage(local.coveredManifests) : shipper.startFromImage());
+    await (ahead
+      ? shipper.startAheadOfFileSet(local.coveredManifests)
+      : shipper.startFromFileSet());
     this.#wasPrimary = true;
 
     const { collector, segmentSlots } = config;

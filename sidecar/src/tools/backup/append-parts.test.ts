@@ -1,5 +1,5 @@
 import { expect, test } from "@jest/globals";
-import { EMPTY_IMAGE, type AppendFile } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET, type AppendFile } from "../../log/format/file-set.ts";
 import { extendCrc } from "../../rocksdb/crc32c.ts";
 import { SmallRandom } from "../../log/testing/log-harness.ts";
 import { AppendParts } from "./append-parts.ts";
@@ -11,7 +11,7 @@ function partsFor(contents: readonly Uint8Array[]) {
     files.set(`db/${index}`, { kind: "append", size: bytes.length, crc32c, firstSlot: 0 });
   }
   const objects: Uint8Array[] = [];
-  const parts = new AppendParts({ ...EMPTY_IMAGE, files }, 64, {
+  const parts = new AppendParts({ ...EMPTY_FILE_SET, files }, 64, {
     store: async (bytes) => {
       const key = String(objects.push(bytes.slice()) - 1);
       return { key, size: bytes.length, sha256: "" };

@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { freeMemory } from "../../base/system/free-memory.ts";
-import { MIB, type ImagePath, type StoredPart } from "../../log/format/entry.ts";
-import type { AppendFile, ImageState } from "../../log/format/image-state.ts";
+import { MIB, type ReplicatedPath, type StoredPart } from "../../log/format/entry.ts";
+import type { AppendFile, FileSet } from "../../log/format/file-set.ts";
 import { extendCrc } from "../../rocksdb/crc32c.ts";
 import type { AppendSink } from "../../replica/restore/log-replay.ts";
 
@@ -51,19 +51,19 @@ interface GrowingFile {
 export class AppendParts implements AppendSink {
   readonly #partBytes: number;
   readonly #store: PartStore;
-  readonly #files = new Map<ImagePath, GrowingFile>();
+  readonly #files = new Map<ReplicatedPath, GrowingFile>();
   /** The buffers of the unfinished parts, oldest first. */
   readonly #open = new Map<GrowingFile, Uint8Array>();
 
   constructor(
-    image: ImageState,
+    fileSet: FileSet,
     partBytes: number,
     store: PartStore,
-    earlier: ReadonlyMap<ImagePath, EarlierFile> = new Map(),
+    earlier: ReadonlyMap<ReplicatedPath, EarlierFile> = new Map(),
   ) {
     this.#partBytes = partBytes;
     this.#store = store;
-    for (const [path, file] of image.files) {
+    for (const [path, file] of fileSet.files) {
       if (file.kind !== "append") continue;
       const { parts = [], crc32c } = earlier.get(path) ?? {};
       let end = 0;
@@ -84,7 +84,7 @@ export class AppendParts implements AppendSink {
   /**
    * Returns how many bytes of the file are already stored or buffered, so the caller can skip them.
    */
-  sizeOf(path: ImagePath): number {
+  sizeOf(path: ReplicatedPath): number {
     return this.#files.get(path)?.size ?? 0;
   }
 
@@ -93,7 +93,7 @@ export class AppendParts implements AppendSink {
    * rewrites replace the earlier ones. Ignores files and bytes that the backup doesn't need. Throws
    * `ImageIncomplete` (corrupt) if the bytes would leave a gap.
    */
-  async append(path: ImagePath, offset: number, bytes: Uint8Array): Promise<void> {
+  async append(path: ReplicatedPath, offset: number, bytes: Uint8Array): Promise<void> {
     const growing = this.#files.get(path);
     if (growing === undefined) return;
 
@@ -122,7 +122,7 @@ export class AppendParts implements AppendSink {
    * base, so it needs no log entry before `nextSlot`. Throws `ImageIncomplete` (corrupt) unless the
    * parts have the file's size and checksum.
    */
-  finished(path: ImagePath, nextSlot: number): AppendFile {
+  finished(path: ReplicatedPath, nextSlot: number): AppendFile {
     const growing = this.#files.get(path);
     if (growing === undefined) throw incomplete(path);
     const { file, stored, storedBytes: size } = growing;
@@ -183,7 +183,7 @@ export class AppendParts implements AppendSink {
 /**
  * Builds the `ImageIncomplete` error for a file whose replayed bytes are not what the log records.
  */
-function incomplete(path: ImagePath): MetaMasterError {
+function incomplete(path: ReplicatedPath): MetaMasterError {
   return new MetaMasterError(
     "ImageIncomplete",
     `The bytes of ${path} in the log don't have the size and checksum that the log records.`,

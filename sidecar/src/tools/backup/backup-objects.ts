@@ -10,7 +10,7 @@ import type { Random } from "../../base/random.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import type { ListedObject } from "../../bucket/bucket.ts";
 import { TABLE_PREFIX, type Digest, type StoredPart } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { fetchDefaults } from "../../replica/disk/table-fetch.ts";
 import type { BackupPosition } from "../../replica/restore/backup-id.ts";
 import { partsIn, type BackupStore } from "../../replica/restore/backup-store.ts";
@@ -35,12 +35,12 @@ export interface BackupObjectsDeps {
 
 /** Which objects a backup run may reuse, and which of them it verifies. */
 export interface BackupObjectsConfig {
-  /** The newest backup, if there is one. `image` lists its files, or is undefined if unreadable. */
+  /** The newest backup, if there is one. `fileSet` lists its files, or is undefined if unreadable. */
   readonly base:
     | {
         readonly position: BackupPosition;
         readonly modifiedMs: number;
-        readonly image: ImageState | undefined;
+        readonly fileSet: FileSet | undefined;
       }
     | undefined;
   /** The run reads the reused objects whose moment of the week is in this span. */
@@ -121,7 +121,7 @@ export class BackupObjects {
   private constructor(config: BackupObjectsConfig, deps: BackupObjectsDeps) {
     this.#config = config;
     this.#deps = deps;
-    const parts = config.base?.image === undefined ? [] : partsIn(config.base.image);
+    const parts = config.base?.fileSet === undefined ? [] : partsIn(config.base.fileSet);
     this.#known = new Map(parts.map((part) => [part.sha256, part]));
   }
 
@@ -182,7 +182,7 @@ export class BackupObjects {
    * reads those that are due for a check of their content. Marks the faulty ones as damaged, and
    * returns the description of one fault, or undefined if there is none.
    */
-  async check(copy: ImageState, signal: AbortSignal): Promise<string | undefined> {
+  async check(copy: FileSet, signal: AbortSignal): Promise<string | undefined> {
     const listed = await this.#deps.store.listObjects(signal);
     let found: string | undefined;
     await eachParallel(partsIn(copy), fetchDefaults.parallelFiles, signal, async (part, inner) => {
@@ -200,7 +200,7 @@ export class BackupObjects {
   }
 
   /** Returns the total size of the objects in `copy` that this run did not upload. */
-  reusedBytes(copy: ImageState): number {
+  reusedBytes(copy: FileSet): number {
     const reused = partsIn(copy).filter(({ key }) => !this.#uploaded.has(key));
     return reused.reduce((sum, { size }) => sum + size, 0);
   }

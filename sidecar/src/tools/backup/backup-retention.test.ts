@@ -3,7 +3,7 @@ import { silent } from "../../base/testing/silent-logger.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import { MemoryBucket } from "../../bucket/testing/memory-bucket.ts";
 import { backupKey } from "../../replica/restore/backup-id.ts";
-import { EMPTY_IMAGE, type ImageFile } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET, type ReplicatedFile } from "../../log/format/file-set.ts";
 import { encodeSnapshot } from "../../log/format/snapshot.ts";
 import { compression, never } from "../../log/testing/log-harness.ts";
 import { freeSpace, type KeepConfig } from "./backup-retention.ts";
@@ -34,12 +34,12 @@ async function storeWith(
       chunks: new Map(),
       permissions: 0,
     } as const;
-    const files = new Map<string, ImageFile>([
+    const files = new Map<string, ReplicatedFile>([
       ["db/000001.sst", table],
       ["@extra/file", sparse],
     ]);
     const position = { slot, chain: DIGEST };
-    const snapshot = { ...EMPTY_IMAGE, files, position, cluster: "c", wallTimeMs: nowMs };
+    const snapshot = { ...EMPTY_FILE_SET, files, position, cluster: "c", wallTimeMs: nowMs };
     bucket.poke(key, Buffer.from("x"));
     bucket.poke(keyOf(slot), await encodeSnapshot(snapshot, compression));
   }

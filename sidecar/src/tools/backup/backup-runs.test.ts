@@ -4,7 +4,7 @@ import { codeOf, MetaMasterError } from "../../base/errors.ts";
 import { ManualClock } from "../../base/testing/test-clock.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { WrappedBucket } from "../../bucket/wrapped-bucket.ts";
-import { partsOf } from "../../log/format/image.ts";
+import { partsOf } from "../../log/format/mutable-file-set.ts";
 import { encodeSnapshot } from "../../log/format/snapshot.ts";
 import { backupKey } from "../../replica/restore/backup-id.ts";
 import { FaultyBucket } from "../../log/testing/log-harness.ts";

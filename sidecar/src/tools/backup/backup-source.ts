@@ -1,13 +1,13 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import { databaseName } from "../../log/format/database-name.ts";
-import { databaseNames, type ImageState } from "../../log/format/image-state.ts";
+import { databaseNames, type FileSet } from "../../log/format/file-set.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 import { comparePosition, wallTimeOf } from "../../log/log-positions.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { prefixRefused } from "../../replica/restore/backup-prefix.ts";
 import type { BackupStore } from "../../replica/restore/backup-store.ts";
-import { imageAt } from "../../replica/restore/image-at.ts";
+import { fileSetAt } from "../../replica/restore/file-set-at.ts";
 import type { RestoreTarget } from "../../replica/restore/restore-target.ts";
 import { freeingReader } from "./freeing-reader.ts";
 
@@ -19,25 +19,25 @@ export interface BackupSource {
 }
 
 /**
- * Reads the log, and returns the image (the state of all files) at `slot`, or at the end of the log
- * if `slot` is undefined. Throws `HistoryMissing` if the image has no database, or if a configured
- * database is missing at the end of the log.
+ * Reads the log, and returns the file set at `slot`, or at the end of the log if `slot` is
+ * undefined. Throws `HistoryMissing` if the file set has no database, or if a configured database
+ * is missing at the end of the log.
  */
-export async function imageToCopy(
+export async function fileSetToCopy(
   { replica, snapshots }: BackupSource,
   slot: number | undefined,
   signal: AbortSignal,
-): Promise<ImageState> {
+): Promise<FileSet> {
   const target: RestoreTarget = slot === undefined ? { kind: "end" } : { kind: "slot", slot };
   const freeing = { ...replica, reader: freeingReader(replica.reader) };
-  const image = await imageAt({ replica: freeing, snapshots }, target, signal, {
+  const fileSet = await fileSetAt({ replica: freeing, snapshots }, target, signal, {
     needsEntries: true,
   });
 
-  const names = databaseNames(image);
+  const names = databaseNames(fileSet);
   const required = slot === undefined ? replica.layout.layout.databases : [];
   const missing = required.filter((path) => !names.includes(databaseName(path)));
-  if (names.length > 0 && missing.length === 0) return image;
+  if (names.length > 0 && missing.length === 0) return fileSet;
 
   const which = missing.length === 0 ? "" : ` ${missing.join(" or ")}`;
   const where = slot === undefined ? "" : ` at slot ${slot}`;
@@ -49,12 +49,12 @@ export async function imageToCopy(
 }
 
 /**
- * Returns when the log entry at the image's slot was written, in milliseconds since 1970. Throws
+ * Returns when the log entry at the file set's slot was written, in milliseconds since 1970. Throws
  * `LogGap` if the bucket has neither that entry nor a snapshot of that slot.
  */
 export async function timeOf(
   { replica, snapshots }: BackupSource,
-  { position: { slot } }: ImageState,
+  { position: { slot } }: FileSet,
   signal: AbortSignal,
 ): Promise<number> {
   const wallTimeMs = await wallTimeOf(replica.reader, snapshots, slot, signal);
@@ -68,14 +68,15 @@ export async function timeOf(
  */
 export async function checkInLog(
   { replica: { reader, bucket } }: BackupSource,
-  { store, newest, image }: { store: BackupStore; newest: Snapshot; image: ImageState },
+  { store, newest, fileSet }: { store: BackupStore; newest: Snapshot; fileSet: FileSet },
   signal: AbortSignal,
 ): Promise<void> {
   // A slot that retention has deleted may since have got a late entry from a member that was
   // suspended. So for such a slot we compare the claims up to it instead of the entry.
-  const isTrimmed = newest.position.slot <= image.trimmedThrough;
+  const isTrimmed = newest.position.slot <= fileSet.trimmedThrough;
   const isLost = isTrimmed
-    ? image.claims.filter((claim) => claim <= newest.position.slot).join() !== newest.claims.join()
+    ? fileSet.claims.filter((claim) => claim <= newest.position.slot).join() !==
+      newest.claims.join()
     : (await comparePosition(reader, newest.position, signal)) === "lost";
   if (isLost) throw backupNotInLog(store, newest, bucket.url);
 }

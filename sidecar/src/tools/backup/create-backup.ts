@@ -1,14 +1,14 @@
 import { hasCode, MetaMasterError } from "../../base/errors.ts";
 import type { Random } from "../../base/random.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
-import { trackedObjectsOf } from "../../log/format/image.ts";
+import { trackedObjectsOf } from "../../log/format/mutable-file-set.ts";
 import { claimBackups, type BackupPrefix } from "../../replica/restore/backup-prefix.ts";
 import { BackupStore, NAME_PREFIX } from "../../replica/restore/backup-store.ts";
 import { tableId } from "./backup-objects.ts";
 import { DAY_MS, freeSpace, HOUR_MS, survey, sweep } from "./backup-retention.ts";
 import type { FreedSpace, Keep, KeepConfig, Survey } from "./backup-retention.ts";
 import { watchedBucket, withRun, type Run } from "./backup-runs.ts";
-import { imageToCopy, type BackupSource } from "./backup-source.ts";
+import { fileSetToCopy, type BackupSource } from "./backup-source.ts";
 import { BackupTimeline, recordRefusal } from "./backup-timeline.ts";
 import { findStart, nameTaken, storeBackup } from "./store-backup.ts";
 import type { StoredBackup, StoreDeps, StoreRequest } from "./store-backup.ts";
@@ -47,7 +47,7 @@ export async function createBackup(
 
   // Read the log first, so that a bad slot or an empty log doesn't initialize a new prefix.
   const beforeCreation = async (): Promise<void> => {
-    await imageToCopy(source, slot, signal);
+    await fileSetToCopy(source, slot, signal);
   };
   const store = await claimBackups({ ...prefix, beforeCreation }, reader.cluster, signal);
   const { bucket } = store;
@@ -104,8 +104,8 @@ async function freeSpaceInFullStore(
   const { clock, logger } = deps.replica;
   const findWanted = async (inner: AbortSignal): Promise<(key: string) => boolean> => {
     // `findStart` also refuses a cluster that may not use the prefix, before anything is deleted.
-    const { image } = await findStart(deps, undefined, inner);
-    const tables = [...image.files.values()].flatMap(trackedObjectsOf);
+    const { fileSet } = await findStart(deps, undefined, inner);
+    const tables = [...fileSet.files.values()].flatMap(trackedObjectsOf);
     const ids = new Set(tables.map((table) => tableId(store, table)));
     return (key) => ids.has(key.slice(key.lastIndexOf("-") + 1));
   };

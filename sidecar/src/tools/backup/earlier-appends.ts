@@ -1,7 +1,7 @@
 import { messageOf } from "../../base/errors.ts";
-import type { ImagePath, StoredPart } from "../../log/format/entry.ts";
-import { partsOf } from "../../log/format/image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath, StoredPart } from "../../log/format/entry.ts";
+import { partsOf } from "../../log/format/mutable-file-set.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import type { EarlierFile, PartStore } from "./append-parts.ts";
 import type { BackupObjects } from "./backup-objects.ts";
@@ -17,7 +17,7 @@ export interface EarlierDeps {
 }
 
 /**
- * Returns the parts that the `newest` backup has of each WAL and MANIFEST in `image`, with their
+ * Returns the parts that the `newest` backup has of each WAL and MANIFEST in `fileSet`, with their
  * checksum if the new backup can build on them. If a grown file has many short parts, it uploads
  * them as one.
  *
@@ -26,11 +26,11 @@ export interface EarlierDeps {
  */
 export async function prepareReusableParts(
   deps: EarlierDeps,
-  { image, newest }: { readonly image: ImageState; readonly newest: ImageState | undefined },
+  { fileSet, newest }: { readonly fileSet: FileSet; readonly newest: FileSet | undefined },
   mayHaveGrown: boolean,
-): Promise<Map<ImagePath, EarlierFile>> {
-  const earlier = new Map<ImagePath, EarlierFile>();
-  for (const [path, file] of image.files) {
+): Promise<Map<ReplicatedPath, EarlierFile>> {
+  const earlier = new Map<ReplicatedPath, EarlierFile>();
+  for (const [path, file] of fileSet.files) {
     const old = newest?.files.get(path);
     if (file.kind !== "append" || old?.kind !== "append") continue;
     const hasGrown = mayHaveGrown && old.size < file.size;

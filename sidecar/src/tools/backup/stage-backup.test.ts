@@ -3,12 +3,12 @@ import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { WrappedBucket, type CallInfo } from "../../bucket/wrapped-bucket.ts";
 import { MIB, type Operation } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 import type { Draft } from "../../log/log-types.ts";
 import { isStaged, STAGED_PREFIX } from "../../log/staged.ts";
 import { partsIn } from "../../replica/restore/backup-store.ts";
-import { imageAt } from "../../replica/restore/image-at.ts";
+import { fileSetAt } from "../../replica/restore/file-set-at.ts";
 import { deadline, differences } from "../../replica/testing/replica-world.ts";
 import { prepareUndo, type PreparedUndo } from "../../replica/undo/prepared-undo.ts";
 import { readStaged } from "../../replica/undo/staged-backup.ts";
@@ -33,8 +33,8 @@ beforeEach(async () => {
 });
 afterEach(() => Promise.all([earlier.world.close(), running.world.close()]));
 
-function end(): Promise<ImageState> {
-  return imageAt(running.primary.deps, { kind: "end" }, deadline());
+function end(): Promise<FileSet> {
+  return fileSetAt(running.primary.deps, { kind: "end" }, deadline());
 }
 
 async function stage(from = earlier, backups: Bucket = from.target): Promise<Snapshot> {
@@ -65,7 +65,7 @@ async function trim(changes: Partial<Extract<Operation, { type: "trim" }>>): Pro
   return (await append({ kind: "trim", operations, sequences: [], more: false })).position.slot;
 }
 
-const keysOf = (image: ImageState): string[] => partsIn(image).map(({ key }) => key);
+const keysOf = (fileSet: FileSet): string[] => partsIn(fileSet).map(({ key }) => key);
 
 test("the backup of an earlier log replaces the files of all members, and the log keeps the old ones", async () => {
   const { world, primary } = running;

@@ -6,8 +6,8 @@ import { sha256Hex } from "../../base/sha256.ts";
 import type { Bucket, ListedObject } from "../../bucket/bucket.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
 import { MIB, TABLE_PREFIX, type Digest, type StoredPart } from "../../log/format/entry.ts";
-import { trackedObjectsOf } from "../../log/format/image.ts";
-import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
+import { trackedObjectsOf } from "../../log/format/mutable-file-set.ts";
+import type { ReplicatedFile, FileSet } from "../../log/format/file-set.ts";
 import { encodeSnapshot, type Snapshot } from "../../log/format/snapshot.ts";
 import { STAGED_PREFIX } from "../../log/staged.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
@@ -32,7 +32,7 @@ export interface StageDeps {
 interface StageInput {
   readonly backup: Snapshot;
   /** The current state of the cluster's files. */
-  readonly current: ImageState;
+  readonly current: FileSet;
 }
 
 /**
@@ -146,7 +146,7 @@ async function stage(
  */
 async function listUsable(
   bucket: Bucket,
-  { trims }: ImageState,
+  { trims }: FileSet,
   signal: AbortSignal,
 ): Promise<Map<string, ListedObject>> {
   const objects = await listAll(bucket, TABLE_PREFIX, signal);
@@ -161,7 +161,7 @@ async function listUsable(
  * numbers.
  */
 function intactByDigest(
-  { files }: ImageState,
+  { files }: FileSet,
   listed: ReadonlyMap<string, ListedObject>,
 ): Map<Digest, string> {
   const intact = [...files.values()]
@@ -207,7 +207,7 @@ function copy(
 }
 
 /** Returns the description of a file with the key of each of its objects replaced by `keyOf`. */
-function withObjects(file: ImageFile, keyOf: (part: StoredPart) => string): ImageFile {
+function withObjects(file: ReplicatedFile, keyOf: (part: StoredPart) => string): ReplicatedFile {
   const moved = (part: StoredPart): StoredPart => ({ ...part, key: keyOf(part) });
   if (file.kind === "table") return { ...file, key: keyOf(file) };
   if (file.kind === "append" && file.base !== undefined) {

@@ -2,7 +2,7 @@ import { hasCode, isKind, messageOf, MetaMasterError } from "../../base/errors.t
 import type { Random } from "../../base/random.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
 import { MIB } from "../../log/format/entry.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import { encodeSnapshot, type Snapshot } from "../../log/format/snapshot.ts";
 import { checkNotDeleted } from "../../log/cluster-identity.ts";
 import { backupId, backupKey, compareBackups } from "../../replica/restore/backup-id.ts";
@@ -17,13 +17,13 @@ import { isComplete } from "./backup-retention.ts";
 import type { Run } from "./backup-runs.ts";
 import {
   checkInLog,
-  imageToCopy,
+  fileSetToCopy,
   backupNotInLog,
   timeOf,
   type BackupSource,
 } from "./backup-source.ts";
 import { BackupTimeline } from "./backup-timeline.ts";
-import { copyImage } from "./copy-image.ts";
+import { copyFileSet } from "./copy-file-set.ts";
 import { listDamageRecords } from "./damage-records.ts";
 
 /**
@@ -62,12 +62,12 @@ export interface StoredBackup extends BackupSummary {
 /** What a backup run reads before it copies anything. */
 interface Start {
   readonly timeline: BackupTimeline;
-  /** The newest backup. `image` lists its files, or is undefined if the backup can't be read. */
-  readonly base: (ListedSnapshot & { readonly image: Snapshot | undefined }) | undefined;
+  /** The newest backup. `fileSet` lists its files, or is undefined if the backup can't be read. */
+  readonly base: (ListedSnapshot & { readonly fileSet: Snapshot | undefined }) | undefined;
   /** The snapshot of `base`, if that is a backup of this cluster. */
   readonly own: Snapshot | undefined;
   /** The state of the cluster's files that is to be copied. */
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
 }
 
 /**
@@ -84,15 +84,15 @@ export async function findStart(
   const timeline = new BackupTimeline(store, replica.reader.cluster);
   const last = (await store.listSnapshots(signal)).at(-1);
   const found = last && (await store.read(last.key, signal));
-  const base = last && { ...last, image: isReadable(found) ? found : undefined };
-  const own = base?.position.timeline === timeline.number ? base.image : undefined;
+  const base = last && { ...last, fileSet: isReadable(found) ? found : undefined };
+  const own = base?.position.timeline === timeline.number ? base.fileSet : undefined;
 
   timeline.checkOrder(base?.position);
   await timeline.checkOwner(own?.cluster, signal);
 
-  const image = await imageToCopy(deps, slot, signal);
-  if (own !== undefined) await checkInLog(deps, { store, newest: own, image }, signal);
-  return { timeline, base, own, image };
+  const fileSet = await fileSetToCopy(deps, slot, signal);
+  if (own !== undefined) await checkInLog(deps, { store, newest: own, fileSet }, signal);
+  return { timeline, base, own, fileSet };
 }
 
 /**
@@ -120,7 +120,7 @@ export async function storeBackup(
     logger.warn({}, `${lost} Check that no lifecycle rule or other program changes the prefix.`);
   }
 
-  const baseBytes = base?.image === undefined ? 0 : bytesIn(base.image);
+  const baseBytes = base?.fileSet === undefined ? 0 : bytesIn(base.fileSet);
   const due = verificationSpan(lastRun?.checkedMs ?? base?.modifiedMs, clock.wallMs(), baseBytes);
   const damageRecords = await listDamageRecords(store.bucket, signal);
   const resumes = slot === undefined && areKeysSafeFromCleanup(base, lastRun);
@@ -181,7 +181,7 @@ function areKeysSafeFromCleanup(base: Start["base"], lastRun: LastRun | undefine
 async function copy(
   deps: StoreDeps & { readonly objects: BackupObjects },
   { slot, partBytes = PART_BYTES }: StoreRequest,
-  { timeline, base, own, image }: Start,
+  { timeline, base, own, fileSet }: Start,
   signal: AbortSignal,
 ): Promise<Snapshot> {
   const { replica, store, objects } = deps;
@@ -189,16 +189,16 @@ async function copy(
   for (let attempt = 1; ; attempt++) {
     let snapshot: Snapshot;
     try {
-      const wallTimeMs = await timeOf(deps, image, signal);
-      const images = { image, newest: base?.image, isSameLog: own !== undefined };
+      const wallTimeMs = await timeOf(deps, fileSet, signal);
+      const fileSets = { fileSet, newest: base?.fileSet, isSameLog: own !== undefined };
       const target = store.bucket;
-      const files = await copyImage({ replica, target, objects }, images, partBytes, signal);
+      const files = await copyFileSet({ replica, target, objects }, fileSets, partBytes, signal);
       snapshot = { ...files, cluster, wallTimeMs, ...(timeline.number > 1 && { continues }) };
     } catch (error) {
       const mayBeTrimmed = isKind(error, "corrupt") || hasCode(error, "TrimmedAway");
       if (!mayBeTrimmed || attempt === ATTEMPTS_MAX) throw error;
       replica.logger.warn({ err: error }, `${messageOf(error)} Reading the log again.`);
-      image = await imageToCopy(deps, slot, signal);
+      fileSet = await fileSetToCopy(deps, slot, signal);
       continue;
     }
 

@@ -35,7 +35,7 @@ class Cluster {
 
   constructor(world: World) {
     this.world = this.backups.world = world;
-    const options = { fs: this.fs, continuesImage: true, maxDelayMs: 500 };
+    const options = { fs: this.fs, continuesFileSet: true, maxDelayMs: 500 };
     this.primary = world.member("a", options);
     this.standby = world.member("b", options);
     for (const bucket of [world.bucket, this.backups.target]) this.#count(bucket);
@@ -79,11 +79,11 @@ class Cluster {
 
   /** Until the primary's state has all that is durable now. */
   async saved(): Promise<void> {
-    const { slot } = this.primary.shipper!.image.position;
+    const { slot } = this.primary.shipper!.fileSet.position;
     const { store } = this.world.member("reader", { directory: this.primary.directory }).deps;
     for (const signal = deadline(); ; await sleep(50, undefined, { signal })) {
       const found = await store.read();
-      if (found.found === "state" && found.state.image.position.slot >= slot) return;
+      if (found.found === "state" && found.state.fileSet.position.slot >= slot) return;
     }
   }
 
@@ -200,7 +200,7 @@ const EVENTS: Record<string, Step> = {
     run: async (it) => {
       const { shipper, localReplica } = it.primary;
       await shipper!.shipBeforeRestart(deadline());
-      await localReplica.checkBeforeRestart(shipper!.image, true, deadline());
+      await localReplica.checkBeforeRestart(shipper!.fileSet, true, deadline());
       await it.startMaster();
     },
   },

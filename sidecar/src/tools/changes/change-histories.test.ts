@@ -303,7 +303,7 @@ describe.each([
     expect(brief(all).filter((line) => group !== "gaps" || line.includes(" gap "))).toEqual(
       expected,
     );
-    for (const [slot, { position }] of log.images) {
+    for (const [slot, { position }] of log.fileSets) {
       const rest = all.filter((change) => change.slot > slot);
       for (const baseShare of [undefined, 0, 0.5, 1]) {
         if (baseShare !== undefined) await log.snapshot(slot, baseShare);

@@ -1,14 +1,14 @@
 import type { Clock } from "../../base/clock.ts";
 import { isKind, messageOf, type MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
-import { EMPTY_IMAGE } from "../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../log/format/file-set.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { findReplayStart, type ReplayStart } from "../../replica/restore/restore-target.ts";
 import { slotOfCursor } from "./change-cursor.ts";
 import type { ChangeFilter } from "./change-filter.ts";
-import { ImageChanges } from "./image-changes.ts";
-import { ImageLoader } from "./load-image.ts";
+import { FileSetChanges } from "./file-set-changes.ts";
+import { FileSetLoader } from "./load-file-set.ts";
 
 /** What the change stream needs. It only reads the bucket, and uses no disk. */
 export interface ChangesDeps {
@@ -31,11 +31,11 @@ export type ChangeStart =
   /** As far back as the bucket has the log. */
   | { readonly kind: "oldest" };
 
-/** The loaded snapshot (`image`) from which a stream reads the log. */
+/** The loaded snapshot (`fileSet`) from which a stream reads the log. */
 export interface OpenedStart extends ReplayStart {
-  /** The decoder, which has already read the WALs and MANIFESTs of `image`. */
-  readonly changes: ImageChanges;
-  /** `image` is later than the requested start, because the changes in between are trimmed. */
+  /** The decoder, which has already read the WALs and MANIFESTs of `fileSet`. */
+  readonly changes: FileSetChanges;
+  /** `fileSet` is later than the requested start, because the changes in between are trimmed. */
   readonly isLate: boolean;
   /** The slot of the newest snapshot, or -1 if there is none. */
   readonly newestSlot: number;
@@ -71,14 +71,14 @@ export async function openStart(
 
   for (;;) {
     const found = await findStart({ ...deps, snapshots }, start, signal);
-    const changes = new ImageChanges(filter, found.image);
+    const changes = new FileSetChanges(filter, found.fileSet);
     try {
-      await new ImageLoader(deps.replica, changes, found.image).run(signal);
+      await new FileSetLoader(deps.replica, changes, found.fileSet).run(signal);
       const errorIfTrimmed = damage ?? found.errorIfTrimmed;
       return { ...found, changes, errorIfTrimmed, newestSlot: slots.at(-1) ?? -1 };
     } catch (error) {
       if (!isKind(error, "corrupt")) throw error;
-      const { slot } = found.image.position;
+      const { slot } = found.fileSet.position;
       unusable.add(slot);
       // If the snapshot is gone too, this is no damage: a trim has deleted it together with its
       // data.
@@ -91,9 +91,9 @@ export async function openStart(
 }
 
 /**
- * Reads the newest snapshot at or before `start`, or returns the empty image to read the log from
- * its beginning. If `start` is a time or `oldest`, and that beginning is trimmed, it returns the
- * oldest readable snapshot with `isLate`.
+ * Reads the newest snapshot at or before `start`, or returns the empty file set to read the log
+ * from its beginning. If `start` is a time or `oldest`, and that beginning is trimmed, it returns
+ * the oldest readable snapshot with `isLate`.
  */
 async function findStart(
   deps: ChangesDeps,
@@ -107,16 +107,16 @@ async function findStart(
   if (slot !== undefined) return { ...(await upTo(slot)), isLate: false };
   if (start.kind === "time") {
     const found = await findReplayStart(replica, snapshots, start, signal);
-    if (found.image !== EMPTY_IMAGE) return { ...found, isLate: false };
+    if (found.fileSet !== EMPTY_FILE_SET) return { ...found, isLate: false };
   }
 
   if (await isTrimmed(deps, signal)) {
     for (const oldest of await snapshots.list(signal)) {
       const found = await upTo(oldest);
-      if (found.image !== EMPTY_IMAGE) return { ...found, isLate: true };
+      if (found.fileSet !== EMPTY_FILE_SET) return { ...found, isLate: true };
     }
   }
-  return { image: EMPTY_IMAGE, errorIfTrimmed: undefined, isLate: false };
+  return { fileSet: EMPTY_FILE_SET, errorIfTrimmed: undefined, isLate: false };
 }
 
 /**

@@ -6,7 +6,7 @@ import { HistoryCheck } from "../../log/history-check.ts";
 import { BucketLogReader, type LogReaderConfig } from "../../log/log-reader.ts";
 import type { SnapshotReader } from "../../log/log-types.ts";
 import { SegmentReader } from "../../log/segments.ts";
-import { ImageLayout } from "../../replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../replica/disk/files/file-set-layout.ts";
 import type { Progress } from "../../replica/disk/progress.ts";
 import type { History } from "../../runtime/app/open-history.ts";
 import type { System } from "../../runtime/app/system.ts";
@@ -42,7 +42,7 @@ export function changesDeps(
   };
 
   // The directory is never accessed, because the layout is only used to check the names of files.
-  const layout = new ImageLayout({ dataDirectory: "/data", exclude: [], databases: [] });
+  const layout = new FileSetLayout({ dataDirectory: "/data", exclude: [], databases: [] });
   return { replica: { bucket, reader, layout, clock, logger, progress }, snapshots: checked };
 }
 

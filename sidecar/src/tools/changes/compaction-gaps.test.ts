@@ -85,7 +85,7 @@ test.each([
     expect(brief(await log.read())).toEqual(["2 default put #1 key v", ...gaps]);
 
     const deps = { clock: new SystemClock(), open: () => log.deps };
-    const range = { after: log.images.get(3)!.position, throughSlot: 4, msMax: 60_000 };
+    const range = { after: log.fileSets.get(3)!.position, throughSlot: 4, msMax: 60_000 };
     const counts = await countLaterWrites(deps, range, new AbortController().signal);
     expect(counts).toEqual({
       puts: 0,

@@ -1,6 +1,6 @@
 import { databasePath, walNumberOf } from "../../log/format/database-name.ts";
-import type { ImagePath, Operation } from "../../log/format/entry.ts";
-import type { ImageFile } from "../../log/format/image-state.ts";
+import type { ReplicatedPath, Operation } from "../../log/format/entry.ts";
+import type { ReplicatedFile } from "../../log/format/file-set.ts";
 import { parseCurrent } from "../../rocksdb/file-names.ts";
 import type { ColumnFamilyState } from "../../rocksdb/manifest-state.ts";
 import { fifoFamilies, filteredFamilies } from "../../rocksdb/options-file.ts";
@@ -12,7 +12,7 @@ import { SlotRows, type ChangeOrigin } from "./slot-rows.ts";
 import { WalChanges } from "./wal-changes.ts";
 import { isCovered } from "./wal-coverage.ts";
 
-export type FileOperation = Extract<Operation, { readonly file: ImagePath }>;
+export type FileOperation = Extract<Operation, { readonly file: ReplicatedPath }>;
 
 /** One database's part of a group: one or more log entries that take effect together. */
 export interface DatabaseGroup {
@@ -21,7 +21,7 @@ export interface DatabaseGroup {
   /** The operations on the database's files, without the bytes of appends. */
   readonly operations: readonly FileOperation[];
   /** All files after the group. */
-  readonly files: ReadonlyMap<ImagePath, ImageFile>;
+  readonly files: ReadonlyMap<ReplicatedPath, ReplicatedFile>;
   /** The group replaces some database, as a restore in place does. */
   readonly isReplacing: boolean;
   /** Whether the stream shows the group's changes. False before the start of the stream. */
@@ -31,7 +31,7 @@ export interface DatabaseGroup {
 /** What is known while a group is read. */
 interface OpenGroup {
   readonly origin: ChangeOrigin;
-  readonly removed: readonly ImagePath[];
+  readonly removed: readonly ReplicatedPath[];
   readonly files: DatabaseGroup["files"];
   readonly familiesBefore: readonly ColumnFamilyState[];
   readonly gap: GapReason | undefined;
@@ -60,11 +60,11 @@ export function pathOfDatabase(name: string): string {
 export class DatabaseChanges {
   readonly #name: string;
   readonly #filter: ChangeFilter;
-  readonly #wals = new Map<ImagePath, WalChanges>();
-  readonly #manifests = new Map<ImagePath, ManifestChanges>();
+  readonly #wals = new Map<ReplicatedPath, WalChanges>();
+  readonly #manifests = new Map<ReplicatedPath, ManifestChanges>();
   readonly #prepared = new Map<string, PreparedTransaction>();
   /** The MANIFEST that CURRENT names. */
-  #current: ImagePath | undefined;
+  #current: ReplicatedPath | undefined;
   #group: OpenGroup | undefined;
 
   constructor(name: string, filter: ChangeFilter, files: DatabaseGroup["files"]) {
@@ -101,7 +101,7 @@ export class DatabaseChanges {
     const current = touchesManifest ? this.#currentIn(files) : this.#current;
 
     const isNew = current !== this.#current;
-    const isRecreated = (file: ImagePath): boolean =>
+    const isRecreated = (file: ReplicatedPath): boolean =>
       file === `${this.#name}/CURRENT` || files.get(file)?.kind === "append";
     const isReplaced =
       removed.some(isRecreated) ||
@@ -135,7 +135,7 @@ export class DatabaseChanges {
    * Applies the next bytes of a MANIFEST. For the current one, it also notes the new tables that
    * may cause a gap in the open group.
    */
-  readManifest(file: ImagePath, bytes: Uint8Array): void {
+  readManifest(file: ReplicatedPath, bytes: Uint8Array): void {
     const manifest = this.#manifests.get(file) ?? new ManifestChanges(file);
     this.#manifests.set(file, manifest);
     manifest.read(bytes, file === this.#current ? this.#group?.arrivals : undefined);
@@ -161,7 +161,7 @@ export class DatabaseChanges {
    * Decodes the next bytes of a WAL, and yields their changes in batches. If no rows are being
    * shown, it yields nothing, but must still be iterated to update the WAL's state.
    */
-  readWal(file: ImagePath, bytes: Uint8Array): AsyncGenerator<Change[], void, void> {
+  readWal(file: ReplicatedPath, bytes: Uint8Array): AsyncGenerator<Change[], void, void> {
     const wal = this.#wals.get(file) ?? new WalChanges(file, walNumberOf(file)!, this.#prepared);
     this.#wals.set(file, wal);
     return wal.read(bytes, this.#group?.output);
@@ -216,7 +216,7 @@ export class DatabaseChanges {
 
     for (const [path, file] of files) {
       if (!path.startsWith(`${this.#name}/OPTIONS-`)) continue;
-      // An OPTIONS file above 4 MiB is not in the image, so it may set any filter.
+      // An OPTIONS file above 4 MiB is not in the file set, so it may set any filter.
       if (file.kind !== "small") return "compacted";
       const families = filteredFamilies(file.bytes);
       if (families.some(({ name }) => compacted.has(name))) return "compacted";
@@ -230,7 +230,7 @@ export class DatabaseChanges {
    * Drops the state of these WALs and MANIFESTs, and the transactions that were prepared in those
    * WALs.
    */
-  #forget(files: readonly ImagePath[]): void {
+  #forget(files: readonly ReplicatedPath[]): void {
     for (const file of files) {
       const number = this.#wals.get(file)?.coverage.number;
       this.#wals.delete(file);
@@ -244,7 +244,7 @@ export class DatabaseChanges {
    * Returns the path of the MANIFEST that the database's CURRENT file points to, or undefined
    * without that file.
    */
-  #currentIn(files: DatabaseGroup["files"]): ImagePath | undefined {
+  #currentIn(files: DatabaseGroup["files"]): ReplicatedPath | undefined {
     const path = `${this.#name}/CURRENT`;
     const file = files.get(path);
     if (file?.kind !== "small") return undefined;

@@ -28,7 +28,7 @@ const slotsOf = (changes: readonly Change[], op: Change["op"]): number[] =>
   changes.filter((change) => change.op === op).map(({ slot }) => slot);
 const cursorAt = (log: WrittenLog, slot: number): ChangeStart => ({
   kind: "cursor",
-  cursor: cursorOf(log.images.get(slot)!.position),
+  cursor: cursorOf(log.fileSets.get(slot)!.position),
 });
 const timeOf = (slot: number) => ({ kind: "time", wallMs: FIRST_MS + slot * 1000 }) as const;
 

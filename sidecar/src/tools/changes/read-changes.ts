@@ -2,7 +2,7 @@ import { MetaMasterError, hasCode } from "../../base/errors.ts";
 import type { ReadEntry } from "../../log/format/entry.ts";
 import { EntryStream } from "../../log/entry-stream.ts";
 import { readUnlessDamaged } from "../../log/log-positions.ts";
-import { ImageBuilder } from "../../replica/disk/image-builder.ts";
+import { FileSetBuilder } from "../../replica/disk/file-set-builder.ts";
 import { isBeyond, isReached, type RestoreTarget } from "../../replica/restore/restore-target.ts";
 import type { Change, Resolved } from "./change.ts";
 import { checkCursor, cursorOf, foreignCursorError } from "./change-cursor.ts";
@@ -67,9 +67,9 @@ export async function* readChanges(
     } catch (error) {
       if (reader.hasStarted || !hasCode(error, "TargetTooOld")) throw error;
       // The trim may have left a newer snapshot that is still before the start.
-      const { slot } = opened.image.position;
+      const { slot } = opened.fileSet.position;
       opened = await open();
-      if (opened.image.position.slot <= slot) throw error;
+      if (opened.fileSet.position.slot <= slot) throw error;
     }
   }
 }
@@ -81,7 +81,7 @@ class ChangeReader {
   readonly #opened: OpenedStart;
   readonly #startSlot: number | undefined;
   readonly #entries: EntryStream;
-  readonly #builder: ImageBuilder;
+  readonly #builder: FileSetBuilder;
   #hasStarted = false;
   #hasReachedEnd = false;
   /** When the last slot that took effect was written. */
@@ -95,8 +95,8 @@ class ChangeReader {
     this.#request = request;
     this.#opened = opened;
     this.#startSlot = slotOfStart(request.start);
-    this.#entries = new EntryStream(replica.reader, replica.clock, opened.image.position);
-    this.#builder = new ImageBuilder(replica, opened.image);
+    this.#entries = new EntryStream(replica.reader, replica.clock, opened.fileSet.position);
+    this.#builder = new FileSetBuilder(replica, opened.fileSet);
     this.#resolvedMs = replica.clock.monotonicMs();
   }
 
@@ -113,7 +113,7 @@ class ChangeReader {
   async *run(signal: AbortSignal): AsyncGenerator<readonly Change[], void, void> {
     const { until = { kind: "end" }, follow = false } = this.#request;
     try {
-      this.#wallTimeMs = await this.#timeOfImage(signal);
+      this.#wallTimeMs = await this.#timeOfFileSet(signal);
       for (;;) {
         if (!this.#hasStarted && this.#isAtStart()) yield* this.#start();
         if (this.#hasStarted && isReached(until, this.#entries.position)) break;
@@ -135,7 +135,7 @@ class ChangeReader {
     }
 
     this.#warnOfUnknownNames();
-    if (this.#builder.image.position.slot > this.#resolvedSlot) yield [this.#markResolved()];
+    if (this.#builder.fileSet.position.slot > this.#resolvedSlot) yield [this.#markResolved()];
   }
 
   /**
@@ -143,11 +143,11 @@ class ChangeReader {
    * stream starts exactly there, it reads the time of the entry in that slot instead, unless the
    * entry is trimmed or damaged.
    */
-  async #timeOfImage(signal: AbortSignal): Promise<number> {
-    const { image, isLate } = this.#opened;
-    const { slot } = image.position;
+  async #timeOfFileSet(signal: AbortSignal): Promise<number> {
+    const { fileSet, isLate } = this.#opened;
+    const { slot } = fileSet.position;
     if (slot < 0) return 0;
-    const snapshotMs = "wallTimeMs" in image ? Number(image.wallTimeMs) : 0;
+    const snapshotMs = "wallTimeMs" in fileSet ? Number(fileSet.wallTimeMs) : 0;
     if (!isLate && slot !== this.#startSlot) return snapshotMs;
     const entry = await readUnlessDamaged(this.#deps.replica.reader, slot, signal);
     return typeof entry === "object" ? entry.header.wallTimeMs : snapshotMs;
@@ -194,9 +194,9 @@ class ChangeReader {
     this.#request.observer?.started?.(this.#position());
     yield [];
 
-    const { isLate, changes, image } = this.#opened;
+    const { isLate, changes, fileSet } = this.#opened;
     if (!isLate) return;
-    const origin = { slot: image.position.slot, wallTimeMs: this.#wallTimeMs };
+    const origin = { slot: fileSet.position.slot, wallTimeMs: this.#wallTimeMs };
     const gaps = changes.databases.map((database): Change => ({
       op: "gap",
       ...origin,
@@ -214,14 +214,14 @@ class ChangeReader {
   async *#read(entry: ReadEntry, signal: AbortSignal): AsyncGenerator<Change[], void, void> {
     const { header } = entry;
     const entries = this.#builder.push(entry);
-    const { image } = this.#builder;
+    const { fileSet } = this.#builder;
     this.#reportProgress(header.slot);
-    if (image.position.slot !== header.slot) return;
+    if (fileSet.position.slot !== header.slot) return;
     this.#wallTimeMs = header.wallTimeMs;
 
     // The last batch is held back, so that a small slot and its `resolved` form one batch.
     let last: Change[] | undefined;
-    const group = { entries, header, image, isShown: this.#hasStarted };
+    const group = { entries, header, fileSet, isShown: this.#hasStarted };
     for await (const batch of this.#opened.changes.read(group, signal)) {
       if (last !== undefined) yield last;
       last = batch;
@@ -247,10 +247,10 @@ class ChangeReader {
    */
   #reportProgress(slot: number): void {
     if (this.#hasReachedEnd) return;
-    const { image, newestSlot } = this.#opened;
+    const { fileSet, newestSlot } = this.#opened;
     const { until } = this.#request;
     const last = until?.kind === "slot" ? until.slot : Math.max(newestSlot, slot + 1);
-    const first = image.position.slot;
+    const first = fileSet.position.slot;
     this.#deps.replica.progress.report("log", slot - first, last - first);
   }
 
@@ -261,7 +261,7 @@ class ChangeReader {
   #isResolvedDue(): boolean {
     return (
       this.#hasStarted &&
-      this.#builder.image.position.slot > this.#resolvedSlot &&
+      this.#builder.fileSet.position.slot > this.#resolvedSlot &&
       this.#deps.replica.clock.monotonicMs() - this.#resolvedMs >= RESOLVED_MS
     );
   }
@@ -271,7 +271,7 @@ class ChangeReader {
    * sent.
    */
   #markResolved(): Change {
-    this.#resolvedSlot = this.#builder.image.position.slot;
+    this.#resolvedSlot = this.#builder.fileSet.position.slot;
     this.#resolvedMs = this.#deps.replica.clock.monotonicMs();
     return this.#position();
   }
@@ -281,7 +281,7 @@ class ChangeReader {
    * sent.
    */
   #position(): Resolved {
-    const { position, epoch } = this.#builder.image;
+    const { position, epoch } = this.#builder.fileSet;
     const { slot } = position;
     return {
       op: "resolved",
@@ -320,7 +320,7 @@ class ChangeReader {
 
     const { errorIfTrimmed } = this.#opened;
     if (!this.#hasStarted && errorIfTrimmed !== undefined) return errorIfTrimmed;
-    const { slot } = this.#builder.image.position;
+    const { slot } = this.#builder.fileSet.position;
     return new MetaMasterError(
       "TargetTooOld",
       `The bucket no longer holds the log after slot ${slot}.`,

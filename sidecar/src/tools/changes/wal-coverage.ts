@@ -78,7 +78,7 @@ export interface NewSequences extends SequenceRange {
 
 /** The sequence numbers that the stream has accounted for. */
 export interface KnownSequences {
-  /** The WALs of the image, oldest first. */
+  /** The WALs of the file set, oldest first. */
   readonly wals: readonly WalCoverage[];
   /** The sequence numbers of ingested tables, which are reported as gaps anyway. */
   readonly ingested: readonly SequenceRange[];

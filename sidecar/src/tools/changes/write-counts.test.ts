@@ -20,7 +20,7 @@ function count(deps: ChangesDeps, after: Position, msMax = 60_000) {
 
 test("the count is complete only after a position that the log still has", async () => {
   const log = await written();
-  const { position } = log.images.get(4)!;
+  const { position } = log.fileSets.get(4)!;
   const complete = { puts: 5, deletes: 0, ranges: 0, gaps: 0, isLate: false, hasUndo: false };
   expect(await count(log.deps, position)).toEqual(complete);
   for (const slot of [4, 99]) {
@@ -34,7 +34,7 @@ test("the count is complete only after a position that the log still has", async
 
 test("a count that fails or takes too long says so", async () => {
   const log = await written();
-  const { position } = log.images.get(4)!;
+  const { position } = log.fileSets.get(4)!;
   const deps = log.deps;
   const hanging = {
     ...deps,

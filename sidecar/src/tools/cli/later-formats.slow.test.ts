@@ -21,7 +21,7 @@ import { DeletionCheck } from "../../log/deletion-check.ts";
 import { HINT_SLOTS, updateEndHint } from "../../log/end-hint.ts";
 import { decodeEntry } from "../../log/format/entry-codec.ts";
 import { CLUSTER_KEY, END_HINT_KEY, logKey, snapshotKey } from "../../log/format/entry.ts";
-import { objectsOf } from "../../log/format/image.ts";
+import { objectsOf } from "../../log/format/mutable-file-set.ts";
 import { decodeSnapshot } from "../../log/format/snapshot.ts";
 import { DOUBT_SLOTS } from "../../log/log-reader.ts";
 import { compression, header } from "../../log/testing/log-harness.ts";
@@ -81,7 +81,7 @@ async function start(directory: Directory): Promise<void> {
   const { disk } = await cluster.open(directory);
   const reconciled = await disk.reconcile(deadline());
   if (reconciled.state === "Following") {
-    const follower = disk.makeFollower(reconciled.image);
+    const follower = disk.makeFollower(reconciled.fileSet);
     try {
       while ((await follower.poll(deadline())).length > 0);
     } finally {
@@ -139,7 +139,7 @@ const readers = {
         writer: {
           append: async () => ({ header: header(), position: cluster.end, sentMs: 0, size: 1 }),
         },
-        image: () => ({ ...newest, position: cluster.end, trims: [trim] }),
+        fileSet: () => ({ ...newest, position: cluster.end, trims: [trim] }),
         pinnedKeys: () => [],
       },
     );

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { messageOf } from "../../base/errors.ts";
 import { encodeEntry } from "../../log/format/entry-codec.ts";
 import { CLUSTER_KEY, logKey, snapshotKey, standbyFolder } from "../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../log/format/image.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
 import { encodeSnapshot, SNAPSHOT_BYTES_MAX } from "../../log/format/snapshot.ts";
 import { makeClaim } from "../../log/claim.ts";
 import { encodeCluster, restoreIdentity } from "../../log/cluster-identity.ts";
@@ -132,7 +132,7 @@ async function overwrite(key: string, { bytes, size }: Content): Promise<void> {
 async function follow({ disk }: OpenedMember): Promise<void> {
   const reconciled = await disk.reconcile(deadline());
   if (reconciled.state !== "Following") throw new Error(`the disk is ${reconciled.state}`);
-  const follower = disk.makeFollower(reconciled.image);
+  const follower = disk.makeFollower(reconciled.fileSet);
   try {
     while ((await follower.poll(deadline())).length > 0);
   } finally {
@@ -153,7 +153,7 @@ async function lead({ history, logger }: OpenedMember): Promise<void> {
   expect(await reader.findGap(writer.position.slot + 1, deadline())).toBeUndefined();
   await writer.append(draft("heartbeat"), deadline());
   const retention = { snapshots: 1, windowMs: 0, gracePeriodMs: 0 };
-  const image = { ...cluster.snapshots[1], position: writer.position };
+  const fileSet = { ...cluster.snapshots[1], position: writer.position };
   const collector = new Collector(
     { ...collectorDefaults, retention },
     {
@@ -164,7 +164,7 @@ async function lead({ history, logger }: OpenedMember): Promise<void> {
       snapshots,
       reader,
       writer,
-      image: () => image,
+      fileSet: () => fileSet,
       pinnedKeys: () => [],
     },
   );

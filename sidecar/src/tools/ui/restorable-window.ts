@@ -1,6 +1,6 @@
 import { messageOf } from "../../base/errors.ts";
 import { SNAPSHOT_PREFIX, snapshotKey, type ReadEntry } from "../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../log/format/image.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
 import type { Snapshot } from "../../log/format/snapshot.ts";
 import { isUnusableObject } from "../../log/strays.ts";
 import type { ChangesDeps } from "../changes/change-start.ts";

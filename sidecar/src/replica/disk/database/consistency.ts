@@ -1,11 +1,11 @@
 import { eachParallel } from "../../../base/concurrency/each-parallel.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
-import type { ImageFile, ImageState } from "../../../log/format/image-state.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
+import type { ReplicatedFile, FileSet } from "../../../log/format/file-set.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { databaseOf } from "../../../log/format/database-name.ts";
 import { directoriesOf, type DatabaseLocation } from "../files/layout.ts";
-import { databaseFileKind, type ImageLayout } from "../files/image-layout.ts";
+import { databaseFileKind, type FileSetLayout } from "../files/file-set-layout.ts";
 import {
   databaseIncomplete,
   checkLiveFiles,
@@ -19,26 +19,25 @@ import { readWalEnd } from "./wal-end.ts";
 const PARALLEL_STATS = 16;
 
 export interface ConsistencyDeps extends DatabaseDeps {
-  readonly layout: ImageLayout;
+  readonly layout: FileSetLayout;
 }
 
 /**
- * Checks that the disk has every file of the image (the log's state of all files) with the right
- * size, and that each database is consistent and has no other RocksDB files. RocksDB itself would
- * open a database without an error if a WAL is missing. Throws `ImageIncomplete` (corrupt) for the
- * first problem.
+ * Checks that the disk has every file of the file set with the right size, and that each database
+ * is consistent and has no other RocksDB files. RocksDB itself would open a database without an
+ * error if a WAL is missing. Throws `ImageIncomplete` (corrupt) for the first problem.
  */
-export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState): Promise<void> {
+export async function checkMatchesFileSet(deps: ConsistencyDeps, all: FileSet): Promise<void> {
   await checkFiles(deps, all);
 
   const byDatabase = Map.groupBy(all.files, ([path]) => databaseOf(path));
   for (const location of deps.layout.databasesOf(all.files)) {
-    const image = { files: new Map(byDatabase.get(location.name)) };
-    await checkNoUnknownFiles(deps, location, image);
+    const fileSet = { files: new Map(byDatabase.get(location.name)) };
+    await checkNoUnknownFiles(deps, location, fileSet);
 
     const database = await readLocalDatabase(deps, location);
     if (database === undefined) {
-      const left = [...image.files.keys()].find(isData);
+      const left = [...fileSet.files.keys()].find(isData);
       if (left !== undefined) {
         throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`);
       }
@@ -52,8 +51,8 @@ export async function checkMatchesImage(deps: ConsistencyDeps, all: ImageState):
     }
 
     // The checks above have shown that the disk has exactly these files.
-    checkLiveFiles(database, tableSizes(image));
-    await checkWals(deps, database, image);
+    checkLiveFiles(database, tableSizes(fileSet));
+    await checkWals(deps, database, fileSet);
   }
 }
 
@@ -89,8 +88,8 @@ export async function checkDatabase(
   throw databaseIncomplete(location, `${left} exists, but CURRENT is missing`, { file: left });
 }
 
-/** Returns the sizes of the table and blob files in the image of one database, by file name. */
-function tableSizes({ files }: Pick<ImageState, "files">): Map<string, number> {
+/** Returns the sizes of the table and blob files in the file set of one database, by file name. */
+function tableSizes({ files }: Pick<FileSet, "files">): Map<string, number> {
   const sizes = new Map<string, number>();
   for (const [path, file] of files) {
     if (file.kind === "table") sizes.set(path.slice(path.indexOf("/") + 1), file.size);
@@ -99,18 +98,18 @@ function tableSizes({ files }: Pick<ImageState, "files">): Map<string, number> {
 }
 
 /** Returns whether the path is that of a WAL, MANIFEST, table or blob file. */
-function isData(path: ImagePath): boolean {
+function isData(path: ReplicatedPath): boolean {
   const kind = databaseFileKind(path.slice(path.indexOf("/") + 1));
   return kind === "append" || kind === "immutable";
 }
 
 /**
- * Throws `ImageIncomplete` unless every file and directory of the image is on the disk, with the
+ * Throws `ImageIncomplete` unless every file and directory of the file set is on the disk, with the
  * right type and size. Reads no content.
  */
-async function checkFiles({ fs, layout }: ConsistencyDeps, image: ImageState): Promise<void> {
+async function checkFiles({ fs, layout }: ConsistencyDeps, fileSet: FileSet): Promise<void> {
   await eachParallel(
-    image.files,
+    fileSet.files,
     PARALLEL_STATS,
     new AbortController().signal,
     async ([path, file]) => {
@@ -129,21 +128,21 @@ async function checkFiles({ fs, layout }: ConsistencyDeps, image: ImageState): P
 }
 
 /** Returns the size of a file in bytes, or undefined for a directory. */
-export function sizeOf(file: ImageFile): number | undefined {
+export function sizeOf(file: ReplicatedFile): number | undefined {
   if (file.kind === "directory") return undefined;
   return file.kind === "small" ? file.bytes.length : file.size;
 }
 
 /**
- * Throws `ImageIncomplete` if the database's directories have a RocksDB file that the image lacks.
- * RocksDB would read, or refuse, a file with a higher number than it expects.
+ * Throws `ImageIncomplete` if the database's directories have a RocksDB file that the file set
+ * lacks. RocksDB would read, or refuse, a file with a higher number than it expects.
  */
 async function checkNoUnknownFiles(
   { fs, layout }: ConsistencyDeps,
   location: DatabaseLocation,
-  image: Pick<ImageState, "files">,
+  fileSet: Pick<FileSet, "files">,
 ): Promise<void> {
-  const known = new Set([...image.files.keys()].map((path) => layout.toLocal(path)));
+  const known = new Set([...fileSet.files.keys()].map((path) => layout.toLocal(path)));
   for (const directory of directoriesOf([location])) {
     if ((await fs.stat(directory)) === undefined) continue;
     for (const { name } of await fs.list(directory)) {
@@ -165,10 +164,10 @@ async function checkNoUnknownFiles(
 async function checkWals(
   { fs, layout }: ConsistencyDeps,
   database: LocalDatabase,
-  image: Pick<ImageState, "files">,
+  fileSet: Pick<FileSet, "files">,
 ): Promise<void> {
   const floor = database.state.oldestWalToKeep();
-  for (const [path, file] of image.files) {
+  for (const [path, file] of fileSet.files) {
     const parsed = layout.nameOf(path);
     if (parsed?.type !== "wal" || parsed.archived) continue;
     if (file.kind !== "append" || parsed.number < floor || file.size === 0) continue;
@@ -197,7 +196,7 @@ async function checkWals(
 /**
  * Builds the error `ImageIncomplete` for a file. `what` ends the sentence, such as "is missing".
  */
-function fileMismatch(path: ImagePath, local: string, what: string): MetaMasterError {
+function fileMismatch(path: ReplicatedPath, local: string, what: string): MetaMasterError {
   return new MetaMasterError("ImageIncomplete", `${local} (${path}) ${what}.`, {
     details: { file: path, path: local },
   });

@@ -2,11 +2,11 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { mkdir, rename, rm } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test } from "@jest/globals";
 import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
-import { databaseNames } from "../../../log/format/image-state.ts";
+import { databaseNames } from "../../../log/format/file-set.ts";
 import { ModelDatabase } from "../../ship/testing/model-database.ts";
 import { rowCount, World, type Member, type MemberOptions } from "../../testing/replica-world.ts";
 
-const COLD = { continuesImage: true };
+const COLD = { continuesFileSet: true };
 const HOT = { ...COLD, isRoleAware: true, exclude: ["state"] };
 
 let world: World;
@@ -42,9 +42,9 @@ async function follower(options: MemberOptions): Promise<Member> {
 /** Returns the code of the error that keeps the member from taking over. */
 async function refusal(member: Member): Promise<unknown> {
   const { reconciled, localReplica } = member;
-  const image = member.follower?.image ?? (reconciled?.state === "Ahead" && reconciled.image);
-  if (image === false) throw new Error(`${member.name} is not a standby`);
-  const error = await localReplica.findExcludeError(image);
+  const fileSet = member.follower?.fileSet ?? (reconciled?.state === "Ahead" && reconciled.fileSet);
+  if (fileSet === false) throw new Error(`${member.name} is not a standby`);
+  const error = await localReplica.findExcludeError(fileSet);
   return error && "code" in error ? error.code : error;
 }
 
@@ -107,7 +107,7 @@ describe.each(Object.entries(disks))("a hot standby with %s", (_name, disk) => {
     await primary.die();
     await hot.lead();
     await hot.barrier();
-    expect(databaseNames(hot.shipper!.image)).toEqual(["db"]);
+    expect(databaseNames(hot.shipper!.fileSet)).toEqual(["db"]);
     expect(rowCount(await world.files())).toBe(30n);
     expect(currentOf(hot)).toBe(built);
     expect(has(hot, ".metamaster/quarantine")).toBe(false);

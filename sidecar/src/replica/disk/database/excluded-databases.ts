@@ -9,15 +9,15 @@
  */
 import { basename, dirname } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
-import type { ImageState } from "../../../log/format/image-state.ts";
+import type { FileSet } from "../../../log/format/file-set.ts";
 import { Directories } from "../files/directories.ts";
-import { databaseFileKind, ImageLayout } from "../files/image-layout.ts";
+import { databaseFileKind, FileSetLayout } from "../files/file-set-layout.ts";
 import { below, directoriesOf, relativeTo } from "../files/layout.ts";
 import { listDatabaseFileNames, removeIfUnused } from "../local-files.ts";
 import { OwnFiles } from "../own-files.ts";
 import type { ReplicaDeps } from "../replica-deps.ts";
 
-type Files = Pick<ImageState, "files">;
+type Files = Pick<FileSet, "files">;
 
 /** The two places of a database's directory or WAL directory. */
 interface Places {
@@ -29,7 +29,7 @@ interface Places {
 
 /**
  * Returns `DatabaseExcluded` if this member must not take over, because it excludes a database of
- * the image that its master has not built. Returns undefined otherwise.
+ * the file set that its master has not built. Returns undefined otherwise.
  */
 export async function findUnbuiltDatabase(
   { fs, layout, folders }: Pick<ReplicaDeps, "fs" | "layout" | "folders">,
@@ -57,7 +57,7 @@ export async function findUnbuiltDatabase(
 }
 
 /**
- * Returns `DatabaseOpenOnStandby` if a process has opened a database of the image for writing,
+ * Returns `DatabaseOpenOnStandby` if a process has opened a database of the file set for writing,
  * which a standby's master may do only with an excluded one. Returns undefined otherwise.
  */
 export function findOpenedDatabase(
@@ -79,9 +79,9 @@ export function findOpenedDatabase(
 }
 
 /**
- * Moves the databases of `image` to where they belong now, if `exclude` has changed since they were
- * written. `image` is what the disk has in common with the log, and `isPrimary` says that a primary
- * has last used the disk. It only renames files, and can be repeated after a crash.
+ * Moves the databases of `fileSet` to where they belong now, if `exclude` has changed since they
+ * were written. `fileSet` is what the disk has in common with the log, and `isPrimary` says that a
+ * primary has last used the disk. It only renames files, and can be repeated after a crash.
  */
 export async function relocateDatabases(
   replica: ReplicaDeps,
@@ -100,7 +100,7 @@ export async function relocateDatabases(
   );
   const ownDirectories = new Set(databaseFiles.map((local) => dirname(local)));
 
-  for (const database of new ImageLayout({ ...layout.layout, exclude: [] }).databasesOf(files)) {
+  for (const database of new FileSetLayout({ ...layout.layout, exclude: [] }).databasesOf(files)) {
     const asideOf = (usual: string): string =>
       below(folders.excluded, relativeTo(dataDirectory, usual));
     const places = directoriesOf([database]).map((usual) => ({ usual, aside: asideOf(usual) }));
@@ -112,8 +112,8 @@ export async function relocateDatabases(
 }
 
 /**
- * Quarantines what stands at the usual paths of the image's excluded databases. Call it for a disk
- * without a local state, on which nothing shows that the master has built them.
+ * Quarantines what stands at the usual paths of the file set's excluded databases. Call it for a
+ * disk without a local state, on which nothing shows that the master has built them.
  */
 export async function quarantineExcluded(replica: ReplicaDeps, { files }: Files): Promise<void> {
   const { layout, folders } = replica;

@@ -3,7 +3,7 @@ import { MetaMasterError } from "../../../base/errors.ts";
 import type { DirectoryEntry, FileStat, FileSystem } from "../../../base/file-system.ts";
 import { excludedBy } from "../../../base/glob.ts";
 import { DATABASE_NAME_BYTES_MAX, databaseName } from "../../../log/format/database-name.ts";
-import { imagePathFault } from "../../../log/format/image-path.ts";
+import { replicatedPathFault } from "../../../log/format/replicated-path.ts";
 import { newestOptions, parseFileName } from "../../../rocksdb/file-names.ts";
 import { CrashDumps } from "./crash-dumps.ts";
 import { EXTRA_FILES, type ExtraFile, type ExtraFileListing } from "./extra-files.ts";
@@ -23,7 +23,7 @@ const EXTRA_FILES_MAX = 100_000;
 interface SkippedFile {
   /** Relative to the data directory. */
   readonly path: string;
-  /** A symbolic link, a name that an image can't have, or a file that this process may not read. */
+  /** A symbolic link, a name that a file set can't have, or a file that this process may not read. */
   readonly reason: "Link" | "Name" | "Unreadable";
 }
 
@@ -89,25 +89,27 @@ export class DataDirectory {
   readonly #listings: Listings;
   readonly #unreadable: UnreadableFiles;
   readonly #crashDumps: CrashDumps;
-  readonly #imageFiles: LoggedFiles;
+  readonly #replicatedFiles: LoggedFiles;
   /**
    * The cached classification of each listing, because a database's directory may have thousands of
    * entries, and rarely changes.
    */
   readonly #classified = new WeakMap<readonly DirectoryEntry[], ClassifiedEntries>();
 
-  /** `imageFiles` are the files that the log has, by image path. The map may change later. */
+  /**
+   * `replicatedFiles` are the files that the log has, by replicated path. The map may change later.
+   */
   constructor(
     fs: FileSystem,
     listings: Listings,
     { dataDirectory, exclude }: Layout,
-    imageFiles: LoggedFiles = new Map(),
+    replicatedFiles: LoggedFiles = new Map(),
   ) {
     this.#deps = { fs, dataDirectory, isExcluded: excludedBy(exclude) };
     this.#listings = listings;
     this.#unreadable = new UnreadableFiles(fs);
     this.#crashDumps = new CrashDumps(fs);
-    this.#imageFiles = imageFiles;
+    this.#replicatedFiles = replicatedFiles;
   }
 
   /**
@@ -164,7 +166,7 @@ export class DataDirectory {
         for (const { path } of unreadable) skipped.push({ path, reason: "Unreadable" });
       }
       extraFiles.sort((left, right) => (left.path < right.path ? -1 : 1));
-      // Don't list an empty data directory itself, because an image without files means that no
+      // Don't list an empty data directory itself, because a file set without files means that no
       // master has written anything.
       const isEmpty = extraFiles.length === 1 && uses.size === 0;
       return { extraFiles: isEmpty ? [] : extraFiles, crashDumps, found, skipped, problem };
@@ -210,7 +212,7 @@ export class DataDirectory {
         continue;
       }
       // A file that the log has stays replicated, so that no member removes it or misses a change.
-      const isNew = !isLogged(file, this.#imageFiles);
+      const isNew = !isLogged(file, this.#replicatedFiles);
       if (isNew && (await this.#crashDumps.isDump(local, stat))) walk.crashDumps.push(path);
       else addExtraFile(file, walk);
     }
@@ -222,7 +224,7 @@ export class DataDirectory {
    */
   async #skipIfUnreadable(file: ExtraFile, walk: Walk): Promise<boolean> {
     const unreadable = await this.#unreadable.tryToRead(file);
-    if (unreadable === undefined || isLogged(file, this.#imageFiles)) return false;
+    if (unreadable === undefined || isLogged(file, this.#replicatedFiles)) return false;
     walk.unreadable.push(unreadable);
     return true;
   }
@@ -266,7 +268,10 @@ export class DataDirectory {
         }
         if (this.#deps.isExcluded(path)) continue;
         // Node.js puts U+FFFD in the place of bytes that are not UTF-8.
-        if (name.includes("\uFFFD") || imagePathFault(`${EXTRA_FILES}/${path}`) !== undefined) {
+        if (
+          name.includes("\uFFFD") ||
+          replicatedPathFault(`${EXTRA_FILES}/${path}`) !== undefined
+        ) {
           skipped.push({ path, reason: "Name" });
         } else if (kind === "link") {
           skipped.push({ path, reason: "Link" });

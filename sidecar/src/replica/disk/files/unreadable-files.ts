@@ -10,7 +10,7 @@ import { posix } from "node:path";
 import { hasCode } from "../../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
 import { isWithin } from "../../../base/glob.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { EXTRA_FILES, type ExtraFile } from "./extra-files.ts";
 import { directoriesOf, type DatabaseLocation } from "./layout.ts";
@@ -18,7 +18,7 @@ import { directoriesOf, type DatabaseLocation } from "./layout.ts";
 const OWNER_READS = 0o400;
 
 /** The files and directories that the log has. */
-export type LoggedFiles = ReadonlyMap<ImagePath, { readonly kind: string }>;
+export type LoggedFiles = ReadonlyMap<ReplicatedPath, { readonly kind: string }>;
 
 /** A file or directory that this process may not read. */
 export interface UnreadableFile extends ExtraFile {
@@ -108,10 +108,10 @@ export function isDenied(error: unknown): error is Error {
 
 /** Whether the log has this file, or a file in this directory. */
 export function isLogged({ path, stat }: ExtraFile, logged: LoggedFiles): boolean {
-  const imagePath = `${EXTRA_FILES}/${path}`;
-  if (stat.kind !== "directory") return logged.has(imagePath);
+  const replicatedPath = `${EXTRA_FILES}/${path}`;
+  if (stat.kind !== "directory") return logged.has(replicatedPath);
   for (const [other, { kind }] of logged) {
-    if (kind !== "directory" && isWithin(imagePath, other)) return true;
+    if (kind !== "directory" && isWithin(replicatedPath, other)) return true;
   }
   return false;
 }

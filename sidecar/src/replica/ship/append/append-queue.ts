@@ -1,9 +1,9 @@
 import { untilAborted } from "../../../base/concurrency/scope.ts";
 import { patchBytes } from "../../../log/format/chunks.ts";
 import type { Operation } from "../../../log/format/entry.ts";
-import { withChecksum } from "../../../log/format/image.ts";
+import { withChecksum } from "../../../log/format/mutable-file-set.ts";
 import type { Appended, Draft, LogWriter, SentPiece } from "../../../log/log-types.ts";
-import type { ShippedImage } from "../source/shipped-image.ts";
+import type { ShippedFileSet } from "../source/shipped-file-set.ts";
 
 /**
  * The most drafts that may await their acknowledgement. One is uploaded while the next is encoded.
@@ -48,7 +48,7 @@ export interface AppendQueueDeps {
  */
 export class AppendQueue {
   readonly #writer: LogWriter;
-  readonly #shipped: ShippedImage;
+  readonly #shipped: ShippedFileSet;
   readonly #deps: AppendQueueDeps;
   readonly #inFlight: Promise<void>[] = [];
   /** How many drafts in `#inFlight` go straight to the bucket, and not as pieces. */
@@ -62,7 +62,7 @@ export class AppendQueue {
   #groups = 0;
   #failure: { readonly error: unknown } | undefined;
 
-  constructor(writer: LogWriter, shipped: ShippedImage, deps: AppendQueueDeps) {
+  constructor(writer: LogWriter, shipped: ShippedFileSet, deps: AppendQueueDeps) {
     this.#writer = writer;
     this.#shipped = shipped;
     this.#deps = deps;
@@ -123,9 +123,9 @@ export class AppendQueue {
   }
 
   /**
-   * Waits for space in the queue, applies the draft's operations to the `ShippedImage`, and passes
-   * the draft to the log writer. If possible, the draft goes to the tails of the primary and the
-   * successor first, and to the bucket later. Does not wait for its acknowledgement.
+   * Waits for space in the queue, applies the draft's operations to the `ShippedFileSet`, and
+   * passes the draft to the log writer. If possible, the draft goes to the tails of the primary and
+   * the successor first, and to the bucket later. Does not wait for its acknowledgement.
    */
   async append(draft: Draft): Promise<void> {
     await this.ready();
@@ -159,7 +159,7 @@ export class AppendQueue {
 
   /**
    * Waits until the bucket has everything that was appended before the call, and rejects if it
-   * never will. Checkpoints, the image and the release of retained WALs wait for this.
+   * never will. Checkpoints, the file set and the release of retained WALs wait for this.
    *
    * `Soon` tells the writer to upload at once what only the tails have. `Eventually` just waits.
    */

@@ -5,15 +5,15 @@
 import { SecondRead } from "../source/second-read.ts";
 import type { BufferPool } from "../../../base/buffer-pool.ts";
 import type { FileHandle, FileStat } from "../../../base/file-system.ts";
-import type { ImagePath, Operation, SequenceRange } from "../../../log/format/entry.ts";
-import { objectsIn } from "../../../log/format/image.ts";
+import type { ReplicatedPath, Operation, SequenceRange } from "../../../log/format/entry.ts";
+import { objectsIn } from "../../../log/format/mutable-file-set.ts";
 import { walNumberOf } from "../../../log/format/database-name.ts";
 import { appendGroup, EntryBatcher } from "../append/entry-batcher.ts";
 import { addChunk, type ShipWalDeps } from "../append/ship-wal.ts";
 import { CutOutdated, type Cut } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";
-import { hasAccess, type ShippedImage } from "../source/shipped-image.ts";
+import { hasAccess, type ShippedFileSet } from "../source/shipped-file-set.ts";
 import type { WalChunk } from "../source/wal-file.ts";
 import type { DatabasePlan, PlannedTable } from "./database-plan.ts";
 import type { ExtraFilePlan } from "./extra-file-plan.ts";
@@ -43,7 +43,7 @@ export interface CheckpointPlan {
 
 export interface AppendCheckpointDeps extends ShipWalDeps {
   readonly databases: () => readonly ShippedDatabase[];
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
   readonly extraFiles: ShippedExtraFiles;
   readonly uploader: Uploader;
   readonly buffers: BufferPool;
@@ -171,7 +171,7 @@ function minimumWalOf(plan: CheckpointPlan, database: ShippedDatabase): number {
 }
 
 /**
- * Returns the operations that remove obsolete files from the image: all files of removed or
+ * Returns the operations that remove obsolete files from the file set: all files of removed or
  * replaced databases, and those that the planned MANIFESTs no longer need. It skips a removed
  * database that is `isKeptInLog`, and all WALs of a database if this group still appends to an
  * obsolete one.
@@ -198,9 +198,9 @@ function removals(plan: CheckpointPlan, { shipped, databases }: AppendCheckpoint
 }
 
 /**
- * Appends a group that removes the WALs from the image that the planned MANIFESTs no longer need,
- * if there are any. They must go before the snapshot, which can't store a WAL that the master has
- * deleted.
+ * Appends a group that removes the WALs from the file set that the planned MANIFESTs no longer
+ * need, if there are any. They must go before the snapshot, which can't store a WAL that the master
+ * has deleted.
  */
 async function removeObsoleteWals(
   plan: CheckpointPlan,
@@ -217,7 +217,7 @@ async function removeObsoleteWals(
 
 /**
  * Adds the operation that refers to an uploaded table, and marks its object as used. It skips a
- * table that the image already has, unless its database `isReplaced`.
+ * table that the file set already has, unless its database `isReplaced`.
  */
 async function addTable(
   table: PlannedTable,
@@ -239,7 +239,7 @@ async function addTable(
 }
 
 /**
- * Adds the bytes of the database's MANIFEST that the image lacks to `batcher`, and checks them
+ * Adds the bytes of the database's MANIFEST that the file set lacks to `batcher`, and checks them
  * again as it reads them.
  */
 async function addManifest(
@@ -261,9 +261,9 @@ async function addManifest(
   );
 }
 
-/** A range of an open file that is to be appended to `file` in the image. */
+/** A range of an open file that is to be appended to `file` in the file set. */
 interface FileRange {
-  readonly file: ImagePath;
+  readonly file: ReplicatedPath;
   readonly handle: FileHandle;
   readonly access: Pick<FileStat, "permissions" | "owner">;
   readonly start: number;

@@ -4,7 +4,7 @@ import type { Logger } from "../../../base/logger.ts";
 import type { Random } from "../../../base/random.ts";
 import type { Problems } from "../../../base/problems.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
-import type { ImageState } from "../../../log/format/image-state.ts";
+import type { FileSet } from "../../../log/format/file-set.ts";
 import type { LogWriter } from "../../../log/log-types.ts";
 import type { Progress } from "../../disk/progress.ts";
 
@@ -61,7 +61,7 @@ export interface CheckpointMetrics {
 
 /** Where snapshots go (log/snapshots). */
 export interface SnapshotStore {
-  put(image: ImageState, signal: AbortSignal): Promise<void>;
+  put(fileSet: FileSet, signal: AbortSignal): Promise<void>;
 }
 
 /** The dependencies that the uploader and the snapshotter share. */

@@ -135,7 +135,7 @@ export class Checkpoints {
     );
   }
 
-  /** Whether the image or the disk has changed since the last checkpoint. */
+  /** Whether the file set or the disk has changed since the last checkpoint. */
   get hasChanged(): boolean {
     return this.#hasChanged;
   }
@@ -334,7 +334,7 @@ export class Checkpoints {
   get #immediateReason(): CheckpointReason | undefined {
     const databases = this.#deps.databases();
     // Until this checkpoint, each start of a master replays all WAL of the earlier epochs.
-    if (databases.some(({ continuesImage }) => continuesImage)) return "Reopen";
+    if (databases.some(({ continuesFileSet }) => continuesFileSet)) return "Reopen";
     return databases.some(({ hasNewOptions }) => hasNewOptions) ? "Options" : undefined;
   }
 

@@ -19,7 +19,7 @@ import {
   type BlockDigests,
 } from "../../../log/format/chunks.ts";
 import type { Chunk, ChunkChange, Digest, Patch } from "../../../log/format/entry.ts";
-import type { ChunkedFile } from "../../../log/format/image-state.ts";
+import type { ChunkedFile } from "../../../log/format/file-set.ts";
 import { sameFile } from "../../disk/files/extra-files.ts";
 import { CutOutdated } from "../source/cut.ts";
 import type { FileChanges } from "../source/extra-file-changes.ts";
@@ -40,7 +40,7 @@ export interface ChunkPlanInput {
   readonly handle: FileHandle;
   /** The file at the cut. */
   readonly stat: FileStat;
-  /** The file in the image. A new one is empty. */
+  /** The file in the file set. A new one is empty. */
   readonly known: Pick<ChunkedFile, "size" | "chunkBytes" | "chunks">;
   readonly changes: FileChanges;
   /** What may have happened since the file was shipped. `replaced`: nothing is known of it. */
@@ -49,7 +49,7 @@ export interface ChunkPlanInput {
   readonly list: WriteList | undefined;
   /** The indexes of the chunks that must be uploaded as objects, even if they are unchanged. */
   readonly folded: ReadonlySet<number>;
-  /** How many more bytes of patches the image may get. The plan subtracts its own. */
+  /** How many more bytes of patches the file set may get. The plan subtracts its own. */
   readonly room: { bytes: number };
   readonly uploader: Uploader;
 }
@@ -72,10 +72,10 @@ interface BlockRange {
  * come from the same read, so they agree whatever the master writes meanwhile.
  */
 export class ChunkPlan {
-  /** Whether `run` has found content that differs from the image. */
+  /** Whether `run` has found content that differs from the file set. */
   isChanged = false;
   /**
-   * Whether `run` has found a change in bytes that the image has, so the file did not only grow.
+   * Whether `run` has found a change in bytes that the file set has, so the file did not only grow.
    */
   isOverwritten = false;
   readonly #input: ChunkPlanInput;
@@ -256,7 +256,7 @@ export class ChunkPlan {
   }
 
   /**
-   * Reads one chunk into `bytes` and compares it with the image. It adds any change to `#found`,
+   * Reads one chunk into `bytes` and compares it with the file set. It adds any change to `#found`,
    * either as patches or as an object that it uploads. It reads only the blocks of `part`, if the
    * digests of the others are known. If the master has not written to the file, a difference is
    * damage on the disk, and is ignored.
@@ -336,7 +336,7 @@ export class ChunkPlan {
   }
 
   /**
-   * Returns `shipped`, the block digests of the image's chunk, if patches can be added to that
+   * Returns `shipped`, the block digests of the file set's chunk, if patches can be added to that
    * chunk. Returns undefined if the chunk must be replaced, because those digests are unknown, or
    * it has shrunk or become a hole.
    */

@@ -6,19 +6,19 @@ import { basename } from "node:path";
 import { sha256Hex } from "../../../base/sha256.ts";
 import { MetaMasterError, hasCode } from "../../../base/errors.ts";
 import type { FileHandle, FileStat, FileSystem } from "../../../base/file-system.ts";
-import { WRITE_BYTES_MAX, type ImagePath, type Operation } from "../../../log/format/entry.ts";
+import { WRITE_BYTES_MAX, type ReplicatedPath, type Operation } from "../../../log/format/entry.ts";
 import { newestOptions, oldTableFileName, parseFileName } from "../../../rocksdb/file-names.ts";
 import { OPTIONS_BYTES_MAX, checkOptions } from "../../../rocksdb/options-file.ts";
 import { CutOutdated, type DatabaseCut, type ManifestStat } from "../source/cut.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
 import type { Listings } from "../../disk/files/listing.ts";
 import type { PlanLinks } from "./plan-links.ts";
-import { hasAccess, type ShippedImage } from "../source/shipped-image.ts";
+import { hasAccess, type ShippedFileSet } from "../source/shipped-file-set.ts";
 import type { Upload } from "./uploader.ts";
 
 /** A file that is uploaded as an object of its own. */
 export interface PlannedTable {
-  readonly file: ImagePath;
+  readonly file: ReplicatedPath;
   readonly upload: Upload;
 }
 
@@ -26,25 +26,25 @@ export interface PlannedTable {
 export interface DatabasePlan {
   readonly database: ShippedDatabase;
   /**
-   * Whether the image has the files of an earlier database of this name, which must all be
+   * Whether the file set has the files of an earlier database of this name, which must all be
    * replaced.
    */
   readonly replaced: boolean;
   /** The database's `manifestCommits` when this plan was made. */
   readonly manifestCommits: number;
   readonly manifest: ManifestStat;
-  readonly manifestFile: ImagePath;
+  readonly manifestFile: ReplicatedPath;
   /** The offset at which the MANIFEST's last whole edit or atomic group in the cut ends. */
   readonly manifestEnd: number;
   /**
-   * The open MANIFEST, which stays readable if the master deletes it. Undefined if the image has
+   * The open MANIFEST, which stays readable if the master deletes it. Undefined if the file set has
    * all of its bytes.
    */
   readonly manifestHandle: FileHandle | undefined;
   /** The number of the oldest WAL that the database still needs. */
   readonly minimumWal: number;
-  /** All files of this database that the image keeps, apart from WALs. */
-  readonly live: ReadonlySet<ImagePath>;
+  /** All files of this database that the file set keeps, apart from WALs. */
+  readonly live: ReadonlySet<ReplicatedPath>;
   readonly tables: readonly PlannedTable[];
   /** The operations for directories and small files that are new or changed. CURRENT comes last. */
   readonly small: readonly Operation[];
@@ -58,12 +58,12 @@ export interface PlanDeps {
   readonly fs: FileSystem;
   readonly links: PlanLinks;
   readonly listings: Listings;
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
 }
 
 /**
  * Works out what a checkpoint must carry of one database. It makes a hard link to every live table
- * that the image lacks, and reads the small files. The caller must close the plan's
+ * that the file set lacks, and reads the small files. The caller must close the plan's
  * `manifestHandle`.
  *
  * Returns undefined if the cut has no MANIFEST. Throws `CutOutdated` if the master has replaced or
@@ -83,7 +83,7 @@ export async function planDatabase(
     const stat = await (manifestHandle?.stat() ?? deps.fs.stat(path));
     if (stat?.inode !== manifest.inode) throw new CutOutdated(`${path} is another file`);
 
-    const live = new Set<ImagePath>([database.imagePath(manifest.name)]);
+    const live = new Set<ReplicatedPath>([database.replicatedPath(manifest.name)]);
     const tables = await planTables(database, manifest, live, deps);
     const inodes = new Map<string, bigint>();
     const small = await planSmallFiles(database, { live, tables, inodes }, deps);
@@ -95,7 +95,7 @@ export async function planDatabase(
       replaced: database.replaced,
       manifestCommits: database.manifestCommits,
       manifest,
-      manifestFile: database.imagePath(manifest.name),
+      manifestFile: database.replicatedPath(manifest.name),
       manifestEnd: database.manifest.wholeEnd,
       manifestHandle,
       minimumWal: database.minimumWal,
@@ -123,20 +123,21 @@ async function openManifest(fs: FileSystem, path: string): Promise<FileHandle> {
 }
 
 /**
- * Makes hard links to the live tables that the image lacks, and returns them for upload. Adds the
- * paths of all live tables to `live`. Throws `DamageFound` if a size differs from the MANIFEST.
+ * Makes hard links to the live tables that the file set lacks, and returns them for upload. Adds
+ * the paths of all live tables to `live`. Throws `DamageFound` if a size differs from the
+ * MANIFEST.
  */
 async function planTables(
   database: ShippedDatabase,
   manifest: ManifestStat,
-  live: Set<ImagePath>,
+  live: Set<ReplicatedPath>,
   deps: PlanDeps,
 ): Promise<PlannedTable[]> {
   const tables: PlannedTable[] = [];
   let isBlockBased: boolean | undefined;
   for (const liveFile of database.manifest.liveFiles()) {
     const { name, size } = liveFile;
-    const file = database.imagePath(name);
+    const file = database.replicatedPath(name);
     const known = deps.shipped.files.get(file);
     if (known?.kind === "table" && !database.replaced && size === known.size) {
       // Name and size are enough to compare. A database never uses a file number twice, and after a
@@ -147,7 +148,7 @@ async function planTables(
 
     const { linked, stat } = await linkTable(database, liveFile, manifest, deps);
     if (size !== stat.size) throw wrongSize(database, linked, size, stat.size);
-    const actual = database.imagePath(linked);
+    const actual = database.replicatedPath(linked);
     live.add(actual);
     const local = deps.links.pathOf(database.name, linked);
     isBlockBased ??= await hasOnlyBlockBasedTables(deps.fs, database.location.path);
@@ -199,13 +200,13 @@ async function linkTable(
   if (columnFamily !== undefined && !database.localFamilies.has(columnFamily)) {
     throw filesElsewhere(database, name);
   }
-  throw new DamageFound({ path: database.imagePath(name), fault: MISSING }, false);
+  throw new DamageFound({ path: database.replicatedPath(name), fault: MISSING }, false);
 }
 
 /**
  * Returns the operations that update the database's directories, newest OPTIONS, IDENTITY and,
- * last, CURRENT in the image. It also records these files in `into`. CURRENT points to the MANIFEST
- * of the cut, even if the master has switched to another one.
+ * last, CURRENT in the file set. It also records these files in `into`. CURRENT points to the
+ * MANIFEST of the cut, even if the master has switched to another one.
  */
 async function planSmallFiles(
   database: ShippedDatabase,
@@ -216,12 +217,12 @@ async function planSmallFiles(
   const entries = await deps.listings.list(database.location.path);
   const identity = entries.some(({ name }) => name === "IDENTITY") ? "IDENTITY" : undefined;
   const onDisk = newestOptions(entries);
-  const inImage = newestOptions(shippedEntries(database, deps));
+  const inFileSet = newestOptions(shippedEntries(database, deps));
   const isOlder =
-    inImage !== undefined && newestOptions([...entries, { name: inImage }]) !== onDisk;
-  // RocksDB never removes its newest OPTIONS, so the image keeps them if the disk has lost them.
+    inFileSet !== undefined && newestOptions([...entries, { name: inFileSet }]) !== onDisk;
+  // RocksDB never removes its newest OPTIONS, so the file set keeps them if the disk has lost them.
   // The disk's verification reports them as missing.
-  if (isOlder) live.add(database.imagePath(inImage));
+  if (isOlder) live.add(database.replicatedPath(inFileSet));
 
   const wanted = [isOlder ? undefined : onDisk, identity];
   const operations = await planDirectories(database, live, deps);
@@ -231,7 +232,7 @@ async function planSmallFiles(
 
   const stat = await deps.fs.stat(`${database.location.path}/CURRENT`);
   const bytes = Buffer.from(`${database.manifest.name}\n`, "latin1");
-  const file = database.imagePath("CURRENT");
+  const file = database.replicatedPath("CURRENT");
   live.add(file);
   if (stat === undefined) throw new CutOutdated(`${file} is gone`);
   const { permissions, owner } = stat;
@@ -242,7 +243,7 @@ async function planSmallFiles(
 }
 
 /**
- * Returns the names of the database's files in the image, or an empty list if the database was
+ * Returns the names of the database's files in the file set, or an empty list if the database was
  * replaced.
  */
 function shippedEntries(database: ShippedDatabase, { shipped }: PlanDeps): { name: string }[] {
@@ -256,7 +257,7 @@ function shippedEntries(database: ShippedDatabase, { shipped }: PlanDeps): { nam
  */
 async function planDirectories(
   database: ShippedDatabase,
-  live: Set<ImagePath>,
+  live: Set<ReplicatedPath>,
   { fs, shipped }: PlanDeps,
 ): Promise<Operation[]> {
   const operations: Operation[] = [];
@@ -274,16 +275,16 @@ async function planDirectories(
 }
 
 /**
- * Adds an OPTIONS or IDENTITY file to the plan `into`. If the image lacks its content, it becomes a
- * write operation, or a linked upload if it is too large for that. Changed bytes in the very file
- * that was shipped (`isFinal`) are damage, and are left out. Throws if the OPTIONS are unsupported,
- * and `CutOutdated` if the file changes meanwhile.
+ * Adds an OPTIONS or IDENTITY file to the plan `into`. If the file set lacks its content, it
+ * becomes a write operation, or a linked upload if it is too large for that. Changed bytes in the
+ * very file that was shipped (`isFinal`) are damage, and are left out. Throws if the OPTIONS are
+ * unsupported, and `CutOutdated` if the file changes meanwhile.
  */
 async function planSmallFile(
   database: ShippedDatabase,
   name: string,
   into: {
-    readonly live: Set<ImagePath>;
+    readonly live: Set<ReplicatedPath>;
     readonly tables: PlannedTable[];
     readonly operations: Operation[];
     readonly inodes: Map<string, bigint>;
@@ -291,7 +292,7 @@ async function planSmallFile(
   deps: PlanDeps,
 ): Promise<void> {
   const path = `${database.location.path}/${name}`;
-  const file = database.imagePath(name);
+  const file = database.replicatedPath(name);
   const stat = await deps.fs.stat(path);
   if (stat === undefined) throw new CutOutdated(`${path} is gone`);
   into.live.add(file);
@@ -354,12 +355,12 @@ async function readWhole(fs: FileSystem, path: string, size: number): Promise<Ui
 }
 
 /**
- * Returns whether the image holds `file` as a small file with these bytes, and with the owner and
- * permissions of `stat`.
+ * Returns whether the file set holds `file` as a small file with these bytes, and with the owner
+ * and permissions of `stat`.
  */
 export function hasSameSmallFile(
-  shipped: ShippedImage,
-  file: ImagePath,
+  shipped: ShippedFileSet,
+  file: ReplicatedPath,
   bytes: Uint8Array,
   stat: FileStat,
 ): boolean {
@@ -384,5 +385,5 @@ function wrongSize(
   actual: number,
 ): MetaMasterError {
   const fault = `has ${actual} bytes, but ${expected} in the MANIFEST`;
-  return new DamageFound({ path: database.imagePath(name), fault }, false);
+  return new DamageFound({ path: database.replicatedPath(name), fault }, false);
 }

@@ -1,10 +1,9 @@
 /**
- * Plans how to bring the extra files in the image (the state of all files in the log) up to date
- * with the disk.
+ * Plans how to bring the extra files in the file set up to date with the disk.
  *
- * The image holds a file in one of three ways. A `small` file is stored inline. A `table` is a copy
- * of a RocksDB table, and is stored as one object. A `chunked` file consists of objects and inline
- * patches (see chunk-plan.ts).
+ * The file set holds a file in one of three ways. A `small` file is stored inline. A `table` is a
+ * copy of a RocksDB table, and is stored as one object. A `chunked` file consists of objects and
+ * inline patches (see chunk-plan.ts).
  *
  * Inline bytes are in every snapshot and in every member's memory, so they have a budget. To stay
  * within it, a plan folds some of them, which means that it uploads them as objects.
@@ -18,7 +17,7 @@ import {
   MIB,
   SMALL_FILE_BYTES_MAX,
   type ChunkChange,
-  type ImagePath,
+  type ReplicatedPath,
   type Operation,
 } from "../../../log/format/entry.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
@@ -31,13 +30,13 @@ import {
 import { CutOutdated } from "../source/cut.ts";
 import type { FileChanges } from "../source/extra-file-changes.ts";
 import type { ShippedExtraFiles } from "../source/shipped-extra-files.ts";
-import { hasAccess, type ShippedFile } from "../source/shipped-image.ts";
+import { hasAccess, type ShippedFile } from "../source/shipped-file-set.ts";
 import { ChunkPlan } from "./chunk-plan.ts";
 import { hasSameSmallFile, type PlanDeps, type PlannedTable } from "./database-plan.ts";
 import type { Uploader } from "./uploader.ts";
 
 /**
- * The budget for patches in the image, in multiples of the chunk size. Above `usual`, the chunks
+ * The budget for patches in the file set, in multiples of the chunk size. Above `usual`, the chunks
  * with the most patches become objects. `max` is never exceeded.
  */
 const PATCHED_CHUNKS = { usual: 4, max: 8 };
@@ -72,13 +71,13 @@ interface MutablePlan {
   readonly operations: Operation[];
   readonly tables: PlannedTable[];
   /** Chunks that must become objects, and small files that must become chunked. */
-  readonly folded: Map<ImagePath, ReadonlySet<number>>;
-  /** How many more bytes of patches and of small files the image may get. */
+  readonly folded: Map<ReplicatedPath, ReadonlySet<number>>;
+  /** How many more bytes of patches and of small files the file set may get. */
   readonly room: { bytes: number; smallBytes: number };
 }
 
 /**
- * Returns the operations and table uploads that turn the image's extra files into those of the
+ * Returns the operations and table uploads that turn the file set's extra files into those of the
  * listing. It already uploads their chunks and links the tables. Throws `CutOutdated` if a file has
  * changed since the listing. There are exceptions for a chunked file that has only grown, and for
  * files that keep changing (see `planChunkedFiles` and `planFleeting`).
@@ -102,7 +101,7 @@ export async function planExtraFiles(
   const fleeting: ExtraFile[] = [];
   for (const extraFile of listing) {
     const { stat } = extraFile;
-    const file = imagePath(extraFile.path);
+    const file = replicatedPath(extraFile.path);
     const known = deps.shipped.files.get(file);
     const isShipped = known !== undefined && deps.extraFiles.hasUnchanged(extraFile);
     if (stat.kind !== "directory" && isShipped && !plan.folded.has(file)) continue;
@@ -130,7 +129,7 @@ export async function planExtraFiles(
   });
   await planChunkedFiles(chunked, plan, deps);
 
-  // If the image still has too many small files, the next round folds more of them.
+  // If the file set still has too many small files, the next round folds more of them.
   const usualRoom = (SMALL_CHUNKS.max - SMALL_CHUNKS.usual) * deps.extraFiles.chunkBytes;
   if (plan.room.smallBytes < usualRoom) deps.extraFiles.wantPlan();
   return plan;
@@ -162,14 +161,14 @@ async function eachBySize(
 /**
  * Adds a file to the plan from a directory in which files come and go all the time. If the file was
  * replaced since the cut, it tries again with the current one. If it is gone, it is recorded as
- * missed, and the image keeps what it has for now.
+ * missed, and the file set keeps what it has for now.
  */
 async function planFleeting(
   { path, local, stat: atCut }: ExtraFile,
   plan: MutablePlan,
   deps: ExtraFilePlanDeps,
 ): Promise<void> {
-  const file = imagePath(path);
+  const file = replicatedPath(path);
   const { length } = plan.operations;
   const known = deps.shipped.files.get(file);
   for (let tries = 1; ; tries++) {
@@ -235,7 +234,7 @@ function chooseKind(
   if (known?.kind === "chunked" || extraFiles.isWritten(path)) return "chunked";
   if (stat.size <= SMALL_FILE_BYTES_MAX) {
     const added = countedBytes(stat, extraFiles) - countedBytes(known, extraFiles);
-    if (added > Math.max(0, room.smallBytes) || folded.has(imagePath(path))) return "chunked";
+    if (added > Math.max(0, room.smallBytes) || folded.has(replicatedPath(path))) return "chunked";
     room.smallBytes -= added;
     return "small";
   }
@@ -244,8 +243,8 @@ function chooseKind(
 }
 
 /**
- * Returns how many bytes a file, in the image or on the disk, takes of the budget for small files.
- * Tiny files and other kinds take 0.
+ * Returns how many bytes a file, in the file set or on the disk, takes of the budget for small
+ * files. Tiny files and other kinds take 0.
  */
 function countedBytes(
   file: ShippedFile | FileStat | undefined,
@@ -256,8 +255,8 @@ function countedBytes(
 }
 
 /**
- * Marks some small files in the plan for upload as objects, if the image holds too many inline.
- * Subtracts the others from the plan's budget. An image from version 0.1.0 may have any number of
+ * Marks some small files in the plan for upload as objects, if the file set holds too many inline.
+ * Subtracts the others from the plan's budget. A file set from version 0.1.0 may have any number of
  * them.
  */
 async function foldSmallFiles(
@@ -267,12 +266,12 @@ async function foldSmallFiles(
 ): Promise<void> {
   let usual = SMALL_CHUNKS.usual * extraFiles.chunkBytes;
   for (const extraFile of listing) {
-    const file = imagePath(extraFile.path);
+    const file = replicatedPath(extraFile.path);
     const bytes = countedBytes(shipped.files.get(file), extraFiles);
     if (bytes <= usual) {
       usual -= bytes;
     } else if (folded.size < FOLDED_MAX) {
-      // Damage of this disk must not replace the image's bytes, so such a file stays as it is.
+      // Damage of this disk must not replace the file set's bytes, so such a file stays as it is.
       const now = await fs.readFile(extraFile.local, bytes).catch(() => undefined);
       const isIntact = now !== undefined && hasSameSmallFile(shipped, file, now, extraFile.stat);
       if (isIntact || !extraFiles.hasUnchanged(extraFile)) folded.set(file, new Set());
@@ -284,16 +283,16 @@ async function foldSmallFiles(
 
 /**
  * Returns the chunks that must be uploaded as objects, and the remaining budget for inline bytes.
- * It chooses the chunks whose object is lost, and those with the most patches if the image has too
- * many.
+ * It chooses the chunks whose object is lost, and those with the most patches if the file set has
+ * too many.
  */
 function chooseFoldedChunks(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded" | "room"> {
   const { shipped, uploader, extraFiles } = deps;
-  const folded = new Map<ImagePath, Set<number>>();
-  const fold = (file: ImagePath, index: number): unknown =>
+  const folded = new Map<ReplicatedPath, Set<number>>();
+  const fold = (file: ReplicatedPath, index: number): unknown =>
     folded.set(file, (folded.get(file) ?? new Set<number>()).add(index));
 
-  const patched: { file: ImagePath; index: number; bytes: number }[] = [];
+  const patched: { file: ReplicatedPath; index: number; bytes: number }[] = [];
   for (const [file, known] of shipped.files) {
     for (const [index, chunk] of known.kind === "chunked" ? known.chunks : []) {
       if (chunk.object !== undefined && uploader.lost.has(chunk.object.key)) fold(file, index);
@@ -315,9 +314,9 @@ function chooseFoldedChunks(deps: ExtraFilePlanDeps): Pick<MutablePlan, "folded"
 }
 
 /**
- * Compares one chunked file with the image, uploads its new objects, and adds its patch operations
- * to the plan. Returns false if the file has changed since the cut, so that the copy may mix old
- * and new bytes. The plan is then usable only if `isLastTry` is set.
+ * Compares one chunked file with the file set, uploads its new objects, and adds its patch
+ * operations to the plan. Returns false if the file has changed since the cut, so that the copy may
+ * mix old and new bytes. The plan is then usable only if `isLastTry` is set.
  */
 async function planChunks(
   extraFile: ExtraFile,
@@ -326,12 +325,12 @@ async function planChunks(
   { fs, shipped, extraFiles, uploader, signal }: ExtraFilePlanDeps,
 ): Promise<boolean> {
   const { path, local, stat } = extraFile;
-  const file = imagePath(path);
+  const file = replicatedPath(path);
   const found = shipped.files.get(file);
   const creates = found?.kind !== "chunked";
   const known = creates ? { size: 0, chunkBytes: extraFiles.chunkBytes, chunks: new Map() } : found;
   const changes = extraFiles.changesOf(path);
-  // The patches of a file that the master doesn't write to would stay in the image forever.
+  // The patches of a file that the master doesn't write to would stay in the file set forever.
   const room = creates && !changes.isWritten ? { bytes: 0 } : shared;
   const state = creates ? "replaced" : extraFiles.stateOf(extraFile);
 
@@ -352,9 +351,9 @@ async function planChunks(
 
     const after = await handle.stat();
     const isExact = matchesCut(plan, changes, { atCut: stat, after, isFirstCopy: creates });
-    const equalsImage =
+    const equalsFileSet =
       !creates && chunks.length === 0 && found.size === stat.size && hasAccess(found, stat);
-    if (!equalsImage) {
+    if (!equalsFileSet) {
       operations.push(
         ...patchOperations({ file, stat, chunkBytes: known.chunkBytes, creates }, chunks),
       );
@@ -384,7 +383,7 @@ function matchesCut(
 
 /** Returns the patch operations, at least one, that apply the changed chunks to a file. */
 function patchOperations(
-  target: { file: ImagePath; stat: FileStat; chunkBytes: number; creates: boolean },
+  target: { file: ReplicatedPath; stat: FileStat; chunkBytes: number; creates: boolean },
   chunks: readonly ChunkChange[],
 ): Operation[] {
   const { file, stat, chunkBytes, creates } = target;
@@ -429,23 +428,23 @@ async function openExtraFile({ local, stat }: ExtraFile, fs: FileSystem): Promis
   throw new CutOutdated(`${local} is another file`);
 }
 
-/** Returns an extra file's path in the image, given its path relative to the data directory. */
-export function imagePath(path: string): ImagePath {
+/** Returns an extra file's path in the file set, given its path relative to the data directory. */
+export function replicatedPath(path: string): ReplicatedPath {
   return `${EXTRA_FILES}/${path}`;
 }
 
 /**
- * Returns the operations that remove the image's extra files which the listing lacks, except those
- * whose removal is held back. The deepest come first, so that a directory is empty when it is
+ * Returns the operations that remove the file set's extra files which the listing lacks, except
+ * those whose removal is held back. The deepest come first, so that a directory is empty when it is
  * removed.
  */
 function removals(
   listing: ExtraFileListing,
   { shipped, extraFiles }: ExtraFilePlanDeps,
 ): Operation[] {
-  const kinds = new Map(listing.map(({ path, stat }) => [imagePath(path), stat.kind]));
+  const kinds = new Map(listing.map(({ path, stat }) => [replicatedPath(path), stat.kind]));
   // Nothing can stay in a directory that a file has replaced.
-  const isBelowFile = (file: ImagePath): boolean =>
+  const isBelowFile = (file: ReplicatedPath): boolean =>
     file.includes("/") && (kinds.get(file) === "file" || isBelowFile(dirname(file)));
   return shipped
     .filesOf("")
@@ -456,12 +455,12 @@ function removals(
 
 /**
  * Adds an extra file to the plan that is stored whole. A small file becomes a write operation if it
- * differs from the image. A table gets a hard link and becomes an upload. Throws `CutOutdated` if
- * the file has changed since it was listed.
+ * differs from the file set. A table gets a hard link and becomes an upload. Throws `CutOutdated`
+ * if the file has changed since it was listed.
  */
 async function planWholeFile(
   { local, stat }: ExtraFile,
-  file: ImagePath,
+  file: ReplicatedPath,
   into: MutablePlan,
   deps: ExtraFilePlanDeps,
 ): Promise<void> {

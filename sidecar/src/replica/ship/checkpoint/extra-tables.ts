@@ -11,7 +11,7 @@ import type { ExtraFile, ExtraFileListing } from "../../disk/files/extra-files.t
 import type { Layout } from "../../disk/files/layout.ts";
 import type { Cut } from "../source/cut.ts";
 import type { Links } from "../source/links.ts";
-import type { ShippedImage } from "../source/shipped-image.ts";
+import type { ShippedFileSet } from "../source/shipped-file-set.ts";
 import type { UntilDownloaded } from "./checkpoint-types.ts";
 import { ExcludedOriginals } from "./excluded-originals.ts";
 import { isInLog, isLargeTable, stagedDirectories } from "./staged-checkpoints.ts";
@@ -29,7 +29,7 @@ export interface ExtraTablesDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly links: Links;
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
   readonly uploader: Uploader;
   readonly untilDownloaded?: UntilDownloaded | undefined;
 }

@@ -4,13 +4,13 @@ import { pause } from "../../../base/concurrency/scope.ts";
 import { messageOf } from "../../../base/errors.ts";
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
 import type { Logger } from "../../../base/logger.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import { hasOnlyBlockBasedTables } from "../../disk/database/newest-options.ts";
 import { identityOf } from "../../disk/file-digests.ts";
 import { settledAfterMs, type Listings } from "../../disk/files/listing.ts";
 import { hasFooter } from "../../disk/table-damage.ts";
 import type { ShippedDatabase } from "../source/shipped-database.ts";
-import type { ShippedImage } from "../source/shipped-image.ts";
+import type { ShippedFileSet } from "../source/shipped-file-set.ts";
 import type { UploadStatus } from "./checkpoint-types.ts";
 import type { ExtraTables } from "./extra-tables.ts";
 import type { Uploader } from "./uploader.ts";
@@ -23,13 +23,13 @@ export interface NewTablesDeps {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly listings: Listings;
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
   readonly uploader: Uploader;
   readonly extraTables: Pick<ExtraTables, "expected" | "stagedBytes">;
   readonly databases: () => readonly ShippedDatabase[];
 }
 
-/** A table or blob file on the disk that the image lacks. */
+/** A table or blob file on the disk that the file set lacks. */
 interface NewTable {
   readonly database: ShippedDatabase;
   readonly name: string;
@@ -59,12 +59,12 @@ export class NewTables {
   readonly #changed = new Notify();
   readonly #uploads = new Set<Promise<void>>();
   /** In the order in which they appeared. */
-  readonly #tables = new Map<ImagePath, NewTable>();
+  readonly #tables = new Map<ReplicatedPath, NewTable>();
   /**
-   * Files on the disk that the image has, or has had. A RocksDB iterator can keep an obsolete one
-   * for a long time.
+   * Files on the disk that the file set has, or has had. A RocksDB iterator can keep an obsolete
+   * one for a long time.
    */
-  #shipped = new Set<ImagePath>();
+  #shipped = new Set<ReplicatedPath>();
   /**
    * The generation of each MANIFEST when the last round ended. A newer MANIFEST may have been read
    * only in part.
@@ -152,7 +152,7 @@ export class NewTables {
     const isGrowing = [...this.#tables.values()].some(({ state }) => state === "Growing");
     if (isSame && !isGrowing) return;
 
-    const found = { tables: new Set<ImagePath>(), shipped: new Set<ImagePath>() };
+    const found = { tables: new Set<ReplicatedPath>(), shipped: new Set<ReplicatedPath>() };
     for (const database of present) {
       if (!(await this.#scanDatabase(database, found, signal))) return;
     }
@@ -171,7 +171,7 @@ export class NewTables {
    */
   async #scanDatabase(
     database: ShippedDatabase,
-    found: Record<"tables" | "shipped", Set<ImagePath>>,
+    found: Record<"tables" | "shipped", Set<ReplicatedPath>>,
     signal: AbortSignal,
   ): Promise<boolean> {
     const { listings, shipped } = this.#deps;
@@ -183,7 +183,7 @@ export class NewTables {
     for (const { name } of entries) {
       if (!TABLE_NAME.test(name)) continue;
       signal.throwIfAborted();
-      const file = database.imagePath(name);
+      const file = database.replicatedPath(name);
       const isLive = live.has(Number.parseInt(name, 10));
       if (shipped.files.has(file) || (this.#shipped.has(file) && !isLive)) {
         found.shipped.add(file);
@@ -208,7 +208,7 @@ export class NewTables {
     isLive: boolean,
   ): Promise<NewTable | undefined> {
     const { fs, clock } = this.#deps;
-    const known = this.#tables.get(database.imagePath(name));
+    const known = this.#tables.get(database.replicatedPath(name));
     if (known?.wasLive === true) {
       if (!isLive) known.state = "Obsolete";
       return known;
@@ -255,7 +255,7 @@ export class NewTables {
   }
 
   /** Uploads one table ahead of its checkpoint. A failure is only logged. */
-  async #upload(path: ImagePath, table: NewTable, signal: AbortSignal): Promise<void> {
+  async #upload(path: ReplicatedPath, table: NewTable, signal: AbortSignal): Promise<void> {
     const { fs, uploader, logger } = this.#deps;
     const { database, name: file, local, stat } = table;
     try {

@@ -3,9 +3,9 @@ import { exponentialBackoff } from "../../../base/concurrency/backoff.ts";
 import { retry } from "../../../base/concurrency/retry.ts";
 import { hasCode, isKind, messageOf, MetaMasterError } from "../../../base/errors.ts";
 import type { ByteSource } from "../../../bucket/bucket.ts";
-import type { ImagePath, StoredPart } from "../../../log/format/entry.ts";
-import { oldestSlotNeeded, partsOf } from "../../../log/format/image.ts";
-import type { Base, ImageState, AppendFile } from "../../../log/format/image-state.ts";
+import type { ReplicatedPath, StoredPart } from "../../../log/format/entry.ts";
+import { oldestSlotNeeded, partsOf } from "../../../log/format/mutable-file-set.ts";
+import type { Base, FileSet, AppendFile } from "../../../log/format/file-set.ts";
 import { crcOf, hashOf, type Range } from "../../disk/file-digests.ts";
 import type { Appended, NewestSnapshot } from "../../../log/log-types.ts";
 import { LogBytes } from "./log-bytes.ts";
@@ -22,13 +22,13 @@ export interface SnapshotterConfig {
 }
 
 export interface SnapshotterDeps extends TransferDeps {
-  /** The durable image. */
-  readonly image: { state(): ImageState };
+  /** The durable file set. */
+  readonly fileSet: { state(): FileSet };
   readonly snapshots: SnapshotStore;
-  /** Returns where a file of the image is on this disk, or undefined if it is not configured. */
-  readonly toLocal: (file: ImagePath) => string | undefined;
-  /** Called when a WAL or MANIFEST on the disk differs from the image. */
-  readonly onDiffers: (file: ImagePath) => void;
+  /** Returns where a file of the file set is on this disk, or undefined if it is not configured. */
+  readonly toLocal: (file: ReplicatedPath) => string | undefined;
+  /** Called when a WAL or MANIFEST on the disk differs from the file set. */
+  readonly onDiffers: (file: ReplicatedPath) => void;
 }
 
 /** The base that this epoch has stored for one file. */
@@ -36,7 +36,7 @@ interface StoredBase {
   readonly base: Base;
   /** The first slot that the file needs in addition to the base. */
   readonly firstSlot: number;
-  /** The file's `firstSlot` in the image, which tells it from a later file of the same name. */
+  /** The file's `firstSlot` in the file set, which tells it from a later file of the same name. */
   readonly begunAt: number;
   /** For each part: the CRC32C of the file up to its end. */
   readonly checksums: readonly number[];
@@ -49,7 +49,7 @@ interface StoredBase {
 const WORTH_TIMES = 4;
 
 /**
- * Writes snapshots of the durable image, which is the state of all files in the log.
+ * Writes snapshots of the durable file set.
  *
  * The bytes of a WAL or MANIFEST are spread over all slots since the file began. Those slots can't
  * be trimmed, and a restore must read them all. So an old file gets a base: a copy of its content
@@ -61,7 +61,7 @@ export class Snapshotter {
   readonly stored = new Notify();
   readonly #config: SnapshotterConfig;
   readonly #deps: SnapshotterDeps;
-  readonly #bases = new Map<ImagePath, StoredBase>();
+  readonly #bases = new Map<ReplicatedPath, StoredBase>();
 
   /** The pinned keys that are not in `#bases`, such as those of uploads in progress. */
   readonly #putting = new Set<string>();
@@ -118,12 +118,12 @@ export class Snapshotter {
   }
 
   /**
-   * Stores a snapshot of the image as it is at the call, after uploading bases for old WALs and
+   * Stores a snapshot of the file set as it is at the call, after uploading bases for old WALs and
    * MANIFESTs, and updates `newest`. Retries transient errors a few times. Throws
    * `SnapshotIncomplete` if the snapshot would need a slot that the bucket has lost.
    */
   async store(signal: AbortSignal): Promise<void> {
-    const state = this.#deps.image.state();
+    const state = this.#deps.fileSet.state();
     const files = new Map(state.files);
     for (const [path, { begunAt }] of this.#bases) {
       const file = files.get(path);
@@ -150,13 +150,13 @@ export class Snapshotter {
   /**
    * Returns a WAL or MANIFEST as the snapshot should list it. If the file needs too many slots or
    * its base is stale, it first uploads a new base (a copy of its content) from the disk. If that
-   * fails, or the disk differs from the image, the file keeps the base that it had, if any. A
+   * fails, or the disk differs from the file set, the file keeps the base that it had, if any. A
    * difference is reported to `onDiffers`.
    */
   async #storeBaseIfNeeded(
-    path: ImagePath,
+    path: ReplicatedPath,
     file: AppendFile,
-    state: ImageState,
+    state: FileSet,
     signal: AbortSignal,
   ): Promise<AppendFile> {
     const known = this.#bases.get(path);
@@ -196,7 +196,7 @@ export class Snapshotter {
     } catch (error) {
       signal.throwIfAborted();
       // A missing file is normal. The master has deleted it after a rollover or a flush, and the
-      // next checkpoint removes it from the image.
+      // next checkpoint removes it from the file set.
       if (!hasCode(error, "FileNotFound")) {
         this.#deps.logger.warn(
           { file: path, err: error },
@@ -243,7 +243,7 @@ export class Snapshotter {
    * reference to it. Fails if the master removes or recycles the file meanwhile.
    */
   async #upload(
-    path: ImagePath,
+    path: ReplicatedPath,
     local: string,
     { offset: start, size }: Range,
     signal: AbortSignal,

@@ -12,8 +12,8 @@ import { SMALL_FILE_BYTES_MAX } from "../../../log/format/entry.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import type { ExtraFile } from "../../disk/files/extra-files.ts";
 import type { Cut } from "../source/cut.ts";
-import type { ShippedImage } from "../source/shipped-image.ts";
-import { imagePath } from "./extra-file-plan.ts";
+import type { ShippedFileSet } from "../source/shipped-file-set.ts";
+import { replicatedPath } from "./extra-file-plan.ts";
 
 /** RocksDB adds `.tmp` to the name while it builds the checkpoint. */
 const STAGED_NAME = /\.metamaster-staged(\.tmp)?$/;
@@ -24,15 +24,15 @@ export function isLargeTable({ path, stat }: ExtraFile): boolean {
 }
 
 /** Returns whether the log has an extra file or a directory at this file's path. */
-export function isInLog({ path }: ExtraFile, shipped: ShippedImage): boolean {
-  return shipped.files.has(imagePath(path));
+export function isInLog({ path }: ExtraFile, shipped: ShippedFileSet): boolean {
+  return shipped.files.has(replicatedPath(path));
 }
 
 /**
  * Returns the directories of the staged checkpoints in a cut. Returns none if the master has
  * removed a database or another checkpoint, because a staged checkpoint may be the replacement.
  */
-export function stagedDirectories(cut: Cut, shipped: ShippedImage): ReadonlySet<string> {
+export function stagedDirectories(cut: Cut, shipped: ShippedFileSet): ReadonlySet<string> {
   const candidates = cut.extraFiles.filter(({ path }) => isInStagedDirectory(path));
   const directories = [...Map.groupBy(candidates, ({ path }) => dirname(path))]
     .filter(([, files]) => files.every(isRocksDbFile))
@@ -46,9 +46,9 @@ function isRocksDbFile({ path, stat }: ExtraFile): boolean {
 }
 
 /** Returns whether the cut lacks a database or a table of a finished checkpoint that the log has. */
-function hasRemovedData({ databases, extraFiles }: Cut, shipped: ShippedImage): boolean {
+function hasRemovedData({ databases, extraFiles }: Cut, shipped: ShippedFileSet): boolean {
   if (shipped.databases.some((name) => databases.get(name)?.manifest === undefined)) return true;
-  const present = new Set(extraFiles.map(({ path }) => imagePath(path)));
+  const present = new Set(extraFiles.map(({ path }) => replicatedPath(path)));
   return shipped
     .filesOf("")
     .some((file) => !present.has(file) && hasTableName(file) && !isInStagedDirectory(file));

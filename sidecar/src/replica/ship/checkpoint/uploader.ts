@@ -9,12 +9,12 @@ import { sha256Hex } from "../../../base/sha256.ts";
 import type { Problems } from "../../../base/problems.ts";
 import { bytesSource } from "../../../bucket/byte-source.ts";
 import { putFile } from "../../../bucket/put-file.ts";
-import type { Digest, ImagePath, Operation, StoredPart } from "../../../log/format/entry.ts";
-import type { ImageState } from "../../../log/format/image-state.ts";
+import type { Digest, ReplicatedPath, Operation, StoredPart } from "../../../log/format/entry.ts";
+import type { FileSet } from "../../../log/format/file-set.ts";
 import { identityOf, FileDigests } from "../../disk/file-digests.ts";
 import { AwaitedFiles } from "./awaited-files.ts";
 import type { NamedUploads, TransferDeps } from "./checkpoint-types.ts";
-import type { ShippedImage } from "../source/shipped-image.ts";
+import type { ShippedFileSet } from "../source/shipped-file-set.ts";
 import { TableKeys, type StoredFile } from "./table-keys.ts";
 import { UploadEntries } from "./upload-entries.ts";
 import { UploadProgress } from "./upload-progress.ts";
@@ -34,7 +34,7 @@ export interface Upload {
   readonly local: string;
   readonly stat: FileStat;
   /** Set for a table or blob file, which must pass RocksDB's own checksums. */
-  readonly checked?: { readonly path: ImagePath; readonly isBlockBased: boolean };
+  readonly checked?: { readonly path: ReplicatedPath; readonly isBlockBased: boolean };
 }
 
 /** The key, size and digest of an uploaded object. */
@@ -48,9 +48,9 @@ export interface UploaderConfig {
 
 export interface UploaderDeps extends TransferDeps {
   /** The state of the log at this epoch's claim. */
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
   readonly identities: Identities;
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
   /** Decides when so many bytes of a table may be sent. */
   readonly priority: { waitForTurn(bytes: number, signal: AbortSignal): Promise<void> };
   /** Aborts when the epoch ends. */
@@ -58,9 +58,9 @@ export interface UploaderDeps extends TransferDeps {
 }
 
 /**
- * Uploads tables and the chunks of extra files, some in parallel. It skips content that the image
- * refers to or that is uploaded already. The key depends on the digest, so each file is read twice,
- * the second time from the page cache.
+ * Uploads tables and the chunks of extra files, some in parallel. It skips content that the file
+ * set refers to or that is uploaded already. The key depends on the digest, so each file is read
+ * twice, the second time from the page cache.
  *
  * A new object is fresh, and pinned against garbage collection, until a file in the log refers to
  * it. If no file ever will, it is abandoned, and a trim of the log deletes it.
@@ -74,7 +74,7 @@ export class Uploader {
   readonly planned = new Set<ReadonlyMap<unknown, Uploaded>>();
   /** The progress of the current call of `uploadAll`, if there is one. */
   running: { doneBytes: number; totalBytes: number } | undefined;
-  /** Keys of the image that the bucket has lost. */
+  /** Keys of the file set that the bucket has lost. */
   lost = new Set<string>();
   /** Keys that no entry will ever refer to. They stay here until a trim lists them for deletion. */
   readonly abandoned = new Set<string>();
@@ -82,7 +82,7 @@ export class Uploader {
   readonly #digests: FileDigests;
   /** The tables that this disk had at the claim, by `identityKey`. */
   readonly #atClaim: ReadonlyMap<string, Digest>;
-  readonly #shipped: ShippedImage;
+  readonly #shipped: ShippedFileSet;
   readonly #keys: TableKeys;
   /** The uploaded objects that no file in the log uses yet. */
   readonly #fresh = new Map<Digest, Uploaded>();
@@ -120,7 +120,7 @@ export class Uploader {
     this.#keys = new TableKeys(deps.writer.epoch, deps.random);
     this.#atClaim = digestsByIdentity(deps);
 
-    for (const { key, size, sha256 } of deps.image.uploads.values()) {
+    for (const { key, size, sha256 } of deps.fileSet.uploads.values()) {
       const twin = this.#fresh.get(sha256);
       if (twin !== undefined) this.#twins.push(twin);
       this.#fresh.set(sha256, { key, size, sha256 });
@@ -170,9 +170,9 @@ export class Uploader {
   }
 
   /**
-   * Returns whether the image or an unused upload has an object with the content of the file with
-   * this stat. It does no I/O, so it returns false if the file's digest isn't known yet. It returns
-   * true even if the bucket has lost that object.
+   * Returns whether the file set or an unused upload has an object with the content of the file
+   * with this stat. It does no I/O, so it returns false if the file's digest isn't known yet. It
+   * returns true even if the bucket has lost that object.
    */
   has(stat: FileStat): boolean {
     const sha256 = this.digestOf(stat);
@@ -208,7 +208,7 @@ export class Uploader {
 
   /**
    * Returns whether a new entry may still refer to this object. It may not once the object was
-   * given up, or the last file that used it has left the image.
+   * given up, or the last file that used it has left the file set.
    */
   isUsable({ sha256, key }: Uploaded): boolean {
     return this.#fresh.get(sha256)?.key === key || this.#shipped.keyOf(sha256) === key;
@@ -335,7 +335,7 @@ export class Uploader {
   }
 
   /**
-   * Returns the key of an object with this content, from the image or the unused uploads, or
+   * Returns the key of an object with this content, from the file set or the unused uploads, or
    * undefined.
    */
   #keyOf(sha256: Digest): string | undefined {

@@ -2,8 +2,8 @@
  * A "cut" records the sizes of all of the master's files at one instant. The files up to those
  * sizes are a state that a crash could have left, so a standby can recover from them.
  *
- * The primary ships in rounds. Each round takes a cut, compares it with the "image" (the files as
- * the log has them), and appends the difference to the log.
+ * The primary ships in rounds. Each round takes a cut, compares it with the file set, and appends
+ * the difference to the log.
  */
 import type { ExtraFileListing } from "../../disk/files/extra-files.ts";
 

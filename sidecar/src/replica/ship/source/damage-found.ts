@@ -1,4 +1,4 @@
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import type { Damage } from "../../disk/known-damage.ts";
 import type { Suspicion } from "../../disk/suspicion.ts";
 import { MetaMasterError, hasCode, isKind } from "../../../base/errors.ts";
@@ -42,7 +42,7 @@ export async function provenDamage(
  * Converts an error of the kind `corrupt`, from reading the master's file `path`, to an uncertain
  * `DamageFound`. Returns any other error unchanged.
  */
-export function asDamage(path: ImagePath, error: unknown): unknown {
+export function asDamage(path: ReplicatedPath, error: unknown): unknown {
   if (!isKind(error, "corrupt") || error instanceof DamageFound) return error;
   return new DamageFound({ path, fault: damagedBy(error) }, false);
 }

@@ -1,7 +1,7 @@
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName } from "../../../log/format/database-name.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
-import { ImageLayout } from "../../disk/files/image-layout.ts";
+import { FileSetLayout } from "../../disk/files/file-set-layout.ts";
 import { below, type DatabaseLocation, type Layout } from "../../disk/files/layout.ts";
 import type { Cut } from "./cut.ts";
 import { ShippedDatabase, type ShippedDatabaseDeps } from "./shipped-database.ts";
@@ -51,7 +51,7 @@ export class DatabaseSet {
    */
   async prepare(): Promise<void> {
     const { links, shipped } = this.#deps;
-    const layout = new ImageLayout(this.#layout);
+    const layout = new FileSetLayout(this.#layout);
     const known = layout.databasesOf(shipped.files).filter(({ path }) => !layout.isExcluded(path));
 
     const names = new Set(known.map(({ name }) => name));

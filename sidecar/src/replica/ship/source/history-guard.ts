@@ -11,7 +11,7 @@ import { WalCursor } from "../../../rocksdb/wal-cursor.ts";
 import { readWalEnd } from "../../disk/database/wal-end.ts";
 import { walFileName, type FileName } from "../../../rocksdb/file-names.ts";
 import { SequenceFloor } from "./sequence-floor.ts";
-import { ShippedImage } from "./shipped-image.ts";
+import { ShippedFileSet } from "./shipped-file-set.ts";
 import type { Logger } from "../../../base/logger.ts";
 import { type DatabaseInstanceDeps, DatabaseInstance } from "./database-instance.ts";
 import { ManifestTracker } from "./manifest-tracker.ts";
@@ -31,7 +31,7 @@ interface GuardedDatabase {
 
 export interface HistoryGuardDeps extends DatabaseInstanceDeps {
   readonly logger: Logger;
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
   /**
    * Returns the directory and the MANIFEST name of each database on the disk, including this one.
    */
@@ -206,7 +206,7 @@ export class HistoryGuard {
     const needed = this.#floor.neededWal(manifest.state);
     const removed = wals.findRemoved(needed);
     if (removed !== undefined) {
-      const damage = { path: wals.imagePath(removed), fault: MISSING };
+      const damage = { path: wals.replicatedPath(removed), fault: MISSING };
       // A new database would have a new MANIFEST, so this can't be a replacement.
       if (!isNew && !replaced) throw new DamageFound(damage, false);
       return await this.#acceptReplacementOrThrow(

@@ -26,7 +26,7 @@ import {
   type Layout,
 } from "../../disk/files/layout.ts";
 import type { Listings } from "../../disk/files/listing.ts";
-import type { ShippedImage } from "./shipped-image.ts";
+import type { ShippedFileSet } from "./shipped-file-set.ts";
 
 const HOLD_POLL_MS = 100;
 const IDENTITY_BYTES_MAX = 4096;
@@ -35,7 +35,7 @@ export interface InheritedDatabasesDeps {
   readonly fs: FileSystem;
   readonly clock: Clock;
   readonly listings: Listings;
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
   /** See `ShipConfig.onlyClientsWait`. */
   readonly onlyClientsWait: boolean;
   /** Returns the accepted databases that were on the disk at the last cut. */

@@ -2,9 +2,9 @@ import { posix } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { databaseName, databaseOf } from "../../../log/format/database-name.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import type { Draft } from "../../../log/log-types.ts";
-import type { ImageState } from "../../../log/format/image-state.ts";
+import type { FileSet } from "../../../log/format/file-set.ts";
 import { parseFileName } from "../../../rocksdb/file-names.ts";
 import { DataDirectory, type DataListing } from "../../disk/files/data-directory.ts";
 import { sameListing, type ExtraFileListing } from "../../disk/files/extra-files.ts";
@@ -51,8 +51,7 @@ export interface MasterFilesDeps extends Omit<DatabaseSetDeps, "keepsDatabase"> 
 
 /**
  * The shipper's view of the master's files: its databases, and the extra files beside them. It
- * takes cuts (the sizes of all files at one instant), and tells how they differ from the image (the
- * files as the log has them).
+ * takes cuts (the sizes of all files at one instant), and tells how they differ from the file set.
  */
 export class MasterFiles {
   readonly extraFiles: ShippedExtraFiles;
@@ -146,12 +145,12 @@ export class MasterFiles {
    * Initializes the tracking of all files from a disk that holds exactly what the log has, so that
    * new writes can be shipped without a checkpoint. Call it before the master starts.
    */
-  async startFromImage({ sequences }: ImageState, signal: AbortSignal): Promise<void> {
+  async startFromFileSet({ sequences }: FileSet, signal: AbortSignal): Promise<void> {
     await this.prepare();
     await this.extraFiles.begin(true);
     for (const database of this.databases) {
       const last = sequences.get(database.name);
-      await database.startFromImage(last === undefined ? undefined : BigInt(last), signal);
+      await database.startFromFileSet(last === undefined ? undefined : BigInt(last), signal);
     }
   }
 
@@ -162,7 +161,7 @@ export class MasterFiles {
    * last epoch. Throws the errors of `takeCut`.
    */
   async resume(
-    { sequences }: ImageState,
+    { sequences }: FileSet,
     manifests: ManifestPositions,
     signal: AbortSignal,
   ): Promise<boolean> {
@@ -319,7 +318,7 @@ export class MasterFiles {
    * Converts a file's path in the log to its path on the disk. Returns undefined if it is neither
    * an extra file nor part of a tracked database.
    */
-  toLocal(file: ImagePath): string | undefined {
+  toLocal(file: ReplicatedPath): string | undefined {
     return this.#databases.get(databaseOf(file))?.toLocal(file) ?? this.extraFiles.toLocal(file);
   }
 

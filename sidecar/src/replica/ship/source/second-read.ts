@@ -1,14 +1,14 @@
 import { DamageFound } from "./damage-found.ts";
 import type { WalCursorSnapshot } from "../../../rocksdb/wal-cursor.ts";
 import { RecordReader } from "../../../rocksdb/record-reader.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 
 /**
  * Verifies the checksums of WAL or MANIFEST records that are read from the disk a second time. They
  * may have been damaged since their first check.
  */
 export class SecondRead {
-  readonly #path: ImagePath;
+  readonly #path: ReplicatedPath;
   readonly #end: number;
   readonly #reader: RecordReader;
 
@@ -17,7 +17,7 @@ export class SecondRead {
    * for a MANIFEST.
    */
   constructor(
-    path: ImagePath,
+    path: ReplicatedPath,
     { start, end }: { readonly start: number; readonly end: number },
     wal?: WalCursorSnapshot,
   ) {

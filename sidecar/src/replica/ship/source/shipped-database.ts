@@ -1,13 +1,13 @@
 import { hasTwoPhaseCommit } from "../../disk/database/newest-options.ts";
 import type { ParsedManifests } from "../../disk/database/parsed-manifests.ts";
 import { databaseOf } from "../../../log/format/database-name.ts";
-import { rootsOf, type ImageRoot } from "../../disk/files/image-layout.ts";
+import { rootsOf, type FileSetRoot } from "../../disk/files/file-set-layout.ts";
 import type { CutDatabase } from "./take-cut.ts";
 import type { DirectoryEntry } from "../../../base/file-system.ts";
 import { asDamage, DamageFound, damagedBy } from "./damage-found.ts";
 import { type HistoryGuardDeps, HistoryGuard } from "./history-guard.ts";
 import { MetaMasterError, isKind } from "../../../base/errors.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import { newestOptions, parseFileName, tableFileName } from "../../../rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import type { ManifestPosition } from "../../disk/database/covered-manifests.ts";
@@ -50,19 +50,20 @@ export interface ShippedDatabaseDeps
 }
 
 /**
- * Tracks one database of the primary, and how much of it is in the image (the files as the log has
- * them). For each cut (see cut.ts), it determines how the new data can be shipped:
+ * Tracks one database of the primary, and how much of it is in the file set. For each cut (see
+ * cut.ts), it determines how the new data can be shipped:
  *
  * - Usually the new WAL records are enough, because a standby can replay them.
  * - "Dependent" MANIFEST edits, which a replay can't reproduce, must be shipped together with the
  *   WAL, in one atomic group of entries.
- * - If WAL is missing, or the database no longer continues the image, a checkpoint must come first.
+ * - If WAL is missing, or the database no longer continues the file set, a checkpoint must come
+ *   first.
  */
 export class ShippedDatabase implements CutDatabase {
   readonly location: DatabaseLocation;
   readonly wals: WalSet;
   readonly manifest: ManifestTracker;
-  readonly roots: readonly ImageRoot[];
+  readonly roots: readonly FileSetRoot[];
   /** The database that the log has was removed from this directory, or replaced by another one. */
   replaced = false;
   /** The last cut found no database here. */
@@ -70,7 +71,7 @@ export class ShippedDatabase implements CutDatabase {
   /** The database is gone from the disk, but checkpoints don't remove it from the log yet. */
   isKeptInLog = false;
   /**
-   * The disk has newer OPTIONS than the image. RocksDB writes them after it has added a column
+   * The disk has newer OPTIONS than the file set. RocksDB writes them after it has added a column
    * family to the MANIFEST. Some masters, such as MyRocks, can't open a database whose OPTIONS lack
    * a column family, so a checkpoint follows at once.
    */
@@ -88,7 +89,7 @@ export class ShippedDatabase implements CutDatabase {
   readonly localFamilies = new Set<number>();
   /** The name of the last new MANIFEST for which a checkpoint was required. */
   #announced: string | undefined;
-  /** Resolves when the stream knows the open transactions of the image. */
+  /** Resolves when the stream knows the open transactions of the file set. */
   #transactionsFound: Promise<void> | undefined;
   /**
    * A WAL number. The log may already have later data than the WALs below it, so their records must
@@ -161,7 +162,7 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /** Returns the path in the log for a file name in this database's directory. */
-  imagePath(name: string): ImagePath {
+  replicatedPath(name: string): ReplicatedPath {
     return `${this.name}/${name}`;
   }
 
@@ -169,7 +170,7 @@ export class ShippedDatabase implements CutDatabase {
    * Converts a path in the log to the path on the disk, or to undefined if it isn't this
    * database's.
    */
-  toLocal(file: ImagePath): string | undefined {
+  toLocal(file: ReplicatedPath): string | undefined {
     const found = this.roots.find(({ root }) => file.startsWith(`${root}/`));
     return found && `${found.directory}${file.slice(found.root.length)}`;
   }
@@ -228,8 +229,8 @@ export class ShippedDatabase implements CutDatabase {
    * Call it before the master starts. If the master then only recovers the database, its new WAL
    * can be shipped without waiting for a checkpoint.
    */
-  async startFromImage(last: bigint | undefined, signal: AbortSignal): Promise<void> {
-    const newestWal = await this.wals.startFromImage();
+  async startFromFileSet(last: bigint | undefined, signal: AbortSignal): Promise<void> {
+    const newestWal = await this.wals.startFromFileSet();
     this.#passedBelow = newestWal;
 
     const manifest = await this.manifestStat();
@@ -245,7 +246,7 @@ export class ShippedDatabase implements CutDatabase {
 
     if (last === undefined) return;
     this.manifest.expectNextManifest();
-    this.#stream.continueImage(newestWal, last);
+    this.#stream.continueFileSet(newestWal, last);
     // Until the MANIFEST records an oldest WAL to keep, RocksDB replays all WALs.
     const wals = { oldestWal: this.manifest.minimumWal([0]), newestWal };
     const deps = { ...this.#deps, sequenceCounter: this.#stream.sequenceCounter };
@@ -271,7 +272,7 @@ export class ShippedDatabase implements CutDatabase {
 
     const isShipped = manifest.name === this.shippedManifest();
     if (!(await this.manifest.resume(manifest, { known, isShipped }, signal))) return false;
-    this.#stream.continueImage(this.#newestShipped("wal")?.number ?? 0, last);
+    this.#stream.continueFileSet(this.#newestShipped("wal")?.number ?? 0, last);
     return true;
   }
 
@@ -294,7 +295,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   get mayDefer(): boolean {
     // New OPTIONS are normal after a start. At any other time they may have a new column family.
-    if (this.hasNewOptions && !this.continuesImage) return false;
+    if (this.hasNewOptions && !this.continuesFileSet) return false;
     return this.isCovered && this.wals.problem() === undefined;
   }
 
@@ -303,7 +304,7 @@ export class ShippedDatabase implements CutDatabase {
    * and lacks no dependent edit.
    */
   get #needsOnlyWal(): boolean {
-    const isKnown = this.continuesImage || this.manifest.name === this.shippedManifest();
+    const isKnown = this.continuesFileSet || this.manifest.name === this.shippedManifest();
     return isKnown && !this.replaced && !this.isGone && !this.hasDependentEdits;
   }
 
@@ -312,7 +313,7 @@ export class ShippedDatabase implements CutDatabase {
     const { files } = this.#deps.shipped;
     const lacking = this.manifest
       .liveFiles()
-      .filter(({ name }) => !files.has(this.imagePath(name)));
+      .filter(({ name }) => !files.has(this.replicatedPath(name)));
     return lacking.reduce((sum, { size }) => sum + size, 0);
   }
 
@@ -332,7 +333,7 @@ export class ShippedDatabase implements CutDatabase {
    * log's MANIFEST, and has only edits that replaying the WAL can replace. New WAL can then be
    * shipped before a checkpoint.
    */
-  get continuesImage(): boolean {
+  get continuesFileSet(): boolean {
     return (
       !this.replaced &&
       this.manifest.continuesFormer &&
@@ -354,7 +355,7 @@ export class ShippedDatabase implements CutDatabase {
   /**
    * Advances `#flushedBelow` past flushed and deleted WALs, if the MANIFEST records no oldest WAL
    * to keep and two-phase commit is off. Otherwise an idle column family, or a WAL that waits to be
-   * recycled, would keep deleted WALs in the image, and no snapshot can store those.
+   * recycled, would keep deleted WALs in the file set, and no snapshot can store those.
    */
   async #updateFlushedBelow(): Promise<void> {
     if (this.replaced || this.manifest.state.minLogNumberToKeep > 0) return;
@@ -368,7 +369,7 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /** Returns true if this path in the log belongs to this database. */
-  owns(file: ImagePath): boolean {
+  owns(file: ReplicatedPath): boolean {
     return databaseOf(file) === this.name;
   }
 
@@ -427,7 +428,7 @@ export class ShippedDatabase implements CutDatabase {
     this.hasNewOptions =
       shipped !== undefined &&
       options !== undefined &&
-      !this.#deps.shipped.files.has(this.imagePath(options));
+      !this.#deps.shipped.files.has(this.replicatedPath(options));
 
     const isNew = this.manifest.isNew(manifest);
     const wal: CutWal = {
@@ -439,7 +440,7 @@ export class ShippedDatabase implements CutDatabase {
     // RocksDB 6 writes one MANIFEST before it replays the WALs, and another one after that.
     if (isNew && this.#isReopenedWithoutWrites()) this.manifest.expectNextManifest();
     await this.manifest.follow(manifest, wal, signal).catch((error: unknown) => {
-      throw asDamage(this.imagePath(manifest.name), error);
+      throw asDamage(this.replicatedPath(manifest.name), error);
     });
     if (await this.guard.detectAnotherDatabase(manifest)) return await this.replace();
 
@@ -471,7 +472,7 @@ export class ShippedDatabase implements CutDatabase {
 
   /** Returns true if the master has reopened the log's database, and no batch was read since. */
   #isReopenedWithoutWrites(): boolean {
-    return this.manifest.continuesFormer && this.#stream.isAtImageEnd && !this.replaced;
+    return this.manifest.continuesFormer && this.#stream.isAtFileSetEnd && !this.replaced;
   }
 
   /**
@@ -490,7 +491,7 @@ export class ShippedDatabase implements CutDatabase {
    */
   #mayShipWalFirst(hasRolledOver: boolean): boolean {
     return (
-      this.continuesImage && (!hasRolledOver || this.newTableBytes > this.#deps.backlogBytesMax)
+      this.continuesFileSet && (!hasRolledOver || this.newTableBytes > this.#deps.backlogBytesMax)
     );
   }
 
@@ -518,7 +519,7 @@ export class ShippedDatabase implements CutDatabase {
    * or has an unshipped dependent edit.
    */
   async #expectRollover(wal: CutWal, signal: AbortSignal): Promise<boolean> {
-    if (this.#deps.master() !== "Running" || this.#stream.isAtImageEnd || !this.#needsOnlyWal) {
+    if (this.#deps.master() !== "Running" || this.#stream.isAtFileSetEnd || !this.#needsOnlyWal) {
       return false;
     }
 
@@ -561,7 +562,7 @@ export class ShippedDatabase implements CutDatabase {
     for (const { number } of wals) {
       const error = this.wals.get(number)?.readError;
       if (error !== undefined && number >= minimumWal) {
-        throw asDamage(this.wals.imagePath(number), error);
+        throw asDamage(this.wals.replicatedPath(number), error);
       }
     }
   }
@@ -610,7 +611,7 @@ export class ShippedDatabase implements CutDatabase {
   }
 
   /** Returns true if, as of the last cut, the database certainly needs this file of the log. */
-  needs(file: ImagePath): boolean {
+  needs(file: ReplicatedPath): boolean {
     const name = file.slice(file.indexOf("/") + 1);
     const parsed = parseFileName(name);
     const { minLogNumberToKeep } = this.manifest.state;
@@ -723,14 +724,14 @@ export class ShippedDatabase implements CutDatabase {
     const damage =
       end === undefined
         ? this.wals.unreadableEnd()
-        : { path: this.imagePath(name), fault: `is damaged at ${end}` };
+        : { path: this.replicatedPath(name), fault: `is damaged at ${end}` };
     return damage && new DamageFound(damage, false);
   }
 
   /** Returns how many bytes of the current MANIFEST the log has. */
   get shippedManifestBytes(): number {
     if (this.replaced) return 0;
-    return this.#deps.shipped.sizeOf(this.imagePath(this.manifest.name)) ?? 0;
+    return this.#deps.shipped.sizeOf(this.replicatedPath(this.manifest.name)) ?? 0;
   }
 
   /** Returns true if unshipped MANIFEST edits must reach the log together with the WAL. */

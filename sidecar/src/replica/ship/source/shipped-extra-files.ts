@@ -1,7 +1,7 @@
 import type { Clock } from "../../../base/clock.ts";
 import type { FileStat, FileSystem } from "../../../base/file-system.ts";
 import { CHUNK_BLOCKS } from "../../../log/format/chunks.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import {
   EXTRA_FILES,
   mayHaveGrown,
@@ -14,7 +14,7 @@ import { settledAfterMs } from "../../disk/files/listing.ts";
 import { FileClock, isSettledAt } from "../../disk/files/file-clock.ts";
 import { comparedAtEnd, FileChanges } from "./extra-file-changes.ts";
 import type { Links } from "./links.ts";
-import { hasAccess, type ShippedFile, type ShippedImage } from "./shipped-image.ts";
+import { hasAccess, type ShippedFile, type ShippedFileSet } from "./shipped-file-set.ts";
 import { WriteLists, type WriteList } from "./write-list.ts";
 import { hasIdentity, sameContent, type Identities } from "../../disk/local-state.ts";
 import type { IsShipped } from "../../disk/primary-state.ts";
@@ -75,7 +75,7 @@ export interface ShippedExtraFilesDeps {
   readonly fs: FileSystem;
   readonly clock: Clock;
   readonly links: Links;
-  readonly shipped: ShippedImage;
+  readonly shipped: ShippedFileSet;
   readonly identities: Identities;
   readonly dataDirectory: string;
   readonly chunkBytes: number;
@@ -138,10 +138,10 @@ export class ShippedExtraFiles {
    * Records which large files on the disk already equal the log's copy, so that they need not be
    * read, and creates write lists for the chunked ones. Call it before the master starts.
    *
-   * A file qualifies if its metadata matches its saved identity. With `equalsImage`, the caller
+   * A file qualifies if its metadata matches its saved identity. With `equalsFileSet`, the caller
    * guarantees that the disk equals the log, so chunked files need no saved identity.
    */
-  async begin(equalsImage: boolean): Promise<void> {
+  async begin(equalsFileSet: boolean): Promise<void> {
     const { fs, shipped, identities } = this.#deps;
     const listing: ExtraFile[] = [];
     for (const [file, known] of shipped.files) {
@@ -149,7 +149,7 @@ export class ShippedExtraFiles {
       if ((known.kind !== "chunked" && known.kind !== "table") || local === undefined) continue;
       const stat = await fs.stat(local);
       if (stat?.size !== known.size || !hasAccess(known, stat)) continue;
-      if (hasIdentity(stat, identities.get(file)) || (equalsImage && known.kind === "chunked")) {
+      if (hasIdentity(stat, identities.get(file)) || (equalsFileSet && known.kind === "chunked")) {
         listing.push({ path: file.slice(EXTRA_FILES.length + 1), local, stat });
       }
     }
@@ -168,22 +168,22 @@ export class ShippedExtraFiles {
 
   /**
    * Returns the file's write list, or undefined if it can't have one. Creates the list if the file
-   * is larger than one chunk. See `WriteList.create` for `equalsImage`.
+   * is larger than one chunk. See `WriteList.create` for `equalsFileSet`.
    */
-  async getOrCreateList(file: ExtraFile, equalsImage = false): Promise<WriteList | undefined> {
+  async getOrCreateList(file: ExtraFile, equalsFileSet = false): Promise<WriteList | undefined> {
     if (file.stat.size <= this.chunkBytes) return this.lists.get(file);
-    return await this.lists.getOrCreate(file, equalsImage);
+    return await this.lists.getOrCreate(file, equalsFileSet);
   }
 
   /** Whether the removal of this extra file must not be shipped yet. */
-  isKept(file: ImagePath): boolean {
+  isKept(file: ReplicatedPath): boolean {
     return this.#deps.keepsInLog(file.slice(EXTRA_FILES.length + 1));
   }
 
   /**
    * Converts an extra file's path in the log to its path on the disk. Undefined for other files.
    */
-  toLocal(file: ImagePath): string | undefined {
+  toLocal(file: ReplicatedPath): string | undefined {
     const prefix = `${EXTRA_FILES}/`;
     if (!file.startsWith(prefix)) return undefined;
     return `${this.#deps.dataDirectory}/${file.slice(prefix.length)}`;
@@ -450,8 +450,8 @@ export class ShippedExtraFiles {
    * Returns true if the local file with this `stat` is known to have the content of `file`. Returns
    * false if it may have writes that no comparison has found yet.
    */
-  readonly isShipped: IsShipped = (imagePath, file, stat) => {
-    const path = imagePath.slice(EXTRA_FILES.length + 1);
+  readonly isShipped: IsShipped = (replicatedPath, file, stat) => {
+    const path = replicatedPath.slice(EXTRA_FILES.length + 1);
     if (this.#changes.get(path)?.mayHaveUnseenWrites === true) return false;
     return this.hasUnchanged({ path, stat }) && sameContent(this.#seen.get(path)?.content, file);
   };

@@ -2,7 +2,7 @@ import { SecondRead } from "./second-read.ts";
 import type { BufferPool, PooledBuffer } from "../../../base/buffer-pool.ts";
 import { MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
-import type { Access, ImagePath } from "../../../log/format/entry.ts";
+import type { Access, ReplicatedPath } from "../../../log/format/entry.ts";
 import type { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
 import { WalCursor, type WalFeed } from "../../../rocksdb/wal-cursor.ts";
 import { walProblem } from "../../../rocksdb/wal-problem.ts";
@@ -21,7 +21,7 @@ export interface WalPart extends PooledBuffer {
 
 /** Whole records that follow each other and fit an entry, or one record that is larger. */
 export interface WalChunk {
-  readonly file: ImagePath;
+  readonly file: ReplicatedPath;
   readonly access: Access;
   /** The file offset of the first byte. `end` is the offset after the last byte. */
   readonly start: number;
@@ -49,7 +49,7 @@ export interface WalFileDeps {
 /** What is known about a WAL when it is found. */
 export interface WalFileStart {
   readonly number: number;
-  readonly file: ImagePath;
+  readonly file: ReplicatedPath;
   /** The local path from which it is read. */
   readonly path: string;
   readonly inode: bigint;
@@ -63,7 +63,7 @@ export interface WalFileStart {
  */
 export class WalFile {
   readonly number: number;
-  readonly file: ImagePath;
+  readonly file: ReplicatedPath;
   readonly inode: bigint;
   readonly cursor: WalCursor;
   access: Access = {};

@@ -5,12 +5,12 @@ import { afterEach, beforeEach, expect, test } from "@jest/globals";
 import { BufferPool } from "../../../base/buffer-pool.ts";
 import { NodeFileSystem } from "../../../base/system/node-file-system.ts";
 import { SystemClock } from "../../../base/system/system-clock.ts";
-import { EMPTY_IMAGE } from "../../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../../log/format/file-set.ts";
 import { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
 import { Listings } from "../../disk/files/listing.ts";
 import { ModelDatabase } from "../testing/model-database.ts";
 import { Links } from "./links.ts";
-import { ShippedImage } from "./shipped-image.ts";
+import { ShippedFileSet } from "./shipped-file-set.ts";
 import { WalSet } from "./wal-set.ts";
 
 const PART_BYTES = 64 * 1024;
@@ -33,7 +33,7 @@ test("WALs that only links retain are not given up while a group is open", async
     root: "db",
     links,
     listings: new Listings(fs, new SystemClock()),
-    shipped: new ShippedImage(EMPTY_IMAGE),
+    shipped: new ShippedFileSet(EMPTY_FILE_SET),
     buffers: new BufferPool(PART_BYTES, 0),
     partBytesMax: PART_BYTES,
     sequenceCounter: new SequenceCounter(),

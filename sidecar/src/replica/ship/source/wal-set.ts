@@ -6,13 +6,13 @@ import { Mutex } from "../../../base/concurrency/mutex.ts";
 import type { DirectoryEntry, FileSystem } from "../../../base/file-system.ts";
 import { walNumberOf } from "../../../log/format/database-name.ts";
 import type { ManifestState } from "../../../rocksdb/manifest-state.ts";
-import type { ImagePath } from "../../../log/format/entry.ts";
+import type { ReplicatedPath } from "../../../log/format/entry.ts";
 import { parseFileName, walFileName } from "../../../rocksdb/file-names.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import type { Listings } from "../../disk/files/listing.ts";
 import type { ChangingFile, WalSizes } from "./cut.ts";
 import type { Links } from "./links.ts";
-import type { ShippedImage } from "./shipped-image.ts";
+import type { ShippedFileSet } from "./shipped-file-set.ts";
 import { probeRecycled, WalCopy } from "./wal-copy.ts";
 import { WalFile, type WalFileDeps } from "./wal-file.ts";
 
@@ -22,8 +22,8 @@ export interface WalSetDeps extends WalFileDeps {
   readonly fs: FileSystem;
   readonly links: Links;
   readonly listings: Listings;
-  readonly shipped: ShippedImage;
-  /** The first segment of the WALs' image paths. */
+  readonly shipped: ShippedFileSet;
+  /** The first segment of the WALs' replicated paths. */
   readonly root: string;
   /** Called if WAL was lost before it was shipped. A checkpoint must then come before more WAL. */
   readonly onGap: (message: string) => void;
@@ -71,7 +71,7 @@ export class WalSet {
   /** The WALs up to this number were completely in the log before the master started. */
   #settledThrough = 0;
   /** The path of a tracked WAL that has become another file, or shorter than what was shipped. */
-  replaced: ImagePath | undefined;
+  replaced: ReplicatedPath | undefined;
   /** The WALs in the log belong to a database that this one has replaced. */
   #replacing = false;
   /** Serializes shipping and the background retention of WALs, which work on the same files. */
@@ -108,7 +108,7 @@ export class WalSet {
   }
 
   /** Returns the path in the log of the WAL with this number. */
-  imagePath(number: number): ImagePath {
+  replicatedPath(number: number): ReplicatedPath {
     return `${this.#deps.root}/${walFileName(number)}`;
   }
 
@@ -128,7 +128,7 @@ export class WalSet {
       return;
     }
 
-    if ((shipped.sizeOf(this.imagePath(parsed.number)) ?? 0) >= left.size) {
+    if ((shipped.sizeOf(this.replicatedPath(parsed.number)) ?? 0) >= left.size) {
       await links.drop(database, name);
     } else {
       const file = this.#create(parsed.number, links.pathOf(database, name), left.inode);
@@ -143,7 +143,7 @@ export class WalSet {
    * Call it before the master starts. The master writes only to new WALs, so the existing ones need
    * not be read or retained.
    */
-  async startFromImage(): Promise<number> {
+  async startFromFileSet(): Promise<number> {
     for (const { number } of await this.#list()) {
       this.#settledThrough = Math.max(this.#settledThrough, number);
     }
@@ -405,9 +405,9 @@ export class WalSet {
 
   /** Creates and registers a `WalFile` object, which continues after the bytes that the log has. */
   #create(number: number, path: string, inode: bigint): WalFile {
-    const image = this.imagePath(number);
-    const shipped = this.#replacing ? 0 : (this.#deps.shipped.sizeOf(image) ?? 0);
-    const file = new WalFile({ number, file: image, path, inode, shipped }, this.#deps);
+    const fileSet = this.replicatedPath(number);
+    const shipped = this.#replacing ? 0 : (this.#deps.shipped.sizeOf(fileSet) ?? 0);
+    const file = new WalFile({ number, file: fileSet, path, inode, shipped }, this.#deps);
     this.#files.set(number, file);
     return file;
   }
@@ -598,7 +598,7 @@ interface DatabaseWals {
  */
 export function findFlushedBelow(
   { manifest: { state }, wals, minimumWal }: DatabaseWals,
-  files: Iterable<ImagePath>,
+  files: Iterable<ReplicatedPath>,
   passedBelow: number,
 ): number | undefined {
   const shipped = [...files].flatMap((file) =>

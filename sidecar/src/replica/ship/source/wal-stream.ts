@@ -51,7 +51,7 @@ export class WalStream {
   /** The smallest WAL that the MANIFEST of the cut needs. */
   #minimum = 0;
   /** The last sequence number in the log, while the next batch still has to continue from it. */
-  #imageEnd: bigint | undefined;
+  #fileSetEnd: bigint | undefined;
   /** The last WAL that was counted, if transactions are open at its end. */
   #openThrough: number | undefined;
   /** The WALs of the cut that is being read. */
@@ -140,16 +140,16 @@ export class WalStream {
    * Records that the log has all sequence numbers up to `last`, in WAL `newestWal` or earlier ones.
    * The first batch that is read must continue from there, unless the log already has that batch.
    */
-  continueImage(newestWal: number, last: bigint): void {
+  continueFileSet(newestWal: number, last: bigint): void {
     this.#coverage.add(newestWal, 1n, last);
-    this.#imageEnd = last;
+    this.#fileSetEnd = last;
   }
 
   /**
-   * Returns true if `continueImage` has recorded where the log ends, and no batch was read since.
+   * Returns true if `continueFileSet` has recorded where the log ends, and no batch was read since.
    */
-  get isAtImageEnd(): boolean {
-    return this.#imageEnd !== undefined;
+  get isAtFileSetEnd(): boolean {
+    return this.#fileSetEnd !== undefined;
   }
 
   /**
@@ -174,16 +174,16 @@ export class WalStream {
    */
   expectRestart(): boolean {
     if (this.#last !== undefined) {
-      this.continueImage(this.#last.file.number, this.#last.upTo);
+      this.continueFileSet(this.#last.file.number, this.#last.upTo);
       this.#last = undefined;
     }
-    return this.#last === undefined && this.#imageEnd !== undefined;
+    return this.#last === undefined && this.#fileSetEnd !== undefined;
   }
 
   /** Forgets all sequence numbers, transactions and suspected gaps, to begin another database. */
   restart(): void {
     this.#forgetSequences();
-    this.#imageEnd = undefined;
+    this.#fileSetEnd = undefined;
     this.#last = undefined;
     this.#suspectedGaps.length = 0;
   }
@@ -229,14 +229,14 @@ export class WalStream {
     }
 
     const last = this.#last;
-    const imageEnd = this.#imageEnd;
-    this.#imageEnd = undefined;
+    const fileSetEnd = this.#fileSetEnd;
+    this.#fileSetEnd = undefined;
     if (last === undefined) {
-      if (imageEnd === undefined || isShipped || first === imageEnd + 1n) return;
+      if (fileSetEnd === undefined || isShipped || first === fileSetEnd + 1n) return;
       // The master may have lost rows, and be reusing their sequence numbers.
       this.#forgetSequences();
       this.#deps.onReopen(
-        `WAL ${file.number} begins with sequence number ${first}, and the log ends with ${imageEnd}`,
+        `WAL ${file.number} begins with sequence number ${first}, and the log ends with ${fileSetEnd}`,
       );
       return;
     }

@@ -103,13 +103,13 @@ export class WriteList {
   /**
    * Creates the list file at `path`, or reuses an existing one, and returns a reader that starts
    * after its last record. `stat` describes the extra file, whose owner the list gets. Set
-   * `equalsImage` if the extra file equals the log's copy as of `stat`, and no process has it
+   * `equalsFileSet` if the extra file equals the log's copy as of `stat`, and no process has it
    * mapped.
    */
   static async create(
     deps: WriteListDeps,
     path: string,
-    { stat, equalsImage }: { readonly stat: FileStat; readonly equalsImage: boolean },
+    { stat, equalsFileSet }: { readonly stat: FileStat; readonly equalsFileSet: boolean },
   ): Promise<WriteList> {
     // Only those who may write the file may open its list.
     const writers = stat.permissions & 0o022;
@@ -123,7 +123,7 @@ export class WriteList {
       await deps.fs.setAccess(prepared, permissions, stat.owner);
       if (prepared !== path) await deps.fs.rename(prepared, path);
       const count = await readWriteCount(list);
-      return new WriteList(deps, path, count, equalsImage ? stat.modifiedNs : undefined);
+      return new WriteList(deps, path, count, equalsFileSet ? stat.modifiedNs : undefined);
     } finally {
       await list.close();
     }
@@ -331,9 +331,9 @@ export class WriteLists {
   /**
    * Returns the file's write list, and marks it as used. Creates the list if necessary, which may
    * evict an idle one. Returns undefined if the master runs without the library, if too many lists
-   * are in use, or if the creation fails. See `WriteList.create` for `equalsImage`.
+   * are in use, or if the creation fails. See `WriteList.create` for `equalsFileSet`.
    */
-  async getOrCreate(file: ExtraFile, equalsImage = false): Promise<WriteList | undefined> {
+  async getOrCreate(file: ExtraFile, equalsFileSet = false): Promise<WriteList | undefined> {
     if (this.#directory === undefined) return undefined;
 
     const usedMs = this.#deps.clock.monotonicMs();
@@ -341,7 +341,7 @@ export class WriteLists {
     if (list === undefined && this.#makeRoom(file.path, usedMs)) {
       const { stat } = file;
       list = await this.#tidy()
-        .then(() => WriteList.create(this.#deps, this.#pathOf(stat), { stat, equalsImage }))
+        .then(() => WriteList.create(this.#deps, this.#pathOf(stat), { stat, equalsFileSet }))
         .catch(ignoreListError);
       this.#isTidy &&= list !== undefined;
     }

@@ -12,8 +12,8 @@ import { MemoryBucket } from "../../../bucket/testing/memory-bucket.ts";
 import { SystemClock } from "../../../base/system/system-clock.ts";
 import { SystemRandom } from "../../../base/system/system-random.ts";
 import type { ReadEntry } from "../../../log/format/entry.ts";
-import { Image } from "../../../log/format/image.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../../log/format/image-state.ts";
+import { MutableFileSet } from "../../../log/format/mutable-file-set.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../../log/format/file-set.ts";
 import type { DatabaseLocation } from "../../disk/files/layout.ts";
 import { shipDefaults, type ShipDeps, type ShipConfig } from "../ship-config.ts";
 import { PrimaryShipper } from "../shipper.ts";
@@ -54,7 +54,7 @@ export class Bench {
   readonly directory: string;
   readonly fs: FileSystem;
   readonly bucket: Bucket;
-  readonly snapshots: ImageState[] = [];
+  readonly snapshots: FileSet[] = [];
   /** The database of every gap that the metrics counted. */
   readonly gaps: string[] = [];
   /** While it is set, no snapshot can be stored. */
@@ -73,7 +73,7 @@ export class Bench {
     this.fs = options.fs ?? new NodeFileSystem();
     this.bucket = options.bucket ?? new MemoryBucket();
     this.writer = new TestEpochWriter(1, { slot: 0, chain: "claim" });
-    this.shipper = this.#make({ ...EMPTY_IMAGE, position: this.writer.position, epoch: 1 });
+    this.shipper = this.#make({ ...EMPTY_FILE_SET, position: this.writer.position, epoch: 1 });
   }
 
   static async open(options: BenchOptions = {}): Promise<Bench> {
@@ -118,19 +118,19 @@ export class Bench {
     await this.#running;
   }
 
-  /** It comes back in a new epoch, on the image of the log so far. */
-  restart(image: ImageState = this.image()): void {
+  /** It comes back in a new epoch, on the file set of the log so far. */
+  restart(fileSet: FileSet = this.fileSet()): void {
     const slot = this.writer.position.slot + 1;
     const next = new TestEpochWriter(this.writer.epoch + 1, { slot, chain: `chain-${slot}` });
     next.entries.push(...this.writer.entries);
     this.writer = next;
     this.#abort = new AbortController();
-    this.shipper = this.#make({ ...image, position: next.position, epoch: next.epoch });
+    this.shipper = this.#make({ ...fileSet, position: next.position, epoch: next.epoch });
   }
 
   /**
-   * At every entry the image opens at a prefix of what was written, without a hole; at the end it
-   * has so many rows.
+   * At every entry the file set opens at a prefix of what was written, without a hole; at the end
+   * it has so many rows.
    */
   async prefixes(name = "db"): Promise<bigint> {
     await this.replay((files) => {
@@ -140,9 +140,9 @@ export class Bench {
     return prefixLength(await this.rows(name));
   }
 
-  /** The image of the log so far, as a new epoch would be given it. */
-  image(): ImageState {
-    const image = new Image({ ...EMPTY_IMAGE, epoch: 0 });
+  /** The file set of the log so far, as a new epoch would be given it. */
+  fileSet(): FileSet {
+    const fileSet = new MutableFileSet({ ...EMPTY_FILE_SET, epoch: 0 });
     const claim = (epoch: number, slot: number): ReadEntry => ({
       header: {
         version: 1,
@@ -162,10 +162,10 @@ export class Bench {
     });
     let epoch = 0;
     for (const entry of this.writer.entries) {
-      if (entry.header.epoch > epoch) image.push(claim(++epoch, entry.header.slot - 1));
-      image.push(entry);
+      if (entry.header.epoch > epoch) fileSet.push(claim(++epoch, entry.header.slot - 1));
+      fileSet.push(entry);
     }
-    return image.state();
+    return fileSet.state();
   }
 
   /** Resolves when `ready` says so; fails after ten seconds. */
@@ -187,12 +187,12 @@ export class Bench {
     await this.until(() => this.problems.list().length === 0);
   }
 
-  /** Every image that the log went through. */
+  /** Every file set that the log went through. */
   async replay(onState: (files: Files) => void = () => undefined): Promise<Files> {
     return await replay(this.writer.entries, this.bucket, onState);
   }
 
-  /** Rows of the image at the log's end. */
+  /** Rows of the file set at the log's end. */
   async rows(name = "db"): Promise<Set<bigint>> {
     return rowsOf(await this.replay(), name) ?? new Set();
   }
@@ -205,7 +205,7 @@ export class Bench {
     await rm(this.directory, { recursive: true, force: true });
   }
 
-  #make(image: ImageState): PrimaryShipper {
+  #make(fileSet: FileSet): PrimaryShipper {
     const config: ShipConfig = {
       ...shipDefaults,
       wal: { ...shipDefaults.wal, maxDelayMs: 20 },
@@ -233,7 +233,7 @@ export class Bench {
       logger,
       progress: { report: () => undefined },
       metrics: { ...noMetrics, gapFound: (database) => void this.gaps.push(database) },
-      image,
+      fileSet,
       snapshots: {
         put: async (snapshot) => {
           if (this.snapshotError !== undefined) throw this.snapshotError;

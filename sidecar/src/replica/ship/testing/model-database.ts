@@ -38,7 +38,7 @@ interface Edit {
 
 /**
  * A master's database, written byte for byte as RocksDB writes WAL, MANIFEST and CURRENT. Row N is
- * the operation with sequence number N, so that what an image holds can be told from its files: a
+ * the operation with sequence number N, so that what a file set holds can be told from its files: a
  * table of this model is the list of its rows.
  */
 export class ModelDatabase {

@@ -1,7 +1,7 @@
 import { sha256Hex } from "../../../base/sha256.ts";
 import type { Bucket } from "../../../bucket/bucket.ts";
 import type { Operation, ReadEntry } from "../../../log/format/entry.ts";
-import { GroupAssembler } from "../../../log/format/image.ts";
+import { GroupAssembler } from "../../../log/format/mutable-file-set.ts";
 import { parseCurrent, parseFileName, tableFileName } from "../../../rocksdb/file-names.ts";
 import { RecordReader } from "../../../rocksdb/record-reader.ts";
 import { SequenceCounter } from "../../../rocksdb/sequence-counter.ts";
@@ -86,7 +86,7 @@ async function apply(files: Files, operation: Operation, bucket: Bucket): Promis
 }
 
 /**
- * The rows that opening the image would give (RocksDB's recovery, as far as the model database
+ * The rows that opening the file set would give (RocksDB's recovery, as far as the model database
  * needs it). Undefined: no database.
  */
 export function rowsOf(files: Files, database: string): Set<bigint> | undefined {

@@ -4,8 +4,8 @@
  */
 import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import type { FileSystem } from "../../../base/file-system.ts";
-import type { ImagePath, ReadEntry } from "../../../log/format/entry.ts";
-import type { ImageFile, ImageState } from "../../../log/format/image-state.ts";
+import type { ReplicatedPath, ReadEntry } from "../../../log/format/entry.ts";
+import type { ReplicatedFile, FileSet } from "../../../log/format/file-set.ts";
 import { findDamage, isShipped } from "../../../replica/disk/damage.ts";
 import type { Damage } from "../../../replica/disk/known-damage.ts";
 import { localFilesOf } from "../../../replica/disk/local-files.ts";
@@ -23,7 +23,7 @@ const CURRENT_BYTES_MAX = 4096;
 interface MemberDisk extends Pick<RestoreDeps, "replica" | "run"> {
   readonly state: LocalState;
   readonly last: ReadEntry;
-  readonly image: ImageState;
+  readonly fileSet: FileSet;
 }
 
 /**
@@ -32,8 +32,8 @@ interface MemberDisk extends Pick<RestoreDeps, "replica" | "run"> {
  */
 export async function checkPrimaryIntact(disk: MemberDisk, signal: AbortSignal): Promise<void> {
   // An adoption that has uploaded nothing leaves nothing to compare the files with.
-  if (disk.image.files.size === 0) return;
-  disk.replica.layout.checkExclude(disk.image.files);
+  if (disk.fileSet.files.size === 0) return;
+  disk.replica.layout.checkExclude(disk.fileSet.files);
 
   const damage = await findFirstDamage(disk, signal);
   if (damage === undefined) return;
@@ -49,13 +49,13 @@ export async function checkPrimaryIntact(disk: MemberDisk, signal: AbortSignal):
 
 /** Compares the disk with the log like `Reconciler`, but accepts the extra files that are newer. */
 async function findFirstDamage(disk: MemberDisk, signal: AbortSignal): Promise<Damage | undefined> {
-  const { replica, state, image } = disk;
-  const identities = identitiesIn(image, hasRebooted(disk) ? undefined : state);
+  const { replica, state, fileSet } = disk;
+  const identities = identitiesIn(fileSet, hasRebooted(disk) ? undefined : state);
   const expectation = { isAhead: true, shippedThroughMs: Infinity, tablesMs: 0, identities };
-  for (const damage of await findDamage(replica, image, expectation, signal)) {
+  for (const damage of await findDamage(replica, fileSet, expectation, signal)) {
     if (!(await isNewerExtraFile(disk, damage.path))) return damage;
   }
-  return hasRebooted(disk) ? await findSequenceGap(replica, image) : undefined;
+  return hasRebooted(disk) ? await findSequenceGap(replica, fileSet) : undefined;
 }
 
 /**
@@ -63,8 +63,8 @@ async function findFirstDamage(disk: MemberDisk, signal: AbortSignal): Promise<D
  * its version. The other reason for a difference is a power failure, which can bring back an older
  * version, and so undo an acknowledged write.
  */
-async function isNewerExtraFile(disk: MemberDisk, path: ImagePath): Promise<boolean> {
-  const { replica, state, last, image } = disk;
+async function isNewerExtraFile(disk: MemberDisk, path: ReplicatedPath): Promise<boolean> {
+  const { replica, state, last, fileSet } = disk;
   if (replica.layout.rootOf(path) !== undefined) return false;
   const stat = await replica.fs.stat(replica.layout.toLocal(path));
 
@@ -73,7 +73,7 @@ async function isNewerExtraFile(disk: MemberDisk, path: ImagePath): Promise<bool
   if (stat !== undefined && Number(stat.modifiedNs) / 1e6 > last.header.wallTimeMs) return true;
 
   // The saved time says nothing about a version that the log got after the state was saved.
-  const isSaved = isSameVersion(state.image.files.get(path), image.files.get(path));
+  const isSaved = isSameVersion(state.fileSet.files.get(path), fileSet.files.get(path));
   if (hasRebooted(disk) && !isSaved) return false;
   return !(await isShipped(replica, path, { shippedThroughMs: state.shippedThroughMs ?? 0 }));
 }
@@ -83,7 +83,10 @@ function hasRebooted({ state, run }: MemberDisk): boolean {
   return state.bootId !== run.bootId;
 }
 
-function isSameVersion(saved: ImageFile | undefined, logged: ImageFile | undefined): boolean {
+function isSameVersion(
+  saved: ReplicatedFile | undefined,
+  logged: ReplicatedFile | undefined,
+): boolean {
   if (saved?.kind === "small" && logged?.kind === "small") {
     return Buffer.compare(saved.bytes, logged.bytes) === 0;
   }
@@ -104,7 +107,7 @@ export async function checkStandbyUnused(
   databases: readonly string[],
 ): Promise<void> {
   const { fs, layout, folders } = replica;
-  const own = new OwnFiles(replica, localFilesOf(layout, state.image));
+  const own = new OwnFiles(replica, localFilesOf(layout, state.fileSet));
   for (const path of databases) {
     const manifest = await readManifestPath(fs, path);
     if (manifest === undefined || !(await own.isForeign(manifest, await fs.stat(manifest)))) {

@@ -32,7 +32,7 @@ import {
 } from "../../../log/cluster-identity.ts";
 import { DeletionCheck } from "../../../log/deletion-check.ts";
 import { CLUSTER_KEY, ENTRY_BODY_BYTES_MAX, type Operation } from "../../../log/format/entry.ts";
-import { EMPTY_IMAGE } from "../../../log/format/image-state.ts";
+import { EMPTY_FILE_SET } from "../../../log/format/file-set.ts";
 import type { ClusterEnd, Draft } from "../../../log/log-types.ts";
 import { FileTail } from "../../../member/successor/file-tail.ts";
 import { encodePiece } from "../../../member/successor/piece.ts";
@@ -461,7 +461,7 @@ describe("after a reboot, if an extra file of the last primary differs from the 
     const path = `${member.directory}/extra`;
     writeFileSync(path, "shipped");
     await member.lead();
-    const { image } = member.shipper!;
+    const { fileSet } = member.shipper!;
     await member.die();
     await database.put(10);
 
@@ -472,7 +472,7 @@ describe("after a reboot, if an extra file of the last primary differs from the 
     await store.write({
       ...found.state,
       bootId: "an earlier boot",
-      image: isSaved ? image : { ...found.state.image, files: new Map() },
+      fileSet: isSaved ? fileSet : { ...found.state.fileSet, files: new Map() },
       shippedThroughMs: (nowS - SAVED_AGO_S) * 1000,
     });
     rmSync(path);
@@ -558,8 +558,8 @@ async function adopt(): Promise<Member> {
 }
 
 async function claimWithoutUpload(member: Member): Promise<void> {
-  member.writer = await member.claim(EMPTY_IMAGE.position, 1);
-  await member.localReplica.prepareAhead(EMPTY_IMAGE, member.writer.position, 1, deadline());
+  member.writer = await member.claim(EMPTY_FILE_SET.position, 1);
+  await member.localReplica.prepareAhead(EMPTY_FILE_SET, member.writer.position, 1, deadline());
 }
 
 function denyReads(method: string): void {
@@ -734,7 +734,7 @@ describe("once the cluster has ended", () => {
     const attempts = [
       () => openCluster({ ...system, bucket }, { name: "test", uid: undefined }, deadline()),
       () => check.beforeClaim(deadline()),
-      () => check.afterClaim(EMPTY_IMAGE.position, 0, deadline()),
+      () => check.afterClaim(EMPTY_FILE_SET.position, 0, deadline()),
       () => check.checkWhileIdle(deadline()),
       () => restoreIdentity(bucket, behind.replica.reader, ownClaim, deadline()),
     ];

@@ -17,7 +17,7 @@ import { readLastEntry } from "../../../log/log-positions.ts";
 import type { ClusterEnd } from "../../../log/log-types.ts";
 import { StateStore, type LocalState } from "../../../replica/disk/local-state.ts";
 import type { Progress } from "../../../replica/disk/progress.ts";
-import { imageAt } from "../../../replica/restore/image-at.ts";
+import { fileSetAt } from "../../../replica/restore/file-set-at.ts";
 import type { LoadedConfig } from "../../config/load-config.ts";
 import { layoutOf, locationOf } from "../layer-config.ts";
 import { historyOf, replicaDeps, type History } from "../open-history.ts";
@@ -124,7 +124,7 @@ export async function leave(
 async function makePlan(leaving: Leaving): Promise<Planned> {
   const { directory, state } = leaving;
   const hasFollowedLog =
-    state !== undefined && (state.image.position.slot >= 0 || state.role === "restoring");
+    state !== undefined && (state.fileSet.position.slot >= 0 || state.role === "restoring");
   if (!hasFollowedLog && (await directory.listDatabases()).length > 0) {
     return planCleanUp(await readOwnEnd(leaving));
   }
@@ -211,8 +211,8 @@ async function planFinish(leaving: Leaving, history: History, ended: ClusterEnd)
   let isComplete = isPrepared;
   if (!hasDatabase && (isPrepared || (state === undefined && ended.member === config.member))) {
     const replica = replicaDeps(history, layoutOf(config), leaving);
-    const image = await imageAt({ replica, snapshots }, { kind: "end" }, signal);
-    isComplete = replica.layout.databasesOf(image.files).length === 0;
+    const fileSet = await fileSetAt({ replica, snapshots }, { kind: "end" }, signal);
+    isComplete = replica.layout.databasesOf(fileSet.files).length === 0;
   }
   if (!isComplete) throw clusterEndedError(cluster.name, ended, history.store.retrying.url);
 
@@ -260,7 +260,7 @@ async function planEnd(leaving: Leaving, history: History): Promise<Planned> {
     directory,
     state,
     last,
-    image: await imageAt({ replica, snapshots }, { kind: "end" }, signal),
+    fileSet: await fileSetAt({ replica, snapshots }, { kind: "end" }, signal),
   };
   const planned = await findNewestData(found, signal);
 

@@ -2,7 +2,7 @@ import { hasCode, MetaMasterError } from "../../../base/errors.ts";
 import { excludedBy } from "../../../base/glob.ts";
 import { checkLocalFormats } from "../../../member/local-formats.ts";
 import { findWalDirectory, looksLikeDatabase } from "../../../replica/disk/files/find-database.ts";
-import { ImageLayout } from "../../../replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../../replica/disk/files/file-set-layout.ts";
 import {
   locationOf,
   relativeTo,
@@ -128,7 +128,7 @@ export class LeavingDirectory {
 
   /** Returns whether the directory has any file that a member would replicate or reject. */
   async hasFiles(): Promise<boolean> {
-    const deps = { ...this.#system, layout: new ImageLayout(this.#layout) };
+    const deps = { ...this.#system, layout: new FileSetLayout(this.#layout) };
     try {
       return (await listDataFiles(deps)).length > 0;
     } catch (error) {

@@ -1,7 +1,7 @@
 /** Finds out whether a data directory can get the cluster's newest data, and puts that data there. */
 import { hasCode } from "../../../base/errors.ts";
 import { ENTRY_BODY_BYTES_MAX, type ReadEntry } from "../../../log/format/entry.ts";
-import type { ImageState } from "../../../log/format/image-state.ts";
+import type { FileSet } from "../../../log/format/file-set.ts";
 import { readUnlessDamaged } from "../../../log/log-positions.ts";
 import { FileTail } from "../../../member/successor/file-tail.ts";
 import { tailOwners, unloggedPieces } from "../../../member/successor/named-tails.ts";
@@ -21,8 +21,8 @@ export interface DiskAndLog extends RestoreDeps {
   readonly directory: LeavingDirectory;
   readonly state: LocalState | undefined;
   readonly last: ReadEntry;
-  /** The state of all files at the end of the log. */
-  readonly image: ImageState;
+  /** The file set at the end of the log. */
+  readonly fileSet: FileSet;
 }
 
 /** Where the newest data is: already in this directory, or in the log. */
@@ -52,8 +52,8 @@ export async function findNewestData(found: DiskAndLog, signal: AbortSignal): Pr
 
 /** Throws `LeaveRefused` if another member may have newer data. */
 async function checkNoNewerMember(found: DiskAndLog, hasPrimaryFiles: boolean): Promise<void> {
-  const { replica, run, last, image } = found;
-  const logHasDatabase = replica.layout.databasesOf(image.files).length > 0;
+  const { replica, run, last, fileSet } = found;
+  const logHasDatabase = replica.layout.databasesOf(fileSet.files).length > 0;
   const refusal = leaveRefusal({
     member: run.member,
     last,
@@ -66,10 +66,10 @@ async function checkNoNewerMember(found: DiskAndLog, hasPrimaryFiles: boolean): 
 
 /** Returns whether the directory has the files as the master of the last primary has left them. */
 async function hasFilesOfLastPrimary(found: DiskAndLog): Promise<boolean> {
-  const { store, run, state, last, image } = found;
+  const { store, run, state, last, fileSet } = found;
   if (state?.role !== "primary" || !state.runs.includes(last.header.writer.nonce)) return false;
   // As in `Reconciler`, a copy counts only while the bucket has nothing to restore.
-  return image.files.size === 0 || !(await store.isCopy(state, run));
+  return fileSet.files.size === 0 || !(await store.isCopy(state, run));
 }
 
 /**
@@ -82,7 +82,7 @@ function isLastPrimaryAsStandby({ state, last }: DiskAndLog): boolean {
   // The nonce proves nothing, because a process keeps it when it turns from a standby into a
   // primary. A standby can also have the name of a primary that still runs, so the name counts only
   // after a release.
-  return kind === "release" && state.member === writer.member && state.image.epoch === epoch;
+  return kind === "release" && state.member === writer.member && state.fileSet.epoch === epoch;
 }
 
 /**
@@ -147,9 +147,9 @@ async function keepPrimaryFiles(found: DiskAndLog, state: LocalState): Promise<"
 
 /** Moves the tail to quarantine if it has writes that `accept-loss` gave up, as a member would. */
 async function quarantineLostTail(found: DiskAndLog, signal: AbortSignal): Promise<void> {
-  const { replica, image, last } = found;
+  const { replica, fileSet, last } = found;
   await tailOf(found).quarantine(async (epoch) => {
-    const slot = image.claims[epoch];
+    const slot = fileSet.claims[epoch];
     // No claim has followed the last epoch, so only its release can record a loss.
     if (slot === undefined) return { ...last.header, slot: last.header.slot + 1 };
     const claim = await readUnlessDamaged(replica.reader, slot, signal);

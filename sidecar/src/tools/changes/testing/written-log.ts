@@ -8,8 +8,8 @@ import {
   type Operation,
   type Position,
 } from "../../../log/format/entry.ts";
-import { Image } from "../../../log/format/image.ts";
-import { EMPTY_IMAGE, type ImageState } from "../../../log/format/image-state.ts";
+import { MutableFileSet } from "../../../log/format/mutable-file-set.ts";
+import { EMPTY_FILE_SET, type FileSet } from "../../../log/format/file-set.ts";
 import { manifestFileName, walFileName } from "../../../rocksdb/file-names.ts";
 import { buildBatch, type BatchOperation } from "../../../rocksdb/testing/batch-builder.ts";
 import { ManifestWriter, type EditSpec } from "../../../rocksdb/testing/manifest-writer.ts";
@@ -26,7 +26,7 @@ import {
   never,
   poke,
 } from "../../../log/testing/log-harness.ts";
-import { ImageLayout } from "../../../replica/disk/files/image-layout.ts";
+import { FileSetLayout } from "../../../replica/disk/files/file-set-layout.ts";
 import { RecordingLogger } from "../../../replica/testing/replica-world.ts";
 import type { Change } from "../change.ts";
 import { textLines } from "../change-lines.ts";
@@ -46,16 +46,16 @@ export class WrittenLog {
   readonly bucket = new FaultyBucket(this.store);
   readonly clock = new JumpingClock();
   readonly logger = new RecordingLogger();
-  /** The image after each slot that is not inside a group. */
-  readonly images = new Map<number, ImageState>();
-  position: Position = EMPTY_IMAGE.position;
+  /** The file set after each slot that is not inside a group. */
+  readonly fileSets = new Map<number, FileSet>();
+  position: Position = EMPTY_FILE_SET.position;
   /** Is added to the time of new entries and snapshots. Without it, each slot takes a second. */
   clockOffsetMs = 0;
-  readonly #image = new Image(EMPTY_IMAGE);
+  readonly #fileSet = new MutableFileSet(EMPTY_FILE_SET);
   readonly #style: WalWriterOptions;
   readonly #wals = new Map<string, WalWriter>();
   readonly #manifests = new Map<string, ManifestWriter>();
-  /** The appends of each file that took effect, by the slot of their image. */
+  /** The appends of each file that took effect, by the slot of their file set. */
   readonly #contents = new Map<number, ReadonlyMap<string, readonly Uint8Array[]>>();
   #content = new Map<string, readonly Uint8Array[]>();
   #epoch = 0;
@@ -109,7 +109,7 @@ export class WrittenLog {
 
   /** Without names: all files. A later write to one of them starts a new file. */
   remove(...names: string[]): Operation[] {
-    const files = names.length === 0 ? [...this.#image.files.keys()] : names;
+    const files = names.length === 0 ? [...this.#fileSet.files.keys()] : names;
     for (const file of files) this.forget(file);
     return files.map((file) => ({ type: "remove", file }));
   }
@@ -143,8 +143,8 @@ export class WrittenLog {
     const wallTimeMs = FIRST_MS + slot * 1000 + this.clockOffsetMs;
     const entry = { header: header({ ...links, kind, more, wallTimeMs }), operations };
     this.position = await poke(this.store, entry);
-    const effective = this.#image.push({ ...entry, position: this.position, size: 0 });
-    if (this.#image.position.slot !== slot) return;
+    const effective = this.#fileSet.push({ ...entry, position: this.position, size: 0 });
+    if (this.#fileSet.position.slot !== slot) return;
     const content = new Map(this.#content);
     for (const each of effective.flatMap((one) => one.operations)) {
       if (each.type === "remove") content.delete(each.file);
@@ -154,14 +154,14 @@ export class WrittenLog {
     }
     this.#content = content;
     this.#contents.set(slot, content);
-    this.images.set(slot, this.#image.state());
+    this.fileSets.set(slot, this.#fileSet.state());
   }
 
   /** `baseShare` of each WAL and MANIFEST goes into a base. */
   async snapshot(slot: number, baseShare = 0): Promise<void> {
-    const image = this.images.get(slot)!;
-    const files = new Map(image.files);
-    for (const [path, file] of image.files) {
+    const fileSet = this.fileSets.get(slot)!;
+    const files = new Map(fileSet.files);
+    for (const [path, file] of fileSet.files) {
       if (file.kind !== "append" || baseShare === 0) continue;
       const size = Math.ceil(file.size * baseShare);
       const bytes = Buffer.concat(this.#contents.get(slot)!.get(path)!).subarray(0, size);
@@ -174,7 +174,7 @@ export class WrittenLog {
       files.set(path, { ...file, base: { size, parts: [part] } });
     }
     const wallTimeMs = FIRST_MS + slot * 1000 + this.clockOffsetMs + 1;
-    const snapshot = { ...image, files, cluster: CLUSTER, wallTimeMs };
+    const snapshot = { ...fileSet, files, cluster: CLUSTER, wallTimeMs };
     this.store.poke(snapshotKey(slot), await encodeSnapshot(snapshot, compression));
   }
 
@@ -182,7 +182,7 @@ export class WrittenLog {
     const { bucket, clock, logger } = this;
     const config = { readAhead: 64, readAheadBytes: 2 ** 24 };
     const reader = new BucketLogReader({ cluster, bucket, compression }, config);
-    const layout = new ImageLayout({ dataDirectory: "/data", exclude: [], databases: [] });
+    const layout = new FileSetLayout({ dataDirectory: "/data", exclude: [], databases: [] });
     return {
       replica: { bucket, clock, logger, reader, layout, progress: { report: () => undefined } },
       snapshots: new BucketSnapshotReader({ cluster: CLUSTER, bucket, compression }),

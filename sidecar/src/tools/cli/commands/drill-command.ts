@@ -156,14 +156,14 @@ async function restoreCopy(
     const store = new StateStore(system.fs, replica.folders);
     const run = { member: config.member, nonce: "restore", bootId: "restore" };
     const deps = { replica, snapshots: history.snapshots, store, run };
-    const { image } = await restoreForMaster(deps, target, signal).catch(
+    const { fileSet } = await restoreForMaster(deps, target, signal).catch(
       recordDamageAndRethrow(history.store.retrying, signal),
     );
     const databases = replica.layout
-      .databasesOf(image.files)
+      .databasesOf(fileSet.files)
       .filter(({ path }) => !replica.layout.isExcluded(path))
       .map(({ path }) => relative(directory, path) || ".");
-    return { slot: image.position.slot, databases };
+    return { slot: fileSet.position.slot, databases };
   } finally {
     progress.end();
     await history.store.once.close();

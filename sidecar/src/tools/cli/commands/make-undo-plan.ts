@@ -1,7 +1,7 @@
 import { databasePath } from "../../../log/format/database-name.ts";
-import { databaseNames, type ImageState } from "../../../log/format/image-state.ts";
+import { databaseNames, type FileSet } from "../../../log/format/file-set.ts";
 import { readUnlessDamaged } from "../../../log/log-positions.ts";
-import { imageAt } from "../../../replica/restore/image-at.ts";
+import { fileSetAt } from "../../../replica/restore/file-set-at.ts";
 import type { RestoreDeps } from "../../../replica/restore/restore.ts";
 import { planUndo, type UndoTarget } from "../../../replica/undo/undo-plan.ts";
 import type { History } from "../../../runtime/app/open-history.ts";
@@ -28,10 +28,10 @@ export interface UndoPlanningDeps extends Pick<RestoreDeps, "replica" | "snapsho
 /** The plan of an undo, with the states before and after it. */
 export interface PlanWithStates {
   readonly plan: UndoPlan;
-  /** The state of all files at the end of the log. */
-  readonly current: ImageState;
-  /** The state of all files at the target. */
-  readonly image: ImageState;
+  /** The file set at the end of the log. */
+  readonly current: FileSet;
+  /** The file set at the target. */
+  readonly fileSet: FileSet;
 }
 
 /**
@@ -44,8 +44,8 @@ export async function makePlan(
 ): Promise<PlanWithStates> {
   const { context, config, replica, snapshots } = planning;
   const { signal } = context;
-  const current = await imageAt(planning, { kind: "end" }, signal);
-  const { image, to } = await planUndo(planning, target, current, signal);
+  const current = await fileSetAt(planning, { kind: "end" }, signal);
+  const { fileSet, to } = await planUndo(planning, target, current, signal);
 
   const entry = await readUnlessDamaged(replica.reader, current.position.slot, signal);
   const last = typeof entry === "object" ? entry.header : undefined;
@@ -64,13 +64,13 @@ export async function makePlan(
     lastSlot: current.position.slot,
     epoch: current.epoch + (isReleased ? 1 : 0),
     primary: isReleased ? undefined : last?.writer.member,
-    databases: databasePathsOf(image),
+    databases: databasePathsOf(fileSet),
     removedDatabases: databasePathsOf(current).filter(
-      (path) => !databasePathsOf(image).includes(path),
+      (path) => !databasePathsOf(fileSet).includes(path),
     ),
     window: window === 0 ? undefined : formatDuration(window),
   };
-  return { plan, current, image };
+  return { plan, current, fileSet };
 }
 
 /**
@@ -79,19 +79,19 @@ export async function makePlan(
  */
 export async function planWithDiscardedWrites(
   { context, history }: UndoPlanningDeps,
-  { plan, image }: PlanWithStates,
+  { plan, fileSet }: PlanWithStates,
 ): Promise<UndoPlan> {
   const { system, logger, signal } = context;
   const progress = { report: () => undefined };
   const open = () => changesDeps(history, { system, logger, progress });
-  const range = { after: image.position, throughSlot: plan.lastSlot, msMax: COUNT_MS_MAX };
+  const range = { after: fileSet.position, throughSlot: plan.lastSlot, msMax: COUNT_MS_MAX };
   return {
     ...plan,
     discarded: await countLaterWrites({ clock: system.clock, open }, range, signal),
   };
 }
 
-/** Returns the paths of the databases in `image`, relative to the data directory. */
-function databasePathsOf(image: ImageState): string[] {
-  return databaseNames(image).map((name) => databasePath(name) || ".");
+/** Returns the paths of the databases in `fileSet`, relative to the data directory. */
+function databasePathsOf(fileSet: FileSet): string[] {
+  return databaseNames(fileSet).map((name) => databasePath(name) || ".");
 }

@@ -67,7 +67,7 @@ export async function restoreCommand(
   try {
     const replica = replicaDeps(history, layout, { system, logger, progress });
     const run = { member: config.member, nonce: RESTORE_RUN, bootId: "restore" };
-    const { image, fetchedBytes, reusedBytes, logBytes } = await restoreForMaster(
+    const { fileSet, fetchedBytes, reusedBytes, logBytes } = await restoreForMaster(
       { replica, snapshots: history.snapshots, store, run },
       target,
       signal,
@@ -75,20 +75,20 @@ export async function restoreCommand(
     const time =
       target.kind === "backup"
         ? new Date(target.snapshot.wallTimeMs).toISOString()
-        : await readSlotTime(image.position.slot, replica, history.snapshots, signal);
+        : await readSlotTime(fileSet.position.slot, replica, history.snapshots, signal);
     // Remove the restore's state, so that a member that starts on the directory checks it against
     // the log.
     await removeRestoreFiles(system.fs, folders);
 
     const seconds = (system.clock.monotonicMs() - startMs) / 1000;
     const databases = replica.layout
-      .databasesOf(image.files)
-      .map(({ name, path }) => ({ name, path, sequence: image.sequences.get(name) }));
+      .databasesOf(fileSet.files)
+      .map(({ name, path }) => ({ name, path, sequence: fileSet.sequences.get(name) }));
     const result = {
       directory,
-      position: image.position,
-      cursor: cursorOf(image.position),
-      epoch: image.epoch,
+      position: fileSet.position,
+      cursor: cursorOf(fileSet.position),
+      epoch: fileSet.epoch,
       time,
       fetchedBytes,
       reusedBytes,
@@ -99,7 +99,7 @@ export async function restoreCommand(
     const timeSuffix = time === undefined ? "" : `, ${time}`;
     context.console.result(result, () =>
       [
-        `restored to slot ${image.position.slot} (epoch ${image.epoch}${timeSuffix}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
+        `restored to slot ${fileSet.position.slot} (epoch ${fileSet.epoch}${timeSuffix}) in ${approximateDuration(seconds)}: downloaded ${approximateSize(fetchedBytes + logBytes)}, reused ${approximateSize(reusedBytes)}`,
         ...databases.map(({ path, sequence }) => `  ${path}, up to sequence ${sequence ?? "-"}`),
         ...(databases.length === 0 ? ["  The log has no database at this slot."] : []),
         `For later changes: metamaster changes --after ${result.cursor}`,
@@ -107,7 +107,7 @@ export async function restoreCommand(
     );
 
     if (target.kind === "end") {
-      const newer = await newerWritesText(replica.reader, image.position.slot, signal);
+      const newer = await newerWritesText(replica.reader, fileSet.position.slot, signal);
       if (newer !== undefined) logger.warn({}, newer);
     }
     const missing = layoutOf(config).databases.filter(

@@ -1,5 +1,5 @@
 import { MetaMasterError } from "../../../base/errors.ts";
-import type { ImageFile } from "../../../log/format/image-state.ts";
+import type { ReplicatedFile } from "../../../log/format/file-set.ts";
 import type { Snapshot } from "../../../log/format/snapshot.ts";
 import { isUnusableObject } from "../../../log/strays.ts";
 import { openHistory } from "../../../runtime/app/open-history.ts";
@@ -96,13 +96,13 @@ function sizeOf({ files }: Snapshot): number {
 }
 
 /** Returns the size of a snapshot's file in bytes, or 0 for a directory. */
-function fileSize(file: ImageFile): number {
+function fileSize(file: ReplicatedFile): number {
   if (file.kind === "small") return file.bytes.length;
   return file.kind === "directory" ? 0 : file.size;
 }
 
 /** Converts a snapshot's file for JSON output, with counts in place of its bytes or chunks. */
-function fileJson(file: ImageFile): object {
+function fileJson(file: ReplicatedFile): object {
   if (file.kind === "chunked") return { ...file, chunks: file.chunks.size };
   return file.kind === "small" ? { ...file, bytes: file.bytes.length } : file;
 }
@@ -110,7 +110,7 @@ function fileJson(file: ImageFile): object {
 /**
  * Describes where a file's content is stored: in an object, in chunks, in the log or the snapshot.
  */
-function whereText(file: ImageFile): string {
+function whereText(file: ReplicatedFile): string {
   if (file.kind === "table") return file.key;
   if (file.kind === "chunked") return `${file.chunks.size} chunks`;
   return file.kind === "append" ? `log from slot ${file.firstSlot}` : "in the snapshot";

@@ -16,7 +16,7 @@ import { EncryptionKeys } from "../../../bucket/encryption/encryption-keys.ts";
 import { MemoryBucket } from "../../../bucket/testing/memory-bucket.ts";
 import { loadConfig } from "../../../runtime/config/load-config.ts";
 import { CLUSTER_KEY, logKey, snapshotKey, type Position } from "../../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../../log/format/image.ts";
+import { oldestSlotNeeded } from "../../../log/format/mutable-file-set.ts";
 import type { Snapshot } from "../../../log/format/snapshot.ts";
 import { encodeCluster } from "../../../log/cluster-identity.ts";
 import { StateStore } from "../../../replica/disk/local-state.ts";

@@ -1,9 +1,14 @@
 import { crc32c } from "../../rocksdb/crc32c.ts";
 import { describe, expect, test } from "@jest/globals";
 import type { EntryKind, Operation, ReadEntry, SequenceRange } from "./entry.ts";
-import { Image, objectKeysOf, oldestSlotNeeded, withChecksum } from "./image.ts";
-import { imageToJson } from "./image-json.ts";
-import { EMPTY_IMAGE, type ImageState } from "./image-state.ts";
+import {
+  MutableFileSet,
+  objectKeysOf,
+  oldestSlotNeeded,
+  withChecksum,
+} from "./mutable-file-set.ts";
+import { fileSetToJson } from "./file-set-json.ts";
+import { EMPTY_FILE_SET, type FileSet } from "./file-set.ts";
 
 const sha256 = "cd".repeat(32);
 
@@ -67,17 +72,17 @@ function historyOf(lines: readonly Line[]): ReadEntry[] {
   });
 }
 
-function apply(lines: readonly Line[], state: ImageState = EMPTY_IMAGE): Image {
-  const image = new Image(state);
-  for (const entry of historyOf(lines)) image.push(entry);
-  return image;
+function apply(lines: readonly Line[], state: FileSet = EMPTY_FILE_SET): MutableFileSet {
+  const fileSet = new MutableFileSet(state);
+  for (const entry of historyOf(lines)) fileSet.push(entry);
+  return fileSet;
 }
 
-const text = (image: Image): string => JSON.stringify(imageToJson(image.state()));
+const text = (fileSet: MutableFileSet): string => JSON.stringify(fileSetToJson(fileSet.state()));
 
-describe("an image", () => {
+describe("a file set", () => {
   test("has the files from the entries", () => {
-    const image = apply([
+    const fileSet = apply([
       claim,
       wal(append("db/1.log", 0, 10), write("db/CURRENT", "a")),
       wal(append("db/1.log", 10, 5), table("db/2.sst", "tables/1/db/2"), {
@@ -88,31 +93,31 @@ describe("an image", () => {
       wal(write("db/CURRENT", "b"), append("db/3.log", 0, 1)),
       wal(remove("db/1.log")),
     ]);
-    expect([...image.files.keys()].toSorted()).toEqual([
+    expect([...fileSet.files.keys()].toSorted()).toEqual([
       "@extra/d",
       "db/2.sst",
       "db/3.log",
       "db/CURRENT",
     ]);
-    expect(image.files.get("db/3.log")).toMatchObject({ kind: "append", size: 1, firstSlot: 3 });
-    expect(image.files.get("db/CURRENT")).toEqual({
+    expect(fileSet.files.get("db/3.log")).toMatchObject({ kind: "append", size: 1, firstSlot: 3 });
+    expect(fileSet.files.get("db/CURRENT")).toEqual({
       kind: "small",
       permissions: 0o644,
       bytes: new Uint8Array(Buffer.from("b")),
     });
-    expect(image.files.get("db/2.sst")).toMatchObject({
+    expect(fileSet.files.get("db/2.sst")).toMatchObject({
       kind: "table",
       key: "tables/1/db/2",
       sha256,
       size: 9,
     });
-    expect(image.position).toEqual({ slot: 4, chain: "chain 4" });
-    expect(oldestSlotNeeded(image.state())).toBe(3);
-    expect(objectKeysOf(image.state())).toEqual(new Set(["tables/1/db/2"]));
+    expect(fileSet.position).toEqual({ slot: 4, chain: "chain 4" });
+    expect(oldestSlotNeeded(fileSet.state())).toBe(3);
+    expect(objectKeysOf(fileSet.state())).toEqual(new Set(["tables/1/db/2"]));
   });
 
   test("has the claims and the last sequence number of each database", () => {
-    const image = apply([
+    const fileSet = apply([
       claim,
       {
         kind: "wal",
@@ -126,34 +131,37 @@ describe("an image", () => {
         sequences: [{ database: "b", first: "2", last: "3" }],
       },
     ]).state();
-    expect(image.sequences).toEqual(
+    expect(fileSet.sequences).toEqual(
       new Map([
         ["a", "7"],
         ["b", "3"],
       ]),
     );
-    expect(image.claims).toEqual([0, 2]);
-    expect(image.epoch).toBe(2);
+    expect(fileSet.claims).toEqual([0, 2]);
+    expect(fileSet.epoch).toBe(2);
   });
 
   test("returns a copy of its state", () => {
-    const image = apply([claim, wal(append("db/1.log", 0, 1))]);
-    const state = image.state();
+    const fileSet = apply([claim, wal(append("db/1.log", 0, 1))]);
+    const state = fileSet.state();
     const [, , next] = historyOf([
       claim,
       heartbeat,
       wal(append("db/1.log", 1, 1), write("db/CURRENT", "x")),
     ]);
-    if (next !== undefined) image.push(next);
+    if (next !== undefined) fileSet.push(next);
     expect(state.files.size).toBe(1);
     expect(state.files.get("db/1.log")).toMatchObject({ size: 1 });
   });
 
   test("copies the bytes of small files", () => {
     const bytes = Buffer.from("abc");
-    const image = apply([claim, wal({ type: "write", file: "db/CURRENT", permissions: 0, bytes })]);
+    const fileSet = apply([
+      claim,
+      wal({ type: "write", file: "db/CURRENT", permissions: 0, bytes }),
+    ]);
     bytes.fill(0);
-    expect(image.files.get("db/CURRENT")).toMatchObject({
+    expect(fileSet.files.get("db/CURRENT")).toMatchObject({
       bytes: new Uint8Array(Buffer.from("abc")),
     });
   });
@@ -180,19 +188,19 @@ const impossible: readonly (readonly [string, Line, RegExp])[] = [
 
 describe("an entry that", () => {
   test.each(impossible)("%s is rejected", (_what, line, reason) => {
-    const image = apply(begun);
-    const before = text(image);
+    const fileSet = apply(begun);
+    const before = text(fileSet);
     const last = historyOf([...begun, line]).at(-1) as ReadEntry;
-    expect(() => image.push(last)).toThrow(reason);
-    expect(() => image.push(last)).toThrow(
+    expect(() => fileSet.push(last)).toThrow(reason);
+    expect(() => fileSet.push(last)).toThrow(
       expect.objectContaining({ code: "HistoryInvalid", kind: "corrupt" }),
     );
-    expect(text(image)).toBe(before);
+    expect(text(fileSet)).toBe(before);
   });
 
   test("fails at its last operation changes nothing", () => {
-    const image = apply(begun);
-    const before = text(image);
+    const fileSet = apply(begun);
+    const before = text(fileSet);
     const operations = [
       remove("db/2.sst"),
       table("db/3.sst", "tables/1/db/3"),
@@ -201,10 +209,10 @@ describe("an entry that", () => {
       write("db/CURRENT", "y"),
       remove("db/nothing"),
     ];
-    expect(() => image.push(historyOf([...begun, wal(...operations)]).at(-1) as ReadEntry)).toThrow(
-      /does not exist/,
-    );
-    expect(text(image)).toBe(before);
+    expect(() =>
+      fileSet.push(historyOf([...begun, wal(...operations)]).at(-1) as ReadEntry),
+    ).toThrow(/does not exist/);
+    expect(text(fileSet)).toBe(before);
     const trims = historyOf([
       ...begun,
       {
@@ -223,18 +231,18 @@ describe("an entry that", () => {
     ["claims the same epoch", 1, "claim" as const],
     ["skips an epoch", 3, "claim" as const],
   ])("%s is rejected", (_what, epoch, kind) => {
-    const image = apply(begun);
+    const fileSet = apply(begun);
     const entry = historyOf([...begun, { kind }]).at(-1);
     if (entry === undefined) throw new Error("no entry");
     const changed = { ...entry, header: { ...entry.header, epoch } };
-    expect(() => image.push(changed)).toThrow(
+    expect(() => fileSet.push(changed)).toThrow(
       expect.objectContaining({ code: "HistoryInvalid", kind: "corrupt" }),
     );
   });
 
   test("was already applied is rejected", () => {
-    const image = apply(begun);
-    expect(() => image.push(historyOf(begun)[1] as ReadEntry)).toThrow(/already applied/);
+    const fileSet = apply(begun);
+    expect(() => fileSet.push(historyOf(begun)[1] as ReadEntry)).toThrow(/already applied/);
   });
 });
 
@@ -247,10 +255,10 @@ describe("a group", () => {
       part(append("db/1.log", 1, 1)),
       wal(append("db/1.log", 2, 1)),
     ];
-    const image = new Image(EMPTY_IMAGE);
+    const fileSet = new MutableFileSet(EMPTY_FILE_SET);
     const took = historyOf(lines).map((entry) => {
-      const slots = image.push(entry).map(({ header }) => header.slot);
-      return { slots, at: image.position.slot, files: image.files.size };
+      const slots = fileSet.push(entry).map(({ header }) => header.slot);
+      return { slots, at: fileSet.position.slot, files: fileSet.files.size };
     });
     expect(took).toEqual([
       { slots: [], at: 0, files: 0 },
@@ -259,30 +267,30 @@ describe("a group", () => {
       { slots: [], at: 0, files: 0 },
       { slots: [1, 3, 4], at: 4, files: 1 },
     ]);
-    expect(image.files.get("db/1.log")).toMatchObject({ kind: "append", size: 3, firstSlot: 1 });
+    expect(fileSet.files.get("db/1.log")).toMatchObject({ kind: "append", size: 3, firstSlot: 1 });
   });
 
   test("never takes effect if a claim comes first", () => {
-    const image = apply([
+    const fileSet = apply([
       claim,
       part(append("db/1.log", 0, 5)),
       claim,
       wal(append("db/1.log", 0, 1)),
     ]);
-    expect(image.files.get("db/1.log")).toMatchObject({ kind: "append", size: 1, firstSlot: 3 });
-    expect(image.position.slot).toBe(3);
+    expect(fileSet.files.get("db/1.log")).toMatchObject({ kind: "append", size: 1, firstSlot: 3 });
+    expect(fileSet.position.slot).toBe(3);
   });
 
   test("changes nothing if it fails", () => {
-    const image = apply([claim, wal(append("db/1.log", 0, 1)), part(append("db/1.log", 1, 1))]);
-    const before = text(image);
+    const fileSet = apply([claim, wal(append("db/1.log", 0, 1)), part(append("db/1.log", 1, 1))]);
+    const before = text(fileSet);
     const last = historyOf([claim, claim, claim, wal(append("db/1.log", 1, 1))]).at(
       -1,
     ) as ReadEntry;
-    expect(() => image.push({ ...last, header: { ...last.header, epoch: 1 } })).toThrow(
+    expect(() => fileSet.push({ ...last, header: { ...last.header, epoch: 1 } })).toThrow(
       /at 1, which has 2/,
     );
-    expect(text(image)).toBe(before);
+    expect(text(fileSet)).toBe(before);
   });
 
   test("is read again from its start after a restart", () => {
@@ -296,10 +304,10 @@ describe("a group", () => {
     ];
     const whole = text(apply(lines));
     for (let stop = 0; stop <= lines.length; stop++) {
-      const image = new Image(apply(lines.slice(0, stop)).state());
-      const from = image.position.slot;
-      for (const entry of historyOf(lines)) if (entry.header.slot > from) image.push(entry);
-      expect(text(image)).toBe(whole);
+      const fileSet = new MutableFileSet(apply(lines.slice(0, stop)).state());
+      const from = fileSet.position.slot;
+      for (const entry of historyOf(lines)) if (entry.header.slot > from) fileSet.push(entry);
+      expect(text(fileSet)).toBe(whole);
     }
   });
 });
@@ -342,13 +350,13 @@ describe("garbage", () => {
 
   test("that is scheduled for deletion can't be used again after a restart either", () => {
     const lines = [claim, wal(table("db/1.sst", "k")), wal(remove("db/1.sst")), trim(1, ["k"])];
-    const image = new Image(apply(lines).state());
+    const fileSet = new MutableFileSet(apply(lines).state());
     const last = historyOf([...lines, wal(table("db/4.sst", "k"))]).at(-1) as ReadEntry;
-    expect(() => image.push(last)).toThrow(/k, which is scheduled for deletion/);
+    expect(() => fileSet.push(last)).toThrow(/k, which is scheduled for deletion/);
   });
 });
 
-test("random logs: continuing from the state at any position gives the same image", () => {
+test("random logs: continuing from the state at any position gives the same file set", () => {
   let seed = 7;
   const next = (below: number): number =>
     ((seed = (Math.imul(seed, 1664525) + 1013904223) >>> 0) >>> 8) % below;
@@ -376,10 +384,10 @@ test("random logs: continuing from the state at any position gives the same imag
     }
     const whole = text(apply(lines));
     const stop = next(lines.length);
-    const image = new Image(apply(lines.slice(0, stop)).state());
-    const from = image.position.slot;
-    for (const entry of historyOf(lines)) if (entry.header.slot > from) image.push(entry);
-    expect(text(image)).toBe(whole);
+    const fileSet = new MutableFileSet(apply(lines.slice(0, stop)).state());
+    const from = fileSet.position.slot;
+    for (const entry of historyOf(lines)) if (entry.header.slot > from) fileSet.push(entry);
+    expect(text(fileSet)).toBe(whole);
   }
 });
 
@@ -395,9 +403,9 @@ test("the checksum of a file is that of its bytes, also if they were released be
         bytes: bytes.subarray(parts[index], end),
       }),
     );
-    const image = new Image(EMPTY_IMAGE);
+    const fileSet = new MutableFileSet(EMPTY_FILE_SET);
     const header = { slot: 0, epoch: 0, kind: "wal", more: false, sequences: [] };
-    image.push({ header, operations, position: { slot: 0, chain: "" } } as unknown as ReadEntry);
-    expect(image.files.get("db/1.log")).toMatchObject({ crc32c: crc32c(bytes) });
+    fileSet.push({ header, operations, position: { slot: 0, chain: "" } } as unknown as ReadEntry);
+    expect(fileSet.files.get("db/1.log")).toMatchObject({ crc32c: crc32c(bytes) });
   }
 });

@@ -4,13 +4,13 @@ import type { Owner } from "../../../base/file-system.ts";
 import type {
   Access,
   Digest,
-  ImagePath,
+  ReplicatedPath,
   Operation,
   StoredPart,
 } from "../../../log/format/entry.ts";
 import { patchedChunks } from "../../../log/format/chunks.ts";
-import { accessOf } from "../../../log/format/image.ts";
-import type { ChunkedFile, ImageState } from "../../../log/format/image-state.ts";
+import { accessOf } from "../../../log/format/mutable-file-set.ts";
+import type { ChunkedFile, FileSet } from "../../../log/format/file-set.ts";
 import { sameOwner } from "../../disk/files/file-access.ts";
 
 /** The size up to which a file is taken for a marker, such as a process ID, and not a journal. */
@@ -34,19 +34,19 @@ export function hasAccess(
 }
 
 /**
- * The image (the files as the log has them) as it will be once all entries in flight are durable.
- * The next entry is planned against it. It needs no rollback, because a failed entry ends the
- * epoch, and this object is then discarded.
+ * The file set as it will be once all entries in flight are durable. The next entry is planned
+ * against it. It needs no rollback, because a failed entry ends the epoch, and this object is then
+ * discarded.
  */
-export class ShippedImage {
-  readonly #files = new Map<ImagePath, ShippedFile>();
+export class ShippedFileSet {
+  readonly #files = new Map<ReplicatedPath, ShippedFile>();
   /** The files of each database, and under "" the extra files. */
-  readonly #byDatabase = new Map<string, Set<ImagePath>>();
-  /** Keys of the objects that the image refers to, by digest, with the number of files. */
+  readonly #byDatabase = new Map<string, Set<ReplicatedPath>>();
+  /** Keys of the objects that the file set refers to, by digest, with the number of files. */
   readonly #keys = new Map<Digest, { readonly key: string; users: number }>();
 
-  constructor(image: ImageState) {
-    for (const [path, file] of image.files) {
+  constructor(fileSet: FileSet) {
+    for (const [path, file] of fileSet.files) {
       const access = accessOf(file);
       if (file.kind === "append") {
         this.#set(path, { kind: "append", size: file.size, access });
@@ -69,7 +69,7 @@ export class ShippedImage {
   }
 
   /** Returns all files and directories, by their path in the log. */
-  get files(): ReadonlyMap<ImagePath, ShippedFile> {
+  get files(): ReadonlyMap<ReplicatedPath, ShippedFile> {
     return this.#files;
   }
 
@@ -87,12 +87,12 @@ export class ShippedImage {
   }
 
   /** Returns the paths of a database's files in the log, or those of the extra files for "". */
-  filesOf(database: string): ImagePath[] {
+  filesOf(database: string): ReplicatedPath[] {
     return [...(this.#byDatabase.get(database) ?? [])];
   }
 
   /** Returns how many bytes of a WAL or MANIFEST the log has, or undefined if it lacks the file. */
-  sizeOf(file: ImagePath): number | undefined {
+  sizeOf(file: ReplicatedPath): number | undefined {
     const known = this.#files.get(file);
     return known?.kind === "append" ? known.size : undefined;
   }
@@ -150,13 +150,13 @@ export class ShippedImage {
   }
 
   /** Adds or replaces a file, and updates the indexes of databases and object keys. */
-  #set(path: ImagePath, file: ShippedFile): void {
+  #set(path: ReplicatedPath, file: ShippedFile): void {
     this.#forget(path);
     this.#files.set(path, file);
     const database = databaseOf(path);
     this.#byDatabase.set(
       database,
-      (this.#byDatabase.get(database) ?? new Set<ImagePath>()).add(path),
+      (this.#byDatabase.get(database) ?? new Set<ReplicatedPath>()).add(path),
     );
     for (const { sha256, key } of storedParts(file)) {
       const known = this.#keys.get(sha256);
@@ -166,7 +166,7 @@ export class ShippedImage {
   }
 
   /** Removes a file, if it is known, and updates the indexes of databases and object keys. */
-  #forget(path: ImagePath): void {
+  #forget(path: ReplicatedPath): void {
     const file = this.#files.get(path);
     if (file === undefined) return;
     this.#files.delete(path);

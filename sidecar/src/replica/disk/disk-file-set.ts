@@ -1,12 +1,12 @@
 import { dirname } from "node:path";
 import type { FileStat } from "../../base/file-system.ts";
-import type { Digest, ImagePath, Operation, PatchOperation } from "../../log/format/entry.ts";
-import { databaseOfCurrentFile, type ImageFile } from "../../log/format/image-state.ts";
+import type { Digest, ReplicatedPath, Operation, PatchOperation } from "../../log/format/entry.ts";
+import { databaseOfCurrentFile, type ReplicatedFile } from "../../log/format/file-set.ts";
 import { AppendFiles } from "./append-files.ts";
 import { placeChunks } from "./chunked-files.ts";
 import { Directories } from "./files/directories.ts";
 import { FileAccess } from "./files/file-access.ts";
-import type { EffectiveEntry } from "./image-builder.ts";
+import type { EffectiveEntry } from "./file-set-builder.ts";
 import { Staging } from "./staging.ts";
 import { bytesToFetch, checkFits, TableFetcher, type FetchRequest } from "./table-fetch.ts";
 import { localFilesOf, removeIfPermitted, removeIfUnused } from "./local-files.ts";
@@ -36,8 +36,7 @@ export function fileIdentity({ inode, size, modifiedNs }: FileStat): FileIdentit
 }
 
 /**
- * Applies log entries to the files on the disk, so that they equal the image: the state of all
- * files at one slot of the log.
+ * Applies log entries to the files on the disk, so that they equal the file set.
  *
  * After a crash the member continues from the last saved `state.json`, so no file that this state
  * lists may be lost before the next state is saved. Files are therefore removed only afterwards. A
@@ -45,7 +44,7 @@ export function fileIdentity({ inode, size, modifiedNs }: FileStat): FileIdentit
  * is not used again. Existing chunked files are the exception: they change in place, and after a
  * crash their digests show which chunks to repair.
  */
-export class DiskImage {
+export class DiskFileSet {
   readonly directories: Directories;
   readonly staging: Staging;
   readonly appends: AppendFiles;
@@ -58,29 +57,29 @@ export class DiskImage {
   /** The digest of each table, by local path. */
   readonly #tables = new Map<string, Digest>();
   /** Files that were written since the last call of `updateIdentities`. */
-  readonly #touched = new Set<ImagePath>();
+  readonly #touched = new Set<ReplicatedPath>();
   /**
    * The files to remove after the next saved state. These are local paths, because a file's path in
-   * the image can change: a database's files are extra files until the master has created all of
+   * the file set can change: a database's files are extra files until the master has created all of
    * it.
    */
   readonly #removals = new Set<string>();
   /** Files that were removed since the last call of `updateIdentities`. */
-  readonly #removed = new Set<ImagePath>();
+  readonly #removed = new Set<ReplicatedPath>();
   /** Files that were patched since the last call of `updateIdentities`. */
-  readonly #patched = new Map<ImagePath, PatchedFile>();
+  readonly #patched = new Map<ReplicatedPath, PatchedFile>();
   /**
    * Where in the staging folder the new chunked files are while `apply` writes them. After a
    * failure they stay there, so that the next call downloads only the missing chunks.
    */
-  readonly #staged = new Map<ImagePath, string>();
+  readonly #staged = new Map<ReplicatedPath, string>();
   #hasDisplaced = false;
   #unsavedBytes = 0;
 
   /** `onReceived` is called whenever a download has received bytes. */
   constructor(
     replica: ReplicaDeps,
-    files: ReadonlyMap<ImagePath, ImageFile>,
+    files: ReadonlyMap<ReplicatedPath, ReplicatedFile>,
     onReceived?: () => void,
   ) {
     const { fs, layout, folders } = replica;
@@ -205,7 +204,7 @@ export class DiskImage {
    * file need not be read before a master opens it. So a patched file loses its identity if another
    * program has changed it too, because the patch would hide that change.
    */
-  async updateIdentities(identities: Map<ImagePath, FileIdentity>): Promise<void> {
+  async updateIdentities(identities: Map<ReplicatedPath, FileIdentity>): Promise<void> {
     for (const path of this.#removed) identities.delete(path);
     this.#removed.clear();
     for (const path of this.#touched) {
@@ -272,7 +271,7 @@ export class DiskImage {
    * Records the files that are about to be written or removed as MetaMaster's own, and moves
    * foreign files in their way to quarantine. `last` has the last operation for each file.
    */
-  #takeOwnership(last: ReadonlyMap<ImagePath, Operation>): Promise<void> {
+  #takeOwnership(last: ReadonlyMap<ReplicatedPath, Operation>): Promise<void> {
     const written: NewFile[] = [];
     const removed: string[] = [];
     for (const [path, operation] of last) {
@@ -371,7 +370,7 @@ export class DiskImage {
    */
   async #applyPatches(operations: readonly PatchOperation[], signal: AbortSignal): Promise<void> {
     const { fs, layout } = this.#replica;
-    const before = new Map<ImagePath, PatchedFile["before"]>();
+    const before = new Map<ReplicatedPath, PatchedFile["before"]>();
     for (const { file } of operations) {
       if (this.#staged.has(file)) continue;
       const stat = await fs.stat(layout.toLocal(file));
@@ -425,7 +424,7 @@ export class DiskImage {
    * Moves aside whatever is at a file's path, so that the next write creates the file with a new
    * inode. The saved state may still list a removed file of the same name.
    */
-  async #vacatePath(file: ImagePath): Promise<void> {
+  async #vacatePath(file: ReplicatedPath): Promise<void> {
     const local = await this.#clearPath(file);
     if ((await this.#replica.fs.stat(local)) !== undefined) await this.#displace(file, local);
   }
@@ -436,7 +435,7 @@ export class DiskImage {
    */
   async #appendAll(
     { operations }: { readonly operations: readonly Operation[] },
-    last: ReadonlyMap<ImagePath, Operation>,
+    last: ReadonlyMap<ReplicatedPath, Operation>,
   ): Promise<void> {
     for (const operation of operations) {
       if (operation.type !== "append" || last.get(operation.file)?.type !== "append") continue;
@@ -453,7 +452,7 @@ export class DiskImage {
    * Schedules the removal of each file whose last operation in `last` is `remove`, unless another
    * operation writes the same local path. `onStateSaved` deletes the files.
    */
-  #scheduleRemovals(last: ReadonlyMap<ImagePath, Operation>): void {
+  #scheduleRemovals(last: ReadonlyMap<ReplicatedPath, Operation>): void {
     const { layout } = this.#replica;
     const removed = [...last].flatMap(([path, { type }]) => (type === "remove" ? [path] : []));
     if (removed.length === 0) return;
@@ -477,7 +476,7 @@ export class DiskImage {
    * Prepares a path for a new file, and returns the local path. Cancels its pending removal, closes
    * and forgets the old file, and moves aside anything that is not a regular file.
    */
-  async #clearPath(path: ImagePath): Promise<string> {
+  async #clearPath(path: ReplicatedPath): Promise<string> {
     const local = this.#replica.layout.toLocal(path);
     this.#removals.delete(local);
     this.#forgetTable(local);
@@ -491,7 +490,7 @@ export class DiskImage {
    * Closes the file and moves it aside as `displace` does. Marks it as changed, and sets
    * `shouldSave`.
    */
-  async #displace(path: ImagePath, local: string): Promise<void> {
+  async #displace(path: ReplicatedPath, local: string): Promise<void> {
     await this.appends.forget(local);
     await this.displace(local);
     this.#patched.delete(path);
@@ -500,7 +499,7 @@ export class DiskImage {
   }
 
   /** Marks a file as changed for `updateIdentities`, and adds `bytes` to `unsavedBytes`. */
-  #recordWrite(path: ImagePath, bytes: number): void {
+  #recordWrite(path: ReplicatedPath, bytes: number): void {
     this.#touched.add(path);
     this.#unsavedBytes += bytes;
   }
@@ -531,8 +530,8 @@ export class DiskImage {
 }
 
 /** Returns the last of these operations for each file. */
-function lastOperationByFile(operations: readonly Operation[]): Map<ImagePath, Operation> {
-  const last = new Map<ImagePath, Operation>();
+function lastOperationByFile(operations: readonly Operation[]): Map<ReplicatedPath, Operation> {
+  const last = new Map<ReplicatedPath, Operation>();
   for (const operation of operations) {
     if ("file" in operation) last.set(operation.file, operation);
   }
@@ -544,7 +543,7 @@ function lastOperationByFile(operations: readonly Operation[]): Map<ImagePath, O
  * if a later operation removes, replaces or creates its file.
  */
 function patchesInEffect(operations: readonly Operation[]): PatchOperation[] {
-  const byFile = new Map<ImagePath, PatchOperation[]>();
+  const byFile = new Map<ReplicatedPath, PatchOperation[]>();
   for (const operation of operations) {
     if (!("file" in operation)) continue;
     if (operation.type !== "patch" || operation.creates) byFile.delete(operation.file);

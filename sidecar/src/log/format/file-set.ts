@@ -1,6 +1,6 @@
 import { databaseOf } from "./database-name.ts";
 import type { Owner } from "../../base/file-system.ts";
-import type { Chunk, Digest, ImagePath, Position, StoredPart } from "./entry.ts";
+import type { Chunk, Digest, ReplicatedPath, Position, StoredPart } from "./entry.ts";
 import type { Undo } from "./undos.ts";
 
 /** The first bytes of a file: the objects `parts`, one after the other. */
@@ -10,8 +10,8 @@ export interface Base {
   readonly parts: readonly StoredPart[];
 }
 
-/** A file of an image, which is the state of all databases at a position of the log. */
-export type ImageFile =
+/** One file of a `FileSet`. */
+export type ReplicatedFile =
   /**
    * A WAL or a MANIFEST. Its content is `base`, if there is one, followed by the append operations
    * from slot `firstSlot` on.
@@ -59,22 +59,22 @@ export type ImageFile =
     };
 
 /** An immutable file, which is an object of its own in the bucket. */
-export type TableFile = Extract<ImageFile, { kind: "table" }>;
+export type TableFile = Extract<ReplicatedFile, { kind: "table" }>;
 
 /** An extra file that is large, or that the master changes in place. */
-export type ChunkedFile = Extract<ImageFile, { kind: "chunked" }>;
+export type ChunkedFile = Extract<ReplicatedFile, { kind: "chunked" }>;
 
 /** A WAL or a MANIFEST. */
-export type AppendFile = Extract<ImageFile, { kind: "append" }>;
+export type AppendFile = Extract<ReplicatedFile, { kind: "append" }>;
 
 /**
- * An image: the state of all files at a position of the log, with what garbage collection must know
- * about the objects in the bucket. A snapshot stores one.
+ * A file set: the state of all files at a position of the log, with what garbage collection must
+ * know about the objects in the bucket. A snapshot stores one.
  */
-export interface ImageState {
+export interface FileSet {
   readonly position: Position;
   readonly epoch: number;
-  readonly files: ReadonlyMap<ImagePath, ImageFile>;
+  readonly files: ReadonlyMap<ReplicatedPath, ReplicatedFile>;
   /** The last WAL sequence number in the log, per database, as a decimal string. */
   readonly sequences: ReadonlyMap<string, string>;
   /**
@@ -121,8 +121,8 @@ export interface PendingTrim {
   readonly keys: readonly string[];
 }
 
-/** The image before the first entry of a log. */
-export const EMPTY_IMAGE: ImageState = {
+/** The file set before the first entry of a log. */
+export const EMPTY_FILE_SET: FileSet = {
   position: { slot: -1, chain: "" },
   epoch: 0,
   files: new Map(),
@@ -135,15 +135,15 @@ export const EMPTY_IMAGE: ImageState = {
 };
 
 /**
- * Recognizes a database in an image by its `CURRENT` file, and returns the database's name.
+ * Recognizes a database in a file set by its `CURRENT` file, and returns the database's name.
  * Undefined for other files.
  */
-export function databaseOfCurrentFile(file: ImagePath): string | undefined {
+export function databaseOfCurrentFile(file: ReplicatedPath): string | undefined {
   const database = databaseOf(file);
   return file === `${database}/CURRENT` ? database : undefined;
 }
 
-/** Lists the names of an image's databases, sorted. */
-export function databaseNames({ files }: Pick<ImageState, "files">): string[] {
+/** Lists the names of a file set's databases, sorted. */
+export function databaseNames({ files }: Pick<FileSet, "files">): string[] {
   return [...files.keys()].flatMap((file) => databaseOfCurrentFile(file) ?? []).toSorted();
 }

@@ -6,8 +6,8 @@ import {
   type Operation,
   type ReadEntry,
 } from "../../log/format/entry.ts";
-import { Image } from "../../log/format/image.ts";
-import type { ImageState } from "../../log/format/image-state.ts";
+import { MutableFileSet } from "../../log/format/mutable-file-set.ts";
+import type { FileSet } from "../../log/format/file-set.ts";
 import type { ReplicaDeps } from "./replica-deps.ts";
 
 /**
@@ -31,31 +31,31 @@ export interface EffectiveEntry {
 }
 
 /**
- * Applies log entries to an image in memory: the state of all files at one slot of the log.
+ * Applies log entries to a file set in memory.
  *
  * Several entries can form a group, which takes effect only with its last entry
  * (docs/reference/formats.md#groups). A group may be too large for the memory, so the builder keeps
  * only some of its appended bytes, and reads the rest from the bucket again on demand.
  */
-export class ImageBuilder {
+export class FileSetBuilder {
   readonly #replica: Pick<ReplicaDeps, "reader" | "layout">;
-  readonly #image: Image;
+  readonly #fileSet: MutableFileSet;
   /** Complete entries of the open group, by slot. */
   readonly #kept = new Map<number, ReadEntry>();
   #keptBytes = 0;
 
-  constructor(replica: Pick<ReplicaDeps, "reader" | "layout">, image: ImageState) {
+  constructor(replica: Pick<ReplicaDeps, "reader" | "layout">, fileSet: FileSet) {
     this.#replica = replica;
-    this.#image = new Image(image);
+    this.#fileSet = new MutableFileSet(fileSet);
   }
 
-  /** Returns the image that the entries have built so far. Each `push` changes it in place. */
-  get image(): Image {
-    return this.#image;
+  /** Returns the file set that the entries have built so far. Each `push` changes it in place. */
+  get fileSet(): MutableFileSet {
+    return this.#fileSet;
   }
 
   /**
-   * Applies the next entry to the image, and returns the entries that take effect with it, in
+   * Applies the next entry to the file set, and returns the entries that take effect with it, in
    * order. Throws `HistoryInvalid`, or `ImagePathInvalid` if the entry has a file that this member
    * must not write. After an error the builder can't be used any more.
    */
@@ -69,7 +69,7 @@ export class ImageBuilder {
       this.#keptBytes += bytes;
     }
 
-    const effective = this.#image.push(withoutAppendedBytes(entry));
+    const effective = this.#fileSet.push(withoutAppendedBytes(entry));
     const effects = effective.map((each) =>
       this.#effectiveEntry(each, each.position.slot === entry.position.slot ? entry : undefined),
     );

@@ -5,7 +5,7 @@ import type {
   Access,
   Chunk,
   EntryKind,
-  ImagePath,
+  ReplicatedPath,
   Operation,
   PatchOperation,
   Position,
@@ -14,11 +14,11 @@ import type {
 } from "./entry.ts";
 import {
   databaseOfCurrentFile,
-  type ImageFile,
-  type ImageState,
+  type ReplicatedFile,
+  type FileSet,
   type PendingTrim,
   type PendingUpload,
-} from "./image-state.ts";
+} from "./file-set.ts";
 import { undoIn, type Undo } from "./undos.ts";
 
 type OperationOf<T extends Operation["type"]> = Extract<Operation, { readonly type: T }>;
@@ -32,14 +32,14 @@ function historyInvalidError(slot: number, reason: string): MetaMasterError {
 }
 
 /**
- * The state of all files, computed in memory from the log entry by entry (docs/decisions/0004). It
- * touches neither the disk nor the bucket.
+ * The file set, computed in memory from the log entry by entry (docs/decisions/0004). It touches
+ * neither the disk nor the bucket.
  *
  * A change may span several entries, a group, which takes effect as a whole with its last entry.
  * Until then the group is open. Every operation is checked against the current state, and an
  * invalid entry or group is rolled back.
  */
-export class Image {
+export class MutableFileSet {
   #position: Position;
   /** The slot of the last entry, including those of an open group. */
   #seen: number;
@@ -51,7 +51,7 @@ export class Image {
   #clockSetbacks: readonly number[];
   /** The time of the last entry in ms since 1970, or 0 if that is unknown or was a claim. */
   #lastWallMs = 0;
-  readonly #files: Map<ImagePath, ImageFile>;
+  readonly #files: Map<ReplicatedPath, ReplicatedFile>;
   readonly #sequences: Map<string, string>;
   readonly #garbage: Map<string, number>;
   readonly #uploads: Map<string, PendingUpload>;
@@ -67,9 +67,9 @@ export class Image {
   /** The steps that roll back the entries which are being applied. */
   #rollbackSteps: (() => void)[] = [];
   /** The files for which `#rollbackSteps` has the state before a patch. */
-  readonly #patched = new Set<ImagePath>();
+  readonly #patched = new Set<ReplicatedPath>();
 
-  constructor(state: ImageState) {
+  constructor(state: FileSet) {
     this.#position = state.position;
     this.#seen = state.position.slot;
     this.#epoch = state.epoch;
@@ -102,7 +102,7 @@ export class Image {
   }
 
   /** Returns all files by path, as a live view that later entries change. */
-  get files(): ReadonlyMap<ImagePath, ImageFile> {
+  get files(): ReadonlyMap<ReplicatedPath, ReplicatedFile> {
     return this.#files;
   }
 
@@ -112,7 +112,7 @@ export class Image {
   }
 
   /** Returns a copy of the current state, which later entries don't change. */
-  state(): ImageState {
+  state(): FileSet {
     const clockSetbacks = this.#clockSetbacks.filter(
       (slot) => slot > this.#trimmedThrough && slot <= this.#position.slot,
     );
@@ -138,7 +138,7 @@ export class Image {
    * applied only when the group ends.
    *
    * Throws `HistoryInvalid` (corrupt) if an entry doesn't fit the state. The files are then
-   * unchanged, but the open group is lost, so continue with a new image from `state()`.
+   * unchanged, but the open group is lost, so continue with a new file set from `state()`.
    */
   push(entry: ReadEntry): readonly ReadEntry[] {
     const { slot, epoch, kind } = entry.header;
@@ -242,7 +242,7 @@ export class Image {
   }
 
   /**
-   * Creates or extends a WAL or MANIFEST in the image, which keeps its size and checksum but not
+   * Creates or extends a WAL or MANIFEST in the file set, which keeps its size and checksum but not
    * its bytes. Throws `HistoryInvalid` unless the offset is the end of the file.
    */
   #append(operation: OperationOf<"append">, slot: number): void {
@@ -273,7 +273,7 @@ export class Image {
   /** Adds or replaces an immutable file, and counts the reference to its object. */
   #addTable(operation: OperationOf<"table">, slot: number): void {
     const { file, size, sha256, key } = operation;
-    const table: ImageFile = { kind: "table", size, sha256, key, ...fullAccessOf(operation) };
+    const table: ReplicatedFile = { kind: "table", size, sha256, key, ...fullAccessOf(operation) };
     this.#replace(file, table, slot);
     this.#addReference(key, slot);
   }
@@ -353,7 +353,7 @@ export class Image {
    * Sets the file at `path`, and releases the objects of the file that was there. Throws
    * `HistoryInvalid` if that was a WAL or MANIFEST.
    */
-  #replace(path: ImagePath, file: ImageFile, slot: number): void {
+  #replace(path: ReplicatedPath, file: ReplicatedFile, slot: number): void {
     const known = this.#files.get(path);
     if (known?.kind === "append") {
       throw historyInvalidError(slot, `it replaces ${path}, which can only grow`);
@@ -366,14 +366,14 @@ export class Image {
    * Removes a file and releases its objects. For `CURRENT` it also forgets the database's sequence
    * number.
    */
-  #remove(path: ImagePath, slot: number): void {
+  #remove(path: ReplicatedPath, slot: number): void {
     const database = databaseOfCurrentFile(path);
     if (database !== undefined) this.#put(this.#sequences, database, undefined);
     this.#drop(path, slot);
   }
 
-  /** Removes a file from the image, and releases its references to objects. */
-  #drop(path: ImagePath, slot: number): void {
+  /** Removes a file from the file set, and releases its references to objects. */
+  #drop(path: ReplicatedPath, slot: number): void {
     const file = this.#files.get(path);
     this.#put(this.#files, path, undefined);
     for (const { key } of file === undefined ? [] : trackedObjectsOf(file)) {
@@ -442,7 +442,7 @@ export class Image {
 
 /**
  * Whether entries of this kind only keep track of objects in the bucket. Such an entry changes the
- * image, but none of its files.
+ * file set, but none of its files.
  */
 export function isAboutObjects(kind: EntryKind): boolean {
   return kind === "trim" || kind === "upload";
@@ -450,7 +450,7 @@ export function isAboutObjects(kind: EntryKind): boolean {
 
 /**
  * Returns a copy of an append operation with the CRC32C of its bytes, or any other operation as it
- * is. An image can apply the result even after the memory of those bytes was reused.
+ * is. A file set can apply the result even after the memory of those bytes was reused.
  */
 export function withChecksum(operation: Operation): Operation {
   if (operation.type !== "append") return operation;
@@ -507,12 +507,12 @@ export class GroupAssembler {
 }
 
 /**
- * Returns the first slot that a restore must read to build this image's WALs and MANIFESTs. If it
- * needs none, this returns the slot after the image.
+ * Returns the first slot that a restore must read to build this file set's WALs and MANIFESTs. If
+ * it needs none, this returns the slot after the file set.
  */
-export function oldestSlotNeeded(image: Pick<ImageState, "files" | "position">): number {
-  let oldest = image.position.slot + 1;
-  for (const file of image.files.values()) {
+export function oldestSlotNeeded(fileSet: Pick<FileSet, "files" | "position">): number {
+  let oldest = fileSet.position.slot + 1;
+  for (const file of fileSet.files.values()) {
     if (file.kind === "append" && (file.base === undefined || file.base.size < file.size)) {
       oldest = Math.min(oldest, file.firstSlot);
     }
@@ -521,15 +521,15 @@ export function oldestSlotNeeded(image: Pick<ImageState, "files" | "position">):
 }
 
 /** Returns the objects with the first bytes of a WAL or MANIFEST, or [] for any other file. */
-export function partsOf(file: ImageFile): readonly StoredPart[] {
+export function partsOf(file: ReplicatedFile): readonly StoredPart[] {
   return file.kind === "append" ? (file.base?.parts ?? []) : [];
 }
 
 /**
  * Returns the object of a table, or the objects of a file's chunks, and [] for other files. Log
- * entries refer to these objects, and the image counts their references.
+ * entries refer to these objects, and the file set counts their references.
  */
-export function trackedObjectsOf(file: ImageFile): readonly StoredPart[] {
+export function trackedObjectsOf(file: ReplicatedFile): readonly StoredPart[] {
   if (file.kind === "table") return [file];
   if (file.kind !== "chunked") return [];
   return [...file.chunks.values()].flatMap(({ object }) => object ?? []);
@@ -544,23 +544,23 @@ export function objectsIn(operation: Operation): readonly StoredPart[] {
 }
 
 /** Returns all objects in the bucket that hold content of the file. */
-export function objectsOf(file: ImageFile): readonly StoredPart[] {
+export function objectsOf(file: ReplicatedFile): readonly StoredPart[] {
   return [...trackedObjectsOf(file), ...partsOf(file)];
 }
 
-/** Returns the keys of all objects that the image's files use. */
-export function objectKeysOf(image: Pick<ImageState, "files">): Set<string> {
-  return new Set([...image.files.values()].flatMap(objectsOf).map(({ key }) => key));
+/** Returns the keys of all objects that the file set's files use. */
+export function objectKeysOf(fileSet: Pick<FileSet, "files">): Set<string> {
+  return new Set([...fileSet.files.values()].flatMap(objectsOf).map(({ key }) => key));
 }
 
 /**
- * Returns the paths of the files that only one image has, or whose content differs. Permissions
+ * Returns the paths of the files that only one file set has, or whose content differs. Permissions
  * count too, except those of WALs and MANIFESTs.
  */
 export function differentFiles(
-  left: Pick<ImageState, "files">,
-  right: Pick<ImageState, "files">,
-): ImagePath[] {
+  left: Pick<FileSet, "files">,
+  right: Pick<FileSet, "files">,
+): ReplicatedPath[] {
   return [...new Set([...left.files.keys(), ...right.files.keys()])].filter((path) => {
     const one = left.files.get(path);
     const two = right.files.get(path);
@@ -572,7 +572,7 @@ export function differentFiles(
  * Returns a string by which files are compared. It covers the kind, the content and, except for a
  * WAL or MANIFEST, the permissions.
  */
-function fileFingerprint(file: ImageFile): string {
+function fileFingerprint(file: ReplicatedFile): string {
   if (file.kind === "append") return `append ${file.size} ${file.crc32c}`;
   if (file.kind === "table") return `table ${file.size} ${file.sha256} ${file.permissions}`;
   if (file.kind === "chunked") {

@@ -1,12 +1,8 @@
 import { databaseOf, walNumberOf } from "../../log/format/database-name.ts";
-import type { EntryHeader, ImagePath } from "../../log/format/entry.ts";
-import {
-  databaseNames,
-  databaseOfCurrentFile,
-  type ImageState,
-} from "../../log/format/image-state.ts";
-import type { Image } from "../../log/format/image.ts";
-import type { EffectiveEntry } from "../../replica/disk/image-builder.ts";
+import type { EntryHeader, ReplicatedPath } from "../../log/format/entry.ts";
+import { databaseNames, databaseOfCurrentFile, type FileSet } from "../../log/format/file-set.ts";
+import type { MutableFileSet } from "../../log/format/mutable-file-set.ts";
+import type { EffectiveEntry } from "../../replica/disk/file-set-builder.ts";
 import type { Change } from "./change.ts";
 import { isSelected, type ChangeFilter } from "./change-filter.ts";
 import { DatabaseChanges, pathOfDatabase, type FileOperation } from "./database-changes.ts";
@@ -16,8 +12,8 @@ export interface Group {
   readonly entries: readonly EffectiveEntry[];
   /** The header of the last entry. */
   readonly header: EntryHeader;
-  /** The state of all files after the group. */
-  readonly image: Image;
+  /** The file set after the group. */
+  readonly fileSet: MutableFileSet;
   /** Whether the stream shows the group's changes. False before the start of the stream. */
   readonly isShown: boolean;
 }
@@ -26,20 +22,20 @@ export interface Group {
  * Turns log entries into changes, with one `DatabaseChanges` for each database that the filter
  * selects.
  */
-export class ImageChanges {
+export class FileSetChanges {
   readonly #filter: ChangeFilter;
   readonly #databases = new Map<string, DatabaseChanges>();
   /** The names in the filter that no database or column family has had so far. */
   readonly #unseen: { readonly databases: Set<string>; readonly columnFamilies: Set<string> };
 
-  constructor(filter: ChangeFilter, image: ImageState) {
+  constructor(filter: ChangeFilter, fileSet: FileSet) {
     this.#filter = filter;
     this.#unseen = {
       databases: new Set(filter.databases),
       columnFamilies: new Set(filter.columnFamilies),
     };
-    for (const name of databaseNames(image).filter((each) => this.#selects(each))) {
-      this.#databases.set(name, new DatabaseChanges(name, filter, image.files));
+    for (const name of databaseNames(fileSet).filter((each) => this.#selects(each))) {
+      this.#databases.set(name, new DatabaseChanges(name, filter, fileSet.files));
     }
   }
 
@@ -61,7 +57,7 @@ export class ImageChanges {
   }
 
   /** Whether the file belongs to a database that the filter selects. */
-  needs(file: ImagePath): boolean {
+  needs(file: ReplicatedPath): boolean {
     return this.#selects(databaseOf(file));
   }
 
@@ -69,7 +65,7 @@ export class ImageChanges {
    * Reads the next bytes of a WAL or MANIFEST from the starting snapshot. This builds up state, and
    * produces no changes. A database's WALs must come in order.
    */
-  async load(file: ImagePath, bytes: Uint8Array): Promise<void> {
+  async load(file: ReplicatedPath, bytes: Uint8Array): Promise<void> {
     const database = this.#getOrAddDatabase(databaseOf(file));
     if (walNumberOf(file) === undefined) database.readManifest(file, bytes);
     else await database.readWal(file, bytes).next();
@@ -93,7 +89,7 @@ export class ImageChanges {
 
     const gaps: Change[] = [];
     for (const [name, database] of databases) {
-      gaps.push(...database.end(() => Number(group.image.state().sequences.get(name) ?? 0)));
+      gaps.push(...database.end(() => Number(group.fileSet.state().sequences.get(name) ?? 0)));
       if (database.isEmpty) this.#databases.delete(name);
     }
     if (gaps.length > 0) yield gaps;
@@ -103,13 +99,13 @@ export class ImageChanges {
    * Starts the group in each selected database whose files it changes, and returns these databases
    * by name.
    */
-  #begin({ entries, header, image, isShown }: Group): Map<string, DatabaseChanges> {
+  #begin({ entries, header, fileSet, isShown }: Group): Map<string, DatabaseChanges> {
     const all = entries.flatMap(({ entry }) =>
       entry.operations.filter((each): each is FileOperation => "file" in each),
     );
     const isReplacing = all.some(
       ({ type, file }) =>
-        type === "remove" && databaseOfCurrentFile(file) !== undefined && image.files.has(file),
+        type === "remove" && databaseOfCurrentFile(file) !== undefined && fileSet.files.has(file),
     );
 
     const { slot, wallTimeMs } = header;
@@ -118,7 +114,7 @@ export class ImageChanges {
       if (!this.#selects(name)) continue;
       const database = this.#getOrAddDatabase(name);
       this.#markSeen(name, database);
-      database.begin({ slot, wallTimeMs, operations, files: image.files, isReplacing, isShown });
+      database.begin({ slot, wallTimeMs, operations, files: fileSet.files, isReplacing, isShown });
       databases.set(name, database);
     }
     return databases;
@@ -132,8 +128,8 @@ export class ImageChanges {
     { entries }: Group,
     type: "manifest" | "wal",
     signal: AbortSignal,
-  ): AsyncGenerator<{ readonly file: ImagePath; readonly bytes: Uint8Array }, void, void> {
-    const isWanted = (file: ImagePath): boolean =>
+  ): AsyncGenerator<{ readonly file: ReplicatedPath; readonly bytes: Uint8Array }, void, void> {
+    const isWanted = (file: ReplicatedPath): boolean =>
       this.needs(file) && (walNumberOf(file) !== undefined) === (type === "wal");
     for (const effective of entries) {
       if (

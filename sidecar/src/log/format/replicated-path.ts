@@ -1,9 +1,9 @@
-import { IMAGE_PATH_BYTES_MAX } from "./entry.ts";
+import { REPLICATED_PATH_BYTES_MAX } from "./entry.ts";
 
-/** Says what is wrong with a path of an image, or returns undefined if it is valid. */
-export function imagePathFault(path: string): string | undefined {
-  if (Buffer.byteLength(path) > IMAGE_PATH_BYTES_MAX) {
-    return `is longer than ${IMAGE_PATH_BYTES_MAX} bytes`;
+/** Says what is wrong with a path of a file set, or returns undefined if it is valid. */
+export function replicatedPathFault(path: string): string | undefined {
+  if (Buffer.byteLength(path) > REPLICATED_PATH_BYTES_MAX) {
+    return `is longer than ${REPLICATED_PATH_BYTES_MAX} bytes`;
   }
 
   // A fast path for tables, because a takeover checks each of their paths several times.

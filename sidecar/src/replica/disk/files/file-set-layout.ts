@@ -1,21 +1,21 @@
 /**
- * An image is the state of all files at one slot of the log. Its paths are the same on every
- * member, and have the form `<root>/<rest>`. The root stands for a database's directory, for its
- * separate WAL directory, or for all extra files (docs/reference/formats.md#the-image).
+ * The paths of a file set are the same on every member, and have the form `<root>/<rest>`. The root
+ * stands for a database's directory, for its separate WAL directory, or for all extra files
+ * (docs/reference/formats.md#the-file set).
  */
 import { dirname } from "node:path";
 import { MetaMasterError } from "../../../base/errors.ts";
 import { excludedBy } from "../../../base/glob.ts";
 import { EXTRA_FILES, parseRoot, walRoot } from "../../../log/format/database-name.ts";
-import type { ImagePath, Operation } from "../../../log/format/entry.ts";
-import { imagePathFault } from "../../../log/format/image-path.ts";
-import type { ImageFile } from "../../../log/format/image-state.ts";
+import type { ReplicatedPath, Operation } from "../../../log/format/entry.ts";
+import { replicatedPathFault } from "../../../log/format/replicated-path.ts";
+import type { ReplicatedFile } from "../../../log/format/file-set.ts";
 import { parseFileName, type FileName } from "../../../rocksdb/file-names.ts";
 import { below, directoriesOf, relativeTo, type DatabaseLocation, type Layout } from "./layout.ts";
 import { LocalFolders } from "./local-folders.ts";
 
-/** A directory with files of a database. Their image paths begin with `root`. */
-export interface ImageRoot {
+/** A directory with files of a database. Their replicated paths begin with `root`. */
+export interface FileSetRoot {
   readonly root: string;
   /** The absolute path on this disk. */
   readonly directory: string;
@@ -25,9 +25,9 @@ export interface ImageRoot {
   readonly walOnly: boolean;
 }
 
-type Files = Pick<ReadonlyMap<ImagePath, unknown>, "keys">;
+type Files = Pick<ReadonlyMap<ReplicatedPath, unknown>, "keys">;
 
-/** How the image stores a file of a database. */
+/** How the file set stores a file of a database. */
 export type DatabaseFileKind = "append" | "immutable" | "small";
 
 const kinds: Readonly<Record<FileName["type"], DatabaseFileKind | undefined>> = {
@@ -45,9 +45,9 @@ const kinds: Readonly<Record<FileName["type"], DatabaseFileKind | undefined>> = 
 };
 
 /**
- * Says how the image stores a database's file with this name. `name` is relative to the database's
- * directory. Undefined if the file is never part of an image (LOCK, LOG, temporary and foreign
- * files).
+ * Says how the file set stores a database's file with this name. `name` is relative to the
+ * database's directory. Undefined if the file is never part of a file set (LOCK, LOG, temporary and
+ * foreign files).
  */
 export function databaseFileKind(name: string): DatabaseFileKind | undefined {
   const parsed = parseFileName(name);
@@ -55,7 +55,7 @@ export function databaseFileKind(name: string): DatabaseFileKind | undefined {
 }
 
 /**
- * How an image may store each kind of database file. A large OPTIONS file is an object in the
+ * How a file set may store each kind of database file. A large OPTIONS file is an object in the
  * bucket, like a table.
  */
 const storedAs: Readonly<Record<DatabaseFileKind, ReadonlySet<StoredKind>>> = {
@@ -64,14 +64,15 @@ const storedAs: Readonly<Record<DatabaseFileKind, ReadonlySet<StoredKind>>> = {
   small: new Set(["small", "table"]),
 };
 
-type StoredKind = ImageFile["kind"];
+type StoredKind = ReplicatedFile["kind"];
 
 /**
- * Translates image paths to local paths. An image path can never lead out of the data directory,
- * and `Directories` makes sure that no symbolic link does. A file that this member excludes is kept
- * in `.metamaster/excluded/`: the primary may have another `exclude`, as during a rolling update.
+ * Translates replicated paths to local paths. A replicated path can never lead out of the data
+ * directory, and `Directories` makes sure that no symbolic link does. A file that this member
+ * excludes is kept in `.metamaster/excluded/`: the primary may have another `exclude`, as during a
+ * rolling update.
  */
-export class ImageLayout {
+export class FileSetLayout {
   readonly layout: Layout;
   readonly #isExcluded: (path: string) => boolean;
   readonly #excluded: string;
@@ -79,7 +80,7 @@ export class ImageLayout {
    * The last result of `rootOf`. It is cached because thousands of files in a row have the same
    * root.
    */
-  #lastRoot: ImageRoot | undefined;
+  #lastRoot: FileSetRoot | undefined;
 
   constructor(layout: Layout) {
     this.layout = layout;
@@ -91,20 +92,22 @@ export class ImageLayout {
    * Returns the absolute path on this disk for a path in the log. For an excluded file, that is in
    * `.metamaster/excluded/`. Throws `ImagePathInvalid` (corrupt).
    */
-  toLocal(file: ImagePath): string {
-    const fault = imagePathFault(file);
-    if (fault !== undefined) throw imagePathInvalid(file, fault);
+  toLocal(file: ReplicatedPath): string {
+    const fault = replicatedPathFault(file);
+    if (fault !== undefined) throw replicatedPathInvalid(file, fault);
 
     const [first, rest] = split(file);
     if (first === EXTRA_FILES) return this.#localPath(rest);
 
     const root = this.rootOf(file);
-    if (root === undefined) throw imagePathInvalid(file, "is not in a directory of a database");
+    if (root === undefined) {
+      throw replicatedPathInvalid(file, "is not in a directory of a database");
+    }
     if (rest === "") return root.directory;
     const kind = databaseFileKind(rest);
-    if (kind === undefined) throw imagePathInvalid(file, "is not a database file of RocksDB");
+    if (kind === undefined) throw replicatedPathInvalid(file, "is not a database file of RocksDB");
     if (root.walOnly && parseFileName(rest)?.type !== "wal") {
-      throw imagePathInvalid(file, "is not a WAL");
+      throw replicatedPathInvalid(file, "is not a WAL");
     }
     return `${root.directory}/${rest}`;
   }
@@ -113,7 +116,7 @@ export class ImageLayout {
    * Throws `ImagePathInvalid` unless each file has a valid path, and a kind that fits its name. For
    * example, a WAL must have the kind `append`.
    */
-  check(files: Iterable<readonly [ImagePath, Pick<ImageFile, "kind">]>): void {
+  check(files: Iterable<readonly [ReplicatedPath, Pick<ReplicatedFile, "kind">]>): void {
     for (const [file, { kind }] of files) this.#checkFile(file, kind);
   }
 
@@ -134,9 +137,10 @@ export class ImageLayout {
   }
 
   /**
-   * Returns `DatabaseExcluded` (invalid) if this member's `exclude` matches a database of the image
-   * or its WAL directory, and no master could rebuild it. Only a master that runs on standbys can,
-   * and only a whole database, while another one stays replicated (see excluded-databases.ts).
+   * Returns `DatabaseExcluded` (invalid) if this member's `exclude` matches a database of the file
+   * set or its WAL directory, and no master could rebuild it. Only a master that runs on standbys
+   * can, and only a whole database, while another one stays replicated (see
+   * excluded-databases.ts).
    */
   findLostDatabase(
     files: Files,
@@ -158,8 +162,8 @@ export class ImageLayout {
   }
 
   /**
-   * Throws `DatabaseExcluded` (invalid) if this member's `exclude` matches any database of the
-   * image or its WAL directory. Call it for an image that the master gets without being a standby.
+   * Throws `DatabaseExcluded` (invalid) if this member's `exclude` matches any database of the file
+   * set or its WAL directory. Call it for a file set that the master gets without being a standby.
    */
   checkExclude(files: Files): void {
     const lost = this.findLostDatabase(files, false);
@@ -167,8 +171,8 @@ export class ImageLayout {
   }
 
   /**
-   * Returns the image's files that this member excludes, relative to the data directory. Leaves out
-   * those below an excluded directory.
+   * Returns the file set's files that this member excludes, relative to the data directory. Leaves
+   * out those below an excluded directory.
    */
   excludedOf(files: Files): string[] {
     if (this.layout.exclude.length === 0) return [];
@@ -191,7 +195,7 @@ export class ImageLayout {
    * Returns the database directory or WAL directory that a file belongs to. Undefined for an extra
    * file or an invalid root.
    */
-  rootOf(file: ImagePath): ImageRoot | undefined {
+  rootOf(file: ReplicatedPath): FileSetRoot | undefined {
     const [root] = split(file);
     if (root === this.#lastRoot?.root) return this.#lastRoot;
     const parsed = root === EXTRA_FILES ? undefined : parseRoot(root);
@@ -205,13 +209,13 @@ export class ImageLayout {
    * Parses the name of a database's file into its RocksDB type and number. Returns undefined for
    * extra files and directories.
    */
-  nameOf(file: ImagePath): FileName | undefined {
+  nameOf(file: ReplicatedPath): FileName | undefined {
     const [first, rest] = split(file);
     return first === EXTRA_FILES ? undefined : parseFileName(rest);
   }
 
   /**
-   * Returns the local directories of the databases that have any file in an image, including
+   * Returns the local directories of the databases that have any file in a file set, including
    * excluded ones, sorted by name.
    */
   databasesOf(files: Files): DatabaseLocation[] {
@@ -238,23 +242,23 @@ export class ImageLayout {
    * Throws `ImagePathInvalid` if the path is invalid, or a file of this name can't be stored as
    * `kind`.
    */
-  #checkFile(file: ImagePath, kind: StoredKind): void {
+  #checkFile(file: ReplicatedPath, kind: StoredKind): void {
     this.toLocal(file);
     const [first, rest] = split(file);
     if (first === EXTRA_FILES && rest !== "") return;
     const expected = databaseFileKind(rest);
     const isAllowed = expected === undefined ? kind === "directory" : storedAs[expected].has(kind);
     if (!isAllowed) {
-      throw imagePathInvalid(file, `can't be stored as ${JSON.stringify(kind)}`);
+      throw replicatedPathInvalid(file, `can't be stored as ${JSON.stringify(kind)}`);
     }
   }
 }
 
 /**
  * Returns a database's directory and its separate WAL directory, if any, each with the root of its
- * image paths. The database must not be excluded.
+ * replicated paths. The database must not be excluded.
  */
-export function rootsOf(dataDirectory: string, location: DatabaseLocation): ImageRoot[] {
+export function rootsOf(dataDirectory: string, location: DatabaseLocation): FileSetRoot[] {
   const { name: database, path, walPath } = location;
   const main = { root: database, directory: path, database, walOnly: false };
   if (walPath === undefined) return [main];
@@ -262,14 +266,14 @@ export function rootsOf(dataDirectory: string, location: DatabaseLocation): Imag
   return [main, { root, directory: walPath, database, walOnly: true }];
 }
 
-/** Splits an image path at its first slash. */
-function split(file: ImagePath): readonly [root: string, rest: string] {
+/** Splits a replicated path at its first slash. */
+function split(file: ReplicatedPath): readonly [root: string, rest: string] {
   const slash = file.indexOf("/");
   return [file.slice(0, slash), file.slice(slash + 1)];
 }
 
 /** Builds the error `ImagePathInvalid`. `fault` ends the sentence, such as "is not a WAL". */
-function imagePathInvalid(file: ImagePath, fault: string): MetaMasterError {
+function replicatedPathInvalid(file: ReplicatedPath, fault: string): MetaMasterError {
   const shown = file.length > 200 ? `${file.slice(0, 200)}...` : file;
   return new MetaMasterError(
     "ImagePathInvalid",

@@ -3,9 +3,9 @@ import { hasCode } from "../../base/errors.ts";
 import { sha256Hex } from "../../base/sha256.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { bytesSource } from "../../bucket/byte-source.ts";
-import type { ImagePath, StoredPart } from "../../log/format/entry.ts";
-import { trackedObjectsOf } from "../../log/format/image.ts";
-import type { ImageFile, ImageState } from "../../log/format/image-state.ts";
+import type { ReplicatedPath, StoredPart } from "../../log/format/entry.ts";
+import { trackedObjectsOf } from "../../log/format/mutable-file-set.ts";
+import type { ReplicatedFile, FileSet } from "../../log/format/file-set.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
 import { basesOf } from "../../replica/restore/log-replay.ts";
 import { replayFrom } from "../../replica/restore/restore.ts";
@@ -23,35 +23,34 @@ export interface CopyDeps {
   readonly objects: BackupObjects;
 }
 
-/** The image (the state of all files at one slot) to copy, and the backup that it can build on. */
-export interface CopyImages {
-  readonly image: ImageState;
+/** The file set to copy, and the backup that it can build on. */
+export interface CopyFileSets {
+  readonly fileSet: FileSet;
   /** The newest backup, if it can be read. */
-  readonly newest: ImageState | undefined;
-  /** Whether both images are of the same cluster, so that their slots can be compared. */
+  readonly newest: FileSet | undefined;
+  /** Whether both file sets are of the same cluster, so that their slots can be compared. */
   readonly isSameLog: boolean;
 }
 
 /**
- * Copies the content of an image (the state of all files at one slot) from the cluster's bucket to
- * the backup store, except what is already there. Returns an image of the same files that refers to
- * the copies and needs no log. `partBytes` is the size of a read, and the largest size of a stored
- * part of a WAL or MANIFEST.
+ * Copies the content of a file set from the cluster's bucket to the backup store, except what is
+ * already there. Returns a file set of the same files that refers to the copies and needs no log.
+ * `partBytes` is the size of a read, and the largest size of a stored part of a WAL or MANIFEST.
  */
-export async function copyImage(
+export async function copyFileSet(
   deps: CopyDeps,
-  images: CopyImages,
+  fileSets: CopyFileSets,
   partBytes: number,
   signal: AbortSignal,
-): Promise<ImageState> {
+): Promise<FileSet> {
   const { replica, target, objects } = deps;
-  const { image, newest, isSameLog } = images;
+  const { fileSet, newest, isSameLog } = fileSets;
   const streams = new ObjectStreams(replica.bucket, partBytes);
 
-  const sources = [...image.files.values()].flatMap(trackedObjectsOf);
+  const sources = [...fileSet.files.values()].flatMap(trackedObjectsOf);
   const tableBytes = sources.reduce((sum, { size }) => sum + size, 0);
   let totalBytes = tableBytes;
-  for (const file of image.files.values()) {
+  for (const file of fileSet.files.values()) {
     if (file.kind === "append") totalBytes += file.size;
   }
   let doneBytes = 0;
@@ -62,8 +61,8 @@ export async function copyImage(
 
   // Copy from the log first, because its entries are deleted sooner than the tables.
   const copyLog = (mayHaveGrown: boolean): Promise<AppendParts> =>
-    copyAppends({ ...deps, streams, onBytes, partBytes }, images, mayHaveGrown, signal);
-  const isLater = isSameLog && (newest?.position.slot ?? Infinity) < image.position.slot;
+    copyAppends({ ...deps, streams, onBytes, partBytes }, fileSets, mayHaveGrown, signal);
+  const isLater = isSameLog && (newest?.position.slot ?? Infinity) < fileSet.position.slot;
   const appends = await copyLog(isLater).catch((error: unknown) => {
     // An undo may have replaced a file with another one of the same name.
     if (!isLater || !hasCode(error, "ImageIncomplete")) throw error;
@@ -88,16 +87,16 @@ export async function copyImage(
     count(part.size);
   });
 
-  const { slot } = image.position;
-  const files = new Map<ImagePath, ImageFile>();
-  for (const [path, file] of image.files) {
+  const { slot } = fileSet.position;
+  const files = new Map<ReplicatedPath, ReplicatedFile>();
+  for (const [path, file] of fileSet.files) {
     files.set(
       path,
       file.kind === "append" ? appends.finished(path, slot + 1) : withCopiedObjects(file, copies),
     );
   }
   return {
-    ...image,
+    ...fileSet,
     files,
     garbage: new Map(),
     uploads: new Map(),
@@ -120,12 +119,12 @@ interface AppendDeps extends CopyDeps {
  */
 async function copyAppends(
   deps: AppendDeps,
-  images: CopyImages,
+  fileSets: CopyFileSets,
   mayHaveGrown: boolean,
   signal: AbortSignal,
 ): Promise<AppendParts> {
   const { replica, target, objects, streams, onBytes, partBytes } = deps;
-  const { image, newest } = images;
+  const { fileSet, newest } = fileSets;
   const stored = new ObjectStreams(target, partBytes);
   const store: PartStore = {
     store: (bytes) => {
@@ -136,19 +135,19 @@ async function copyAppends(
     },
     load: (part) => stored.use(part, signal, (read) => read(0, part.size)),
   };
-  const earlier = await prepareReusableParts({ objects, store, partBytes }, images, mayHaveGrown);
-  const parts = new AppendParts(image, partBytes, store, earlier);
+  const earlier = await prepareReusableParts({ objects, store, partBytes }, fileSets, mayHaveGrown);
+  const parts = new AppendParts(fileSet, partBytes, store, earlier);
 
   // Declare the bytes that the newest backup has as the file's base (its beginning that needs no
   // log), so that the replay skips their entries.
-  const files = new Map(image.files);
-  for (const [path, file] of image.files) {
+  const files = new Map(fileSet.files);
+  for (const [path, file] of fileSet.files) {
     const size = parts.sizeOf(path);
     if (file.kind !== "append" || size <= (file.base?.size ?? 0)) continue;
     const firstSlot = Math.max(file.firstSlot, (newest?.position.slot ?? -1) + 1);
     files.set(path, { ...file, firstSlot, base: { size, parts: [] } });
   }
-  const start = { image: { ...image, files }, errorIfTrimmed: undefined };
+  const start = { fileSet: { ...fileSet, files }, errorIfTrimmed: undefined };
 
   // Copy the bases that are stored as objects in the cluster's bucket.
   const buffer = new Uint8Array(partBytes);
@@ -170,7 +169,7 @@ async function copyAppends(
     reader: freeingReader(replica.reader),
     progress: { report: () => undefined },
   };
-  const { slot } = image.position;
+  const { slot } = fileSet.position;
   await replayFrom(quiet, parts, start, { kind: "slot", slot }, signal);
 
   // Check every file now, while the caller can still try again without `mayHaveGrown`.
@@ -182,7 +181,10 @@ async function copyAppends(
  * Returns the description of a file with its table or chunks pointing to their copies in the backup
  * store. `copies` is indexed by the key in the cluster's bucket. Throws if a copy is missing.
  */
-function withCopiedObjects(file: ImageFile, copies: ReadonlyMap<string, StoredPart>): ImageFile {
+function withCopiedObjects(
+  file: ReplicatedFile,
+  copies: ReadonlyMap<string, StoredPart>,
+): ReplicatedFile {
   const copyOf = ({ key }: StoredPart): StoredPart => {
     const copy = copies.get(key);
     if (copy === undefined) throw new Error(`${key} was not copied`);

@@ -3,11 +3,11 @@ import { Violation } from "./violation.ts";
 import { WalOrder } from "./wal-order.ts";
 
 /** One file. A growing file shares the bytes of its earlier versions. */
-export type ImageFile =
+export type ReplicatedFile =
   | {
       readonly kind: "bytes";
       readonly size: number;
-      readonly before: ImageFile | undefined;
+      readonly before: ReplicatedFile | undefined;
       readonly added: Uint8Array;
     }
   | {
@@ -25,25 +25,25 @@ export type ImageFile =
   | { readonly kind: "small"; readonly bytes: Uint8Array }
   | { readonly kind: "directory" };
 
-export type ImageFiles = ReadonlyMap<string, ImageFile>;
+export type ReplicatedFiles = ReadonlyMap<string, ReplicatedFile>;
 
-const NEW_FILE: ImageFile = { kind: "chunked", bytes: new Uint8Array(0), objects: new Map() };
+const NEW_FILE: ReplicatedFile = { kind: "chunked", bytes: new Uint8Array(0), objects: new Map() };
 
 /** The objects that a restore of the file reads, without bases. */
 export function storedObjectsOf(
-  file: ImageFile,
+  file: ReplicatedFile,
 ): readonly { readonly key: string; readonly bytes: Uint8Array }[] {
   if (file.kind === "chunked") return [...file.objects.values()];
   return file.kind === "object" ? [file] : [];
 }
 
-const joined = new WeakMap<ImageFile, Uint8Array>();
+const joined = new WeakMap<ReplicatedFile, Uint8Array>();
 
-export function bytesOf(file: ImageFile): Uint8Array {
+export function bytesOf(file: ReplicatedFile): Uint8Array {
   if (file.kind === "directory") return new Uint8Array(0);
   if (file.kind !== "bytes") return file.bytes;
   const parts: Uint8Array[] = [];
-  for (let at: ImageFile | undefined = file; at?.kind === "bytes"; at = at.before) {
+  for (let at: ReplicatedFile | undefined = file; at?.kind === "bytes"; at = at.before) {
     const known = joined.get(at);
     parts.push(known ?? at.added);
     if (known !== undefined) break;
@@ -58,9 +58,9 @@ export function bytesOf(file: ImageFile): Uint8Array {
  * Builds the files of all databases from the log, by the rules of docs/decisions/0004 and 0005. A
  * simple second implementation, independent of the product's code.
  */
-export class ReferenceImage {
+export class ReferenceFileSet {
   readonly #objectOf: (key: string) => Uint8Array | undefined;
-  #files = new Map<string, ImageFile>();
+  #files = new Map<string, ReplicatedFile>();
   #open: Entry[] = [];
   readonly #order = new WalOrder();
 
@@ -68,7 +68,7 @@ export class ReferenceImage {
     this.#objectOf = objectOf;
   }
 
-  get files(): ImageFiles {
+  get files(): ReplicatedFiles {
     return this.#files;
   }
 
@@ -90,11 +90,11 @@ export class ReferenceImage {
   }
 
   /** The files after operations that are in no entry, and that need no object. */
-  static after(files: ImageFiles, operations: readonly Operation[]): ImageFiles {
-    const image = new ReferenceImage(() => undefined);
-    image.#files = new Map(files);
-    for (const operation of operations) image.#apply(operation, Infinity);
-    return image.#files;
+  static after(files: ReplicatedFiles, operations: readonly Operation[]): ReplicatedFiles {
+    const fileSet = new ReferenceFileSet(() => undefined);
+    fileSet.#files = new Map(files);
+    for (const operation of operations) fileSet.#apply(operation, Infinity);
+    return fileSet.#files;
   }
 
   #apply(operation: Operation, slot: number): void {
@@ -152,7 +152,7 @@ export class ReferenceImage {
     }
   }
 
-  #patched(operation: PatchOperation, bad: (what: string) => Violation): ImageFile {
+  #patched(operation: PatchOperation, bad: (what: string) => Violation): ReplicatedFile {
     const { file, size, chunkBytes } = operation;
     const before = operation.creates ? NEW_FILE : this.#files.get(file);
     if (before?.kind !== "chunked") throw bad(`patches ${file}, which has no chunks`);

@@ -7,11 +7,11 @@ import {
   WRITE_BYTES_MAX,
   type Access,
   type Chunk,
-  type ImagePath,
+  type ReplicatedPath,
   type StoredPart,
 } from "./entry.ts";
-import { imagePathFault } from "./image-path.ts";
-import type { Base, ImageFile, ImageState, PendingTrim, PendingUpload } from "./image-state.ts";
+import { replicatedPathFault } from "./replicated-path.ts";
+import type { Base, ReplicatedFile, FileSet, PendingTrim, PendingUpload } from "./file-set.ts";
 import type { Undo } from "./undos.ts";
 
 type Fail = (reason: string) => MetaMasterError;
@@ -30,34 +30,40 @@ const byName = ([a]: readonly [string, unknown], [b]: readonly [string, unknown]
   a < b ? -1 : 1;
 
 /**
- * Converts an image to the JSON of snapshots and of the member's state file. It is sorted, so equal
- * images are equal text.
+ * Converts a file set to the JSON of snapshots and of the member's state file. It is sorted, so
+ * equal file sets are equal text.
  */
-export function imageToJson(image: ImageState): object {
-  const files = [...image.files].toSorted(byName);
+export function fileSetToJson(fileSet: FileSet): object {
+  const files = [...fileSet.files].toSorted(byName);
   return {
-    position: { slot: image.position.slot, chain: image.position.chain },
-    epoch: image.epoch,
-    claims: image.claims,
-    trimmedThrough: image.trimmedThrough,
-    trims: image.trims.map(({ slot, throughSlot, keys }) => ({ slot, throughSlot, keys })),
-    lastUndo: image.lastUndo && undoToJson(image.lastUndo),
-    clockSetbacks: image.clockSetbacks,
-    sequences: [...image.sequences].toSorted(byName),
-    garbage: [...image.garbage].toSorted(byName),
-    uploads: [...image.uploads.values()].map((each) => ({ ...partToJson(each), slot: each.slot })),
+    position: { slot: fileSet.position.slot, chain: fileSet.position.chain },
+    epoch: fileSet.epoch,
+    claims: fileSet.claims,
+    trimmedThrough: fileSet.trimmedThrough,
+    trims: fileSet.trims.map(({ slot, throughSlot, keys }) => ({ slot, throughSlot, keys })),
+    lastUndo: fileSet.lastUndo && undoToJson(fileSet.lastUndo),
+    clockSetbacks: fileSet.clockSetbacks,
+    sequences: [...fileSet.sequences].toSorted(byName),
+    garbage: [...fileSet.garbage].toSorted(byName),
+    uploads: [...fileSet.uploads.values()].map((each) => ({
+      ...partToJson(each),
+      slot: each.slot,
+    })),
     files: files.map(([path, file]) => fileToJson(path, file)),
   };
 }
 
 /**
- * Encodes an image as the JSON text of `imageToJson`. A large image takes several turns of the
- * event loop.
+ * Encodes a file set as the JSON text of `fileSetToJson`. A large file set takes several turns of
+ * the event loop.
  */
-export async function encodeImage(image: ImageState): Promise<Buffer> {
+export async function encodeFileSet(fileSet: FileSet): Promise<Buffer> {
   const end = "]}";
-  const start = JSON.stringify(imageToJson({ ...image, files: new Map() })).slice(0, -end.length);
-  const files = await joinInSlices([...image.files].toSorted(byName), ([path, file]) =>
+  const start = JSON.stringify(fileSetToJson({ ...fileSet, files: new Map() })).slice(
+    0,
+    -end.length,
+  );
+  const files = await joinInSlices([...fileSet.files].toSorted(byName), ([path, file]) =>
     JSON.stringify(fileToJson(path, file)),
   );
   return Buffer.concat([Buffer.from(start), ...files, Buffer.from(end)]);
@@ -79,7 +85,7 @@ export async function joinInSlices<T>(
   return parts;
 }
 
-function fileToJson(path: ImagePath, file: ImageFile): object {
+function fileToJson(path: ReplicatedPath, file: ReplicatedFile): object {
   const { owner } = file;
   const owned = owner === undefined ? {} : { uid: owner.uid, gid: owner.gid };
   if (file.kind === "append") {
@@ -134,16 +140,16 @@ function partToJson({ key, size, sha256 }: StoredPart): object {
 }
 
 /**
- * Reads an image back from the JSON of `imageToJson`. Checks every field strictly, but ignores
+ * Reads a file set back from the JSON of `fileSetToJson`. Checks every field strictly, but ignores
  * unknown ones. `fail` creates the error.
  */
-export async function imageFromJson(value: unknown, fail: Fail): Promise<ImageState> {
+export async function fileSetFromJson(value: unknown, fail: Fail): Promise<FileSet> {
   const check = new Check(fail);
-  const raw = check.object(value, "the image");
+  const raw = check.object(value, "the file set");
   const position = check.object(raw["position"], "position");
   const slot = check.count(position["slot"], "position.slot", -1);
 
-  const files = new Map<ImagePath, ImageFile>();
+  const files = new Map<ReplicatedPath, ReplicatedFile>();
   await inSlices(check.list(raw["files"], "files"), (slice) => {
     for (const item of slice) {
       const file = check.object(item, "files[]");
@@ -203,7 +209,7 @@ function mapFromJson<V>(
 }
 
 /**
- * Validates and returns the slots of an image's claims, which must ascend and be at most `slot`.
+ * Validates and returns the slots of a file set's claims, which must ascend and be at most `slot`.
  */
 function claimsFromJson(value: unknown, check: Check, slot: number): number[] {
   const claims = check.list(value, "claims");
@@ -215,14 +221,14 @@ function claimsFromJson(value: unknown, check: Check, slot: number): number[] {
   });
 }
 
-/** Validates a pending upload, and returns it with its key. `last` is the image's slot. */
+/** Validates a pending upload, and returns it with its key. `last` is the file set's slot. */
 function uploadFromJson(value: unknown, check: Check, last: number): [string, PendingUpload] {
   const part = partFromJson(value, "uploads[]", check);
   const slot = check.count(check.object(value, "uploads[]")["slot"], "uploads[].slot", 0, last);
   return [part.key, { ...part, slot }];
 }
 
-/** Validates and returns a pending trim. `last` is the image's slot. */
+/** Validates and returns a pending trim. `last` is the file set's slot. */
 function trimFromJson(value: unknown, check: Check, last: number): PendingTrim {
   const raw = check.object(value, "trims[]");
   return {
@@ -255,8 +261,8 @@ function undoFromJson(value: unknown, check: Check): Undo {
   return { ...undo, backup };
 }
 
-/** Validates and returns one file of an image. `last` is the image's slot. */
-function fileFromJson(raw: Raw, path: string, check: Check, last: number): ImageFile {
+/** Validates and returns one file of a file set. `last` is the file set's slot. */
+function fileFromJson(raw: Raw, path: string, check: Check, last: number): ReplicatedFile {
   const count = (name: string, most?: number): number =>
     check.count(raw[name], `${path}: ${name}`, 0, most);
   const permissions = (): number => count("permissions", PERMISSIONS_MAX);
@@ -266,7 +272,7 @@ function fileFromJson(raw: Raw, path: string, check: Check, last: number): Image
       : { owner: { uid: count("uid", ID_MAX), gid: count("gid", ID_MAX) } };
   switch (raw["kind"]) {
     case "append": {
-      // `firstSlot` may be the slot after the image, if the base was stored at the image's slot.
+      // `firstSlot` may be the slot after the file set, if the base was stored at the file set's slot.
       const file = {
         kind: "append" as const,
         ...(raw["permissions"] === undefined ? {} : { permissions: permissions() }),
@@ -406,10 +412,10 @@ export class Check {
     return value;
   }
 
-  /** Returns the value, and throws unless it is a valid `ImagePath`. */
+  /** Returns the value, and throws unless it is a valid `ReplicatedPath`. */
   path(value: unknown): string {
     if (typeof value !== "string") throw this.fail("files[].path is not valid");
-    const fault = imagePathFault(value);
+    const fault = replicatedPathFault(value);
     if (fault !== undefined) {
       throw this.fail(`the file name ${JSON.stringify(value.slice(0, 200))} ${fault}`);
     }

@@ -1,14 +1,14 @@
 import { describe, expect, test } from "@jest/globals";
 import { hasCode } from "../../../base/errors.ts";
-import { ImageLayout } from "./image-layout.ts";
+import { FileSetLayout } from "./file-set-layout.ts";
 
-const layout = new ImageLayout({
+const layout = new FileSetLayout({
   dataDirectory: "/data",
   databases: [],
   exclude: ["logs", "**/*.log", "cache"],
 });
 
-describe("an image path", () => {
+describe("a replicated path", () => {
   test.each([
     ["db/000012.log", "/data/db/000012.log"],
     ["db/archive/000012.log", "/data/db/archive/000012.log"],

@@ -1,12 +1,12 @@
 import { MetaMasterError } from "../../base/errors.ts";
 import type { Bucket } from "../../bucket/bucket.ts";
 import { databaseOf, walNumberOf } from "../../log/format/database-name.ts";
-import { MIB, type ImagePath, type Position, type ReadEntry } from "../../log/format/entry.ts";
-import { oldestSlotNeeded } from "../../log/format/image.ts";
-import type { AppendFile, ImageState } from "../../log/format/image-state.ts";
+import { MIB, type ReplicatedPath, type Position, type ReadEntry } from "../../log/format/entry.ts";
+import { oldestSlotNeeded } from "../../log/format/mutable-file-set.ts";
+import type { AppendFile, FileSet } from "../../log/format/file-set.ts";
 import { extendCrc } from "../../rocksdb/crc32c.ts";
 import type { ReplicaDeps } from "../../replica/disk/replica-deps.ts";
-import type { ImageChanges } from "./image-changes.ts";
+import type { FileSetChanges } from "./file-set-changes.ts";
 
 type LoadDeps = Pick<ReplicaDeps, "reader" | "progress"> & { readonly bucket: Pick<Bucket, "get"> };
 
@@ -18,7 +18,7 @@ const KEPT_ENTRIES_MAX = 2;
 
 /** A WAL or MANIFEST that is being loaded. `size` and `crc32c` cover the bytes so far. */
 interface LoadingFile {
-  readonly path: ImagePath;
+  readonly path: ReplicatedPath;
   readonly file: AppendFile;
   /** The WAL's number, or undefined for a MANIFEST. */
   readonly wal: number | undefined;
@@ -31,18 +31,18 @@ interface LoadingFile {
  * file consists of an optional base, which is stored in objects of its own, and of later appends in
  * the log. Unlike `LogReplay` this passes each byte once, in order, and none of a discarded group.
  */
-export class ImageLoader {
+export class FileSetLoader {
   readonly #deps: LoadDeps;
-  readonly #changes: ImageChanges;
-  readonly #image: ImageState;
+  readonly #changes: FileSetChanges;
+  readonly #fileSet: FileSet;
   /** The files to load: first the MANIFESTs, then the WALs by ascending number. */
-  readonly #files: ReadonlyMap<ImagePath, LoadingFile>;
+  readonly #files: ReadonlyMap<ReplicatedPath, LoadingFile>;
 
-  constructor(deps: LoadDeps, changes: ImageChanges, image: ImageState) {
+  constructor(deps: LoadDeps, changes: FileSetChanges, fileSet: FileSet) {
     this.#deps = deps;
     this.#changes = changes;
-    this.#image = image;
-    const files = [...image.files].flatMap(([path, file]) =>
+    this.#fileSet = fileSet;
+    const files = [...fileSet.files].flatMap(([path, file]) =>
       file.kind === "append" && changes.needs(path)
         ? [{ path, file, wal: walNumberOf(path), size: 0, crc32c: 0 }]
         : [],
@@ -56,7 +56,7 @@ export class ImageLoader {
    * sizes and checksums. Throws errors of the kind `corrupt` if an object is missing or damaged.
    */
   async run(signal: AbortSignal): Promise<void> {
-    const { position } = this.#image;
+    const { position } = this.#fileSet;
     const files = new Map([...this.#files].map(([path, { file }]) => [path, file]));
     const oldest = oldestSlotNeeded({ position, files });
 
@@ -155,7 +155,7 @@ export class ImageLoader {
 
   /** Builds the error for something that the snapshot needs and the bucket lacks. */
   #incompleteError(what: string): MetaMasterError {
-    const { slot } = this.#image.position;
+    const { slot } = this.#fileSet.position;
     return new MetaMasterError(
       "ImageIncomplete",
       `The snapshot at slot ${slot} needs ${what}, which the bucket lacks.`,
