@@ -6,7 +6,7 @@ NATIVE = dist/sidecar/app
 NEEDS = sh scripts/needs.sh $(firstword $(MAKECMDGOALS))
 SEEDS ?= 10000
 # Not `npm ci`: it deletes node_modules first.
-NPM_INSTALL = npm install --no-save --no-audit --no-fund --loglevel=error
+NPM_INSTALL = METAMASTER_DEPS_ONLY=true npm install --include=dev --no-save --no-audit --no-fund --loglevel=error
 
 .DEFAULT_GOAL := help
 .PHONY: help help-all deps demo dev cluster test test-system test-store test-kind unit integration sim damage faults outages kube e2e e2e-full all-tests bench soak scale models lint format samples docs install.yaml native \

@@ -6,7 +6,7 @@ import { installYaml } from "../e2e/chart/install-yaml.ts";
 import { buildProgram } from "../kubectl/src/program.ts";
 import { pluginCompletion } from "./completions.ts";
 import { sha256Of, VERSION, writeArchive } from "./files.ts";
-import { noticesOf, writeLicenses } from "./licenses.ts";
+import { pluginNotices, writeLicenses } from "./licenses.ts";
 
 /** `image` is `REPOSITORY` or `REPOSITORY@DIGEST`. If it is empty, the chart keeps its default. */
 export async function releaseChart(out: string, work: string, image: string): Promise<void> {
@@ -41,9 +41,7 @@ async function setImage(path: string, image: string): Promise<void> {
 export async function releasePlugin(out: string, work: string, homepage: string): Promise<void> {
   const folder = join(work, "plugin");
   await cp(join(root, "dist/bin/kubectl-metamaster"), join(folder, "kubectl-metamaster"));
-  const parts = await readFile(join(root, "dist/bin/parts.json"), "utf8");
-  const { inputs } = JSON.parse(parts) as { inputs: object };
-  await writeLicenses(folder, noticesOf(root, Object.keys(inputs)));
+  await writeLicenses(folder, pluginNotices());
   const name = `kubectl-metamaster-${VERSION}.tar.gz`;
   const completion = pluginCompletion(buildProgram(() => Promise.resolve(), VERSION));
   await writeFile(join(folder, "kubectl_complete-metamaster"), completion, { mode: 0o755 });

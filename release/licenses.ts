@@ -44,3 +44,10 @@ export async function writeLicenses(folder: string, notices: readonly Notice[]):
   const sections = notices.map(({ title, text }) => `===== ${title} =====\n\n${text.trim()}\n`);
   await writeFile(join(folder, "THIRD-PARTY-LICENSES"), [...new Set(sections)].join("\n"));
 }
+
+/** Returns the notices of the packages that are bundled into the kubectl plugin. */
+export function pluginNotices(): Notice[] {
+  const parts = readFileSync(join(root, "dist/bin/parts.json"), "utf8");
+  const { inputs } = JSON.parse(parts) as { inputs: object };
+  return noticesOf(root, Object.keys(inputs));
+}

@@ -1,4 +1,7 @@
-/** The command `metamaster`: an archive for each architecture, and an npm package for both. */
+/**
+ * The command `metamaster`: an archive for each architecture, and an npm package for both, which
+ * also has the kubectl plugin.
+ */
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { cp, mkdir, rename, rm, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
@@ -6,7 +9,7 @@ import { root } from "../e2e/chart/helm.ts";
 import { aptInstall, onPath } from "../e2e/tools/apt.ts";
 import { addCompletions, addDocumentation } from "./documentation.ts";
 import { downloadPackage, manifestOf, run, VERSION, writeArchive } from "./files.ts";
-import { glibcNotice, noticesOf, writeLicenses, type Notice } from "./licenses.ts";
+import { glibcNotice, noticesOf, pluginNotices, writeLicenses, type Notice } from "./licenses.ts";
 
 /** `cpu` is Node's name, `node` the checksum of its npm package, which no lock file lists. */
 const ARCHITECTURES = [
@@ -169,7 +172,7 @@ async function writeNpmPackage(
     description: "High availability for RocksDB-backed services through an object store",
     license: "Apache-2.0",
     type: "module",
-    bin: { metamaster: "metamaster.js" },
+    bin: { metamaster: "metamaster.js", "kubectl-metamaster": "kubectl-metamaster.cjs" },
     os: ["linux"],
     cpu: trees.map(({ architecture }) => architecture.cpu),
     engines: { node: "^22.15 || >=23.11" },
@@ -180,7 +183,7 @@ async function writeNpmPackage(
   await writeFile(join(folder, "metamaster.js"), `#!/usr/bin/env node\n${launcher}\n`, {
     mode: 0o755,
   });
-  const notices = trees.flatMap((tree) => tree.notices);
-  await writeLicenses(folder, notices);
+  await cp(join(root, "dist/bin/kubectl-metamaster"), join(folder, "kubectl-metamaster.cjs"));
+  await writeLicenses(folder, [...trees.flatMap((tree) => tree.notices), ...pluginNotices()]);
   await writeArchive(join(out, `metamaster-npm-${VERSION}.tgz`), work, ["package"]);
 }

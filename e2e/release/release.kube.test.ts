@@ -21,6 +21,7 @@ import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { parse } from "yaml";
 import { VERSION } from "../../release/files.ts";
 import { Helm } from "../chart/helm.ts";
+import { TestCluster } from "../cli/test-cluster.ts";
 import { MemberProcess } from "../cli/member-process.ts";
 import { startApiServer, type ApiServer } from "../cluster/api-server.ts";
 import { untilEstablished } from "../cluster/established.ts";
@@ -33,6 +34,7 @@ import { onPath } from "../tools/apt.ts";
 import { ARM64_EMULATOR, ARM64_ROOT } from "../tools/arm64.ts";
 import { killTree } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
+import { expectCommandsWork } from "./installed-commands.ts";
 
 const IMAGE = `example.com:5000/metamaster@sha256:${"1".repeat(64)}`;
 const HOMEPAGE = "https://example.com/metamaster";
@@ -97,6 +99,7 @@ test.each([
   ["amd64", "dist/sidecar/app", ["Node.js", "The GNU C"]],
   ["arm64", "dist/sidecar/app", ["Node.js", "The GNU C"]],
   ["npm/lib/node_modules/metamaster", "dist/sidecar/app", ["The GNU C"]],
+  ["npm/lib/node_modules/metamaster", "dist/bin", []],
   ["plugin", "dist/bin", []],
 ])("%s has our license and those of all that it contains", (folder, bundle, others) => {
   const read = (name: string): string => readFileSync(join(place, folder, name), "utf8");
@@ -273,6 +276,13 @@ describe("after the loss of a member that was started by the command of the unit
     writeFileSync(script, modules.map((name) => `await import("${name}");`).join("\n"));
     expect(await run(process.execPath, ["--no-warnings", script])).toBe("");
   });
+});
+
+describe("the npm package", () => {
+  const cluster = new TestCluster();
+
+  test("has both commands, and protects a master with the default settings", () =>
+    expectCommandsWork(join(place, "npm/bin"), cluster));
 });
 
 describe("on a new Kubernetes cluster", () => {

@@ -3,12 +3,9 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { expect, test } from "@jest/globals";
-import { tryPut } from "../cli/key-value.ts";
-import { KV_MASTER } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { project } from "../docs/documents.ts";
-import { freePort } from "../tools/free-port.ts";
-import { until } from "../tools/wait.ts";
+import { runInit } from "../release/installed-commands.ts";
 
 const run = promisify(execFile);
 const cluster = new TestCluster();
@@ -49,43 +46,13 @@ test.each(["lib/metamaster/data/CURRENT", "bin/metamaster"])(
   },
 );
 
-/** Runs the installed `init` with these options in a new directory, and sends the master writes. */
-async function init(name: string, ...options: string[]): Promise<string> {
-  const cwd = join(cluster.root, name);
-  const port = await freePort();
-  mkdirSync(join(cwd, "bucket"), { recursive: true });
-  const master = [process.execPath, KV_MASTER, "--db=data/meta", `--port=${port}`];
-  const args = [
-    "init",
-    "--data=data",
-    `--bucket=file://${cwd}/bucket`,
-    ...options,
-    "--",
-    ...master,
-  ];
-  const running = run(join(cluster.root, "bin/metamaster"), args, {
-    cwd,
-    env: { ...process.env, TMPDIR: cwd },
-  });
-  const ended = running.then(({ stdout }) => stdout, String);
-  cluster.endsWithTest({ end: async () => void running.child.kill() });
-  let notes = "";
-  running.child.stderr?.on("data", (text: string) => (notes += text));
-  const write = async (): Promise<boolean> =>
-    (await tryPut(`http://127.0.0.1:${port}`, "key", "value")) === 200 &&
-    notes.includes("Writes are arriving");
-  const hasExited = (): boolean => running.child.exitCode !== null;
-  const isDone = async (): Promise<boolean> => hasExited() || (await write());
-  await until("`init` has seen writes", isDone, { details: () => notes });
-  if (!hasExited()) running.child.stdin?.write("\n");
-  return await ended;
-}
-
 test("without a compiler, `init` founds a cluster only if the user chooses `Async`", async () => {
   await install(cluster.root);
   rmSync(join(cluster.root, "lib/metamaster/lib/app/dist/sidecar/app/sync-barrier.so"), {
     force: true,
   });
+  const init = async (name: string, ...options: string[]): Promise<string> =>
+    (await runInit(join(cluster.root, "bin"), cluster, name, options)).output;
   expect(await init("chosen", "--set=durability=Async")).toMatch(/initialized the cluster/);
   expect(await init("default")).toMatch(/Install gcc.*`durability: Async`.*\n.*NativeCodeMissing/);
   expect(existsSync(join(cluster.root, "default/metamaster.yaml"))).toBe(false);

@@ -272,7 +272,7 @@ function fileFromJson(raw: Raw, path: string, check: Check, last: number): Repli
       : { owner: { uid: count("uid", ID_MAX), gid: count("gid", ID_MAX) } };
   switch (raw["kind"]) {
     case "append": {
-      // `firstSlot` may be the slot after the file set, if the base was stored at the file set's slot.
+      // `firstSlot` may be the slot after the file set, if the base was stored at its slot.
       const file = {
         kind: "append" as const,
         ...(raw["permissions"] === undefined ? {} : { permissions: permissions() }),

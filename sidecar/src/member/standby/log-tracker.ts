@@ -191,8 +191,8 @@ export class AheadTracker implements LogTracker {
    */
   async poll(signal: AbortSignal): Promise<readonly ReadEntry[]> {
     const entries = this.#entries;
-    // After the file set there may be an unfinished group of our own epoch, which our claim voids, and
-    // entries without data. Any other entry means that another member has written.
+    // After the file set there may be an unfinished group of our own epoch, which our claim voids,
+    // and entries without data. Any other entry means that another member has written.
     for (;;) {
       const entry = await this.#reader.next(this.#end, signal);
       if (entry === undefined) return entries.splice(0);

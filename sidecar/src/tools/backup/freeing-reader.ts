@@ -17,8 +17,8 @@ export function freeingReader(reader: LogReader): LogReader {
     next: async (position, signal) => {
       const operations = last?.operations ?? [];
       last = undefined;
-      // All operations of an entry share one buffer, and the file set keeps using the bytes of `write`
-      // and `patch`.
+      // All operations of an entry share one buffer, and the file set keeps using the bytes of
+      // `write` and `patch`.
       if (!operations.some(({ type }) => type === "write" || type === "patch")) {
         for (const each of operations) if (each.type === "append") freeMemory(each.bytes);
       }

@@ -1,0 +1,51 @@
+import { execFile } from "node:child_process";
+import { existsSync, globSync } from "node:fs";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { expect, test } from "@jest/globals";
+import { TestCluster } from "../cli/test-cluster.ts";
+import { project } from "../docs/documents.ts";
+import { slowTest } from "../tools/slow-test.ts";
+import { expectCommandsWork } from "./installed-commands.ts";
+
+// These tests install the last commit, without changes that are not committed.
+
+const BUILD_MS = 900_000;
+const GIT_URL = `git+file://${project}`;
+const cluster = new TestCluster();
+
+const run = (program: string, args: string[], variables = {}) =>
+  promisify(execFile)(program, args, { cwd: cluster.root, env: { ...process.env, ...variables } });
+
+const install = (source: string, variables = {}) =>
+  run("npm", ["install", "--global", `--prefix=${cluster.root}/npm`, source], variables);
+
+test(
+  "npm installs both commands from a git URL",
+  async () => {
+    await install(GIT_URL);
+    await expectCommandsWork(join(cluster.root, "npm/bin"), cluster);
+  },
+  BUILD_MS,
+);
+
+slowTest(
+  "npm installs both commands from the package that `npm pack` builds in a clone",
+  async () => {
+    await run("git", ["clone", "--quiet", project, "clone"]);
+    await run("sh", [
+      "-c",
+      "cd clone && npm pack --pack-destination=.. --silent && rm -r ../clone",
+    ]);
+    await install(`./${globSync("*.tgz", { cwd: cluster.root }).join("")}`);
+    await expectCommandsWork(join(cluster.root, "npm/bin"), cluster);
+  },
+  BUILD_MS,
+);
+
+test("without a compiler, npm installs nothing, and the message says what to install", async () => {
+  await expect(install(GIT_URL, { CC: "no-such-compiler" })).rejects.toThrow(
+    "Install the packages make, gcc and libc6-dev",
+  );
+  expect(existsSync(join(cluster.root, "npm/lib/node_modules/metamaster"))).toBe(false);
+});
