@@ -101,7 +101,7 @@ e2e: ### the part of test-system that needs Kubernetes
 e2e-full: ### every scenario on a cluster, with Kubernetes' own timers (two hours)
 	@$(MAKE) --no-print-directory all-tests SUITES="timing cluster"
 
-all-tests: ### `test` and `test-system`, with all turns of CI's rotation (four hours; SUITES=cluster FILES=undo)
+all-tests: ### `test` and `test-system`, in full; continues where it stopped (eight hours; SUITES=cluster FILES=undo SINCE=commit)
 	@METAMASTER_ALL_TESTS=true $(MAKE) --no-print-directory test-system SUITES="$(or $(SUITES),unit seeds slow integration+sim kube bench+damage timing cluster)"
 
 bench: test-tools ### measure the figures of docs/performance.md

@@ -11,20 +11,21 @@
  *
  * The last line is `N passed, N failed` for all suites. A skipped test counts as failed.
  */
-import { execFileSync, spawn, spawnSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { availableParallelism, constants, setPriority } from "node:os";
-import { delimiter, resolve } from "node:path";
+import { delimiter, relative, resolve } from "node:path";
 import { ALL_TESTS } from "../e2e/tools/all-tests.ts";
+import { acceptedCommits, readFullRun, recordPass, testedCommit } from "../e2e/tools/full-run.ts";
 import {
   filesOfTurn,
-  readFullRun,
   ROTATING_SUITES,
+  seedParts,
   seedsOfTurn,
+  stepsSinceRecord,
   turnOfCommit,
   TURNS,
-  writeFullRun,
 } from "../e2e/tools/rotation.ts";
 import { cells } from "../sidecar/sim/damage-table.ts";
 
@@ -33,28 +34,50 @@ import { cells } from "../sidecar/sim/damage-table.ts";
  *   passed: number;
  *   failed: number;
  *   failures?: string[];
- *   files?: { name: string; seconds: number; hasPassed: boolean }[];
+ *   files?: { name: string; seconds: number }[];
  * }} Result
  */
-/** @typedef {{ command: string[]; isIsolated?: boolean; result: () => Result }} Suite */
+/**
+ * One process of a suite. `part` is its name in .ci/full-run.json, unless it records each of its
+ * files by itself.
+ *
+ * @typedef {{ command: string[]; part?: string; isIsolated?: boolean; result: () => Result }} Run
+ */
+/** @typedef {import("../e2e/tools/rotation.ts").SeedPart} SeedPart */
 
 const RESULTS = ".cache/test-results";
-/** `make all-tests` runs so many seeds of each suite. Other runs take one of so many parts. */
-const SEEDS = { sim: { total: 3000, parts: TURNS }, damage: { total: cells.length, parts: 4 } };
+/** `make all-tests` runs all parts of the seeds, and other runs one. */
+const SEEDS = {
+  sim: seedParts("sim", 10_000, 100),
+  damage: seedParts("damage", cells.length, Math.ceil(cells.length / 4)),
+};
 /** `make test` always runs the same few. */
-const BASIC_SEEDS = { from: 465, seeds: 16 };
+const BASIC_SEEDS = { name: "seeds", from: 465, seeds: 16 };
 /** It has each group that a command in the documentation names. */
 const BENCH_SAMPLE =
   "failover,barrier,reply,encryption,requests,successor,floor,durability,restore";
+const JEST = [
+  "--experimental-vm-modules",
+  "--experimental-import-text",
+  "--no-warnings",
+  "node_modules/jest/bin/jest.js",
+];
+const REPORTERS = ["--reporters=default", "--reporters=./scripts/jest-recorder.js"];
 const FAILURE_CHARACTERS_MAX = 1500;
+const UNRECORDED =
+  "This run records nothing, because the files differ from the last commit. Commit them first.";
 const SLOWEST_MAX = 8;
 const NEWEST_NODE_MODULES = ".ci/newest-node/node_modules";
 const NEWEST_NODE_TURN = 0;
 
-const turn = chooseTurn();
-const filesInFull = ALL_TESTS ? [] : filesOfTurn(readFullRun(), turn);
+const turn = Number(process.env.TURN ?? turnOfCommit("HEAD"));
+const fullRun = readFullRun();
+const steps = stepsSinceRecord(turn);
+const filesInFull = ALL_TESTS ? [] : filesOfTurn(fullRun, steps);
+const commit = ALL_TESTS ? testedCommit() : undefined;
+const accepted = commit === undefined ? [] : acceptedCommits(commit, process.env.SINCE);
 
-/** @type {Readonly<Record<string, Suite>>} */
+/** @type {Readonly<Record<string, () => Run[]>>} */
 const suites = {
   // A third of their time is waiting for the disk or a timer. A worker's memory grows with each
   // file that it runs, so Jest replaces the worker when its heap reaches the limit.
@@ -64,7 +87,7 @@ const suites = {
     "--workerIdleMemoryLimit=700MB",
     "--selectProjects=smoke",
   ),
-  seeds: simulator("seeds", BASIC_SEEDS),
+  seeds: simulator("seeds", () => [BASIC_SEEDS]),
   slow: jest("slow", "--maxWorkers=2"),
   integration: jest("integration", "--maxWorkers=2"),
   // These tests mostly wait for leases, so more of them than CPUs can run at the same time.
@@ -76,25 +99,25 @@ const suites = {
   cluster: jest("cluster", "--maxWorkers=1", "--workerIdleMemoryLimit=2GB"),
   // Its only file runs in one turn.
   kind: jest("kind", "--runInBand", "--passWithNoTests"),
-  sim: simulator("sim", seedsOf("sim")),
-  damage: simulator("damage", seedsOf("damage"), "--scenario=Damage"),
-  bench: {
-    command: [
-      "dist/bench/src/main.js",
-      "--quick",
-      ...(ALL_TESTS ? [] : [`--only=${BENCH_SAMPLE}`]),
-      `--summary=${RESULTS}/bench.json`,
-    ],
-    result: () => JSON.parse(readFileSync(`${RESULTS}/bench.json`, "utf8")),
-  },
+  sim: simulator("sim", () => seedsOf("sim")),
+  damage: simulator("damage", () => seedsOf("damage"), "--scenario=Damage"),
+  bench: () => [
+    {
+      part: "bench",
+      command: [
+        "dist/bench/src/main.js",
+        "--quick",
+        ...(ALL_TESTS ? [] : [`--only=${BENCH_SAMPLE}`]),
+        `--summary=${RESULTS}/bench.json`,
+      ],
+      result: () => JSON.parse(readFileSync(`${RESULTS}/bench.json`, "utf8")),
+    },
+  ],
 };
 
-/** Returns the value of `TURN`, or else the turn of the commit. Without git it is the first one. */
-function chooseTurn() {
-  if (process.env.TURN !== undefined) return Number(process.env.TURN);
-  const head = spawnSync("git", ["rev-parse", "HEAD"], { encoding: "utf8" });
-  // In GitHub's containers, git refuses a checkout that belongs to another user.
-  return turnOfCommit(head.status === 0 ? head.stdout : (process.env.GITHUB_SHA ?? "0"));
+/** Returns whether `make all-tests` has already passed this part. @param {string} part */
+function isDone(part) {
+  return accepted.includes(readFullRun()[part]?.commit ?? "");
 }
 
 /**
@@ -118,9 +141,7 @@ function prepareNode() {
 
 /** Chooses the seeds of a suite of the simulator. @param {keyof typeof SEEDS} name */
 function seedsOf(name) {
-  const { total, parts } = SEEDS[name];
-  if (ALL_TESTS) return { from: 1, seeds: total };
-  return seedsOfTurn(readFullRun().seeds[name] ?? 0, parts, turn);
+  return ALL_TESTS ? SEEDS[name] : seedsOfTurn(fullRun, SEEDS[name], steps);
 }
 
 /** Says what this turn adds to the basic tests, and how to repeat it. @param {string[]} names */
@@ -129,8 +150,7 @@ function turnText(names) {
     `This is turn ${turn} of the rotation. To repeat it, add TURN=${turn} to the make command.`,
   ];
   for (const name of names.filter((each) => each === "sim" || each === "damage")) {
-    const { from, seeds } = seedsOf(name);
-    lines.push(`  ${name}: seeds ${from} to ${from + seeds - 1}`);
+    lines.push(...seedsOf(name).map((part) => `  seeds: ${part.name}`));
   }
   if (names.some((name) => ROTATING_SUITES.includes(name))) {
     lines.push(...filesInFull.map((file) => `  in full: ${file}`));
@@ -138,39 +158,43 @@ function turnText(names) {
   return lines.join("\n");
 }
 
-/**
- * Lets what has passed in full take part in the rotation.
- *
- * @param {string} name
- * @param {Result} result
- */
-function recordFullRun(name, { failed, files = [] }) {
-  const before = readFullRun();
-  const seeds = { ...before.seeds };
-  if ((name === "sim" || name === "damage") && failed === 0) seeds[name] = SEEDS[name].total;
-
-  const times = new Map(Object.entries(before.files).filter(([file]) => existsSync(file)));
-  for (const file of ROTATING_SUITES.includes(name) ? files : []) {
-    if (file.hasPassed) times.set(file.name, file.seconds);
-  }
-  writeFullRun({ seeds, files: Object.fromEntries(times) });
+/** Says which parts `make all-tests` has yet to pass, also those of suites that it didn't run. */
+function progressText() {
+  const files = Object.keys(fullRun).filter((name) => name.endsWith(".ts"));
+  const seeds = Object.values(SEEDS).flatMap((parts) => parts.map(({ name }) => name));
+  const parts = ["unit", "seeds", "slow", "bench", ...files, ...seeds];
+  const open = parts.filter((part) => !isDone(part));
+  const since = process.env.SINCE === undefined ? "" : ` or since ${process.env.SINCE}`;
+  const next = open.length === 0 ? "" : ` Still open: ${open.slice(0, SLOWEST_MAX).join(", ")} ...`;
+  return `${parts.length - open.length} of ${parts.length} parts have passed at ${commit}${since}.${next}`;
 }
 
-/** @param {string} project @param {string[]} options @returns {Suite} */
+/** Returns the runs of a suite of Jest. @param {string} project @param {string[]} options */
 function jest(project, ...options) {
+  return () => {
+    const command = [...JEST, `--selectProjects=${project}`, ...options];
+    const isRecordedByFile = ALL_TESTS && ROTATING_SUITES.includes(project);
+    const reporters = isRecordedByFile ? REPORTERS : [];
+    if (process.env.FILES !== undefined) {
+      const pattern = `--testPathPatterns=${process.env.FILES}`;
+      return [jestRun(project, [...command, ...reporters, pattern])];
+    }
+    if (!isRecordedByFile) return [{ ...jestRun(project, command), part: project }];
+
+    const listed = execFileSync(node, [...command, "--listTests", "--json"], { encoding: "utf8" });
+    /** @type {string[]} */
+    const paths = JSON.parse(listed.slice(listed.indexOf("[")));
+    const open = paths.filter((path) => !isDone(relative(".", path)));
+    if (open.length === 0) return [];
+    return [jestRun(project, [...command, ...reporters, "--runTestsByPath", ...open])];
+  };
+}
+
+/** @param {string} project @param {string[]} command @returns {Run} */
+function jestRun(project, command) {
   const file = `${RESULTS}/${project}.json`;
   return {
-    command: [
-      "--experimental-vm-modules",
-      "--experimental-import-text",
-      "--no-warnings",
-      "node_modules/jest/bin/jest.js",
-      `--selectProjects=${project}`,
-      "--json",
-      `--outputFile=${file}`,
-      ...options,
-      ...(process.env.FILES === undefined ? [] : [`--testPathPatterns=${process.env.FILES}`]),
-    ],
+    command: [...command, "--json", `--outputFile=${file}`],
     // The pods of a cluster have namespaces of their own, and its guard must outlive the tests.
     isIsolated: project !== "cluster" && project !== "timing",
     result: () => {
@@ -190,22 +214,28 @@ function jest(project, ...options) {
 }
 
 /**
- * @param {string} name
- * @param {{ from: number; seeds: number }} range
+ * Returns the runs of a suite of the simulator.
+ *
+ * @param {string} suite
+ * @param {() => readonly SeedPart[]} parts
  * @param {string[]} more
- * @returns {Suite}
+ * @returns {() => Run[]}
  */
-function simulator(name, { from, seeds }, ...more) {
-  const file = `${RESULTS}/${name}.json`;
-  const options = { from, seeds, parallel: 2, summary: file };
-  return {
-    command: [
-      "dist/sidecar/sim/main.js",
-      ...Object.entries(options).map(([option, value]) => `--${option}=${value}`),
-      ...more,
-    ],
-    result: () => JSON.parse(readFileSync(file, "utf8")),
-  };
+function simulator(suite, parts, ...more) {
+  return () =>
+    parts().map(({ name, from, seeds }) => {
+      const file = `${RESULTS}/${suite}-${from}.json`;
+      const options = { from, seeds, parallel: 2, summary: file };
+      return {
+        part: name,
+        command: [
+          "dist/sidecar/sim/main.js",
+          ...Object.entries(options).map(([option, value]) => `--${option}=${value}`),
+          ...more,
+        ],
+        result: () => JSON.parse(readFileSync(file, "utf8")),
+      };
+    });
 }
 
 /** @param {any} report @returns {string[]} */
@@ -230,62 +260,67 @@ function filesOf(report) {
   return report.testResults.map((/** @type {any} */ file) => ({
     name: file.name.slice(process.cwd().length + 1),
     seconds: Math.round((file.endTime - file.startTime) / 1000),
-    hasPassed: file.status === "passed",
   }));
 }
 
 /**
- * Starts a script. In the background its output is kept until `finish` is called, which shows it
- * and waits for the end. So two outputs never mix, and the terminal always shows one that is
- * running.
+ * Runs one process, passes its output to `write`, and returns its result. In `make all-tests` it
+ * records a part that has passed.
  *
- * @param {Omit<Suite, "result">} script
- * @param {boolean} inBackground
+ * @param {Run} run
+ * @param {((chunk: Buffer) => void) | undefined} write Set for a process in the background.
+ * @returns {Promise<Result>}
  */
-function start({ command, isIsolated = false }, inBackground) {
+async function execute(run, write) {
   const startMs = performance.now();
-  const output = inBackground ? "pipe" : "inherit";
-  const wrapper = isIsolated ? ["sh", "scripts/isolated.sh"] : [];
-  const [program = "", ...args] = [...wrapper, node, ...command];
+  const output = write === undefined ? "inherit" : "pipe";
+  const wrapper = run.isIsolated === true ? ["sh", "scripts/isolated.sh"] : [];
+  const [program = "", ...args] = [...wrapper, node, ...run.command];
   const child = spawn(program, args, { stdio: ["ignore", output, output] });
-  /** @type {Buffer[] | undefined} */
-  let kept = [];
-  for (const stream of [child.stdout, child.stderr]) {
-    stream?.on("data", (/** @type {Buffer} */ chunk) => {
-      if (kept === undefined) process.stdout.write(chunk);
-      else kept.push(chunk);
-    });
+  if (write !== undefined && child.pid !== undefined) {
+    setPriority(child.pid, constants.priority.PRIORITY_LOW);
+    for (const stream of [child.stdout, child.stderr]) stream?.on("data", write);
   }
-  const ended = once(child, "close").then(([/** @type {number | null} */ code]) => ({
-    code,
-    seconds: Math.round((performance.now() - startMs) / 1000),
-  }));
-  const finish = () => {
-    process.stdout.write(Buffer.concat(kept ?? []));
-    kept = undefined;
-    return ended;
-  };
-  return { pid: child.pid, finish };
+
+  const crashesBefore = readFileSync(crashes, "utf8");
+  const [code] = await once(child, "close");
+  const result = resultOf(run, code);
+  const hasPassed = result.failed === 0 && readFileSync(crashes, "utf8") === crashesBefore;
+  if (commit !== undefined && run.part !== undefined && hasPassed) {
+    recordPass(run.part, commit, performance.now() - startMs);
+  }
+  return result;
 }
 
 /**
- * Starts a suite. The returned function shows its output, and waits for its result.
+ * Starts a suite. The returned function waits for its result. In the background, the suite's output
+ * is kept until that function is called. So two outputs never mix, and the terminal always shows
+ * one that is running.
  *
  * @param {string} name
  * @param {boolean} inBackground
- * @returns {() => Promise<Result>}
+ * @returns {() => Promise<Required<Result>>}
  */
 function startSuite(name, inBackground) {
-  const suite = suites[name];
-  if (suite === undefined) throw new Error(`Unknown suite ${name}`);
-  const { pid, finish } = start(suite, inBackground);
-  if (inBackground && pid !== undefined) setPriority(pid, constants.priority.PRIORITY_LOW);
-  return async () => {
-    const { code, seconds } = await finish();
-    const result = resultOf(suite, code);
-    if (ALL_TESTS) recordFullRun(name, result);
+  const startMs = performance.now();
+  /** @type {Buffer[] | undefined} */
+  let kept = [];
+  const write = (/** @type {Buffer} */ chunk) => {
+    if (kept === undefined) process.stdout.write(chunk);
+    else kept.push(chunk);
+  };
+  const runs = (suites[name]?.() ?? []).filter(({ part }) => part === undefined || !isDone(part));
+  const ended = executeAll(runs, inBackground ? write : undefined).then((result) => ({
+    result,
+    seconds: Math.round((performance.now() - startMs) / 1000),
+  }));
 
-    const { passed, failed, files = [] } = result;
+  return async () => {
+    process.stdout.write(Buffer.concat(kept ?? []));
+    kept = undefined;
+    const { result, seconds } = await ended;
+
+    const { passed, failed, files } = result;
     const slowest = files
       .toSorted((a, b) => b.seconds - a.seconds)
       .slice(0, SLOWEST_MAX)
@@ -296,10 +331,29 @@ function startSuite(name, inBackground) {
   };
 }
 
-/** @param {Suite} suite @param {number | null} code @returns {Result} */
-function resultOf(suite, code) {
+/**
+ * Executes the runs one after the other, and adds up their results.
+ *
+ * @param {Run[]} runs
+ * @param {Parameters<typeof execute>[1]} write
+ */
+async function executeAll(runs, write) {
+  /** @type {Required<Result>} */
+  const sum = { passed: 0, failed: 0, failures: [], files: [] };
+  for (const run of runs) {
+    const { passed, failed, failures = [], files = [] } = await execute(run, write);
+    sum.passed += passed;
+    sum.failed += failed;
+    sum.failures.push(...failures);
+    sum.files.push(...files);
+  }
+  return sum;
+}
+
+/** @param {Run} run @param {number | null} code @returns {Result} */
+function resultOf(run, code) {
   try {
-    const result = suite.result();
+    const result = run.result();
     return code !== 0 && result.failed === 0 ? { ...result, failed: 1 } : result;
   } catch (error) {
     return {
@@ -328,6 +382,8 @@ if (mistakes.length > 0 || process.argv.includes("--check")) process.exit(mistak
 process.env.TURN = `${turn}`;
 process.env.METAMASTER_FILES_OF_TURN = filesInFull.join(" ");
 if (!ALL_TESTS) process.stdout.write(`${turnText(wanted)}\n`);
+else if (commit === undefined) process.stdout.write(`${UNRECORDED}\n`);
+else process.env.METAMASTER_TESTED_COMMIT = commit;
 const node = prepareNode();
 // The variable also reaches the processes that a test starts. A leaked file then fails the test.
 process.env.NODE_OPTIONS = `--throw-deprecation ${process.env.NODE_OPTIONS ?? ""}`;
@@ -349,7 +405,7 @@ for (const group of groups) {
     const result = await finish();
     total.passed += result.passed;
     total.failed += result.failed;
-    for (const failure of result.failures ?? []) {
+    for (const failure of result.failures) {
       failures.push(`${names[index]}: ${failure.slice(0, FAILURE_CHARACTERS_MAX)}`);
     }
   }
@@ -359,5 +415,6 @@ for (const crash of readFileSync(crashes, "utf8").match(/.+/g) ?? []) {
   failures.push(crash);
 }
 for (const failure of failures) process.stdout.write(`\nFAILED ${failure}\n`);
+if (commit !== undefined) process.stdout.write(`\n${progressText()}\n`);
 process.stdout.write(`\n${total.passed} passed, ${total.failed} failed\n`);
 process.exitCode = total.failed === 0 ? 0 : 1;
