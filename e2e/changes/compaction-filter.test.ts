@@ -10,11 +10,10 @@ import { outputOf, parseLines } from "./change-lines.ts";
 jest.setTimeout(120_000);
 
 const cluster = new TestCluster();
-let program: string | undefined;
+let program: string;
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("rows that RocksDB removes by itself");
-  if (tools !== undefined) program = await buildTestMaster(tools);
+  program = await buildTestMaster(requireRocksdbTools());
 }, 900_000);
 
 /** Lets the test master acknowledge 20 rows, and kills it before any further checkpoint. */
@@ -35,7 +34,6 @@ async function gapsOf(member: MemberProcess): Promise<unknown[]> {
 const hex = (text: string): string => Buffer.from(text).toString("hex");
 
 test("an acknowledged merge doesn't bring back a value that a compaction filter has removed", async () => {
-  if (program === undefined) return;
   const alpha = await writeAndKill(program, "--expire=20");
   const restored = join(cluster.root, "restored");
   await outputOf(alpha, "restore", "--to", restored);
@@ -46,6 +44,5 @@ test("an acknowledged merge doesn't bring back a value that a compaction filter 
 });
 
 test("the change stream has a gap where the master has deleted whole tables", async () => {
-  if (program === undefined) return;
   expect(await gapsOf(await writeAndKill(program, "--drop-table=20"))).toEqual(["compacted"]);
 });

@@ -15,7 +15,6 @@ import { TestCluster } from "../cli/test-cluster.ts";
 import { installBinding } from "../rocksdb/other-languages.ts";
 import { ALL_TESTS } from "../tools/all-tests.ts";
 import { freePort } from "../tools/free-port.ts";
-import { installedOrSkipped } from "../tools/installed.ts";
 import { until } from "../tools/wait.ts";
 import { Background, linesAfter, outputOf, withoutResolved, type Line } from "./change-lines.ts";
 import { kafka, startBroker } from "./kafka-broker.ts";
@@ -26,10 +25,10 @@ const FEEDER = new URL("../../examples/changes-to-kafka/main.ts", import.meta.ur
 const KILLS = ALL_TESTS ? 10 : 1;
 const topic = "meta";
 const cluster = new TestCluster();
-let libraries: string | undefined;
+let libraries: string;
 
 beforeAll(async () => {
-  libraries = await installedOrSkipped("Kafka", installBinding(kafka));
+  libraries = await installBinding(kafka);
 }, 600_000);
 
 /** Returns an array that grows with the committed messages of the topic. */
@@ -60,7 +59,6 @@ async function leaveTransactionOpen(client: BaseOptions): Promise<void> {
 }
 
 test("the topic has each change once, although feeders are killed, or run at the same time", async () => {
-  if (libraries === undefined) return;
   const broker = cluster.endsWithTest(await startBroker(libraries));
   const client = {
     clientId: "test",

@@ -17,11 +17,10 @@ jest.setTimeout(300_000);
 /** With many snapshots, most cursors start in the middle of a WAL. */
 const more = "checkpoint: { interval: 1s }";
 const cluster = new TestCluster();
-let program: string | undefined;
+let program: string;
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("the change stream with RocksDB");
-  if (tools !== undefined) program = await buildTestMaster(tools);
+  program = await buildTestMaster(requireRocksdbTools());
 }, 900_000);
 
 /** The flags of the test master, and the operations that the stream must show. */
@@ -98,7 +97,6 @@ function expectNoFalseGap(lines: readonly Line[]): void {
 test.each(ALL_TESTS ? [...sampled, ...others] : sampled)(
   "through a failover, the stream gives the rows of the restored copy with %s",
   async (_name, flags, ops) => {
-    if (program === undefined) return;
     const alpha = cluster.member("alpha", { more });
     const beta = cluster.member("beta", { more });
     const config = { member: alpha, master: program, flags: flags.split(" "), database: "meta" };
@@ -127,7 +125,6 @@ test.each(ALL_TESTS ? [...sampled, ...others] : sampled)(
 );
 
 slowTest("after an undo, a consumer copies again and continues", async () => {
-  if (program === undefined) return;
   const alpha = cluster.member("alpha", { more, lease: "15s" });
   const flags = "--blob --cfs=2 --add-cf=30";
   const config = { member: alpha, master: program, flags: flags.split(" "), database: "meta" };
@@ -158,7 +155,6 @@ const prepare = (id: string): string =>
 
 if (ALL_TESTS) {
   test("the stream of MariaDB has an XA transaction only when another member commits it", async () => {
-    if (program === undefined) return;
     const usr = await installMariadb();
     const options = { lease: "4s", more };
     const alpha = cluster.member("alpha", options);

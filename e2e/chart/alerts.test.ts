@@ -12,7 +12,7 @@ import { PLAIN_ALERTS, plainAlerts } from "./plain-alerts.ts";
 // Evaluates the alerts of the chart in Prometheus, with metrics like those of the pods.
 const run = promisify(execFile);
 const MS_MAX = 300_000;
-const promtool = await requirePromtool("the chart's alerts");
+const promtool = await requirePromtool();
 
 interface Rule {
   readonly alert: string;
@@ -430,9 +430,7 @@ afterAll(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-const testWithPromtool = promtool === undefined ? test.skip : test;
-
-testWithPromtool.each([
+test.each([
   ...Object.entries(cases).map(([name, each]) => [name, each, "chart"] as const),
   ...Object.entries(plainCases).map(([name, each]) => [name, each, "plain"] as const),
 ])(
@@ -469,7 +467,7 @@ test("the rules for plain machines are up to date (else: make docs), and need no
   expect(plainAlerts()).not.toMatch(/metamaster_(cluster|operator)_|namespace|\bpod\b/);
 });
 
-testWithPromtool("Prometheus accepts the rules for plain machines as they are", async () => {
+test("Prometheus accepts the rules for plain machines as they are", async () => {
   const { stdout } = await run(promtool ?? "", ["check", "rules", join(project, PLAIN_ALERTS)]);
   expect(stdout).toContain("SUCCESS");
 });

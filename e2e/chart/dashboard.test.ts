@@ -11,8 +11,7 @@ import { requirePromtool } from "../tools/promtool.ts";
 const run = promisify(execFile);
 const MS_MAX = 300_000;
 const COLUMNS = 24;
-const promtool = await requirePromtool("the chart's dashboard");
-const testWithPromtool = promtool === undefined ? test.skip : test;
+const promtool = await requirePromtool();
 
 interface Place {
   readonly x: number;
@@ -58,7 +57,7 @@ test("the dashboard defines every variable that it uses", () => {
   expect(used.filter((name) => !known.has(name))).toEqual([]);
 });
 
-testWithPromtool(
+test(
   "Prometheus accepts every query of the dashboard",
   async () => {
     const folder = await mkdtemp(join(tmpdir(), "metamaster-dashboard-"));

@@ -53,8 +53,7 @@ const cases: Case[] = [
   },
 ];
 
-const promtool = await requirePromtool("the chart's PodMonitor");
-const describeWithPromtool = promtool === undefined ? describe.skip : describe;
+const promtool = await requirePromtool();
 let helm: Helm;
 let folder: string;
 
@@ -116,7 +115,7 @@ async function discoverTargets(): Promise<Target[]> {
   return JSON.parse(stdout) as Target[];
 }
 
-describeWithPromtool("the members' PodMonitor", () => {
+describe("the members' PodMonitor", () => {
   let targets: Target[];
 
   beforeAll(async () => {

@@ -8,21 +8,13 @@ import { afterAll, beforeAll, describe, expect, test } from "@jest/globals";
 import { silent } from "../../sidecar/src/base/testing/silent-logger.ts";
 import { NodeFileSystem } from "../../sidecar/src/base/system/node-file-system.ts";
 import { createSyncListener } from "../../sidecar/src/runtime/durability/sync-listener.ts";
-import {
-  ARM64_COMPILER,
-  ARM64_EMULATOR,
-  ARM64_ROOT,
-  buildForArm64,
-  hasArm64Tools,
-} from "../tools/arm64.ts";
+import { ARM64_COMPILER, ARM64_EMULATOR, ARM64_ROOT, buildForArm64 } from "../tools/arm64.ts";
 import { until } from "../tools/wait.ts";
 import { proxyTests } from "./proxy-tests.ts";
 
 const run = promisify(execFile);
-/** CI skips nothing. */
-const suite = hasArm64Tools() || process.env["CI"] === "true" ? describe : describe.skip;
 
-suite("on arm64", () => {
+describe("on arm64", () => {
   let directory: string;
   let compilerOutput: string;
 

@@ -5,7 +5,6 @@ import { describe, expect, jest, test } from "@jest/globals";
 import { slowTest } from "../tools/slow-test.ts";
 import { listKeys, put } from "./key-value.ts";
 import { KV_MASTER, MemberProcess } from "./member-process.ts";
-import { requireMount } from "./small-disk.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { freePort } from "../tools/free-port.ts";
 import { until } from "../tools/wait.ts";
@@ -33,7 +32,6 @@ describe("a member halts when a file system of its own is mounted on", () => {
     ["a database", "meta"],
     ["any other directory", "files/uploads"],
   ])("%s", async (_, mounted) => {
-    if (!requireMount(cluster.root, "another file system")) return;
     const alpha = cluster.member("alpha");
     const path = join(alpha.data, mounted);
     const disk = cluster.smallDisk(path, 8);
@@ -48,7 +46,6 @@ describe("a member halts when a file system of its own is mounted on", () => {
 });
 
 test("a member halts when a database is a bind mount of the same file system", async () => {
-  if (!requireMount(cluster.root, "a bind mount")) return;
   const alpha = cluster.member("alpha");
   const other = join(cluster.root, "other");
   for (const path of [alpha.database, other]) mkdirSync(path, { recursive: true });

@@ -1,11 +1,9 @@
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { beforeAll, expect, jest, test } from "@jest/globals";
+import { expect, jest, test } from "@jest/globals";
 import { differingFiles, listKeys, put, tryPut, untilSameFiles } from "./key-value.ts";
 import { MemberProcess } from "./member-process.ts";
-import { requireMount } from "./small-disk.ts";
 import { TestCluster } from "./test-cluster.ts";
 import { until } from "../tools/wait.ts";
 import type { ProblemSource } from "../../api/src/problems.ts";
@@ -19,16 +17,6 @@ const TAKEOVER_MS = 6000;
 const ROWS = 12;
 /** All rows together need more than 8 MiB and less than 64 MiB. */
 const BIG = "0123456789abcdef".repeat(60_000);
-
-let mountable = false;
-beforeAll(() => {
-  const folder = mkdtempSync(join(tmpdir(), "metamaster-e2e-mount-"));
-  try {
-    mountable = requireMount(folder, "disk full");
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
-  }
-});
 
 async function putRows(url: string): Promise<readonly string[]> {
   const names = Array.from({ length: ROWS }, (_, row) => `row${String(row).padStart(2, "0")}`);
@@ -46,7 +34,6 @@ async function untilStatusShowsFull(member: MemberProcess, source: ProblemSource
 const unable = { role: "Standby", canTakeOver: false, ineligibleReason: "DiskFull" };
 
 test("a primary with a full disk lists that until there is space", async () => {
-  if (!mountable) return;
   const alpha = cluster.member("alpha", { lease: "30s" });
   const disk = cluster.smallDisk(alpha.data, 16);
   alpha.startKeyValueMaster();
@@ -87,7 +74,6 @@ async function startWithFullStandby() {
 }
 
 test("a standby with a full disk reports it, and catches up once there is space", async () => {
-  if (!mountable) return;
   const { alpha, beta, disk } = await startWithFullStandby();
   expect((await beta.status())?.["role"]).toBe("Standby");
   expect(beta.output).toContain('"code":"DiskFull"');
@@ -97,7 +83,6 @@ test("a standby with a full disk reports it, and catches up once there is space"
 });
 
 test("a standby with a full disk does not take over before it has every acknowledged row", async () => {
-  if (!mountable) return;
   const { alpha, beta, disk, rows } = await startWithFullStandby();
   await alpha.end();
   await sleep(TAKEOVER_MS);
@@ -108,7 +93,6 @@ test("a standby with a full disk does not take over before it has every acknowle
 });
 
 test("a member starts although downloads have taken the last byte of its disk", async () => {
-  if (!mountable) return;
   await cluster.start("alpha", "Primary");
   const beta = cluster.member("beta");
   cluster.smallDisk(beta.data, 8);
@@ -121,7 +105,6 @@ test("a member starts although downloads have taken the last byte of its disk", 
 });
 
 test("a restore of a new member waits while the disk is full, then completes", async () => {
-  if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const rows = await putRows(await alpha.masterUrl());
   const beta = cluster.member("beta");
@@ -136,7 +119,6 @@ test("a restore of a new member waits while the disk is full, then completes", a
 });
 
 test("`metamaster restore` fails on a full disk and continues when it runs again", async () => {
-  if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   await putRows(await alpha.masterUrl());
   const target = join(cluster.root, "target");
@@ -166,7 +148,6 @@ test("`metamaster restore` fails on a full disk and continues when it runs again
 });
 
 test("a standby takes over from a primary whose disk is full, with every acknowledged row", async () => {
-  if (!mountable) return;
   const alpha = cluster.member("alpha", { failover: { restartGrace: "1s" } });
   const disk = cluster.smallDisk(alpha.data, 16);
   alpha.startKeyValueMaster();
@@ -202,7 +183,6 @@ test("a standby takes over from a primary whose disk is full, with every acknowl
 });
 
 test("a member on a full disk exits with 1 and leaves no files behind", async () => {
-  if (!mountable) return;
   const alpha = cluster.member("alpha");
   const disk = cluster.smallDisk(alpha.data, 8);
   disk.fill();
@@ -222,7 +202,6 @@ test("a member on a full disk exits with 1 and leaves no files behind", async ()
 });
 
 test("a standby with a full disk claims at most one epoch before there is space", async () => {
-  if (!mountable) return;
   const alpha = await cluster.start("alpha", "Primary");
   const beta = cluster.member("beta");
   const disk = cluster.smallDisk(beta.data, 8);

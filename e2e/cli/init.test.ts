@@ -136,8 +136,7 @@ slowTest(
 );
 
 test("a master that syncs and has no port is refused, and gets a resource with OnSync", async () => {
-  const tools = await requireRocksdbTools("metamaster init");
-  if (tools === undefined) return;
+  const tools = requireRocksdbTools();
   const a = machine("a", `exec ${await buildTestMaster(tools)} write data/meta --sync --rate=20`);
   const watch = async (options: string): Promise<Shell> => {
     const line = `metamaster init --data data --bucket s3://unused/meta -o yaml ${options}`;
@@ -204,8 +203,7 @@ require("node:http").createServer((request, response) => response.end())
   .listen(process.argv[1], "127.0.0.1")`;
 
 slowTest("after one write without a sync, init and the status call OnSync protected", async () => {
-  const tools = await requireRocksdbTools("metamaster init");
-  if (tools === undefined) return;
+  const tools = requireRocksdbTools();
   const port = await freePort();
   const writer = `${await buildTestMaster(tools)} write data/meta --sync --rate=20`;
   const a = machine("a", `${process.execPath} -e '${MARKING_SERVER}' ${port} &\nexec ${writer}`);

@@ -51,19 +51,3 @@ export class SmallDisk {
     return join(this.path, "lost+found");
   }
 }
-
-/**
- * Checks that this process may mount a tmpfs. Otherwise prints why the tests are skipped, or throws
- * when CI=true.
- */
-export function requireMount(folder: string, what: string): boolean {
-  try {
-    SmallDisk.mount(join(folder, "probe"), 1).unmount();
-    return true;
-  } catch (error) {
-    const reason = `${what}: a tmpfs can't be mounted (${String(error).trim()}); run as root`;
-    if (process.env["CI"] === "true") throw new Error(reason, { cause: error });
-    console.warn(`SKIPPED: ${reason}`);
-    return false;
-  }
-}

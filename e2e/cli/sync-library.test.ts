@@ -1,4 +1,4 @@
-import { execFile, spawn, spawnSync } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import {
   chmodSync,
@@ -171,33 +171,24 @@ async function expectHeldSyncs(ended: ReturnType<typeof start>): Promise<void> {
   expect(await ended).toEqual({ exit: 0, output: "synced\n" });
 }
 
-/** CI skips nothing. */
-const testIf = (canRun: boolean): typeof test.skip =>
-  canRun || process.env["CI"] === "true" ? test : test.skip;
-const hasMounts = spawnSync("unshare", ["--mount", "true"]).status === 0;
-const testWithMounts = testIf(onPath("setcap") !== undefined && hasMounts);
-
 for (const [libc, compiler] of Object.entries({ glibc: "cc", musl: "musl-gcc" })) {
-  testIf(onPath(compiler) !== undefined)(`the syncs of a program with ${libc} wait`, async () => {
+  test(`the syncs of a program with ${libc} wait`, async () => {
     await compile(compiler);
     await expectHeldSyncs(start(...SYNC_WAL));
   });
 
-  testIf(hasMounts && onPath(compiler) !== undefined)(
-    `with ${libc}, a sync waits after a chroot, in a process that never had /proc`,
-    async () => {
-      await compile(compiler, "jailed-program.c");
-      const script = "mount -t tmpfs none /proc && exec ./program data /db/000012.log";
-      const ended = startAs({}, ["sh", "-c", `cd DIR; ${script}`], ["unshare", "--mount"]);
-      await asked(1);
-      expect(questions.map(({ question }) => question)).toEqual(["db/000012.log"]);
-      questions[0]?.confirm();
-      expect(await ended).toEqual({ exit: 0, output: "synced\n" });
-    },
-  );
+  test(`with ${libc}, a sync waits after a chroot, in a process that never had /proc`, async () => {
+    await compile(compiler, "jailed-program.c");
+    const script = "mount -t tmpfs none /proc && exec ./program data /db/000012.log";
+    const ended = startAs({}, ["sh", "-c", `cd DIR; ${script}`], ["unshare", "--mount"]);
+    await asked(1);
+    expect(questions.map(({ question }) => question)).toEqual(["db/000012.log"]);
+    questions[0]?.confirm();
+    expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+  });
 }
 
-testWithMounts("a sync that can't reach the sidecar after a chroot says so", async () => {
+test("a sync that can't reach the sidecar after a chroot says so", async () => {
   await compile("cc", "jailed-program.c");
   const script = "exec env -u METAMASTER_URL ./program data /db/000012.log 2>errors";
   void startAs({}, ["sh", "-c", `cd DIR; ${script}`]);
@@ -223,17 +214,14 @@ function startWithPreloadFile(): ReturnType<typeof start> {
   return startAs({}, SYNC_WAL, ["unshare", "--mount", "sh", "-c", script, etc]);
 }
 
-testWithMounts(
-  "with /etc/ld.so.preload, the syncs of a program with file capabilities wait",
-  async () => {
-    await run(onPath("setcap") ?? "setcap", ["cap_net_bind_service=ep", await compile("cc")]);
-    // It ignores LD_PRELOAD.
-    expect(await start(...SYNC_WAL)).toEqual({ exit: 0, output: "synced\n" });
-    await expectHeldSyncs(startWithPreloadFile());
-  },
-);
+test("with /etc/ld.so.preload, the syncs of a program with file capabilities wait", async () => {
+  await run(onPath("setcap") ?? "setcap", ["cap_net_bind_service=ep", await compile("cc")]);
+  // It ignores LD_PRELOAD.
+  expect(await start(...SYNC_WAL)).toEqual({ exit: 0, output: "synced\n" });
+  await expectHeldSyncs(startWithPreloadFile());
+});
 
-testWithMounts("a setuid program doesn't connect to a socket that its caller names", async () => {
+test("a setuid program doesn't connect to a socket that its caller names", async () => {
   chmodSync(await compile("cc"), 0o4755);
   expect(await startWithPreloadFile()).toEqual({ exit: 0, output: "synced\n" });
   expect(questions).toEqual([]);
@@ -268,23 +256,20 @@ const ROUTES: Readonly<Record<string, string>> = {
 
 for (const [route, script] of Object.entries(ROUTES)) {
   const mounts = script.includes("mount");
-  (mounts ? testWithMounts : test)(
-    `each sync finds a replicated file through ${route}`,
-    async () => {
-      await compile("cc", "calling-program.c");
-      writeFileSync(join(directory, "data/db/journal"), "");
-      const calls = Object.keys(CALLS).join(" ");
-      const command = ["sh", "-ec", `cd DIR; ${script}; exec ./program $file ${calls}`];
-      const ended = startAs({}, command, mounts ? ["unshare", "--mount"] : []);
-      const expected = Object.values(CALLS).flat();
-      for (let count = 1; count <= expected.length; count++) {
-        await asked(count);
-        questions.at(-1)?.confirm();
-      }
-      expect(await ended).toEqual({ exit: 0, output: "synced\n" });
-      expect(questions.map(({ question }) => question.replace("db/journal", "FILE"))).toEqual(
-        expected,
-      );
-    },
-  );
+  test(`each sync finds a replicated file through ${route}`, async () => {
+    await compile("cc", "calling-program.c");
+    writeFileSync(join(directory, "data/db/journal"), "");
+    const calls = Object.keys(CALLS).join(" ");
+    const command = ["sh", "-ec", `cd DIR; ${script}; exec ./program $file ${calls}`];
+    const ended = startAs({}, command, mounts ? ["unshare", "--mount"] : []);
+    const expected = Object.values(CALLS).flat();
+    for (let count = 1; count <= expected.length; count++) {
+      await asked(count);
+      questions.at(-1)?.confirm();
+    }
+    expect(await ended).toEqual({ exit: 0, output: "synced\n" });
+    expect(questions.map(({ question }) => question.replace("db/journal", "FILE"))).toEqual(
+      expected,
+    );
+  });
 }

@@ -6,7 +6,7 @@ import {
   runQuickStartScript,
   writeKubeTools,
 } from "../scenarios/quick-start-scripts.ts";
-import { whyMissing } from "../servers/catalog.ts";
+import { requireServer } from "../servers/catalog.ts";
 import { LocalCluster } from "./local/local.ts";
 
 /**
@@ -20,8 +20,7 @@ const say = (line: string): void => console.log(line);
 const ended = new Promise<void>((done) => {
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.once(signal, () => done());
 });
-const why = whyMissing("versitygw");
-if (why !== undefined) throw new Error(why);
+requireServer("versitygw");
 const cluster = new LocalCluster(say);
 await cluster.up(NODES);
 try {

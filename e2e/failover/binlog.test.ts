@@ -6,7 +6,7 @@ import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { killTree } from "../tools/processes.ts";
 import { until } from "../tools/wait.ts";
-import { requireMariadb, SqlConnection, startMariadb } from "./mariadb.ts";
+import { installMariadb, SqlConnection, startMariadb } from "./mariadb.ts";
 
 // MariaDB commits in two phases: it prepares a row in RocksDB, writes it to the binlog, and commits
 // it. After a crash the binlog decides which prepared rows are committed.
@@ -18,10 +18,10 @@ const ROWS = 100;
 const BINLOG_BYTES = 1024 ** 2;
 const ROW_BYTES_MAX = 8192;
 const cluster = new TestCluster();
-let mariadb: string | undefined;
+let mariadb: string;
 
 beforeAll(async () => {
-  mariadb = await requireMariadb();
+  mariadb = await installMariadb();
 }, 300_000);
 
 /** Counts only the log, because a checkpoint may upload whole files at any time. */
@@ -68,7 +68,6 @@ async function barrierError(member: MemberProcess): Promise<string | undefined> 
 }
 
 test("MariaDB with a binlog loses no row when two machines are lost in a row, and ships only new bytes", async () => {
-  if (mariadb === undefined) return;
   const usr = mariadb;
   const acknowledged: string[] = [];
   const write = async (member: MemberProcess, writer: string): Promise<void> => {
@@ -110,7 +109,6 @@ test("MariaDB with a binlog loses no row when two machines are lost in a row, an
 });
 
 test("with OnSync no client needs the barrier, because MariaDB syncs RocksDB and its binlog", async () => {
-  if (mariadb === undefined) return;
   const usr = mariadb;
   const acknowledged: string[] = [];
   // With this delay, a second of acknowledged rows would be lost without OnSync.

@@ -14,11 +14,10 @@ import { progressOf, verifyRows } from "./test-master.ts";
 jest.setTimeout(120_000);
 
 const cluster = new TestCluster();
-let program: string | undefined;
+let program: string;
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("damaged files");
-  if (tools !== undefined) program = await buildTestMaster(tools);
+  program = await buildTestMaster(requireRocksdbTools());
 }, 600_000);
 
 /** Each value of each dimension at least once. The simulator runs all cells. */
@@ -197,7 +196,6 @@ const more = "checkpoint:\n  interval: 1h";
 test.each(chosen.map((cell) => [nameOf(cell), cell] as const))(
   "no acknowledged row is lost: %s",
   async (_, cell) => {
-    if (program === undefined) return;
     const primary = cluster.member("alpha", { more });
     start(primary);
     await untilIdle(0);

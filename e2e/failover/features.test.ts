@@ -5,7 +5,6 @@ import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { buildTestMaster } from "../rocksdb/build-program.ts";
 import { installBinding, rocksdbjni, rocksdict } from "../rocksdb/other-languages.ts";
-import { installedOrSkipped } from "../tools/installed.ts";
 import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { slowTest } from "../tools/slow-test.ts";
 import { progressOf, verifyRows } from "./test-master.ts";
@@ -16,15 +15,14 @@ jest.setTimeout(120_000);
 
 const ROWS = 300;
 const cluster = new TestCluster();
-let program: string | undefined;
-let classPath: string | undefined;
-let pythonPath: string | undefined;
+let program: string;
+let classPath: string;
+let pythonPath: string;
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("RocksDB's features under failover");
-  if (tools !== undefined) program = await buildTestMaster(tools);
-  classPath = await installedOrSkipped("Java", installBinding(rocksdbjni));
-  pythonPath = await installedOrSkipped("Python", installBinding(rocksdict));
+  program = await buildTestMaster(requireRocksdbTools());
+  classPath = await installBinding(rocksdbjni);
+  pythonPath = await installBinding(rocksdict);
 }, 900_000);
 
 const small = "--write-buffer=65536 --table-bytes=32768";
@@ -49,7 +47,6 @@ const otherFeatures: typeof features = {
 test.each(variants(Object.entries(features), Object.entries(otherFeatures)))(
   "a takeover and a restore keep every acknowledged row with %s",
   async (name, flags) => {
-    if (program === undefined) return;
     const master = program;
     const alpha = cluster.member("alpha");
     const beta = cluster.member("beta");
@@ -88,7 +85,6 @@ test.each(variants(Object.entries(features), Object.entries(otherFeatures)))(
 );
 
 test("with two-phase commit, a torn first record hides no later WAL from RocksDB", async () => {
-  if (program === undefined) return;
   const alpha = cluster.member("alpha");
   const command = `exec ${program} write ${alpha.database} --barrier=$METAMASTER_URL/v1/barrier --group=20 --rate=600 --2pc`;
   const run = async (line: string, isDone: () => boolean): Promise<void> => {
@@ -143,7 +139,6 @@ test.each(
 )(
   "machines that are lost right after their promotion lose no acknowledged row (%s)",
   async (flags) => {
-    if (program === undefined) return;
     const master = program;
     const members = ["alpha", "beta", "gamma", "delta"].map((name) => cluster.member(name));
     const start = (member: MemberProcess): void =>
@@ -172,7 +167,6 @@ test.each([
 );
 
 test("with RocksDB 11.1 in Java and two-phase commit, OnSync protects rows right after a promotion", async () => {
-  if (classPath === undefined) return;
   const master = new URL("BindingMaster.java", import.meta.url).pathname;
   const more = "durability: OnSync";
   const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
@@ -187,7 +181,6 @@ test("with RocksDB 11.1 in Java and two-phase commit, OnSync protects rows right
 // The next two tests have a master in Python too, which opens with kAbsoluteConsistency.
 if (ALL_TESTS) {
   test("with RocksDB 9.8 in Python, OnSync protects rows right after a promotion", async () => {
-    if (pythonPath === undefined) return;
     const master = new URL("binding_master.py", import.meta.url).pathname;
     const more = "durability: OnSync";
     const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name, { more }));
@@ -199,7 +192,6 @@ if (ALL_TESTS) {
 }
 
 test("OnSync protects the rows that a master appends to a large mapped file", async () => {
-  if (pythonPath === undefined) return;
   const master = new URL("mapping_master.py", import.meta.url).pathname;
   const more = "durability: OnSync";
   const members = ["alpha", "beta"].map((name) => cluster.member(name, { more }));
@@ -211,7 +203,6 @@ test("OnSync protects the rows that a master appends to a large mapped file", as
 });
 
 slowTest("a prepared transaction survives two machines that are lost in a row", async () => {
-  if (program === undefined) return;
   const master = program;
   const members = ["alpha", "beta", "gamma"].map((name) => cluster.member(name));
   const start = (member: MemberProcess): void =>

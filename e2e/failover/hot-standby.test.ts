@@ -11,7 +11,7 @@ import { until } from "../tools/wait.ts";
 import { hotStandby, RoleAwareMember } from "./role-aware-member.ts";
 import { RowWriter } from "./row-writer.ts";
 
-const tools = await requireRocksdbTools("hot standbys");
+const tools = requireRocksdbTools();
 const FREQUENT_CHECKPOINTS = ["--checkpoint-entries=20", "--keep-entries=10"];
 /** A restore that outlasts the test, which shows if a master starts cold. */
 const ENDLESS_RESTORE = ["--restore-seconds=600"];
@@ -46,12 +46,12 @@ async function expectServes(writer: RowWriter, primary: RoleAwareMember): Promis
   expect(await writer.missingOn(primary)).toEqual([]);
 }
 
-(tools === undefined ? describe.skip : describe)("a master with a journal", () => {
+describe("a master with a journal", () => {
   const cluster = new TestCluster();
   let program: string;
 
   beforeAll(async () => {
-    if (tools !== undefined) program = await buildHotStandby(tools);
+    program = await buildHotStandby(tools);
   }, 600_000);
 
   const create = (name: string, lease = "3s", more = ""): Promise<RoleAwareMember> =>

@@ -16,11 +16,10 @@ jest.setTimeout(300_000);
 const FAILOVERS = 3;
 const FLUSH_ROWS = 60;
 const cluster = new TestCluster();
-let program: string | undefined;
+let program: string;
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("the master with a journal");
-  if (tools !== undefined) program = await buildTestMaster(tools);
+  program = await buildTestMaster(requireRocksdbTools());
 }, 300_000);
 
 const verify = (master: string, directory: string): Promise<number> =>
@@ -42,7 +41,6 @@ test.each([
 });
 
 test("a master with a journal loses no acknowledged row in kills and switchovers", async () => {
-  if (program === undefined) return;
   const master = program;
   const more = "checkpoint:\n  interval: 1s";
   const members = ["alpha", "beta"].map((name) => cluster.member(name, { more }));

@@ -12,11 +12,10 @@ jest.setTimeout(120_000);
 
 const ROWS = 600;
 const cluster = new TestCluster();
-let program: string | undefined;
+let program: string;
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("the places of a database");
-  if (tools !== undefined) program = await buildTestMaster(tools);
+  program = await buildTestMaster(requireRocksdbTools());
 }, 900_000);
 
 const reaches = (member: MemberProcess, row: number): Promise<unknown> =>
@@ -37,7 +36,6 @@ test.each(
     ],
   ).map(([name, path, walPath]) => ({ name, path, walPath })),
 )("a database in $name loses no WAL at a flush and no row in a takeover", async (layout) => {
-  if (program === undefined) return;
   const master = program;
   const { path, walPath } = layout;
   const placeIn = (data: string): string[] => [

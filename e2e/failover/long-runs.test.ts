@@ -5,51 +5,45 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { expect, test } from "@jest/globals";
-import { requireRocksdbTools } from "../rocksdb/rocksdb-tools.ts";
 import { onPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 
 // The shortest forms of `make models`, `make soak` and `make scale`.
 
 const project = join(import.meta.dirname, "..", "..");
-const withTools = (await requireRocksdbTools("the long runs")) === undefined ? test.skip : test;
 
-withTools("the model of writes has no fault, and finds a broken rule", async () => {
+test("the model of writes has no fault, and finds a broken rule", async () => {
   const { stdout } = await promisify(execFile)("sh", ["models/run.sh", "smoke"], { cwd: project });
   expect(stdout).toMatch(/no fault in all \d+ states/);
   expect(stdout).toContain("any-member-claims: AN ACKNOWLEDGED WRITE IS LOST");
 });
 
-withTools(
-  "the soak test reports each scenario, also one that is interrupted",
-  async () => {
-    const mayLimit = process.getuid?.() === 0;
-    const options = [`--only=${mayLimit ? "limit" : "load"},kills`, "--minutes=0.01", "--load=0.1"];
-    const temporary = mkdtempSync(join(tmpdir(), "metamaster-e2e-"));
-    const soak = spawn(process.execPath, ["dist/bench/src/soak/main.js", ...options], {
-      cwd: project,
-      env: { ...process.env, TMPDIR: temporary },
-    });
-    const ended = once(soak, "close");
-    let output = "";
-    for (const stream of [soak.stdout, soak.stderr]) {
-      stream.on("data", (bytes: Buffer) => (output += bytes.toString()));
-    }
-    try {
-      const isDone = (): boolean => output.includes("Killed the first") || soak.exitCode !== null;
-      await until("a successor is killed", isDone, { timeoutMs: 280_000, details: () => output });
-    } finally {
-      soak.kill("SIGINT");
-      await ended;
-      rmSync(temporary, { recursive: true, force: true, maxRetries: 20 });
-    }
-    // Whether it passes depends on what else this machine runs.
-    expect(output).toMatch(
-      /verdict +(passed|FAILED|INCONCLUSIVE)\n[^]*killed standbys +[1-9][^]*greatest age of a grant +\d+ ms\n +verdict +interrupted/,
-    );
-  },
-  300_000,
-);
+test("the soak test reports each scenario, also one that is interrupted", async () => {
+  const mayLimit = process.getuid?.() === 0;
+  const options = [`--only=${mayLimit ? "limit" : "load"},kills`, "--minutes=0.01", "--load=0.1"];
+  const temporary = mkdtempSync(join(tmpdir(), "metamaster-e2e-"));
+  const soak = spawn(process.execPath, ["dist/bench/src/soak/main.js", ...options], {
+    cwd: project,
+    env: { ...process.env, TMPDIR: temporary },
+  });
+  const ended = once(soak, "close");
+  let output = "";
+  for (const stream of [soak.stdout, soak.stderr]) {
+    stream.on("data", (bytes: Buffer) => (output += bytes.toString()));
+  }
+  try {
+    const isDone = (): boolean => output.includes("Killed the first") || soak.exitCode !== null;
+    await until("a successor is killed", isDone, { timeoutMs: 280_000, details: () => output });
+  } finally {
+    soak.kill("SIGINT");
+    await ended;
+    rmSync(temporary, { recursive: true, force: true, maxRetries: 20 });
+  }
+  // Whether it passes depends on what else this machine runs.
+  expect(output).toMatch(
+    /verdict +(passed|FAILED|INCONCLUSIVE)\n[^]*killed standbys +[1-9][^]*greatest age of a grant +\d+ ms\n +verdict +interrupted/,
+  );
+}, 300_000);
 
 const canInstallKvrocks = onPath("micromamba") !== undefined;
 

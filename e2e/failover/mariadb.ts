@@ -6,7 +6,6 @@ import type { Readable, Writable } from "node:stream";
 import { promisify } from "node:util";
 import type { MemberProcess } from "../cli/member-process.ts";
 import { canInstallPackages } from "../tools/apt.ts";
-import { installedOrSkipped } from "../tools/installed.ts";
 
 const run = promisify(execFile);
 
@@ -29,11 +28,6 @@ export async function installMariadb(): Promise<string> {
   }
   mkdirSync(join(usr, "complete"));
   return usr;
-}
-
-/** Installs MariaDB. Returns undefined if the tests must be skipped. */
-export function requireMariadb(): Promise<string | undefined> {
-  return installedOrSkipped("MariaDB", installMariadb());
 }
 
 export const socketOf = ({ directory }: Pick<MemberProcess, "directory">): string =>

@@ -24,8 +24,7 @@ const cluster = new TestCluster();
 let testMaster = "";
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("a master with second mounts");
-  if (tools !== undefined) testMaster = await buildTestMaster(tools);
+  testMaster = await buildTestMaster(requireRocksdbTools());
 }, 900_000);
 
 const oldMeta = (): string => join(cluster.root, "opt/meta");

@@ -4,7 +4,6 @@ import type { MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
 import { installBinding, rocksdict } from "../rocksdb/other-languages.ts";
 import { ALL_TESTS } from "../tools/all-tests.ts";
-import { installedOrSkipped } from "../tools/installed.ts";
 import { until } from "../tools/wait.ts";
 import { progressOf } from "./test-master.ts";
 
@@ -28,8 +27,7 @@ async function untilRow(members: readonly MemberProcess[], row: number): Promise
 }
 
 test(`with ${SHARDS} databases that come and go, a lost machine loses no acknowledged row`, async () => {
-  const pythonPath = await installedOrSkipped("Python", installBinding(rocksdict));
-  if (pythonPath === undefined) return;
+  const pythonPath = await installBinding(rocksdict);
   const master = new URL("shards_master.py", import.meta.url).pathname;
   const more = 'durability: OnSync\ndatabases: ["shards/*"]';
   const members = ["alpha", "beta"].map((name) => cluster.member(name, { more, lease: "4s" }));

@@ -21,12 +21,12 @@ import { RowWriter } from "./row-writer.ts";
 
 jest.setTimeout(180_000);
 
-const tools = await requireRocksdbTools("a slow store");
+const tools = requireRocksdbTools();
 const cluster = new TestCluster();
 let program: string;
 
 beforeAll(async () => {
-  if (tools !== undefined) program = await buildHotStandby(tools);
+  program = await buildHotStandby(tools);
 }, 600_000);
 
 /** Starts a primary and its successor, whose requests to the bucket pass through a proxy. */

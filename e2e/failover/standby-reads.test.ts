@@ -17,19 +17,19 @@ import { slowTest } from "../tools/slow-test.ts";
 import { until } from "../tools/wait.ts";
 import { RoleAwareMember, standbyReads } from "./role-aware-member.ts";
 
-const tools = await requireRocksdbTools("reads on standbys");
+const tools = requireRocksdbTools();
 
 function walsOf({ member: { database } }: RoleAwareMember): string[] {
   const names = readdirSync(database).filter((name) => name.endsWith(".log"));
   return names.map((name) => join(database, name));
 }
 
-(tools === undefined ? describe.skip : describe)("a secondary instance on a standby", () => {
+describe("a secondary instance on a standby", () => {
   const cluster = new TestCluster();
   let program: string;
 
   beforeAll(async () => {
-    if (tools !== undefined) program = await buildStandbyReads(tools);
+    program = await buildStandbyReads(tools);
   }, 600_000);
 
   const create = (name: string, store?: MemberOptions["store"]): Promise<RoleAwareMember> =>

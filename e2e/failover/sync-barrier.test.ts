@@ -18,12 +18,10 @@ jest.setTimeout(120_000);
 
 // The master doesn't know MetaMaster. It syncs each write and then acknowledges it.
 const cluster = new TestCluster();
-let program: string | undefined;
+let program: string;
 
 beforeAll(async () => {
-  const tools = await requireRocksdbTools("durability: OnSync");
-  if (tools === undefined) return;
-  program = await buildTestMaster(tools);
+  program = await buildTestMaster(requireRocksdbTools());
   // The compiler may be newer than the last `make build`.
   const library = "dist/sidecar/app/sync-barrier.so";
   await promisify(execFile)("make", [library]);
@@ -85,7 +83,6 @@ async function untilProtected(member: MemberProcess, reason: string): Promise<vo
 }
 
 test("no row is lost with two machines if the master syncs before it acknowledges", async () => {
-  if (program === undefined) return;
   let primary = start("alpha");
   for (const name of ["beta", "gamma"]) {
     await primary.untilRole("Primary");
@@ -115,7 +112,6 @@ const displacements: Readonly<Record<string, (wal: string) => void>> = {
 test.each(variants(["replaced by a copy"], ["removed", "moved away"]))(
   "no row is lost if the live WAL is %s",
   async (how) => {
-    if (program === undefined) return;
     const [primary, standby] = await startPair();
     const wals = readdirSync(primary.database).filter((name) => name.endsWith(".log"));
     displacements[how]?.(join(primary.database, wals.toSorted().at(-1) ?? ""));
@@ -147,7 +143,6 @@ const otherMasters: typeof masters = {
 const sampled = variants(Object.entries(masters), Object.entries(otherMasters));
 
 test.each(sampled)("a master with %s loses no row", async (_name, master) => {
-  if (program === undefined) return;
   const primary = start("alpha", master);
   await primary.untilRole("Primary");
   const standby = start("beta", master);
@@ -162,7 +157,6 @@ test.each(sampled)("a master with %s loses no row", async (_name, master) => {
 });
 
 test("a primary that was frozen past its lease acknowledges nothing when it wakes up", async () => {
-  if (program === undefined) return;
   const [old, standby] = await startPair();
   signalTree(old.pid, "SIGSTOP");
   await untilAcknowledged(standby, progressOf(old).acknowledged + 1);
@@ -173,7 +167,6 @@ test("a primary that was frozen past its lease acknowledges nothing when it wake
 });
 
 slowTest("a planned switchover doesn't wait for a sync", async () => {
-  if (program === undefined) return;
   const [old, standby] = await startPair();
   expect(await old.cli("switchover")).toMatchObject({ code: 0 });
   await untilAcknowledged(standby, progressOf(old).acknowledged + 1);
@@ -181,7 +174,6 @@ slowTest("a planned switchover doesn't wait for a sync", async () => {
 });
 
 test("the status says why acknowledged writes are not protected", async () => {
-  if (program === undefined) return;
   // On a busy machine a short lease expires, and the evidence starts again with the next epoch.
   const options = { more, lease: "30s" };
   const careless = cluster.member("careless", { ...options, bucket: join(cluster.root, "b1") });
@@ -210,8 +202,7 @@ test("the status says why acknowledged writes are not protected", async () => {
 slowTest(
   "a statically linked master is reported, with the advice to use OnReply",
   async () => {
-    const tools = await requireRocksdbTools("durability: OnSync");
-    if (tools === undefined) return;
+    const tools = requireRocksdbTools();
     const linked = await buildStaticTestMaster(tools);
     const member = cluster.member("alpha", { more, lease: "30s" });
     member.start(linked, "write", member.database, "--sync", "--rate=50");
@@ -224,7 +215,6 @@ slowTest(
 );
 
 test("a master with existing rows continues with them, and is protected after the first upload", async () => {
-  if (program === undefined) return;
   const member = cluster.member("alpha", { more: `${more}\nbootstrap: { type: Adopt }` });
   mkdirSync(member.data);
   const rows = 2000;

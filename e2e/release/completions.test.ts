@@ -6,8 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "@jest/globals";
 import { addCompletions } from "../../release/documentation.ts";
-import { onPath } from "../tools/apt.ts";
-import { installedOrSkipped } from "../tools/installed.ts";
+import { requireOnPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 
 /** What is typed, and the arguments that result. */
@@ -30,11 +29,6 @@ beforeAll(async () => {
   await addCompletions(folder);
 });
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
-
-async function testOf(shell: string): Promise<typeof test | typeof test.skip> {
-  const found = onPath(shell) ?? Promise.reject(new Error(`${shell} is not installed`));
-  return (await installedOrSkipped(shell, Promise.resolve(found))) === undefined ? test.skip : test;
-}
 
 /** The arguments that `metamaster` gets for each case, in a terminal. */
 async function typeInto(shell: string, setup: string): Promise<string[]> {
@@ -64,7 +58,8 @@ test("bash completes commands, options, choices and files, but no hidden command
   expect(await typeInto("bash --norc", "source completions/metamaster.bash")).toEqual(expected);
 });
 
-(await testOf("zsh"))("zsh does the same", async () => {
+test("zsh does the same", async () => {
+  requireOnPath("zsh");
   const setup = "fpath+=($PWD/completions); autoload compinit; compinit -u -D";
   expect(await typeInto("zsh --no-rcs", setup)).toEqual(expected);
 });
@@ -78,7 +73,8 @@ function completeLastWord(line: string): string {
   return word === "" ? line : `${line.replace(/\S+$/, word)} `;
 }
 
-(await testOf("fish"))("fish does the same", () => {
+test("fish does the same", () => {
+  requireOnPath("fish");
   const lines = CASES.map(([typed]) => typed.split("\t").slice(0, -1));
   const completed = lines.map((parts) =>
     parts.reduce((all, part) => completeLastWord(all + part), ""),

@@ -14,8 +14,10 @@ const BUILD_MS = 900_000;
 const GIT_URL = `git+file://${project}`;
 const cluster = new TestCluster();
 
+// One of the installation's scripts uses a deprecated function, which `make` turns into an error.
+const env = { ...process.env, NODE_OPTIONS: "" };
 const run = (program: string, args: string[], variables = {}) =>
-  promisify(execFile)(program, args, { cwd: cluster.root, env: { ...process.env, ...variables } });
+  promisify(execFile)(program, args, { cwd: cluster.root, env: { ...env, ...variables } });
 
 const install = (source: string, variables = {}) =>
   run("npm", ["install", "--global", `--prefix=${cluster.root}/npm`, source], variables);

@@ -196,8 +196,7 @@ describe("after the loss of a member that was started by the command of the unit
   let member: MemberProcess;
 
   beforeAll(async () => {
-    const tools = await requireRocksdbTools("a release");
-    if (tools === undefined) throw new Error("RocksDB's tools are missing: run `make test-tools`");
+    const tools = requireRocksdbTools();
     master = join(place, "master");
     copyFileSync(await buildTestMaster(tools), master);
     const more = "wal:\n  maxDelay: 1m\ndurability: OnSync";

@@ -19,8 +19,7 @@ import { requireRocksdbTools } from "./rocksdb-tools.ts";
 import { writeWithNativeBinding, writeWithNxteditionBinding } from "./bindings.ts";
 
 const execute = promisify(execFile);
-const tools = await requireRocksdbTools("WAL and MANIFEST readers against ldb");
-const suite = tools === undefined ? describe.skip : describe;
+const tools = requireRocksdbTools();
 const { ldb, dbBench } = tools ?? { ldb: "", dbBench: "" };
 const TIMEOUT_MS = 120_000;
 const PROGRAM_MS_MAX = 60_000;
@@ -34,7 +33,7 @@ let master = "";
 
 beforeAll(async () => {
   base = await mkdtemp(join(tmpdir(), "metamaster-oracle-"));
-  if (tools !== undefined) master = await buildTestMaster(tools);
+  master = await buildTestMaster(tools);
 }, TIMEOUT_MS);
 
 afterAll(async () => {
@@ -67,7 +66,7 @@ async function removeOldRecords(directory: string): Promise<void> {
   }
 }
 
-suite("our readers agree with ldb on a database", () => {
+describe("our readers agree with ldb on a database", () => {
   const small = ["--write-buffer=65536", "--cfs=3"];
   test.each<[string, string[]]>([
     ["with default options", []],
@@ -129,7 +128,7 @@ suite("our readers agree with ldb on a database", () => {
   });
 });
 
-suite("MANIFEST edits", () => {
+describe("MANIFEST edits", () => {
   test.each<[string, string[], RegExp | undefined]>([
     ["of flushes and compactions may wait", ["--cfs=3", "--write-buffer=65536"], undefined],
     ["of flushes with blob files may wait", ["--blob", "--write-buffer=65536"], undefined],
@@ -169,7 +168,7 @@ suite("MANIFEST edits", () => {
   });
 });
 
-suite("our readers agree with ldb on files of", () => {
+describe("our readers agree with ldb on files of", () => {
   test("RocksDB 10.5 (rocksdb-native)", async () => {
     const directory = join(base, "native");
     await writeWithNativeBinding(directory, 2000);
@@ -211,7 +210,7 @@ class OpenFiles {
   }
 }
 
-suite("a live WAL", () => {
+describe("a live WAL", () => {
   test(
     "of db_bench is read completely and in order",
     async () => {

@@ -14,16 +14,11 @@ export type FoundTools = { readonly tools: RocksdbTools } | { readonly missing: 
 
 const PACKAGES = ["rocksdb-tools", "librocksdb-dev", "g++"];
 
-/**
- * Returns the tools. If one is missing, prints why the tests are skipped and returns undefined;
- * throws under CI=true.
- */
-export async function requireRocksdbTools(what: string): Promise<RocksdbTools | undefined> {
-  const result = rocksdbTools();
-  if ("tools" in result) return result.tools;
-  if (process.env["CI"] === "true") throw new Error(`${what}: ${result.missing}`);
-  console.warn(`SKIPPED: ${what}: ${result.missing}`);
-  return undefined;
+/** Returns the tools. Throws if one is missing. */
+export function requireRocksdbTools(): RocksdbTools {
+  const found = rocksdbTools();
+  if ("missing" in found) throw new Error(found.missing);
+  return found.tools;
 }
 
 /** Finds the tools, which `make test-tools` installs. */

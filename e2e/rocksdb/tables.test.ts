@@ -8,8 +8,7 @@ import { usesOnlyBlockBasedTables } from "../../sidecar/src/rocksdb/options-file
 import { Seeded } from "../../sidecar/src/rocksdb/testing/seeded.ts";
 import { flipped, isNoticed } from "../../sidecar/src/rocksdb/testing/table-source.ts";
 import { findTableDamage, type TableDamage } from "../../sidecar/src/replica/disk/table-damage.ts";
-import { requireMariadb } from "../failover/mariadb.ts";
-import { installedOrSkipped } from "../tools/installed.ts";
+import { installMariadb } from "../failover/mariadb.ts";
 import {
   openWithNxteditionBinding,
   writeWithNativeBinding,
@@ -28,13 +27,10 @@ import {
   writeWithPython,
 } from "./table-writers.ts";
 
-const tools = await requireRocksdbTools("table checks against sst_dump");
-const classPath = await installedOrSkipped("Java", installBinding(rocksdbjni));
-const pythonPath = await installedOrSkipped("Python", installBinding(rocksdict));
-const mariadb = await requireMariadb();
-const { ldb, dbBench, sstDump } = tools ?? { ldb: "", dbBench: "", sstDump: "" };
-const withTool = (tool: unknown): typeof describe.skip =>
-  tool === undefined ? describe.skip : describe;
+const classPath = await installBinding(rocksdbjni);
+const pythonPath = await installBinding(rocksdict);
+const mariadb = await installMariadb();
+const { ldb, dbBench, sstDump } = requireRocksdbTools();
 
 const SAMPLES = 24;
 const FOOTER_BYTES = 53;
@@ -154,7 +150,7 @@ async function passesSstDump(path: string): Promise<boolean> {
   return output.includes("The file is ok");
 }
 
-withTool(tools)("RocksDB 7.8", () => {
+describe("RocksDB 7.8", () => {
   test.each(casesOf(7))("%s", async (_name, options, directory) => {
     await writeWithDbBench(dbBench, directory, await dbBenchFlags(`${directory}.ini`, options));
     await expectVerified(directory, options);
@@ -215,34 +211,32 @@ withTool(tools)("RocksDB 7.8", () => {
   });
 });
 
-withTool(classPath)("RocksDB 11.1", () => {
+describe("RocksDB 11.1", () => {
   const cases = casesOf(11);
 
   beforeAll(() =>
-    writeWithJava(classPath!, new Map(cases.map(([, options, directory]) => [directory, options]))),
+    writeWithJava(classPath, new Map(cases.map(([, options, directory]) => [directory, options]))),
   );
 
   test.each(cases)("%s", (_name, options, directory) => expectVerified(directory, options));
 });
 
-const otherWriters: readonly (readonly [string, unknown, (directory: string) => Promise<void>])[] =
+const otherWriters: readonly (readonly [string, (directory: string) => Promise<void>])[] = [
+  ["6.29 in MariaDB", (directory) => writeWithMariadb(mariadb, directory)],
   [
-    ["6.29 in MariaDB", mariadb, (directory) => writeWithMariadb(mariadb!, directory)],
-    [
-      "9.7 in Node.js",
-      true,
-      async (directory) => {
-        await writeWithNxteditionBinding(directory, 1000);
-        // The recovery flushes the WAL.
-        await (await openWithNxteditionBinding(directory)).close();
-      },
-    ],
-    ["9.8 in Python", pythonPath, (directory) => writeWithPython(pythonPath!, directory)],
-    ["10.5 in Node.js", true, (directory) => writeWithNativeBinding(directory, 1000)],
-  ];
+    "9.7 in Node.js",
+    async (directory) => {
+      await writeWithNxteditionBinding(directory, 1000);
+      // The recovery flushes the WAL.
+      await (await openWithNxteditionBinding(directory)).close();
+    },
+  ],
+  ["9.8 in Python", (directory) => writeWithPython(pythonPath, directory)],
+  ["10.5 in Node.js", (directory) => writeWithNativeBinding(directory, 1000)],
+];
 
-for (const [name, tool, write] of otherWriters) {
-  withTool(tool)(`RocksDB ${name}`, () => {
+for (const [name, write] of otherWriters) {
+  describe(`RocksDB ${name}`, () => {
     test("with the default options", async () => {
       const directory = newDirectory();
       await write(directory);

@@ -52,15 +52,8 @@ export function azuriteFolder(): string {
   return join(cacheFolder(), `azurite-${AZURITE_VERSION}`);
 }
 
-/**
- * Returns undefined if the server is installed, otherwise the reason to skip its tests. Throws
- * under CI=true, where no test may be skipped.
- */
-export function whyMissing(name: ServerName): string | undefined {
-  if (existsSync(binaryPath(name))) return undefined;
-  const why = `${name} is not at ${binaryPath(name)}: run "make test-tools" (it needs Go)`;
-  if (process.env["CI"] === "true") {
-    throw new Error(`Under CI=true every store is required, but ${why}.`);
-  }
-  return why;
+/** Throws if the server is not installed. */
+export function requireServer(name: ServerName): void {
+  if (existsSync(binaryPath(name))) return;
+  throw new Error(`${name} is not at ${binaryPath(name)}: run "make test-tools" (it needs Go)`);
 }

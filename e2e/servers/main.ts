@@ -1,6 +1,6 @@
 import { buildServers } from "./build-servers.ts";
 
-/** Installs the object stores of the tests. Under CI=true a missing one is an error. */
+/** Installs the object stores of the tests. A missing one is an error. */
 const problems = await buildServers();
-for (const problem of problems) console.log(`skipped: ${problem}`);
-if (problems.length > 0 && process.env["CI"] === "true") process.exitCode = 1;
+for (const problem of problems) console.error(problem);
+if (problems.length > 0) process.exitCode = 1;

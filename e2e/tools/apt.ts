@@ -35,3 +35,10 @@ export function onPath(program: string): string | undefined {
   const folders = [...(process.env["PATH"] ?? "").split(delimiter), "/usr/sbin", "/sbin"];
   return folders.map((folder) => join(folder, program)).find((path) => existsSync(path));
 }
+
+/** Returns the path of a program in PATH. Throws if there is none. */
+export function requireOnPath(name: string): string {
+  const path = onPath(name);
+  if (path === undefined) throw new Error(`${name} is not installed: run "make test-tools"`);
+  return path;
+}

@@ -1,20 +1,11 @@
 import { execFile } from "node:child_process";
 import { existsSync } from "node:fs";
 import { promisify } from "node:util";
-import { onPath } from "./apt.ts";
 
 export const ARM64_COMPILER = "aarch64-linux-gnu-gcc";
 export const ARM64_EMULATOR = "qemu-aarch64";
 /** This directory has the dynamic loader and libc. */
 export const ARM64_ROOT = "/usr/aarch64-linux-gnu";
-
-/** Whether programs can be built for arm64 and run on this machine. */
-export function hasArm64Tools(): boolean {
-  const programs = [ARM64_COMPILER, ARM64_EMULATOR];
-  return (
-    programs.every((each) => onPath(each) !== undefined) && existsSync(`${ARM64_ROOT}/include`)
-  );
-}
 
 /** Builds all of `sidecar/native` into `directory`. Returns the warnings and errors. */
 export async function buildForArm64(directory: string): Promise<string> {

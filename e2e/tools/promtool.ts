@@ -11,9 +11,9 @@ const MS_MAX = 240_000;
 
 /**
  * Returns the path of promtool. Extracts it from Debian's package `prometheus`, whose installation
- * would start a server. If that fails, prints why and returns undefined; throws under CI=true.
+ * would start a server. Throws if that fails.
  */
-export async function requirePromtool(what: string): Promise<string | undefined> {
+export async function requirePromtool(): Promise<string> {
   const cached = join(cacheFolder(), "promtool");
   const found = onPath("promtool") ?? (existsSync(cached) ? cached : undefined);
   if (found !== undefined) return found;
@@ -22,9 +22,7 @@ export async function requirePromtool(what: string): Promise<string | undefined>
     return cached;
   } catch (error) {
     const why = `promtool is missing (on Debian: apt-get install prometheus): ${error instanceof Error ? error.message.slice(0, 300) : String(error)}`;
-    if (process.env["CI"] === "true") throw new Error(`${what}: ${why}`, { cause: error });
-    console.warn(`SKIPPED: ${what}: ${why}`);
-    return undefined;
+    throw new Error(why, { cause: error });
   }
 }
 

@@ -8,8 +8,7 @@ import { GOING_BACK_WARNING } from "../../api/src/going-back.ts";
 import { listKeys, put, tryPut } from "../cli/key-value.ts";
 import { METAMASTER, type MemberProcess } from "../cli/member-process.ts";
 import { TestCluster } from "../cli/test-cluster.ts";
-import { aptInstall, onPath } from "../tools/apt.ts";
-import { installedOrSkipped } from "../tools/installed.ts";
+import { aptInstall, requireOnPath } from "../tools/apt.ts";
 import { until } from "../tools/wait.ts";
 import { UiProcess } from "./ui-process.ts";
 
@@ -31,10 +30,7 @@ const HOSTILE_KEYS = [
   ["w".repeat(5000), `${"w".repeat(256)}… (5000 bytes)`],
 ] as const;
 
-const program = await installedOrSkipped(
-  "Chromium",
-  Promise.resolve(onPath("chromium") ?? Promise.reject(new Error("chromium is not installed"))),
-);
+const program = requireOnPath("chromium");
 if (SCREENSHOTS !== undefined) await aptInstall(["fonts-inter"]);
 const cluster = new TestCluster();
 
@@ -212,172 +208,164 @@ async function tabTo(page: Page, selector: string, pressesMax: number): Promise<
   expect([selector, await isFocused()]).toEqual([selector, true]);
 }
 
-const browserTest = program === undefined ? test.skip : test;
+test("the page shows a failover and a mass deletion, and its command undoes the deletion", async () => {
+  const backups = join(cluster.root, "backups");
+  mkdirSync(backups);
+  const environment = { METAMASTER_CLUSTER: SCREENSHOTS === undefined ? LONG_NAME : "meta" };
+  const options = {
+    more: `backup:\n  bucket:\n    url: file://${backups}`,
+    lease: "4s",
+    environment,
+  };
+  const first = await cluster.start("meta-0", "Primary", options);
+  const second = await cluster.start("meta-1", "Standby", options);
+  let url = await first.masterUrl();
+  const rows = Array.from({ length: ROWS }, (_, row) => `users/${10_000 + row}/profile`);
+  const hostile = HOSTILE_KEYS.map(([key]) => key);
+  const all = SCREENSHOTS === undefined ? [...hostile, ...rows] : rows;
+  if (SCREENSHOTS !== undefined) startWork(() => url);
+  // The picture needs no spike of puts.
+  for (let at = 0; at < all.length; at += 40) {
+    await inParallel(all.slice(at, at + 40), (key) => put(url, encodeURIComponent(key), "{}"));
+    await workFor(1);
+  }
+  expect(await first.cli("backup", "create", "--name", "nightly")).toMatchObject({ code: 0 });
+  const ui = startUi(second);
+  const problems: string[] = [];
+  const page = await openPage(await ui.url(), problems);
+  await untilShown(
+    page,
+    "#members",
+    /meta-0\s+Primary\s+.*reported[^]*meta-1\s+Standby\s+.* behind/,
+  );
+  expect(page.url()).not.toContain("#");
 
-browserTest(
-  "the page shows a failover and a mass deletion, and its command undoes the deletion",
-  async () => {
-    const backups = join(cluster.root, "backups");
-    mkdirSync(backups);
-    const environment = { METAMASTER_CLUSTER: SCREENSHOTS === undefined ? LONG_NAME : "meta" };
-    const options = {
-      more: `backup:\n  bucket:\n    url: file://${backups}`,
-      lease: "4s",
-      environment,
-    };
-    const first = await cluster.start("meta-0", "Primary", options);
-    const second = await cluster.start("meta-1", "Standby", options);
-    let url = await first.masterUrl();
-    const rows = Array.from({ length: ROWS }, (_, row) => `users/${10_000 + row}/profile`);
-    const hostile = HOSTILE_KEYS.map(([key]) => key);
-    const all = SCREENSHOTS === undefined ? [...hostile, ...rows] : rows;
-    if (SCREENSHOTS !== undefined) startWork(() => url);
-    // The picture needs no spike of puts.
-    for (let at = 0; at < all.length; at += 40) {
-      await inParallel(all.slice(at, at + 40), (key) => put(url, encodeURIComponent(key), "{}"));
-      await workFor(1);
-    }
-    expect(await first.cli("backup", "create", "--name", "nightly")).toMatchObject({ code: 0 });
-    const ui = startUi(second);
-    const problems: string[] = [];
-    const page = await openPage(await ui.url(), problems);
-    await untilShown(
-      page,
-      "#members",
-      /meta-0\s+Primary\s+.*reported[^]*meta-1\s+Standby\s+.* behind/,
-    );
-    expect(page.url()).not.toContain("#");
+  await workFor(10);
+  await first.end();
+  url = await second.masterUrl();
+  await untilShown(page, "#members", /meta-0\s+Unknown\s+Lag unknown[^]*meta-1\s+Primary\s+<1 s/);
+  await untilShown(page, "#events", /Failover.*\s.*\smeta-0 to meta-1[^]*Backup[^]*nightly/);
+  await untilShown(page, "#restorable", /^Restorable since/);
 
-    await workFor(10);
-    await first.end();
-    url = await second.masterUrl();
-    await untilShown(page, "#members", /meta-0\s+Unknown\s+Lag unknown[^]*meta-1\s+Primary\s+<1 s/);
-    await untilShown(page, "#events", /Failover.*\s.*\smeta-0 to meta-1[^]*Backup[^]*nightly/);
-    await untilShown(page, "#restorable", /^Restorable since/);
+  if (SCREENSHOTS !== undefined) first.startKeyValueMaster();
+  await workFor(30);
+  const keysBefore = await listKeys(url);
+  // The hostile keys come first, because the page lists only the first keys.
+  for (const keys of [all.slice(0, 100), all.slice(100)]) {
+    await inParallel(keys, (key) => remove(url, key));
+  }
+  for (const key of ["later-1", "later-2", "later-3"]) await put(url, key, "{}");
+  await workFor(15);
+  await untilRead(page, second);
+  await clickSpike(page);
+  await untilShown(page, "#effect", /^An undo/);
+  // The longest bar need not be the first one.
+  if (SCREENSHOTS === undefined) await moveToFirstDelete(page, () => page.click("#earlier"));
+  const [, command = "", target] = await untilShown(
+    page,
+    "#command",
+    /^metamaster (restore --in-place --slot (\d+) .*)$/,
+  );
+  expect(problems).toEqual([]);
+  if (SCREENSHOTS !== undefined) return await takePictures(page, ui);
 
-    if (SCREENSHOTS !== undefined) first.startKeyValueMaster();
-    await workFor(30);
-    const keysBefore = await listKeys(url);
-    // The hostile keys come first, because the page lists only the first keys.
-    for (const keys of [all.slice(0, 100), all.slice(100)]) {
-      await inParallel(keys, (key) => remove(url, key));
-    }
-    for (const key of ["later-1", "later-2", "later-3"]) await put(url, key, "{}");
-    await workFor(15);
-    await untilRead(page, second);
-    await clickSpike(page);
-    await untilShown(page, "#effect", /^An undo/);
-    // The longest bar need not be the first one.
-    if (SCREENSHOTS === undefined) await moveToFirstDelete(page, () => page.click("#earlier"));
-    const [, command = "", target] = await untilShown(
-      page,
-      "#command",
-      /^metamaster (restore --in-place --slot (\d+) .*)$/,
-    );
-    expect(problems).toEqual([]);
-    if (SCREENSHOTS !== undefined) return await takePictures(page, ui);
+  expect(await page.innerText("#effect")).toContain(
+    `It takes back ${all.length} deletes, and discards 3 other writes`,
+  );
+  expect(await page.innerText("#effect")).toContain(`returns the cluster ${LONG_NAME} to slot`);
+  const shown = await page.locator("#keys code").allTextContents();
+  const expected = HOSTILE_KEYS.map(([key, text = key]) => text);
+  expect(shown).toEqual(expect.arrayContaining(expected));
+  expect(await page.locator("#keys :is(img, script)").count()).toBe(0);
+  const [, list = ""] = await untilShown(page, "#more", /after the line: metamaster (.*)/);
+  const listed = await second.cli(...list.split(" "));
+  expect(listed.out.match(/ delete /g)).toHaveLength(all.length);
+  expect(await page.innerText("#caution")).toBe(GOING_BACK_WARNING);
+  expect(await page.innerText("body")).not.toContain("--yes");
+  await expectReadable(page);
 
-    expect(await page.innerText("#effect")).toContain(
-      `It takes back ${all.length} deletes, and discards 3 other writes`,
-    );
-    expect(await page.innerText("#effect")).toContain(`returns the cluster ${LONG_NAME} to slot`);
-    const shown = await page.locator("#keys code").allTextContents();
-    const expected = HOSTILE_KEYS.map(([key, text = key]) => text);
-    expect(shown).toEqual(expect.arrayContaining(expected));
-    expect(await page.locator("#keys :is(img, script)").count()).toBe(0);
-    const [, list = ""] = await untilShown(page, "#more", /after the line: metamaster (.*)/);
-    const listed = await second.cli(...list.split(" "));
-    expect(listed.out.match(/ delete /g)).toHaveLength(all.length);
-    expect(await page.innerText("#caution")).toBe(GOING_BACK_WARNING);
-    expect(await page.innerText("body")).not.toContain("--yes");
-    await expectReadable(page);
+  const forbidding = startUi(second, "--set=restoreInPlace=Forbid");
+  const refusing = await openPage(await forbidding.url(), problems);
+  await untilShown(refusing, "#connection", /Live/);
+  await refusing
+    .locator("#events")
+    .getByText(/deletes\. Show/)
+    .first()
+    .click();
+  await untilShown(refusing, "#caution", /turned off .*restoreInPlace: Forbid.*data-nodes\.md/);
+  expect(await refusing.innerText("#undo")).not.toMatch(/--in-place|Copy|command below/);
+  await refusing.close();
 
-    const forbidding = startUi(second, "--set=restoreInPlace=Forbid");
-    const refusing = await openPage(await forbidding.url(), problems);
-    await untilShown(refusing, "#connection", /Live/);
-    await refusing
-      .locator("#events")
-      .getByText(/deletes\. Show/)
-      .first()
-      .click();
-    await untilShown(refusing, "#caution", /turned off .*restoreInPlace: Forbid.*data-nodes\.md/);
-    expect(await refusing.innerText("#undo")).not.toMatch(/--in-place|Copy|command below/);
-    await refusing.close();
+  expect(await second.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
+  expect(await listKeys(await second.masterUrl())).toEqual(keysBefore);
+  await untilShown(page, "#events", new RegExp(`Undo[^]*slot ${target}`));
+  expect(problems).toEqual([]);
 
-    expect(await second.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
-    expect(await listKeys(await second.masterUrl())).toEqual(keysBefore);
-    await untilShown(page, "#events", new RegExp(`Undo[^]*slot ${target}`));
-    expect(problems).toEqual([]);
+  await ui.end();
+  await untilShown(page, "#connection", /Connection lost/);
+  await untilShown(page, "#members", /meta-1\s+Unknown\s+Lag unknown/);
+  await expectReadable(page);
+});
 
-    await ui.end();
-    await untilShown(page, "#connection", /Connection lost/);
-    await untilShown(page, "#members", /meta-1\s+Unknown\s+Lag unknown/);
-    await expectReadable(page);
-  },
-);
-
-browserTest(
-  "with only a keyboard in a narrow window, five batches are undone, also after a restart of ui",
-  async () => {
-    const member = await cluster.start("meta-0", "Primary");
-    const url = await member.masterUrl();
-    const rows = Array.from({ length: 500 }, (_, row) => `row-${1000 + row}`);
-    await inParallel(rows, (key) => put(url, key, "{}"));
-    // The restarted command won't read these rows, so it counts from another start.
+test("with only a keyboard in a narrow window, five batches are undone, also after a restart of ui", async () => {
+  const member = await cluster.start("meta-0", "Primary");
+  const url = await member.masterUrl();
+  const rows = Array.from({ length: 500 }, (_, row) => `row-${1000 + row}`);
+  await inParallel(rows, (key) => put(url, key, "{}"));
+  // The restarted command won't read these rows, so it counts from another start.
+  await member.cli("checkpoint");
+  await sleep(1100);
+  const since = new Date().toISOString();
+  for (let at = 0; at < rows.length; at += 100) {
+    await inParallel(rows.slice(at, at + 100), (key) => remove(url, key));
     await member.cli("checkpoint");
-    await sleep(1100);
-    const since = new Date().toISOString();
-    for (let at = 0; at < rows.length; at += 100) {
-      await inParallel(rows.slice(at, at + 100), (key) => remove(url, key));
-      await member.cli("checkpoint");
-      await sleep(1500);
-    }
-    await inParallel(rows.slice(0, 60), (key) => put(url, `later-${key}`, "{}"));
+    await sleep(1500);
+  }
+  await inParallel(rows.slice(0, 60), (key) => put(url, `later-${key}`, "{}"));
 
-    const ui = startUi(member);
-    const problems: string[] = [];
-    const page = await openPage(await ui.url(), problems);
-    await untilRead(page, member);
-    const deletions = (): Promise<string[]> => page.locator("#events button").allTextContents();
-    const wide = await deletions();
-    expect(wide).not.toEqual([]);
-    await page.setViewportSize({ width: 390, height: 800 });
+  const ui = startUi(member);
+  const problems: string[] = [];
+  const page = await openPage(await ui.url(), problems);
+  await untilRead(page, member);
+  const deletions = (): Promise<string[]> => page.locator("#events button").allTextContents();
+  const wide = await deletions();
+  expect(wide).not.toEqual([]);
+  await page.setViewportSize({ width: 390, height: 800 });
 
-    await tabTo(page, "#chart", 3);
-    await page.keyboard.press("ArrowLeft");
-    await untilShown(page, "#readout", /[1-9]\d* deletes?$/);
-    await moveLine(page, "Enter");
-    expect(await deletions()).toEqual(wide);
-    await untilShown(page, "#kept", /doesn't take back \d{3} deletes before the line/);
+  await tabTo(page, "#chart", 3);
+  await page.keyboard.press("ArrowLeft");
+  await untilShown(page, "#readout", /[1-9]\d* deletes?$/);
+  await moveLine(page, "Enter");
+  expect(await deletions()).toEqual(wide);
+  await untilShown(page, "#kept", /doesn't take back \d{3} deletes before the line/);
 
-    await moveToFirstDelete(page, () => page.keyboard.press("PageUp"));
-    const effect = /takes back 500 deletes, and discards 60 other writes/;
-    expect(await page.innerText("#effect")).toMatch(effect);
-    await moveLine(page, "ArrowDown");
-    expect(await page.innerText("#kept")).toContain("stay deleted");
-    await moveLine(page, "ArrowUp");
-    await tabTo(page, "#copy", 1);
-    await page.press("#chart", "+");
-    await page.waitForSelector("#periods [name=All][aria-pressed=false]");
-    await page.press("#periods [name=All]", "Enter");
-    await page.waitForSelector("#periods [name=All][aria-pressed=true]:focus");
-    expect(problems).toEqual([]);
+  await moveToFirstDelete(page, () => page.keyboard.press("PageUp"));
+  const effect = /takes back 500 deletes, and discards 60 other writes/;
+  expect(await page.innerText("#effect")).toMatch(effect);
+  await moveLine(page, "ArrowDown");
+  expect(await page.innerText("#kept")).toContain("stay deleted");
+  await moveLine(page, "ArrowUp");
+  await tabTo(page, "#copy", 1);
+  await page.press("#chart", "+");
+  await page.waitForSelector("#periods [name=All][aria-pressed=false]");
+  await page.press("#periods [name=All]", "Enter");
+  await page.waitForSelector("#periods [name=All][aria-pressed=true]:focus");
+  expect(problems).toEqual([]);
 
-    const { port } = new URL(await ui.url());
-    await ui.end();
-    await untilShown(page, "#effect", /discards at least 60 other writes/);
-    await page.goto(await startUi(member, "--port", port, "--since", since).url());
-    await untilShown(page, "#kept", /The log before .* was not read/);
-    expect(await page.innerText("#effect")).toMatch(effect);
+  const { port } = new URL(await ui.url());
+  await ui.end();
+  await untilShown(page, "#effect", /discards at least 60 other writes/);
+  await page.goto(await startUi(member, "--port", port, "--since", since).url());
+  await untilShown(page, "#kept", /The log before .* was not read/);
+  expect(await page.innerText("#effect")).toMatch(effect);
 
-    const [, command = ""] = await untilShown(page, "#command", /^metamaster (.*)$/);
-    expect(command).toContain(`--config ${member.config}`);
-    expect(await member.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
-    expect(await listKeys(await member.masterUrl())).toEqual(rows);
-  },
-);
+  const [, command = ""] = await untilShown(page, "#command", /^metamaster (.*)$/);
+  expect(command).toContain(`--config ${member.config}`);
+  expect(await member.cli(...command.split(" "), "--yes")).toMatchObject({ code: 0 });
+  expect(await listKeys(await member.masterUrl())).toEqual(rows);
+});
 
-browserTest("the page follows a new backup, the loss of its member and of the bucket", async () => {
+test("the page follows a new backup, the loss of its member and of the bucket", async () => {
   const backups = join(cluster.root, "backups");
   mkdirSync(backups);
   const options = { more: `backup: { bucket: { url: "file://${backups}" } }`, lease: "4s" };

@@ -25,8 +25,7 @@ export async function expectAlerts(
   minutes: number,
   firing: readonly string[],
 ): Promise<void> {
-  const promtool = await requirePromtool("the alerts about backups");
-  if (promtool === undefined) return;
+  const promtool = await requirePromtool();
   const { groups } = parse(textOf("charts/metamaster/files/alerts.yaml")) as { groups: Group[] };
   const rules = groups
     .flatMap((group) => (group.name === "metamaster-backup" ? group.rules : []))

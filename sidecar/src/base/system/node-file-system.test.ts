@@ -108,12 +108,14 @@ describe("the operating system's file system", () => {
     expect(await code(fs.readFile("/proc/self/status", 20))).toBe("FileTooLarge");
   });
 
-  test("a directory without permission is FileDenied", async () => {
-    if (process.getuid?.() === 0) return; // root may write everywhere
-    mkdirSync(join(root, "locked"));
-    chmodSync(join(root, "locked"), 0o500);
-    expect(await code(fs.open(join(root, "locked", "a"), "readWrite"))).toBe("FileDenied");
-  });
+  // Root may write anywhere. CI runs the unit tests as another user.
+  if (process.getuid?.() !== 0) {
+    test("a directory without permission is FileDenied", async () => {
+      mkdirSync(join(root, "locked"));
+      chmodSync(join(root, "locked"), 0o500);
+      expect(await code(fs.open(join(root, "locked", "a"), "readWrite"))).toBe("FileDenied");
+    });
+  }
 
   test.each([
     ["ENOSPC", "DiskFull", "transient"],

@@ -234,14 +234,15 @@ describe("file bucket", () => {
     expect(await bucket.putIfAbsent("log/1", text("q"), {})).toBe("exists");
   });
 
-  test("a read-only folder is BucketAccessDenied", async () => {
-    // Root may write anywhere.
-    if (process.getuid?.() === 0) return;
-    await chmod(root, 0o500);
-    const error = await failure(bucket.putIfAbsent("a", text("x"), {}));
-    await chmod(root, 0o700);
-    expect(hasCode(error, "BucketAccessDenied")).toBe(true);
-  });
+  // Root may write anywhere. CI runs the unit tests as another user.
+  if (process.getuid?.() !== 0) {
+    test("a read-only folder is BucketAccessDenied", async () => {
+      await chmod(root, 0o500);
+      const error = await failure(bucket.putIfAbsent("a", text("x"), {}));
+      await chmod(root, 0o700);
+      expect(hasCode(error, "BucketAccessDenied")).toBe(true);
+    });
+  }
 
   test("a put on a file system that hangs times out, and creates no object later", async () => {
     const clock = new ManualClock();
